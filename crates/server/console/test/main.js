@@ -7,6 +7,7 @@
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 import { access } from "./access.js";
+import { collections } from "./collections.js";
 import { data } from "./data.js";
 import { diagnostics } from "./diagnostics.js";
 import { failures } from "./failures.js";
@@ -60,6 +61,7 @@ describe("console", () => {
     functions,
     access,
     data,
+    collections,
     views,
     diagnostics,
     regions,

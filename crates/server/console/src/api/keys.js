@@ -6,7 +6,7 @@
 import { fromBase64, fromText, toBase64 } from "../lib/bytes.js";
 import { ApiError, downloadSource, request } from "./client.js";
 
-/** @import { CollectionReply, EntryReply, NamespaceReply } from "./types.js" */
+/** @import { EntryReply, NamespaceReply } from "./types.js" */
 
 /**
  * An entry as the server sends it, which omits a field instead of setting it to `null`. The console
@@ -92,19 +92,6 @@ export async function readKey(namespace, key, signal) {
 export function largeValueSource(namespace, key, version) {
   const query = { key64: toBase64(key), version };
   return downloadSource(`${namespacePath(namespace)}/raw/`, { query });
-}
-
-/**
- * Reads the first elements of a hash, list, set or sorted set.
- *
- * @param {string} namespace
- * @param {Uint8Array} key
- * @param {AbortSignal} signal
- * @returns {Promise<CollectionReply>}
- */
-export function readCollection(namespace, key, signal) {
-  const query = { key64: toBase64(key), limit: 100 };
-  return request("GET", `${namespacePath(namespace)}/collections/`, { query, signal });
 }
 
 /**

@@ -103,13 +103,18 @@ export type CollectionReply = {
   revision: string;
   type: CollectionType;
 };
-export type CollectionType = "hash" | "set" | "list" | "zset" | "string";
+export type CollectionType = "hash" | "set" | "list" | "zset" | "stream" | "string";
 export type ConfigReply = { settings: ConfigRow[] };
 export type ConfigRow = { key: string; origin: string; value: string };
 export type CounterReply = { value: number };
 export type Damage = { file: string; offset: number; what: string };
 export type DropReply = { name: string; status: string };
-export type Element = { field?: string | null; score?: string | null; value: string };
+export type Element = {
+  field?: string | null;
+  score?: string | null;
+  stream?: null | StreamRecord;
+  value: string;
+};
 export type Encoding = "base64" | "utf8";
 export type EncryptionState = {
   data_key: string;
@@ -532,6 +537,21 @@ export type SlowRequestsReply = {
   requests: RequestTrace[];
   threshold_us: number;
 };
+export type StreamRecord = {
+  active_at?: number | null;
+  consumer?: string | null;
+  delivered_at?: number | null;
+  deliveries?: number | null;
+  entries_added?: number | null;
+  entries_read?: number | null;
+  fields?: string[] | null;
+  group?: string | null;
+  last_id?: string | null;
+  max_deleted_id?: string | null;
+  record: StreamRecordType;
+  seen_at?: number | null;
+};
+export type StreamRecordType = "state" | "entry" | "group" | "consumer" | "pending";
 export type TokenList = { enforced: boolean; tokens: TokenRow[] };
 export type TokenRow = {
   created_at: number;

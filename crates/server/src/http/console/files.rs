@@ -15,6 +15,7 @@ macro_rules! embed {
 
 const EMBEDDED: &[(&str, &[u8])] = embed! {
     "api/client.js"
+    "api/collections.js"
     "api/keys.js"
     "app/routes.js"
     "app/session.js"
@@ -33,7 +34,9 @@ const EMBEDDED: &[(&str, &[u8])] = embed! {
     "pages/backups.js"
     "pages/data.js"
     "pages/data/browser.js"
+    "pages/data/collection-view.js"
     "pages/data/editor.js"
+    "pages/data/element-editor.js"
     "pages/data/home.js"
     "pages/data/key-details.js"
     "pages/data/key-list.js"

@@ -65,7 +65,7 @@ export function editKey(namespace, { prefix, key, replaced, draft }, onSaved) {
  *
  * @param {Uint8Array} initial
  */
-function valueField(initial) {
+export function valueField(initial) {
   const area = h("textarea", { rows: 12, spellcheck: "false" });
   const format = select([
     ["text", "Text"],

@@ -1,22 +1,23 @@
 /** @file The selected key: its value or its siblings, the actions on it, and its replicas. */
 
 import { ApiError } from "../../api/client.js";
-import { deleteKey, readCollection, readKey, timeLeft, writeKey } from "../../api/keys.js";
+import { readElements } from "../../api/collections.js";
+import { deleteKey, readKey, timeLeft, writeKey } from "../../api/keys.js";
 import { fromBase64 } from "../../lib/bytes.js";
 import { h, replace } from "../../lib/dom.js";
-import { bytes, count, date, duration, plural } from "../../lib/format.js";
+import { bytes, date, duration, plural } from "../../lib/format.js";
 import { button } from "../../ui/controls.js";
 import { openDialog, toast } from "../../ui/dialog.js";
 import { keyText } from "../../ui/key-text.js";
-import { card, facts, table } from "../../ui/layout.js";
+import { card, facts } from "../../ui/layout.js";
 import { emptyState, errorState, loadingState, notice } from "../../ui/states.js";
+import { CollectionView } from "./collection-view.js";
 import { editKey } from "./editor.js";
 import { holdsValues } from "./policy.js";
 import { replicasCard } from "./replicas.js";
 import { largeValueView, valueView } from "./value-view.js";
 
 /** @import { Entry } from "../../api/keys.js" */
-/** @import { CollectionReply } from "../../api/types.js" */
 
 /**
  * @typedef {object} Subject
@@ -70,12 +71,14 @@ async function describe(subject) {
   const remove = (seen) =>
     session.can("write") &&
     button("Delete", () => confirmDelete(subject, seen), { style: "small danger" });
+  // A long Redis string has a size, and is shown as a large value.
   if (entry === "collection" || (entry.type && entry.type !== "string")) {
-    const collection = await readCollection(namespace.name, key, signal);
-    return {
-      content: collectionView(collection),
-      actions: [remove({ revision: collection.revision })],
-    };
+    const address = { namespace: namespace.name, key };
+    const page = await readElements(address, { start: 0, search: "" }, signal);
+    const options = { canWrite: session.can("write"), signal, onGone: () => onChange(undefined) };
+    const view = new CollectionView(address, page, options);
+    // The delete reads the view's revision when it runs, so it also works after an edit.
+    return { content: view.element, actions: [remove(view)] };
   }
   if (entry.values)
     return { content: siblingsView(subject, entry, entry.values), actions: [remove(entry)] };
@@ -162,36 +165,6 @@ function siblingsView(subject, entry, siblings) {
   return [
     notice("warning", `Concurrent writes left ${siblings.length} siblings`, advice),
     h("div", { class: "siblings" }, columns),
-  ];
-}
-
-/** @param {CollectionReply} collection */
-function collectionView({ type, length, elements, revision, expires_at }) {
-  /** @param {string} [base64] */
-  const text = (base64 = "") => keyText(fromBase64(base64), 500);
-  return [
-    facts([
-      ["Type", `Redis ${type}`],
-      [
-        "Elements",
-        count(length) + (elements.length < length ? `, the first ${elements.length} shown` : ""),
-      ],
-      ["Expires", expires_at ? date(expires_at) : "Never"],
-      ["Revision", revision],
-    ]),
-    table(
-      "Elements",
-      [
-        type === "hash" && {
-          title: "Field",
-          kind: "wrap",
-          cell: ({ field }) => text(field ?? undefined),
-        },
-        { title: "Value", kind: "wrap", cell: ({ value }) => text(value) },
-        type === "zset" && { title: "Score", kind: "number", cell: ({ score }) => score },
-      ],
-      elements,
-    ),
   ];
 }
 
