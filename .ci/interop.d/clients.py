@@ -8,6 +8,7 @@ import json
 import re
 import subprocess
 from abc import ABC, abstractmethod
+from typing import Any
 
 import grpc
 import redis
@@ -93,6 +94,38 @@ class RedisPy(Client):
 
     def close(self) -> None:
         self._redis.close()
+
+
+class StreamProducer(RedisPy):
+    """Appends each key and value to a stream."""
+
+    def write(self, key: str, value: str) -> bool:
+        try:
+            self._redis.xadd("events", {key: value})
+        except redis.RedisError:
+            return False
+        return True
+
+
+class StreamConsumer(RedisPy):
+    """A member of a consumer group. Its write is to take some entries and acknowledge them."""
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self.received: set[tuple[str, str]] = set()
+
+    def write(self, key: str, value: str) -> bool:
+        name = self.node.name
+        try:
+            # An entry stays pending if its reply was lost, or if the node of its consumer died.
+            claimed: Any = self._redis.xautoclaim("events", "workers", name, min_idle_time=500)
+            new: Any = self._redis.xreadgroup("workers", name, {"events": ">"}, block=200)
+            for entry_id, fields in claimed[1] + (new[0][1] if new else []):
+                self.received.update(fields.items())
+                self._redis.xack("events", "workers", entry_id)
+        except redis.RedisError:
+            return False
+        return True
 
 
 class IoRedis(Client):

@@ -2,7 +2,8 @@
 
 Every kind of client writes new keys through each of three nodes. The node that leads the Redis
 database is killed, and restarted once the others have served more writes. In the end, every client
-must read all acknowledged keys of its kind.
+must read all acknowledged keys of its kind. Then the leader is killed repeatedly while a consumer
+group reads a stream, and the group must receive every acknowledged entry.
 
 Usage: failover.py BINARY
 """
@@ -31,6 +32,8 @@ KINDS: tuple[Callable[[Node], clients.Client], ...] = (
 WRITES_PER_PHASE = 5
 # The pause between the writes of one client, in seconds.
 PAUSE = 0.05
+# The number of leaders that are killed while the consumer group reads.
+STREAM_FAILOVERS = 3
 
 
 class Writer:
@@ -76,18 +79,45 @@ def main(binary: Path) -> None:
             stack.callback(writer.stop)
 
         await_writes(writers)
-        victim = replicated_leader(nodes, "redis")
-        victim.kill()
-        await_writes([writer for writer in writers if writer.client.node is not victim])
-        victim.start()
-        await_writes(writers)
+        victim = fail_over(nodes, writers)
 
         for writer in writers:
             writer.stop()
         for writer in writers:
             check_reads(writer, writers)
         check_big_keys(victim)
+        check_consumer_group(nodes)
     print(f"real clients: all {sum(map(Writer.count, writers))} acknowledged writes were read")
+
+
+def fail_over(nodes: list[Node], writers: list[Writer]) -> Node:
+    """Kills the leader of the Redis database, restarts it after more writes, and returns it."""
+    victim = replicated_leader(nodes, "redis")
+    victim.kill()
+    await_writes([writer for writer in writers if writer.client.node is not victim])
+    victim.start()
+    await_writes(writers)
+    return victim
+
+
+def check_consumer_group(nodes: list[Node]) -> None:
+    """Runs a producer and a consumer on each node during several failovers."""
+    clients.RedisCli(nodes[0]).output("XGROUP", "CREATE", "events", "workers", "$", "MKSTREAM")
+    consumers = [clients.StreamConsumer(node) for node in nodes]
+    with ThreadPoolExecutor(2 * len(nodes)) as pool, ExitStack() as stack:
+        producers = [Writer(clients.StreamProducer(node), pool) for node in nodes]
+        for writer in producers + [Writer(consumer, pool) for consumer in consumers]:
+            stack.callback(writer.client.close)
+            stack.callback(writer.stop)
+        for _ in range(STREAM_FAILOVERS):
+            fail_over(nodes, producers)
+        for producer in producers:
+            producer.stop()
+        sent = [entry for producer in producers for entry in producer.acknowledged.items()]
+        wait_until(
+            "the group has received every acknowledged entry",
+            lambda: all(any(one in got.received for got in consumers) for one in sent),
+        )
 
 
 def await_writes(writers: list[Writer]) -> None:
