@@ -1,4 +1,4 @@
-# Installs Python's tools and Prometheus below the target folder, and puts them on the PATH. The
+# Installs Prometheus and the packages for Python and Node.js below the target folder. The
 # scripts in .ci read this file with `.`, from the root of the repository.
 source=$PWD/.ci/interop.d
 mkdir -p "${CARGO_TARGET_DIR:-target}/interop"
@@ -15,6 +15,13 @@ install_python_tools() {
     "$work/venv/bin/pip" install --quiet --disable-pip-version-check \
         --requirement "$source/requirements.txt"
     cp "$source/requirements.txt" "$work/venv/"
+}
+
+# Node.js finds packages only beside a script, so the scripts run from a copy.
+install_node_tools() {
+    mkdir -p "$work/node"
+    cp "$source"/node/* "$work/node/"
+    (cd "$work/node" && npm install --silent --no-audit --no-fund --ignore-scripts)
 }
 
 # Unpacks Debian's package. Installing it would start a server.
