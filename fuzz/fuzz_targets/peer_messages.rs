@@ -50,6 +50,11 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
         if let Ok(fault) = Fault::decode(&bytes) {
             assert_eq!(Fault::decode(&fault.to_vec()), Ok(fault));
         }
+        if let Ok(request) = ringwood_redis::pubsub::Request::decode(&bytes) {
+            let mut broker = ringwood_redis::pubsub::Broker::new(1, 1 << 20);
+            let (response, _) = broker.on_request(std::time::Duration::ZERO, 2, request);
+            assert_eq!(Encoded::decode(&response.to_vec()), Ok(response));
+        }
         ringwood_node::fuzz::strong_frame(&bytes);
         ringwood_node::fuzz::large_value(&bytes);
         ringwood_node::fuzz::recovery_plan(&bytes);

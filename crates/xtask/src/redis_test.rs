@@ -8,6 +8,7 @@
 mod compare;
 mod everyday;
 mod generate;
+mod pubsub;
 pub(crate) mod round_trip;
 mod scripts;
 mod sizes;
@@ -110,6 +111,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         theirs,
         history: Vec::new(),
     };
+    pubsub::check(address, comparison.theirs.server_address()?)?;
     scripts::check(&mut comparison.ours, &mut comparison.theirs)?;
     let seed = arguments.seed;
     let random = Generator::new(seed, arguments.shards > 1);

@@ -7,6 +7,7 @@ mod databases;
 mod eventual;
 mod memory;
 mod operations;
+mod pubsub;
 mod scripts;
 mod sharded;
 mod sizes;
@@ -125,7 +126,7 @@ impl Redis {
                     self.0.read_exact(&mut bytes).await.unwrap();
                     String::from_utf8_lossy(&bytes[..len]).into_owned()
                 }
-                ("*" | "~", Ok(len)) => format!("[{}]", self.read_many(len).await),
+                ("*" | "~" | ">", Ok(len)) => format!("[{}]", self.read_many(len).await),
                 ("%", Ok(len)) => format!("{{{}}}", self.read_many(2 * len).await),
                 ("$" | "*" | "_", _) => "nil".to_owned(),
                 _ => text.to_owned(),

@@ -46,10 +46,15 @@ fn play([subscriber, other]: &mut [Connection; 2], line: &str) -> Result<Vec<Val
 fn exchange(client: &mut Connection, line: &str) -> Result<Vec<Value>> {
     let ping = format!("ping {END}");
     let commands = line.split_terminator("; ").chain([&*ping]);
-    let commands: Vec<Vec<String>> = commands.map(|command| command.split(' ').map(str::to_owned).collect()).collect();
+    let commands: Vec<Vec<String>> = commands
+        .map(|command| command.split(' ').map(str::to_owned).collect())
+        .collect();
     let mut values = client.pipeline(&commands)?;
     let end = Value::Bulk(END.into());
-    while !values.last().is_some_and(|value| value.leaves().contains(&end)) {
+    while !values
+        .last()
+        .is_some_and(|value| value.leaves().contains(&end))
+    {
         values.push(client.read()?);
     }
     Ok(values)

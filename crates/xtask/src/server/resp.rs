@@ -97,7 +97,12 @@ impl Connection {
         commands.iter().map(reply).collect()
     }
 
-    fn read(&mut self) -> Result<Value> {
+    pub(crate) fn server_address(&self) -> Result<SocketAddr> {
+        Ok(self.0.get_ref().peer_addr()?)
+    }
+
+    /// Reads the next reply or message.
+    pub(crate) fn read(&mut self) -> Result<Value> {
         let mut line = Vec::new();
         self.0.read_until(b'\n', &mut line)?;
         let [marker, text @ .., b'\r', b'\n'] = &line[..] else {
@@ -111,7 +116,7 @@ impl Connection {
                 bytes.truncate(len);
                 Value::Bulk(bytes)
             }
-            (b'*' | b'~' | b'%', Ok(len)) => {
+            (b'*' | b'~' | b'%' | b'>', Ok(len)) => {
                 let len = if *marker == b'%' { 2 * len } else { len };
                 Value::List(
                     *marker,

@@ -19,17 +19,30 @@ async fn subscription_holds_on_another_node_once_it_is_acknowledged() {
     let mut listener = Redis::connect(two.resp_address).await;
     for round in 0..20 {
         let channel = format!("c{round}");
-        assert_eq!(listener.call(&format!("SUBSCRIBE {channel}")).await, format!("[subscribe {channel} 1]"));
+        assert_eq!(
+            listener.call(&format!("SUBSCRIBE {channel}")).await,
+            format!("[subscribe {channel} 1]")
+        );
         for number in 0..3 {
             publisher.call(&format!("PUBLISH {channel} {number}")).await;
         }
         for number in 0..3 {
-            assert_eq!(listener.reply().await, format!("[message {channel} {number}]"));
+            assert_eq!(
+                listener.reply().await,
+                format!("[message {channel} {number}]")
+            );
         }
-        assert_eq!(listener.call("UNSUBSCRIBE").await, format!("[unsubscribe {channel} 0]"));
+        assert_eq!(
+            listener.call("UNSUBSCRIBE").await,
+            format!("[unsubscribe {channel} 0]")
+        );
     }
     listener.call("SSUBSCRIBE s").await;
-    let exchanges = [("PUBSUB CHANNELS", "[]"), ("PUBSUB SHARDNUMSUB s", "[s 1]"), ("SPUBLISH s m", "1")];
+    let exchanges = [
+        ("PUBSUB CHANNELS", "[]"),
+        ("PUBSUB SHARDNUMSUB s", "[s 1]"),
+        ("SPUBLISH s m", "1"),
+    ];
     publisher.expect(&exchanges).await;
     assert_eq!(listener.reply().await, "[smessage s m]");
 }
@@ -51,14 +64,22 @@ async fn message_of_a_transaction_goes_out_once_and_only_after_a_commit() {
         ("PUBLISH c queued", "QUEUED"),
         ("GET k", "QUEUED"),
         ("EXEC", &format!("[nil 1 {large}]")),
-        (&format!("PUBLISH {} m", &large[..5000]), "-ERR a channel or pattern can have"),
+        (
+            &format!("PUBLISH {} m", &large[..5000]),
+            "-ERR a channel or pattern can have",
+        ),
         ("MULTI", "OK"),
         ("SUBSCRIBE c", "-ERR Command not allowed"),
     ];
     redis.expect(&exchanges).await;
     assert_eq!(listener.reply().await, "[message c script]");
     assert_eq!(listener.reply().await, "[message c queued]");
-    let exchanges = [("PING", "[pong ]"), ("GET k", "-ERR Can't execute 'get'"), ("RESET", "RESET"), ("PUBLISH c m", "0")];
+    let exchanges = [
+        ("PING", "[pong ]"),
+        ("GET k", "-ERR Can't execute 'get'"),
+        ("RESET", "RESET"),
+        ("PUBLISH c m", "0"),
+    ];
     listener.expect(&exchanges).await;
 }
 
@@ -66,11 +87,20 @@ async fn message_of_a_transaction_goes_out_once_and_only_after_a_commit() {
 async fn keyspace_events_cover_several_shards_and_expiry() {
     let (server, mut redis) = start(config()).await;
     let namespace = json!({"name": "redis", "policy": {"mode": "strong", "shards": 8}});
-    Client::connect(server.address).await.create_namespace(&namespace).await;
+    Client::connect(server.address)
+        .await
+        .create_namespace(&namespace)
+        .await;
     let exchanges = [
-        ("CONFIG SET notify-keyspace-events Kq", "-ERR CONFIG SET failed"),
+        (
+            "CONFIG SET notify-keyspace-events Kq",
+            "-ERR CONFIG SET failed",
+        ),
         ("CONFIG SET notify-keyspace-events KA", "OK"),
-        ("CONFIG GET notify-keyspace-events", "[notify-keyspace-events AK]"),
+        (
+            "CONFIG GET notify-keyspace-events",
+            "[notify-keyspace-events AK]",
+        ),
     ];
     redis.expect(&exchanges).await;
     let mut listener = subscriber(server.resp_address, "subscribe __keyspace@0__:a").await;
@@ -85,10 +115,19 @@ async fn keyspace_events_cover_several_shards_and_expiry() {
     ] {
         redis.call(command).await;
         for event in events.split_whitespace() {
-            assert_eq!(listener.reply().await, format!("[message __keyspace@0__:a {event}]"), "{command}");
+            assert_eq!(
+                listener.reply().await,
+                format!("[message __keyspace@0__:a {event}]"),
+                "{command}"
+            );
         }
     }
-    redis.expect(&[("CONFIG SET notify-keyspace-events Kx", "OK"), ("PEXPIRE a 50", "1")]).await;
+    redis
+        .expect(&[
+            ("CONFIG SET notify-keyspace-events Kx", "OK"),
+            ("PEXPIRE a 50", "1"),
+        ])
+        .await;
     assert_eq!(listener.reply().await, "[message __keyspace@0__:a expired]");
 }
 
@@ -108,7 +147,10 @@ async fn subscriber_that_does_not_read_is_disconnected() {
             break;
         }
     }
-    until_metric(server.address, "ringwood_pubsub_buffered_bytes", |len| len == 0).await;
+    until_metric(server.address, "ringwood_pubsub_buffered_bytes", |len| {
+        len == 0
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -122,15 +164,28 @@ async fn blocked_client_gets_messages_and_can_be_unblocked_and_killed() {
         let unblock = format!("CLIENT UNBLOCK {id} {reason}");
         assert_eq!(redis.call(&unblock).await, "0");
         other.write(encode("BLPOP jobs 0")).await;
-        until_metric(server.address, "ringwood_resp_connections_blocked", |count| count == 1).await;
+        until_metric(
+            server.address,
+            "ringwood_resp_connections_blocked",
+            |count| count == 1,
+        )
+        .await;
         assert_eq!(redis.call("PUBLISH c m").await, "1");
         assert_eq!(other.reply().await, "[message c m]");
         assert_eq!(redis.call(&unblock).await, "1");
         assert!(other.reply().await.starts_with(reply));
     }
-    redis.expect(&[("CLIENT KILL TYPE normal", "0"), ("CLIENT KILL TYPE pubsub", "1")]).await;
+    redis
+        .expect(&[
+            ("CLIENT KILL TYPE normal", "0"),
+            ("CLIENT KILL TYPE pubsub", "1"),
+        ])
+        .await;
     assert_eq!(other.reply().await, "closed");
-    until_metric(server.address, "ringwood_pubsub_subscribers", |count| count == 0).await;
+    until_metric(server.address, "ringwood_pubsub_subscribers", |count| {
+        count == 0
+    })
+    .await;
     assert_eq!(redis.call("CLIENT KILL TYPE normal SKIPME no").await, "1");
     assert_eq!(redis.reply().await, "closed");
 }

@@ -24,6 +24,8 @@ use crate::error::{Result, ServiceError};
 
 /// A connection looks for requests again after it has sent about this many bytes of messages.
 const PORTION_LEN: usize = 64 << 10;
+/// Bounds the time for which one command locks the hub.
+const NAMES_MAX: usize = 65_536;
 /// The estimated memory of a subscription apart from its name.
 const SUBSCRIPTION_OVERHEAD: usize = 256;
 
@@ -156,6 +158,9 @@ impl Connection<'_> {
         let (principal, args) = (context.principal(), &command.args()[1..]);
         let realm = notify::realm_of(self.session.database().namespace(), principal);
         let result = match command.spec().id {
+            _ if args.len() > NAMES_MAX => Err(ErrorReply::new(format!(
+                "ERR a command can name at most {NAMES_MAX} channels or patterns"
+            ))),
             Id::Config => Box::pin(self.set_events(context, &args[2])).await,
             Id::PubSub => self.query(principal, &realm, args).await,
             Id::Publish | Id::SPublish => self.publish(realm, command).await,
