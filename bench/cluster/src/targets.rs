@@ -78,7 +78,7 @@ pub(crate) struct Arguments {
     /// A Kvrocks server to include in the Redis loads.
     #[arg(long)]
     kvrocks: Option<PathBuf>,
-    /// A directory in which `npm install bullmq` has run. It adds jobs to `redis-applications`.
+    /// A directory in which `npm install bullmq ioredis` has run. It adds jobs to `redis-applications`.
     #[arg(long)]
     bullmq: Option<PathBuf>,
 }
