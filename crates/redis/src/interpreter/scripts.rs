@@ -224,7 +224,16 @@ impl Commands<'_, '_> {
     }
 
     fn attempt(&self, args: &[Bytes]) -> Outcome {
-        Ok(attempt(self.db, args, 0, OUTPUT_LEN_MAX)?)
+        // The reply and the published messages count as memory. More room for the client would not help.
+        let limits = Limits::from(self.caller.limits);
+        match attempt(self.db, args, 0, limits.memory) {
+            Err(Halt::Failed(Error::OverLimit {
+                limit: Limit::ReplyRoom { .. },
+            })) => Err(Failure::Halt(
+                Error::invalid(limits.explain(&Stop::Memory)).into(),
+            )),
+            result => Ok(result?),
+        }
     }
 
     /// Returns keys in the order of a hash, which is also the cursor. It needs no state between runs,

@@ -232,6 +232,7 @@ fn lua_3_memory_is_limited_in_libraries_and_replies() {
         "pcall(cmsgpack.pack, t)",
         "redis.pcall('del', unpack(t))",
         "return t",
+        "for i = 1, 99 do redis.pcall('publish', 'c', s) end",
     ] {
         let reply = client.eval(&format!(
             "local s, t = ('x'):rep(5e4), {{}} for i = 1, 99 do t[i] = s end {source}"
