@@ -21,7 +21,7 @@ impl<R: Rows> Collection<R> {
     /// Has the effect of [adding](Self::add) each of `elements` to this collection, which is empty.
     pub(crate) fn fill(&mut self, elements: &[Element]) -> Result<(), R::Error> {
         let (mut members, mut scores) = (TreeBuilder::default(), TreeBuilder::default());
-        let mut sorted = Vec::new();
+        let mut sorted: Vec<(u32, &Element)> = Vec::new();
         if self.shape == Shape::List {
             for element in elements {
                 members.push(&[], &[], &self.pages.store(element.member.clone())?);

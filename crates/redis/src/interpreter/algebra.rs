@@ -173,7 +173,7 @@ impl Combination<'_> {
     }
 
     fn unite(&mut self) -> Outcome<Vec<Element>> {
-        let mut all = Vec::new();
+        let mut all: Vec<((u32, Bytes), f64)> = Vec::new();
         for (input, weight) in &mut self.inputs {
             let shape = input.shape();
             all.extend(input.all_by_hash()?.into_iter().map(|element| {

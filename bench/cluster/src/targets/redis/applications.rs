@@ -45,7 +45,7 @@ pub(super) fn measure(arguments: &Arguments, servers: &[Server]) -> Result<Vec<R
         ("lpush", "lpush list job:__rand_int__"),
         ("zadd", "zadd scores __rand_int__ member:__rand_int__"),
         ("xadd", "xadd stream * field __rand_int__"),
-        ("rate-limiter", &limiter),
+        ("rate-limiter", limiter.as_str()),
     ] {
         rows.extend(arguments.compare_load(Load::new(name, command, arguments.keys), servers)?);
     }
