@@ -1,10 +1,13 @@
 //! `DUMP` and `RESTORE`.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
+use ringwood_strong::program::ROW_WORK;
 
 use super::db::{Db, Expiry, Failure, Outcome, fail};
 use super::streams;
-use crate::collection::Shape;
+use crate::collection::{Element, Shape};
 use crate::command::args::{self, Options, SYNTAX};
 use crate::rdb::{self, Encoder, Item};
 use crate::resp::{ErrorReply, Reply};
@@ -82,12 +85,19 @@ fn store(db: &Db<'_>, key: &Bytes, payload: &[u8]) -> Outcome<()> {
     match (string, collection) {
         (Some(value), _) => db.set_string(key, value, Expiry::Never),
         (_, Some((shape, elements))) => {
-            let are_distinct = Reply::count(elements.len()) == db.replace(key, shape, elements)?;
-            are_distinct.then_some(()).ok_or(BAD_FORMAT.into())
+            db.spend(elements.len().saturating_mul(ROW_WORK))?;
+            if shape != Shape::List && has_repeated_member(&elements) {
+                return Err(BAD_FORMAT.into());
+            }
+            db.replace(key, shape, elements).map(drop)
         }
         _ if records.is_empty() => Err(BAD_FORMAT.into()),
         _ => streams::replace(db, key, records),
     }
+}
+
+fn has_repeated_member(elements: &[Element]) -> bool {
+    BTreeSet::from_iter(elements.iter().map(|one| &one.member[..])).len() < elements.len()
 }
 
 impl From<rdb::Error> for Failure {

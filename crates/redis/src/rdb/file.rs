@@ -63,7 +63,7 @@ pub fn read_file<E: From<Error>>(
     let mut input = Input::new(&mut reader, u64::MAX);
     let (version, mut key) = (version_of(&input.array()?)?, Key::default());
     loop {
-        match input.array()? {
+        match input.array::<1>()? {
             [END] => break,
             [DATABASE] => key.database = input.length()?,
             [EXPIRY] => key.expires_at = Some(input.time()?.unwrap_or(0)),
@@ -75,7 +75,7 @@ pub fn read_file<E: From<Error>>(
             [DATABASE_SIZES] => _ = (input.length()?, input.length()?),
             [SLOT_SIZES] => _ = (input.length()?, input.length()?, input.length()?),
             [PROPERTY] => _ = (input.string()?, input.string()?),
-            [opcode @ 0x80..] => return Err(Error::UnknownType(opcode, input.offset).into()),
+            [opcode @ 0x80..=0xff] => return Err(Error::UnknownType(opcode, input.offset).into()),
             [code] => {
                 key.name = input.string()?;
                 value::read(&mut input, code, version, &mut |item| {

@@ -53,7 +53,7 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn string(&mut self) -> Result<Bytes, Error> {
-        Ok(match self.array()? {
+        Ok(match self.array::<1>()? {
             [0xc0] => i8::from_le_bytes(self.array()?).to_string().into(),
             [0xc1] => i16::from_le_bytes(self.array()?).to_string().into(),
             [0xc2] => i32::from_le_bytes(self.array()?).to_string().into(),

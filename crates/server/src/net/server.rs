@@ -83,7 +83,9 @@ impl BoundListener {
         (app.allow_from, app.trusted_proxies) = (config.allow_from.clone(), config.trusted_proxies);
         app.service.tracer().configure(config.tracing);
         if let Some(address) = resp_address {
-            app.service.redis().set_address(address);
+            app.service
+                .redis()
+                .set_listener(address, app.limits.connections);
         }
         if let Some(log) = config.audit {
             app.service.set_audit_log(log);

@@ -39,7 +39,7 @@ mod stream_wait;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use crate::admission::{Budget, Waiters};
 use crate::backend::Backend;
@@ -60,6 +60,7 @@ pub(crate) struct RedisState {
     scripts: scripts::Cache,
     /// The serial number of the first entry of the slow log that `LATENCY` shows.
     latency_from: AtomicU64,
+    clients_max: AtomicUsize,
     controls: control::Controls,
     expiries: notify::expiry::Expiries,
 }
@@ -105,8 +106,9 @@ impl<'a> Redis<'a> {
         )
     }
 
-    /// Records the address of the listener. Only the first call has an effect.
-    pub fn set_address(self, address: SocketAddr) {
+    /// Records the address of the listener and its connection limit. Call it once.
+    pub fn set_listener(self, address: SocketAddr, clients_max: usize) {
+        self.state.clients_max.store(clients_max, Relaxed);
         let _ = self.backend.replication.redis.address.set(address);
     }
 

@@ -148,7 +148,7 @@ fn interleave(column: u64, row: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use ringwood_env::{Random, SeededRandom};
+    use ringwood_env::SeededRandom;
 
     use super::*;
 

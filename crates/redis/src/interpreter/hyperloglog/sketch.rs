@@ -113,7 +113,7 @@ impl Sketch {
         let mut out = SPARSE_HEADER.to_vec();
         for run in self.0.chunk_by(u8::eq) {
             match (run[0], u16::try_from(run.len() - 1).ok()?.to_be_bytes()) {
-                (0, [0, more @ ..64]) => out.push(more),
+                (0, [0, more @ 0..64]) => out.push(more),
                 (0, [high, low]) => out.extend([0x40 | high, low]),
                 (value @ ..=32, _) => {
                     for part in run.chunks(4) {
@@ -143,7 +143,7 @@ fn murmur64a(bytes: &[u8]) -> u64 {
         hash = multiply(
             hash ^ tail
                 .iter()
-                .rfold(0, |word, &byte| word << 8 | u64::from(byte)),
+                .rfold(0_u64, |word, &byte| word << 8 | u64::from(byte)),
         );
     }
     fold(multiply(fold(hash)))

@@ -4,6 +4,7 @@
 //! a command follows from its row. A command whose keys are not known needs the whole database.
 
 use std::cell::Cell;
+use std::sync::atomic::Ordering::Relaxed;
 
 use ringwood_api::error::Code;
 use ringwood_env::UnixMillis;
@@ -267,7 +268,7 @@ impl Host for ClientView<'_> {
             quota: policy.and_then(|policy| policy.bytes_max).unwrap_or(0),
             evicts: policy.is_some_and(|policy| policy.cache_bytes().is_some()),
             confirmed_replicas: voters.unwrap_or(0) / 2,
-            clients_max: backend.admission.limits.connections,
+            clients_max: self.redis.state.clients_max.load(Relaxed),
             process_id: std::process::id(),
             uptime_seconds: self.now().saturating_sub(backend.started_at()) / 1000,
             value_len_max: backend.admission.limits.value_len,

@@ -29,7 +29,7 @@ pub(super) async fn run(
     mut facts: ServerFacts,
 ) -> Reply {
     let (backend, principal) = (redis.backend, context.principal());
-    let mut sizes = Vec::new();
+    let mut sizes = Vec::<DatabaseSize>::new();
     if session::info_lists_databases(sections) && principal.prefix_scope().is_none() {
         let context = RequestContext {
             deadline: Deadline::after(TIMEOUT),
