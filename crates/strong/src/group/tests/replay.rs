@@ -88,11 +88,13 @@ pub(super) fn log_3_entries_outlive_the_history_until_the_state_is_flushed() {
 fn log_3_replay_starts_after_a_period_without_history() {
     let mut cluster = Cluster::new(1, 1, 1);
     for (history, key) in [(1, "a"), (0, "b"), (0, "c"), (0, "d"), (0, "e"), (300, "f")] {
-        cluster.process(0).store.db.flush().unwrap();
         cluster.history = history * SECOND;
         cluster.retarget(&[0]);
+        cluster.run_for(3 * SECOND);
+        // No trim may come between the flush and the write, or no stale sample would remain.
+        cluster.process(0).store.db.flush().unwrap();
         revision_of(cluster.call_leader(put(key, "1")));
-        cluster.run_for(11 * SECOND);
+        cluster.run_for(31 * SECOND);
     }
     cut_power(&mut cluster);
     for key in ["a", "b", "c", "d", "e", "f"] {
