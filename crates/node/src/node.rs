@@ -11,7 +11,7 @@ mod idle;
 mod intent_state;
 pub(crate) mod maintenance;
 pub(crate) mod namespace_admin;
-mod open;
+pub(crate) mod open;
 pub(crate) mod placement;
 pub(crate) mod read_rounds;
 mod region_routes;

@@ -250,16 +250,16 @@ impl Repair {
             false => UserKeys::read(options.clone()).unwrap_or_default(),
         };
         let has_losses = !report.lost.is_empty() || report.manifest_rebuilt;
-        let shards = has_losses.then(|| mark_lost_shards(&options)).transpose();
+        let shards = mark_lost_shards(&options, has_losses);
         let mut described = describe_repair(&report, &names);
         match &shards {
-            Ok(lost) => described["lost_shards"] = json!(lost.clone().unwrap_or_default()),
+            Ok(lost) => described["lost_shards"] = json!(lost),
             Err(_) => described["status"] = "unusable".into(),
         }
         output::show(format, &described, repair_rows)?;
         let noted = has_losses.then(|| Self::note_losses(&options, format));
         // A lost identity is reported first, because it explains any later error.
-        let has_all_shards = shards?.is_none_or(|lost| lost.is_empty());
+        let has_all_shards = shards?.is_empty();
         noted.transpose()?;
         Ok(if report.lost.is_empty() && has_all_shards {
             Outcome::Done

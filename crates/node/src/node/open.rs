@@ -203,7 +203,11 @@ fn check_keyspaces(db: &Db, path: &Path) -> Result<(), OpenError> {
     })
 }
 
-fn open_keyspace(db: &Db, name: &str, options: KeyspaceOptions) -> Result<Keyspace, OpenError> {
+pub(crate) fn open_keyspace(
+    db: &Db,
+    name: &str,
+    options: KeyspaceOptions,
+) -> Result<Keyspace, OpenError> {
     match db.keyspace(name) {
         Err(Error::NoSuchKeyspace { .. }) => Ok(db.create_keyspace(name, options)?),
         other => Ok(other?),
@@ -226,7 +230,8 @@ fn load_or_create_identity(
     {
         return Ok(identity);
     }
-    if !is_empty(system)? || !is_empty(data)? {
+    let has_shards = db.keyspace(STATE_KEYSPACE).is_ok() || db.keyspace(LOG_KEYSPACE).is_ok();
+    if has_shards || !is_empty(system)? || !is_empty(data)? {
         return Err(OpenError::LostIdentity {
             path: path.to_owned(),
         });

@@ -5,14 +5,15 @@
 //! a shard. A shard without it is marked as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::ops::Bound::Unbounded;
 use std::path::Path;
 
 use bytes::Bytes;
-use ringwood_lsm::{Db, Error, Keyspace, Options, ReadOptions};
+use ringwood_lsm::{Db, Keyspace, Options, ReadOptions};
 use ringwood_protocol::topology::{GroupId, GroupMember, NodeState};
 use ringwood_strong::format::STATE_KEYSPACE;
-use ringwood_strong::log::{CopyRecord, LOG_KEYSPACE, Store};
+use ringwood_strong::log::{CopyRecord, LOG_KEYSPACE, Store, keyspace_options};
 use ringwood_types::object::{Kind, Object};
 use ringwood_types::{NamespaceId, PartitionCount};
 
@@ -21,27 +22,37 @@ use crate::error::OpenError;
 use crate::identity::Identity;
 use crate::metadata::Metadata;
 use crate::namespace::{ConflictPolicy, Mode, Policy, owner_id};
+use crate::node::open::open_keyspace;
 use crate::node::{DATA, SYSTEM};
 use crate::offline::reset_clock::expiry_filters;
 use crate::storage::catalog::Catalog;
 use crate::storage::split;
 
-/// Checks a store in which a repair has lost data. On a node without peers, durably marks each shard
-/// whose record is gone. Returns the numbers of all lost shards by the name of their namespace.
+/// Checks a store after a repair. If the repair `has_losses` and the node has no peers, durably marks
+/// each shard whose record is gone. Returns the numbers of all marked shards by the name of their
+/// namespace, including those of earlier repairs.
 ///
 /// # Errors
 /// [`OpenError::LostIdentity`] if the node cannot start, or a failure to open or write the store.
-pub fn mark_lost_shards(engine: &Options) -> Result<BTreeMap<String, Vec<u16>>, OpenError> {
+pub fn mark_lost_shards(
+    engine: &Options,
+    has_losses: bool,
+) -> Result<BTreeMap<String, Vec<u16>>, OpenError> {
     let db = Db::open(Options {
         create: false,
         expiry_filters: expiry_filters(),
         ..engine.clone()
     })?;
-    let lost = match (db.keyspace(SYSTEM), db.keyspace(DATA)) {
+    // A rebuilt manifest lists only the keyspaces that still have data, so any of them can be missing.
+    let has = |name| db.keyspace(name).is_ok();
+    let is_node = [DATA, STATE_KEYSPACE, LOG_KEYSPACE].into_iter().any(has);
+    let lost = match db.keyspace(SYSTEM) {
+        Ok(system) if is_node || Catalog::exists(&system)? => {
+            mark_shards(&db, system, &engine.path, has_losses)
+        }
+        Err(_) if is_node && has_losses => Err(lost_identity(&engine.path)),
         // The store belongs to another application.
-        (_, Err(Error::NoSuchKeyspace { .. })) => Ok(BTreeMap::new()),
-        (Ok(system), _) => mark_shards(&db, system, &engine.path),
-        (Err(_), _) => Err(lost_identity(&engine.path)),
+        _ => Ok(BTreeMap::new()),
     };
     db.close()?;
     lost
@@ -51,6 +62,7 @@ fn mark_shards(
     db: &Db,
     system: Keyspace,
     path: &Path,
+    has_losses: bool,
 ) -> Result<BTreeMap<String, Vec<u16>>, OpenError> {
     let (identity, catalog) = load_identity(&system, path)?.ok_or_else(|| lost_identity(path))?;
     let topology = Metadata::replay(system)?;
@@ -58,23 +70,40 @@ fn mark_shards(
         (all.nodes()).any(|one| one.id != identity.node && one.state != NodeState::Removed)
     });
     let mut lost = BTreeMap::<String, Vec<u16>>::new();
-    let Some((store, copies)) = open_shards(db)?.filter(|_| !has_peers) else {
+    let mut namespaces = catalog.list();
+    namespaces.retain(|one| one.policy().is_strong());
+    if has_peers || namespaces.is_empty() {
+        return Ok(lost);
+    }
+    if has_losses {
+        open_keyspace(db, STATE_KEYSPACE, NodeConfig::new(path).data)?;
+        open_keyspace(db, LOG_KEYSPACE, keyspace_options())?;
+    }
+    let Some((store, copies)) = open_shards(db)? else {
         return Ok(lost);
     };
+    let failed = |error: &dyn Display| OpenError::LostShard {
+        why: error.to_string(),
+    };
+    let mut marked = store.copies().map_err(|error| failed(&error))?;
+    marked.retain(CopyRecord::is_lost);
     let present: BTreeSet<GroupId> = copies.iter().map(|copy| copy.group).collect();
     let me = GroupMember {
         node: identity.node,
         disk: identity.incarnation,
     };
-    for one in (catalog.list().into_iter()).filter(|one| one.policy().is_strong()) {
+    for one in namespaces {
         let namespace = one.id();
         let groups = (0..one.policy().shard_count()).map(|shard| GroupId { namespace, shard });
         for id in groups.filter(|id| !present.contains(id)) {
-            let group = topology.as_ref().and_then(|all| all.groups().get(id));
-            let generation = group.map_or(one.generation, |group| group.generation);
-            (store.mark_lost(id, generation, me)).map_err(|error| OpenError::LostShard {
-                why: error.to_string(),
-            })?;
+            if !marked.iter().any(|copy| copy.group == id) {
+                if !has_losses {
+                    continue;
+                }
+                let group = topology.as_ref().and_then(|all| all.groups().get(id));
+                let generation = group.map_or(one.generation, |group| group.generation);
+                (store.mark_lost(id, generation, me)).map_err(|error| failed(&error))?;
+            }
             lost.entry(one.name().to_owned())
                 .or_default()
                 .push(id.shard);

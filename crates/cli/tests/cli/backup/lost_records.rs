@@ -9,6 +9,15 @@ use crate::support::{Ran, Server, ringwood, run};
 
 /// Copies the directory `data` to `copy` without the tables of `keyspace`, and repairs the copy.
 fn repair_without(site: &Site, node: Server, keyspace: &str) -> Ran {
+    copy_without(site, node, keyspace);
+    repair(site)
+}
+
+fn repair(site: &Site) -> Ran {
+    run(ringwood(&["repair"]).arg(site.path("copy")))
+}
+
+fn copy_without(site: &Site, node: Server, keyspace: &str) {
     assert_eq!(node.stop(), Some(0));
     let (data, copy) = (site.path("data"), site.path("copy"));
     assert_eq!(run(ringwood(&["checkpoint"]).args([&data, &copy])).code, 0);
@@ -21,7 +30,36 @@ fn repair_without(site: &Site, node: Server, keyspace: &str) -> Ran {
             fs::remove_file(path).unwrap();
         }
     }
-    run(ringwood(&["repair"]).arg(copy))
+}
+
+#[test]
+fn node_with_only_strong_data_does_not_start_without_its_identity() {
+    let site = Site::new();
+    let node = site.node("data");
+    site.run(&node, "namespace create s --mode strong");
+    site.run(&node, "-n s put k v");
+    repair_without(&site, node, "system").assert_stderr("backup rescue");
+    repair(&site).assert_stderr("backup rescue");
+    let mut start = ringwood(&["dev", "--listen", "127.0.0.1:0", "--data-dir"]);
+    run(start.arg(site.path("copy"))).assert_stderr("backup rescue");
+}
+
+#[test]
+fn every_repair_reports_the_shards_that_a_rebuilt_manifest_has_lost() {
+    let site = Site::new();
+    let node = site.node("data");
+    site.run(&node, "namespace create s --mode strong");
+    site.run(&node, "-n s put k v");
+    copy_without(&site, node, "strong-log");
+    for entry in fs::read_dir(site.path("copy")).unwrap() {
+        let entry = entry.unwrap();
+        if entry.file_name().to_string_lossy().starts_with("MANIFEST") {
+            fs::remove_file(entry.path()).unwrap();
+        }
+    }
+    for ran in [repair(&site), repair(&site)] {
+        assert!(ran.code == 6 && ran.out.contains("s: 0"), "{ran:?}");
+    }
 }
 
 #[test]
