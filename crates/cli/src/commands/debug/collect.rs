@@ -42,7 +42,7 @@ const OF_NODE: &[(&str, &str)] = &[
         "/v1/cluster/slow-requests?limit=1000&node=NODE",
     ),
 ];
-const NODES_AT_ONCE: usize = 8;
+const ITEMS_AT_ONCE: usize = 8;
 /// A node name may be any text, so these bytes are escaped in the name of its folder.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
@@ -72,11 +72,14 @@ pub(super) fn all(client: &Client, timeout: Duration) -> Result<Reports> {
     match client.admin().nodes().wait() {
         Ok(mut members) => {
             members.nodes.retain(|node| node.state != "removed");
-            reports.fetch(&client, "cluster", OF_CLUSTER, "");
-            reports.add("cluster/namespaces.json".to_owned(), namespaces(&client));
-            reports.extend(in_parallel(&members.nodes, |node| {
-                of_node(&node.name, connect(&client, &named, node, timeout))
-            }));
+            let fetch =
+                |node: &NodeRow| of_node(&node.name, connect(&client, &named, node, timeout));
+            thread::scope(|scope| {
+                let nodes = scope.spawn(|| in_parallel(&members.nodes, fetch));
+                reports.fetch(&client, "cluster", OF_CLUSTER, "");
+                reports.add("cluster/namespaces.json".to_owned(), namespaces(&client));
+                reports.extend(nodes.join().expect("a request does not panic"));
+            });
         }
         Err(error) if error.is(Code::Unauthorized) || error.is(Code::Forbidden) => {
             return Err(error);
@@ -149,11 +152,9 @@ fn namespaces(client: &Client) -> Result<String> {
 
 impl Reports {
     fn fetch(&mut self, client: &Client, folder: &str, routes: &[(&str, &str)], node: &str) {
-        for (file, route) in routes {
-            self.add(
-                format!("{folder}/{file}"),
-                client.get_text(&route.replace("NODE", node)).wait(),
-            );
+        let get = |(_, route): &(&str, &str)| client.get_text(&route.replace("NODE", node)).wait();
+        for ((file, _), report) in routes.iter().zip(in_parallel(routes, get)) {
+            self.add(format!("{folder}/{file}"), report);
         }
     }
 
@@ -176,10 +177,10 @@ impl Reports {
     }
 }
 
-/// Works on several nodes at once, so that the timeouts of frozen ones overlap.
+/// Works on several nodes or routes at once, so that their timeouts overlap.
 fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let (mut results, work) = (Vec::new(), &work);
-    for group in items.chunks(NODES_AT_ONCE) {
+    for group in items.chunks(ITEMS_AT_ONCE) {
         thread::scope(|scope| {
             let threads = Vec::from_iter(group.iter().map(|item| scope.spawn(move || work(item))));
             results.extend(
