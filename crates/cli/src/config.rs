@@ -83,6 +83,8 @@ const MEMTABLE_LEN_MAX: usize = 256 << 20;
 pub(crate) struct Config {
     pub(crate) node: NodeConfig,
     pub(crate) server: ServerConfig,
+    /// The memory for the data of running Redis commands, in bytes.
+    pub(crate) command_bytes: usize,
     /// `None` for a standalone node.
     pub(crate) member: Option<MemberConfig>,
     /// The audit log, which the server opens when it starts.
@@ -384,6 +386,7 @@ impl Loaded {
         server.limits.body_bytes = limits.body_bytes.len();
         server.limits.behind_bytes = (limits.body_bytes.len() / 2).max(4 << 20);
         server.limits.answer_bytes = limits.answer_bytes.len();
+        server.limits.http2_bytes = limits.http2_bytes.len();
         server.limits.request_timeout = limits.request_timeout.into();
         server.limits.idle_timeout = limits.idle_timeout.into();
         let mut warnings = [&self.ignored[..], &self.warnings[..]].concat();
@@ -392,6 +395,7 @@ impl Loaded {
         Ok(Config {
             node,
             server,
+            command_bytes: limits.command_bytes.len(),
             member: self.member(tls.peers, &mut warnings)?,
             tls_files: tls.files,
             audit: self.audit(&mut warnings)?,

@@ -7,3 +7,4 @@ pub mod program;
 pub mod remote;
 pub mod resp;
 pub mod session;
+pub mod working_memory;

@@ -35,6 +35,7 @@ mod generations;
 mod join;
 mod link;
 mod listener;
+mod queue_memory;
 mod reachability;
 mod relay;
 mod socket;

@@ -139,6 +139,7 @@ fn serve(
 ) -> Result<Outcome> {
     let started = Instant::now();
     memory::configure(config.node.engine.memory_budget);
+    ringwood_service::data::redis::WORKING_MEMORY.set_capacity(config.command_bytes);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;

@@ -13,7 +13,7 @@ use super::units::Bytes;
 const MIB: u64 = 1 << 20;
 /// The smallest default of a budget. It holds one batch of the default size.
 const BUDGET_MIN: u64 = 8 * MIB;
-/// The memory for connections, threads and queues, which does not shrink with the budgets.
+/// The memory for the executable, connections, threads and queues, which does not shrink with the budgets.
 const PROCESS_LEN: u64 = 96 * MIB;
 /// Version 1 reports a missing limit as a number near `i64::MAX`.
 const UNLIMITED: u64 = 1 << 62;
@@ -34,8 +34,7 @@ pub(super) fn memory_limit(root: &Path) -> Option<Bytes> {
 
 /// Returns the keys whose defaults are too large for `limit`, each with a smaller default.
 ///
-/// The budgets share what [`PROCESS_LEN`] leaves. With the engine's fragmentation they take about 72 %
-/// of it. The rest is for the buffers that are sized from them, and for the page cache.
+/// The budgets share what [`PROCESS_LEN`] leaves.
 pub(super) fn smaller_defaults(limit: Bytes) -> impl Iterator<Item = (&'static str, Bytes)> {
     let Raw {
         storage, limits, ..
@@ -45,6 +44,8 @@ pub(super) fn smaller_defaults(limit: Bytes) -> impl Iterator<Item = (&'static s
         ("storage.memory_budget", storage.memory_budget, 3),
         ("limits.body_bytes", limits.body_bytes, 1),
         ("limits.answer_bytes", limits.answer_bytes, 1),
+        ("limits.command_bytes", limits.command_bytes, 2),
+        ("limits.http2_bytes", limits.http2_bytes, 1),
     ];
     shares.into_iter().filter_map(move |(key, usual, eighths)| {
         let share = (shared / 8 * eighths / MIB * MIB).max(BUDGET_MIN);

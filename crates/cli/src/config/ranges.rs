@@ -78,6 +78,8 @@ pub(super) fn numbers(raw: &mut Raw) -> Vec<Number<'_>> {
         key("limits.requests", &mut l.requests, 1..=MILLION).clamps(POSITIVE),
         key("limits.body_bytes", &mut l.body_bytes, 64 * KIB..=4 * GIB).clamps(ANY),
         key("limits.answer_bytes", &mut l.answer_bytes, 64 * KIB..=4 * GIB),
+        key("limits.command_bytes", &mut l.command_bytes, 4 * MIB..=64 * GIB),
+        key("limits.http2_bytes", &mut l.http2_bytes, 64 * KIB..=4 * GIB),
         key("limits.request_timeout", &mut l.request_timeout, 100..=DAY).clamps(POSITIVE),
         key("limits.idle_timeout", &mut l.idle_timeout, SECOND..=DAY).clamps(POSITIVE),
     ]

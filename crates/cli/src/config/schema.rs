@@ -218,6 +218,12 @@ pub(crate) struct RawLimits {
     /// reserved for responses of up to 16 KiB. The default is at most 1/8 of the cgroup memory
     /// limit.
     pub(super) answer_bytes: Bytes,
+    /// Memory for the data that running Redis commands have read. A command that reads up to 4 MiB
+    /// needs none. The default is at most 1/4 of the cgroup memory limit.
+    pub(super) command_bytes: Bytes,
+    /// Memory for the buffers of HTTP/2 connections, at 64 KiB each. A further connection is closed
+    /// after one idle second. The default is at most 1/8 of the cgroup memory limit.
+    pub(super) http2_bytes: Bytes,
     /// Time from receiving a complete request to its response. In a cluster, a read that takes more
     /// than 20 s may miss a delete made in the meantime.
     pub(super) request_timeout: Span,
@@ -381,6 +387,8 @@ impl Default for RawLimits {
             requests: 4096,
             body_bytes: Bytes(128 << 20),
             answer_bytes: Bytes(128 << 20),
+            command_bytes: Bytes(1 << 30),
+            http2_bytes: Bytes(2 << 30),
             request_timeout: Span(10_000),
             idle_timeout: Span(300_000),
         }

@@ -14,6 +14,7 @@ use crate::collection::{Collection, Damaged, Element, Rows, Shape};
 use crate::command::End;
 use crate::command::args::WRONG_TYPE;
 use crate::resp::{ErrorReply, Reply};
+use crate::working_memory::Share;
 
 /// A pipeline stops after the command that reaches this part of the budget.
 const PIPELINE_BUDGET: usize = 8 << 20;
@@ -39,6 +40,7 @@ pub(super) enum Failure {
 pub(super) struct Db<'a> {
     store: RefCell<&'a mut dyn Store>,
     used: Cell<usize>,
+    memory: Share,
     unreported_work: Cell<usize>,
     draws: Cell<u64>,
 }
@@ -93,6 +95,7 @@ impl<'a> Db<'a> {
         Self {
             store: RefCell::new(store),
             used: Cell::new(0),
+            memory: Share::default(),
             unreported_work: Cell::new(0),
             draws: Cell::new(0),
         }
@@ -125,7 +128,10 @@ impl<'a> Db<'a> {
             return Err(Failure::Halt(Limit::ReadLen.into()));
         }
         self.used.set(used);
-        Ok(self.spend(bytes)?)
+        self.spend(bytes)?;
+        self.memory
+            .cover(used)
+            .map_err(|error| Failure::Halt(error.into()))
     }
 
     /// Counts `work` that is about to be done, so that a long program [leaves its lane](Store::spend).

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringwood_strong::model::{Check, Error, Record};
 
+use crate::working_memory::Share;
+
 /// The number of fetches from a collection that get only the wanted row. They cover the path to one
 /// element. Each later fetch asks for twice as many neighbouring rows as the one before.
 const SINGLE_FETCHES: u32 = 4;
@@ -18,6 +20,7 @@ const FACTS_LEN_MAX: usize = 64 << 20;
 pub struct Facts {
     pub(super) keys: BTreeMap<Bytes, Fetched>,
     len: usize,
+    memory: Share,
 }
 
 #[derive(Debug)]
@@ -102,7 +105,7 @@ impl Facts {
                 "the command would copy more than {} MiB between shards; keep its keys in one shard",
                 FACTS_LEN_MAX >> 20
             ))),
-            false => Ok(()),
+            false => self.memory.cover(self.len),
         }
     }
 }

@@ -28,6 +28,9 @@ pub struct Limits {
     /// Memory for the unsent responses of all connections. When it is used up, a request waits for
     /// [`Limits::answer_wait`] and then gets a 503, and scans return smaller pages.
     pub answer_bytes: usize,
+    /// Memory for the buffers of HTTP/2 connections. A further connection is closed soon after it
+    /// becomes idle.
+    pub http2_bytes: usize,
     /// Maximum number of reads that block on the disk at the same time.
     pub blocking_reads: usize,
     /// Maximum number of blocking reads that are running or queued. A further read gets a 503.
@@ -83,6 +86,7 @@ impl Default for Limits {
             requests: service.requests,
             body_bytes: 128 << 20,
             answer_bytes: 128 << 20,
+            http2_bytes: 2 << 30,
             blocking_reads: service.blocking_reads,
             blocking_queue: service.blocking_queue,
             behind_bytes: service.behind_bytes,

@@ -68,7 +68,10 @@ impl BoundListener {
     pub fn into_server(self, node: Node) -> Result<Server, BindError> {
         let (address, resp_address) = (self.address(), self.resp_address());
         let (listeners, hosts, config) = self.listen()?;
-        let responses = Arc::new(ResponseBudget::new(config.limits.answer_bytes));
+        let responses = Arc::new(
+            ResponseBudget::new(config.limits.answer_bytes)
+                .with_http2_buffers(config.limits.http2_bytes),
+        );
         let (stage, watched) = watch::channel(Stage::Serving);
         let acceptor = Acceptor::new(&config);
         let mut app = App::new(

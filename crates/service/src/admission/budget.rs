@@ -10,10 +10,12 @@
 //! - `growth-1`: bodies that may wait again hold at most half of the budget, and no body waits for
 //!   more than the other half.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::GaugeGuard;
@@ -24,6 +26,10 @@ pub struct Budget {
     bytes: Arc<Semaphore>,
     capacity: u32,
     waiting: AtomicUsize,
+    /// Held by the large waiter of [`Budget::take_in_turn`] that is next.
+    turn: Mutex<()>,
+    /// The number of those waiters that have been served.
+    turns: AtomicUsize,
 }
 
 /// Bytes reserved from a [`Budget`] until this value is dropped.
@@ -39,6 +45,8 @@ impl Budget {
             bytes: Arc::new(Semaphore::new(capacity as usize)),
             capacity,
             waiting: AtomicUsize::new(0),
+            turn: Mutex::new(()),
+            turns: AtomicUsize::new(0),
         }
     }
 
@@ -57,6 +65,33 @@ impl Budget {
         let _waiting = GaugeGuard::below(&self.waiting, usize::MAX);
         let taken = Arc::clone(&self.bytes).acquire_many_owned(self.clamp(len));
         timeout_at(until, taken).await.ok()?.ok().map(Reservation)
+    }
+
+    /// Like [`Budget::take`], but also gives up after a period of `patience` in which no large waiter
+    /// was served. Large waiters enter the queue one at a time, so small ones do not wait for them all.
+    pub(crate) async fn take_in_turn(
+        &self,
+        len: usize,
+        patience: Duration,
+        until: Instant,
+    ) -> Option<Reservation> {
+        let mut taking = pin!(async {
+            if len <= self.capacity() / 64 {
+                return self.take(len, until).await;
+            }
+            let _turn = timeout_at(until, self.turn.lock()).await.ok()?;
+            let taken = self.take(len, until).await?;
+            self.turns.fetch_add(1, Relaxed);
+            Some(taken)
+        });
+        loop {
+            let turns = self.turns.load(Relaxed);
+            match timeout_at(Instant::now() + patience, &mut taking).await {
+                Ok(taken) => return taken,
+                Err(_) if self.turns.load(Relaxed) == turns => return None,
+                Err(_) => {}
+            }
+        }
     }
 
     /// Enlarges a reservation by `by` bytes. Returns `false` if `until` passes first.
@@ -153,7 +188,6 @@ fn merge(share: &mut Option<Reservation>, more: Option<Reservation>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     fn soon() -> Instant {
         Instant::now() + Duration::from_secs(1)
@@ -230,5 +264,21 @@ mod tests {
         };
         futures_util::future::join_all((10..130).step_by(5).map(body)).await;
         assert_eq!(budget.held(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_waiters_stay_while_their_queue_moves_and_let_small_ones_pass() {
+        let (budget, started, second) = (&Budget::new(100), Instant::now(), Duration::from_secs(1));
+        let hold = |len: usize| async move {
+            let _held = budget
+                .take_in_turn(len, 2 * second, started + 60 * second)
+                .await?;
+            tokio::time::sleep(second).await;
+            Some(started.elapsed().as_secs())
+        };
+        let ends = futures_util::future::join_all([60, 60, 60, 60, 60, 1].map(hold)).await;
+        assert_eq!(ends, [1, 2, 3, 4, 5, 2].map(Some));
+        let _stalled = budget.try_take(60).unwrap();
+        assert_eq!((hold(60).await, started.elapsed().as_secs()), (None, 7));
     }
 }

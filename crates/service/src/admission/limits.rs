@@ -22,6 +22,12 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// Returns the limit, in bytes, of each kind of queue that a stalled shard or peer fills. The
+    /// minimum leaves room for other messages beside the largest log entry.
+    pub(crate) fn queue_bytes(&self) -> usize {
+        2 * self.behind_bytes.clamp(12 << 20, 64 << 20)
+    }
+
     /// Returns the size of the largest value of a raw or streamed put, in bytes.
     pub(crate) fn streamed_len_max(&self) -> u64 {
         self.object_len.max(self.value_len as u64)

@@ -38,6 +38,7 @@ use crate::telemetry::history::RequestCounts;
 
 pub use blocking::Blocked;
 pub use connection::{Connection, Flow};
+pub use ringwood_redis::working_memory::WORKING_MEMORY;
 
 /// The state that the Redis connections of a node share.
 #[derive(Default)]

@@ -14,8 +14,10 @@ use tokio::time::Instant;
 
 use super::envelope::{Envelope, RelayResponse};
 use super::link::Link;
+use super::queue_memory::QueueMemory;
 use super::reachability::{Outage, Reachability};
 use super::{PeerConfig, VersionFloor};
+use crate::admission::Budget;
 use crate::telemetry::{Histogram, LatencyCounts, Page, label};
 use crate::tls::PeerTls;
 
@@ -26,6 +28,7 @@ pub struct Peers {
     /// Set when a peer reports a later generation of this node.
     replaced: watch::Sender<Option<u64>>,
     nodes: RwLock<BTreeMap<NodeId, Arc<PeerLinks>>>,
+    long_queues: Arc<Budget>,
 }
 
 /// The connections to one node: one per message class, so that no message waits behind a less
@@ -59,7 +62,13 @@ impl Peers {
     /// Creates a client that knows no nodes.
     #[must_use]
     pub fn new(config: PeerConfig) -> Self {
+        Self::with_queue_bytes(config, usize::MAX)
+    }
+
+    /// Like [`Peers::new`], with a limit on the long send queues of all links together.
+    pub(crate) fn with_queue_bytes(config: PeerConfig, bytes: usize) -> Self {
         Self {
+            long_queues: Arc::new(Budget::new(bytes)),
             config,
             replaced: watch::Sender::new(None),
             nodes: RwLock::default(),
@@ -103,6 +112,7 @@ impl Peers {
                 node,
                 Arc::clone(&address),
                 self.replaced.clone(),
+                QueueMemory::new(Arc::clone(&self.long_queues)),
             )
         });
         // Replacing the entry closes the connections to the old address.

@@ -13,15 +13,16 @@ use ringwood_types::NodeId;
 use ringwood_wire::frame::{Frame, Head};
 use ringwood_wire::handshake::{Handshake, Refusal};
 use ringwood_wire::{Encoded, Kind};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep, timeout_at};
 
 use super::calls::Calls;
 use super::connection::{self, Connection, Incoming, Writer};
 use super::error::ConnectionError;
+use super::queue_memory::{Permit, QueueMemory};
 use super::reachability::{Outage, Reachability};
-use super::{BYTES_MAX, IDLE_TIMEOUT, PeerConfig, STALL_TIMEOUT, WRITE_LEN, cost};
+use super::{IDLE_TIMEOUT, PeerConfig, STALL_TIMEOUT, WRITE_LEN};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
@@ -35,7 +36,7 @@ pub(super) struct Link {
     /// (`peers-6`).
     numbering: Mutex<()>,
     /// Limits the bytes in the queue.
-    budget: Arc<Semaphore>,
+    memory: QueueMemory,
     /// The protocol version of the latest connection, or 0 before the first.
     version: Arc<AtomicU16>,
     pub(super) reachability: Arc<Reachability>,
@@ -50,7 +51,7 @@ const UNCOPIED_LEN: usize = 2 << 10;
 struct Outgoing {
     head: Head,
     payload: Vec<u8>,
-    _permit: OwnedSemaphorePermit,
+    _permit: Permit,
 }
 
 impl Link {
@@ -60,6 +61,7 @@ impl Link {
         node: NodeId,
         address: Arc<str>,
         replaced: watch::Sender<Option<u64>>,
+        memory: QueueMemory,
     ) -> Self {
         let calls = Arc::new(Calls::default());
         let (queue, outgoing) = mpsc::unbounded_channel();
@@ -82,7 +84,7 @@ impl Link {
             version,
             reachability,
             numbering: Mutex::default(),
-            budget: Arc::new(Semaphore::new(BYTES_MAX)),
+            memory,
             task: tokio::spawn(task.run()).abort_handle(),
         }
     }
@@ -97,7 +99,10 @@ impl Link {
         if payload.len() > Frame::PAYLOAD_LEN_MAX {
             return Err(Failure::Refused);
         }
-        let permit = self.reserve(payload.len()).ok_or(Failure::Overloaded)?;
+        let permit = self
+            .memory
+            .reserve(payload.len())
+            .ok_or(Failure::Overloaded)?;
         let answer = kind.answer().ok_or(Failure::Refused)?;
         let (caller, mut answered) = {
             let _numbering = self
@@ -136,7 +141,7 @@ impl Link {
             tracing::error!(%kind, len = payload.len(), "dropping a peer message that exceeds the maximum frame size");
             return;
         }
-        if let Some(permit) = self.reserve(payload.len()) {
+        if let Some(permit) = self.memory.reserve(payload.len()) {
             let head = kind.head(0, false);
             let _ = self.queue.send(Outgoing {
                 head,
@@ -150,12 +155,6 @@ impl Link {
     pub(super) fn close(&self) {
         self.task.abort();
         self.calls.fail();
-    }
-
-    fn reserve(&self, len: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.budget)
-            .try_acquire_many_owned(cost(len))
-            .ok()
     }
 }
 

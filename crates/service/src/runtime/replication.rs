@@ -84,6 +84,8 @@ pub struct ReplicationDriver {
     pub(crate) tracer: Tracer,
     /// The memory budget of coordinators that continue after their response.
     background: Budget,
+    /// The memory that the long send queues of all peer links share, in bytes.
+    pub(crate) queue_bytes: usize,
     /// The origin of the [`Time`] values that coordinators use.
     started: Instant,
 }
@@ -95,7 +97,8 @@ impl ReplicationDriver {
         let scheduler = Scheduler::new(cores.try_into().unwrap_or(1), limits.requests);
         Self {
             scheduler: Arc::new(scheduler),
-            strong: StrongRuntime::new(node.clone()),
+            strong: StrongRuntime::new(node.clone(), limits.queue_bytes()),
+            queue_bytes: limits.queue_bytes(),
             tracer: Tracer::new(node.clone()),
             disk_monitor: DiskMonitor::new(node.engine().clone()),
             node,

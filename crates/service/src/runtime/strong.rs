@@ -53,6 +53,8 @@ pub struct StrongRuntime {
     lanes: OnceLock<LaneHandles>,
     cluster: Arc<OnceLock<ClusterLink>>,
     direct_reads: DirectReads,
+    /// The limit of the lanes' queues, and that of their mailboxes.
+    queue_bytes: usize,
     last_id: AtomicU64,
     /// The origin of the [`Time`] values that the driver uses.
     started: Instant,
@@ -66,12 +68,13 @@ pub(super) struct ClusterLink {
 }
 
 impl StrongRuntime {
-    pub(super) fn new(node: Node) -> Self {
+    pub(super) fn new(node: Node, queue_bytes: usize) -> Self {
         Self {
             node,
             lanes: OnceLock::new(),
             cluster: Arc::default(),
             direct_reads: DirectReads::default(),
+            queue_bytes,
             last_id: AtomicU64::new(0),
             started: Instant::now(),
         }
@@ -320,7 +323,13 @@ impl StrongRuntime {
     fn lanes(&self) -> &LaneHandles {
         self.lanes.get_or_init(|| {
             let (node, direct_reads) = (self.node.clone(), self.direct_reads.clone());
-            supervisor::start(node, direct_reads, &self.cluster, self.started)
+            supervisor::start(
+                node,
+                direct_reads,
+                &self.cluster,
+                self.started,
+                self.queue_bytes,
+            )
         })
     }
 }

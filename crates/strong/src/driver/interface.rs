@@ -204,6 +204,8 @@ pub struct Settings {
     /// The number of jobs that a node runs at once. Each lane may run an equal part of this number even
     /// if other lanes use all of it. Default: 32.
     pub jobs_max: usize,
+    /// The size at which the mailboxes of all lanes are full, in bytes. Default: 128 MiB.
+    pub mail_len_max: usize,
     /// The settings of each group.
     pub group: group::Settings,
 }
@@ -224,6 +226,7 @@ impl Default for Settings {
             stall: Duration::from_secs(2),
             balance_delay: Duration::from_secs(3),
             jobs_max: 32,
+            mail_len_max: 128 << 20,
             group: group::Settings::default(),
         }
     }

@@ -78,7 +78,7 @@ impl Lanes {
             settings,
             links: Mutex::new(Links::new(me, boot, &settings)),
             needs_ticks: AtomicBool::new(false),
-            mail: Mailboxes::new(count),
+            mail: Mailboxes::new(count, settings.mail_len_max),
             opened: Mutex::default(),
             relays: Mutex::default(),
             forwarded: Forwarded::default(),

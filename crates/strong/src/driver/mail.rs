@@ -23,8 +23,6 @@ use crate::message::Item;
 use crate::model::Error;
 use crate::shard::{ShardRequest, ShardResponse};
 
-/// The size at which the mailboxes of a node are full, in bytes.
-const LEN_MAX: usize = 128 << 20;
 /// The estimated memory of one mail without its payload, in bytes.
 const MAIL_OVERHEAD: usize = 1 << 10;
 /// The maximum amount of mail in one turn, so that timers are never starved.
@@ -98,6 +96,7 @@ impl Mail {
 pub(super) struct Mailboxes {
     boxes: Box<[Mailbox]>,
     len: AtomicUsize,
+    len_max: usize,
     is_closed: AtomicBool,
 }
 
@@ -118,16 +117,17 @@ struct Queue {
 }
 
 impl Mailboxes {
-    pub(super) fn new(count: NonZeroUsize) -> Self {
+    pub(super) fn new(count: NonZeroUsize, len_max: usize) -> Self {
         Self {
             boxes: (0..count.get()).map(|_| Mailbox::default()).collect(),
             len: AtomicUsize::new(0),
+            len_max,
             is_closed: AtomicBool::new(false),
         }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.len.load(Relaxed) >= LEN_MAX
+        self.len.load(Relaxed) >= self.len_max
     }
 
     #[inline]

@@ -31,7 +31,7 @@ use crate::http::transport::repoll::Repoller;
 use crate::http::transport::response_body::ResponseBody;
 use crate::http::transport::response_budget::ResponseBudget;
 use crate::http::transport::socket::{Socket, SocketHandle};
-use crate::http::transport::timeouts::{ConnectionMonitor, Verdict, check_interval};
+use crate::http::transport::timeouts::{ConnectionMonitor, Verdict};
 use crate::http::transport::when_woken::when_woken;
 
 pub use ringwood_service::Stage;
@@ -121,7 +121,7 @@ where
         service,
         is_new: true,
     };
-    let mut alarm = pin!(sleep_until(Instant::now() + check_interval(limits)));
+    let mut alarm = pin!(sleep_until(Instant::now() + monitor.first_check(limits)));
     let (mut retired, mut repoller) = (false, Repoller::default());
     let mut rest_within_body = None;
     loop {

@@ -37,6 +37,8 @@ pub struct ResponseBudget {
     built: Budget,
     /// The read buffers of HTTP/1 connections that have grown beyond their initial size.
     pub(super) read_buffers: Budget,
+    /// The frame buffers of HTTP/2 connections, which `hyper` keeps until a connection closes.
+    pub(super) http2_buffers: Budget,
     small: AtomicUsize,
     small_limit: usize,
 }
@@ -51,8 +53,17 @@ impl ResponseBudget {
             downloads: Budget::new((bytes - small_limit) / 2),
             built: Budget::new((bytes / 4).max(BUILT_LEN_MIN)),
             read_buffers: Budget::new(bytes / 4),
+            http2_buffers: Budget::new(usize::MAX),
             small: AtomicUsize::new(0),
             small_limit,
+        }
+    }
+
+    /// Limits the buffers of idle HTTP/2 connections to `bytes`.
+    pub(crate) fn with_http2_buffers(self, bytes: usize) -> Self {
+        Self {
+            http2_buffers: Budget::new(bytes),
+            ..self
         }
     }
 

@@ -9,11 +9,12 @@
 //! ones reset themselves (see `response_body::stream`).
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
 use hyper::Version;
+use ringwood_service::admission::Reservation;
 use tokio::time::Instant;
 
 use crate::http::limits::Limits;
@@ -30,6 +31,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RESET_GRACE: Duration = Duration::from_secs(2);
 /// The milliseconds without a request after which a connection may give up its buffers.
 const REST_AFTER_MS: u64 = 100;
+/// The estimated memory of an idle HTTP/2 connection.
+const HTTP2_BUFFERS_LEN: usize = 64 << 10;
+/// The idle timeout of an HTTP/2 connection whose buffers have no reservation.
+const UNRESERVED_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The recent activity of a connection. Times are milliseconds since its start plus one; 0 means
 /// unset.
@@ -45,6 +50,7 @@ pub(crate) struct ConnectionMonitor {
     preface: AtomicUsize,
     /// The frame boundaries after the preface.
     frames: Mutex<FrameTracker>,
+    http2_buffers: OnceLock<Reservation>,
     has_cancellations: AtomicBool,
     /// Whether an HTTP/1 connection is in the middle of a flush or of its shutdown.
     pub(super) is_flushing: AtomicBool,
@@ -91,6 +97,7 @@ impl ConnectionMonitor {
             multiplexed: AtomicBool::new(false),
             preface: AtomicUsize::new(0),
             frames: Mutex::default(),
+            http2_buffers: OnceLock::new(),
             has_cancellations: AtomicBool::new(false),
             is_flushing: AtomicBool::new(false),
             head_since: AtomicU64::new(0),
@@ -153,6 +160,7 @@ impl ConnectionMonitor {
         };
         self.preface.store(after, Relaxed);
         if after == PREFACE.len() {
+            self.reserve_http2_buffers();
             self.multiplexed.store(true, Relaxed);
             self.head_since.store(0, Relaxed);
         }
@@ -312,6 +320,24 @@ impl ConnectionMonitor {
         self.overdue_since.load(Relaxed)
     }
 
+    /// Tries to reserve the buffers of an HTTP/2 connection. Returns whether they have a reservation.
+    fn reserve_http2_buffers(&self) -> bool {
+        let budget = &self.responses.http2_buffers;
+        self.http2_buffers.get().is_some()
+            || budget
+                .try_take(HTTP2_BUFFERS_LEN)
+                .is_some_and(|one| self.http2_buffers.set(one).is_ok())
+    }
+
+    /// Returns the time until the first check of a new connection.
+    pub(super) fn first_check(&self, limits: &Limits) -> Duration {
+        let budget = &self.responses.http2_buffers;
+        match budget.held() + HTTP2_BUFFERS_LEN > budget.capacity() {
+            true => check_interval(limits).min(UNRESERVED_IDLE_TIMEOUT),
+            false => check_interval(limits),
+        }
+    }
+
     /// Decides whether the connection may continue.
     pub(crate) fn verdict(&self, limits: &Limits) -> Verdict {
         let now = self.now();
@@ -328,6 +354,7 @@ impl ConnectionMonitor {
                 self.sent.store(0, Relaxed);
             }
         }
+        let is_unreserved = self.is_multiplexed() && !self.reserve_http2_buffers();
         let mut is_overdue = false;
         let left = if has_unsent {
             let slack = match self.responses.download_memory().is_contended() {
@@ -347,7 +374,11 @@ impl ConnectionMonitor {
         } else if head != 0 {
             time_left(head, limits.head_timeout)
         } else {
-            match time_left(self.idle_since.load(Relaxed), limits.idle_timeout) {
+            let timeout = match is_unreserved {
+                true => limits.idle_timeout.min(UNRESERVED_IDLE_TIMEOUT),
+                false => limits.idle_timeout,
+            };
+            match time_left(self.idle_since.load(Relaxed), timeout) {
                 None => return Verdict::CloseIdle,
                 left => left,
             }
@@ -362,7 +393,7 @@ impl ConnectionMonitor {
             false => left,
         };
         let soon = Duration::from_millis(1);
-        let longest = match has_unsent {
+        let longest = match has_unsent || is_unreserved {
             true => CHECK_INTERVAL.min(check_interval(limits)),
             false => check_interval(limits),
         };
@@ -593,5 +624,24 @@ mod tests {
         monitor.wrote(false);
         assert!(!monitor.must_wait(waker));
         assert!(lock(&monitor.waiters).is_empty(), "all were woken");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_http2_connections_beyond_their_budget_are_closed() {
+        let responses =
+            Arc::new(ResponseBudget::new(1 << 20).with_http2_buffers(HTTP2_BUFFERS_LEN));
+        let limits = Limits::default();
+        let [first, second, busy] = [(); 3].map(|()| {
+            let monitor = ConnectionMonitor::new(&limits, &responses);
+            monitor.read(PREFACE);
+            monitor
+        });
+        busy.request_begins(Version::HTTP_2);
+        tokio::time::sleep(2 * second.first_check(&limits)).await;
+        let stays = |one: &ConnectionMonitor| matches!(one.verdict(&limits), Verdict::Continue(_));
+        assert!(stays(&first) && stays(&busy));
+        assert_eq!(second.verdict(&limits), Verdict::CloseIdle);
+        drop(first);
+        assert!(stays(&second));
     }
 }

@@ -122,14 +122,21 @@ impl<'a> Database<'a> {
         if let Some(strong) = self.as_strong()
             && let Some(shard) = only_shard(&strong.sharding(), &commands[..1], &[])
         {
+            // The box keeps the future of a command with a small reply small.
+            let mut restarted: Option<Box<RequestContext<'_>>> = None;
             let replies = loop {
+                let current = restarted.as_deref().unwrap_or(context);
                 let room = memory.room(strong);
                 let program = pack_within(shard, commands, protocol, Batch::Pipeline, room);
-                let enlarged = match strong.run(context, program, &[]).await {
+                let enlarged = match strong.run(current, program, &[]).await {
                     Ok(ran) => break ran.output,
                     Err(error) => Box::pin(memory.enlarge(error, &context.deadline)),
                 };
-                enlarged.await?;
+                let deadline = enlarged.await?;
+                restarted = Some(Box::new(RequestContext {
+                    deadline,
+                    ..*context
+                }));
             };
             let replies = replies.filter(|replies| (1..=commands.len()).contains(&replies.len()));
             let replies = replies.ok_or_else(ServiceError::unexpected_write_reply)?;
@@ -156,10 +163,15 @@ impl<'a> Database<'a> {
     ) -> Result<Reply> {
         let Some(strong) = self.as_strong() else {
             let (backend, namespace) = (self.redis.backend, &self.namespace);
+            let mut deadline = context.deadline;
             loop {
+                let context = &RequestContext {
+                    deadline,
+                    ..*context
+                };
                 match eventual::execute(backend, context, namespace, command, memory).await {
                     Ok(reply) => return Ok(reply),
-                    Err(error) => memory.enlarge(error, &context.deadline).await?,
+                    Err(error) => deadline = memory.enlarge(error, &context.deadline).await?,
                 }
             }
         };
@@ -279,7 +291,12 @@ async fn atomically(
     memory: &mut ReplyMemory<'_>,
 ) -> Result<Option<Vec<Reply>>> {
     count_keys(strong, commands);
+    let mut deadline = context.deadline;
     loop {
+        let context = &RequestContext {
+            deadline,
+            ..*context
+        };
         let ran = match only_shard(&strong.sharding(), commands, watched) {
             None => sharded::execute(strong, context, commands, watched, protocol, memory).await,
             Some(shard) => {
@@ -291,7 +308,7 @@ async fn atomically(
         };
         match ran {
             Ok(replies) => return Ok(replies),
-            Err(error) => memory.enlarge(error, &context.deadline).await?,
+            Err(error) => deadline = memory.enlarge(error, &context.deadline).await?,
         }
     }
 }

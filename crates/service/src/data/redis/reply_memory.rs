@@ -23,6 +23,8 @@ use crate::waits::WaitKind;
 const FREE_ROOM: usize = 16 << 10;
 /// The most bytes that are reserved beyond a known size, for the further replies of a pipeline.
 const HEADROOM_MAX: usize = 256 << 10;
+/// The longest wait in a moving queue for memory, in request timeouts.
+const WAIT_TIMEOUTS_MAX: u32 = 6;
 
 /// The memory for the replies of one connection's running commands.
 pub(super) struct ReplyMemory<'a> {
@@ -89,19 +91,29 @@ impl<'a> ReplyMemory<'a> {
     }
 
     /// Waits for the room that a command has asked for with `error`, so that it can run again. Any
-    /// other error is returned.
-    pub(super) async fn enlarge(&mut self, error: ServiceError, deadline: &Deadline) -> Result<()> {
+    /// other error is returned. The next run gets the returned deadline, because a write that started
+    /// just before the old one would have an unknown outcome.
+    pub(super) async fn enlarge(
+        &mut self,
+        error: ServiceError,
+        deadline: &Deadline,
+    ) -> Result<Deadline> {
         let needed = error.needed_room.ok_or(error)?.get() as usize;
         // A transaction reports only the size up to the first reply that does not fit.
         let room = with_headroom(needed).max(2 * self.room).min(OUTPUT_LEN_MAX);
         // INVARIANT room-1
         (self.reservation, self.room) = (None, FREE_ROOM);
-        // A write that started just before its deadline would have an unknown outcome.
-        let until = deadline.expires_at() - deadline.timeout() / 4;
+        let patience = deadline.timeout() * 3 / 4;
+        let until = deadline.started_at() + deadline.timeout() * WAIT_TIMEOUTS_MAX;
         let _timer = deadline.tag().time(WaitKind::Memory);
-        self.reservation = Some(self.budget.take(room, until).await.ok_or_else(exhausted)?);
+        self.reservation = Some(
+            self.budget
+                .take_in_turn(room, patience, until)
+                .await
+                .ok_or_else(exhausted)?,
+        );
         (self.room, self.expected) = (room, room);
-        Ok(())
+        Ok(deadline.restarted())
     }
 
     /// Ends the commands, and returns the reservation for the `len` bytes that wait to be sent.

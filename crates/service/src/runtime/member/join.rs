@@ -248,7 +248,7 @@ impl Joining {
             Some(cluster.id()),
             cluster.generation(),
         );
-        let peers = Arc::new(Peers::new(config.clone()));
+        let peers = Arc::new(Peers::with_queue_bytes(config.clone(), driver.queue_bytes));
         for (node, address) in cluster.addresses() {
             peers.set_address(node, &address);
         }

@@ -1,7 +1,7 @@
 //! The queues from which the tasks of the lanes take their requests.
 //!
 //! Senders never wait, and a task can be held up by a slow disk. Clients that time out send new
-//! requests meanwhile. The queues therefore refuse messages once they hold [`LEN_MAX`] bytes together.
+//! requests meanwhile. The queues therefore refuse messages once they reach their shared limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -14,8 +14,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::sampler::Arrival;
 
-/// The size at which the queues are full, in bytes.
-const LEN_MAX: usize = 128 << 20;
 /// The estimated memory of a message without its payload, in bytes.
 const MESSAGE_OVERHEAD: usize = 1 << 10;
 /// The maximum number of messages in one turn, so that timers and heartbeats are never starved.
@@ -47,6 +45,8 @@ impl Message {
 pub(super) struct Sender {
     messages: mpsc::UnboundedSender<Message>,
     len: Arc<AtomicUsize>,
+    /// The size at which the queues are full, in bytes.
+    len_max: usize,
     is_idle: Arc<AtomicBool>,
 }
 
@@ -56,13 +56,14 @@ pub(super) struct Receiver {
     is_idle: Arc<AtomicBool>,
 }
 
-pub(super) fn queues(count: usize) -> (Vec<Sender>, Vec<Receiver>) {
+pub(super) fn queues(count: usize, len_max: usize) -> (Vec<Sender>, Vec<Receiver>) {
     let len = Arc::default();
     let queue = |_| {
         let ((sender, messages), is_idle) = (mpsc::unbounded_channel(), Arc::default());
         let sender = Sender {
             messages: sender,
             len: Arc::clone(&len),
+            len_max,
             is_idle: Arc::clone(&is_idle),
         };
         let len = Arc::clone(&len);
@@ -87,7 +88,7 @@ impl Sender {
     /// Queues a message. Returns `false` if the queue is full, or the program is shutting down.
     pub(super) fn send(&self, message: Message) -> bool {
         let size = message.size();
-        if self.len.fetch_add(size, Relaxed) >= LEN_MAX && size > 0 {
+        if self.len.fetch_add(size, Relaxed) >= self.len_max && size > 0 {
             self.len.fetch_sub(size, Relaxed);
             return false;
         }
@@ -124,7 +125,8 @@ mod tests {
 
     #[test]
     fn full_queues_take_only_cancellations() {
-        let (senders, mut receivers) = queues(2);
+        const LEN_MAX: usize = 4 << 20;
+        let (senders, mut receivers) = queues(2, LEN_MAX);
         assert!((0..LEN_MAX / MESSAGE_OVERHEAD).all(|_| senders[0].send(Message::Refresh)));
         assert!(!senders[1].send(Message::Refresh));
         assert!(senders[1].send(Message::Cancel(1)));

@@ -39,11 +39,15 @@ pub(super) fn start(
     direct_reads: DirectReads,
     cluster: &Arc<OnceLock<ClusterLink>>,
     started: Instant,
+    queue_bytes: usize,
 ) -> LaneHandles {
     let workers = Handle::current().metrics().num_workers();
     let count = NonZeroUsize::new(LANES_MAX.min(workers - 1)).unwrap_or(NonZeroUsize::MIN);
     let create = move || {
-        let mut settings = Settings::default();
+        let mut settings = Settings {
+            mail_len_max: queue_bytes,
+            ..Settings::default()
+        };
         settings.group.interpreter = &Redis;
         let mut lanes = Strong::new_lanes(&node, settings, count);
         for lane in &mut lanes {
@@ -51,7 +55,7 @@ pub(super) fn start(
         }
         lanes
     };
-    let (queues, receivers) = queue::queues(count.get());
+    let (queues, receivers) = queue::queues(count.get(), queue_bytes);
     let task = |receiver| Task::new(receiver, Arc::clone(cluster), started);
     let (tasks, lanes) = (receivers.into_iter().map(task).collect(), create());
     let frames = Arc::new(ArcSwap::from_pointee(lanes[0].receiver()));
