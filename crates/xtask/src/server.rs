@@ -101,6 +101,11 @@ impl Server {
         &self.program.data_dir
     }
 
+    /// Sends a signal, such as `STOP`.
+    pub(crate) fn signal(&self, name: &str) -> Result<()> {
+        ringwood_testkit::signal(&self.process, name)
+    }
+
     pub(crate) fn pid(&self) -> u32 {
         self.process.child.id()
     }

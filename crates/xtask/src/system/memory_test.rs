@@ -4,9 +4,9 @@
 //! The peak resident memory of every node must stay within that size. Every client must get a whole
 //! reply or an error that it can retry, and some clients of each load must succeed. All loads go to
 //! the same node, one after another, so memory that one load leaves behind counts against the next.
+//! Prompt and slow Redis readers must all succeed.
 //!
-//! The pages of the executable do not count. The kernel can reclaim them, and their number depends on
-//! the build profile.
+//! Resident memory includes the pages of the executable, so the test needs a release build.
 
 mod client;
 mod loads;
@@ -27,10 +27,12 @@ use crate::server::Server;
 use crate::{binary, process};
 
 const CONTAINER_MIB: u64 = 256;
-const BUDGETS: [&str; 3] = [
+const BUDGETS: [&str; 5] = [
     "storage.memory_budget=60MiB",
     "limits.body_bytes=20MiB",
     "limits.answer_bytes=20MiB",
+    "limits.command_bytes=40MiB",
+    "limits.http2_bytes=20MiB",
 ];
 /// The connections that each client of an idle load opens, one after another.
 const IDLE_CONNECTIONS: usize = 50;
@@ -92,11 +94,16 @@ fn measure(load: &Load, nodes: &[Server], redis: SocketAddr) -> Result<()> {
         Protocol::Redis => redis,
         _ => url.trim_start_matches("http://").parse()?,
     };
+    let signal = |name| match load.manner {
+        Manner::FrozenPeer => nodes[2].signal(name),
+        _ => Ok(()),
+    };
+    signal("STOP")?;
     let results = apply(load, address, url);
-    let peaks = nodes.iter().map(|node| {
-        let mapped = usage::status_kib(node.pid(), "RssFile:")?;
-        Ok(usage::peak_rss_kib(node.pid())?.saturating_sub(mapped) >> 10)
-    });
+    signal("CONT")?;
+    let peaks = nodes
+        .iter()
+        .map(|node| Ok(usage::peak_rss_kib(node.pid())? >> 10));
     let peaks: Vec<u64> = peaks.collect::<Result<_>>()?;
     let count = |wanted| {
         results
@@ -112,6 +119,8 @@ fn measure(load: &Load, nodes: &[Server], redis: SocketAddr) -> Result<()> {
         .into_iter()
         .try_for_each(|result| result.map(drop))?;
     ensure!(whole > 0, "all requests were refused");
+    let must_wait = matches!(load.protocol, Protocol::Redis) && load.reply_len > 0;
+    ensure!(!must_wait || refused == 0, "{refused} readers were refused");
     ensure!(
         peaks.iter().all(|&peak| peak < CONTAINER_MIB),
         "the nodes took {peaks:?} MiB"

@@ -52,6 +52,8 @@ pub(super) enum Manner {
     Idle,
     /// It reads from an endless stream while the test writes events.
     Watching,
+    /// It is prompt, and another node is frozen meanwhile.
+    FrozenPeer,
 }
 
 impl Load {
@@ -62,7 +64,7 @@ impl Load {
 
 #[rustfmt::skip]
 pub(super) fn all() -> Vec<Load> {
-    use Manner::{Idle, Prompt, Slow, Watching};
+    use Manner::{FrozenPeer, Idle, Prompt, Slow, Watching};
     use Protocol::{Grpc, Http, Redis};
     let load = |protocol, subject, manner, clients, reply_len, request: fn(usize) -> Request| {
         Load { protocol, subject, manner, clients, request, reply_len }
@@ -70,7 +72,7 @@ pub(super) fn all() -> Vec<Load> {
     vec![
         load(Http, "gets", Prompt, 400, MB, |n| get(&format!("/kv/{}", value(n)))),
         load(Http, "strong gets", Prompt, 400, MB, |n| get(&strong_path(n))),
-        load(Http, "slow scans", Slow, 200, MB, |_| get("/v1/namespaces/default/kv?prefix=v1")),
+        load(Http, "slow scans", Slow, 200, MB, |_| get("/v1/namespaces/default/kv?prefix=v")),
         load(Http, "slow downloads", Slow, 100, 4 * MB, |_| get("/kv/large")),
         load(Http, "puts", Prompt, 200, 0, |n| put(n, MB)),
         load(Http, "uploads", Prompt, 50, 0, |n| put(n, 4 * MB)),
@@ -80,13 +82,14 @@ pub(super) fn all() -> Vec<Load> {
         load(Grpc, "slow downloads", Slow, 100, 4 * MB, |_| grpc("KvService/GetStream", "", "large", 0)),
         load(Grpc, "puts", Prompt, 200, 1, |n| grpc("KvService/Put", "", &n.to_string(), MB)),
         load(Grpc, "uploads", Prompt, 50, 1, |n| grpc("KvService/PutStream", "", &n.to_string(), 4 * MB)),
-        load(Grpc, "idle", Idle, 10, 1, |n| grpc("KvService/Put", "", &n.to_string(), MEDIUM)),
+        load(Grpc, "idle", Idle, 40, 1, |n| grpc("KvService/Put", "", &n.to_string(), MEDIUM)),
         load(Grpc, "watchers", Watching, 400, 3 * MEDIUM, |_| grpc("WatchService/Watch", "s", "event", 0)),
         load(Redis, "large replies", Prompt, 200, 10 * MB, |_| redis("LRANGE list 0", b"-1")),
         load(Redis, "slow readers", Slow, 200, 10 * MB, |_| redis("LRANGE list 0", b"-1")),
         load(Redis, "puts", Prompt, 200, 0, |n| redis(&format!("SET {n}"), &NOISE[..MB])),
         load(Redis, "idle", Idle, 40, 0, |n| redis(&format!("SET {n}"), &NOISE[..MEDIUM])),
         load(Redis, "blocked", Prompt, 1000, 0, |n| redis(&format!("BLPOP queue{n}"), b"1")),
+        load(Http, "puts beside a frozen peer", FrozenPeer, 200, 0, |n| put(n, MB)),
     ]
 }
 
