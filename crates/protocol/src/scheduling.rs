@@ -15,7 +15,8 @@
 //! - `scheduler-2`: namespaces that wait in one class start equal costs.
 //! - `scheduler-3`: a request is refused only before it starts, and only if its own namespace has a
 //!   long queue.
-//! - `scheduler-4`: short requests wait only while several namespaces send them.
+//! - `scheduler-4`: short requests wait only while several namespaces send them, or while the node is
+//!   congested.
 
 mod class;
 mod controller;
@@ -25,6 +26,8 @@ pub mod injected_bugs;
 #[cfg(not(feature = "plant"))]
 mod injected_bugs;
 mod share;
+#[cfg(test)]
+mod tests;
 
 use core::time::Duration;
 
@@ -43,6 +46,12 @@ pub use share::Share;
 const ROUND: Duration = Duration::from_millis(100);
 /// How long a short request counts against its window. A slower one probably waits for another node.
 const SHORT_HOLD: Duration = Duration::from_millis(10);
+/// Replaces [`SHORT_HOLD`] on a congested node, where all requests are slow.
+const CONGESTED_HOLD: Duration = Duration::from_secs(1);
+/// The window of short requests on a congested node. It is large enough for full batches.
+const CONGESTED_WINDOW: u32 = 512;
+/// A namespace whose running work has this cost sends a burst.
+const BURST: u32 = 8;
 /// How long other work counts against its window.
 const SLICE_HOLD: Duration = Duration::from_millis(100);
 /// A namespace may run short requests of this cost even if the window is full.
@@ -178,6 +187,12 @@ impl<W> Scheduler<W> {
             return Decision::Start(ticket);
         };
         self.next_round.get_or_insert_with(|| now.after(ROUND));
+        if self.queues[pool as usize].weight_of(work) >= BURST {
+            match pool {
+                Pool::Short => self.controller.on_short_burst(now, work.namespace),
+                _ => self.controller.on_concurrent_slice(now),
+            }
+        }
         let window = self.window(pool);
         if self.queues[pool as usize].try_start(now, ticket, window) {
             return Decision::Start(ticket);
@@ -187,6 +202,13 @@ impl<W> Scheduler<W> {
         }
         self.queues[pool as usize].push(now, ticket, waiter());
         Decision::Wait(ticket)
+    }
+
+    /// Charges the namespace of running work for a response of `len` bytes.
+    pub fn charge(&mut self, ticket: Ticket, len: usize) {
+        if let Some(pool) = Pool::of(ticket.work) {
+            self.queues[pool as usize].charge(ticket.work, (len / Work::BYTES_PER_COST) as u64);
+        }
     }
 
     /// Ends work that has run since `started_at`, or withdraws work that has not run.
@@ -199,10 +221,12 @@ impl<W> Scheduler<W> {
         match (pool, started_at.map(|at| now.since(at))) {
             // A smaller window would only move the delay of such a namespace into its queue.
             (Pool::Short, Some(_)) if self.queue_len(ticket.work) >= STANDING_QUEUE => {
-                self.controller.note_activity(now, ticket.work.namespace);
+                self.controller.on_backlog(now, ticket.work.namespace);
             }
             (Pool::Short, Some(took)) => self.controller.observe(now, ticket.work.namespace, took),
-            (Pool::Bulk | Pool::Background, Some(took)) => pause = self.share().pause_after(took),
+            (Pool::Bulk | Pool::Background, Some(took)) => {
+                pause = self.slice_share().pause_after(took)
+            }
             _ => {}
         }
         self.queues[pool as usize].finish(now, ticket, pause);
@@ -236,6 +260,11 @@ impl<W> Scheduler<W> {
         }
         self.next_round.take_if(|due| *due <= now)?;
         let announce = self.controller.end_round(now);
+        let is_congested = self.controller.is_congested() && !self.is_contended();
+        self.queues[Pool::Short as usize].hold = match is_congested {
+            true => CONGESTED_HOLD,
+            false => SHORT_HOLD,
+        };
         self.queues.iter_mut().for_each(FairQueue::remove_idle);
         self.next_round = (!self.controller.is_idle()).then(|| now.after(ROUND));
         Some(Round { announce })
@@ -252,12 +281,21 @@ impl<W> Scheduler<W> {
         self.controller.share()
     }
 
+    /// Returns the share that applies to slices. It is below [`Self::share`] while they start slowly.
+    #[must_use]
+    pub fn slice_share(&self) -> Share {
+        self.controller.slice_share()
+    }
+
     /// Returns the limit on the cost of running short requests, if there is one.
     #[must_use]
     pub fn short_window(&self) -> Option<u32> {
         // INVARIANT scheduler-4
-        let is_limited = self.share() < Share::FULL && self.controller.has_several_namespaces();
-        is_limited.then(|| self.share().short_window() * self.scale)
+        let window = match self.is_contended() {
+            true => self.share().short_window(),
+            false => self.controller.is_congested().then_some(CONGESTED_WINDOW)?,
+        };
+        Some(window * self.scale)
     }
 
     /// Returns whether a namespace other than `namespace` has recently sent short requests.
@@ -282,13 +320,18 @@ impl<W> Scheduler<W> {
         })
     }
 
+    /// Returns whether short requests are late while several namespaces send them.
+    fn is_contended(&self) -> bool {
+        self.share() < Share::FULL && self.controller.has_several_namespaces()
+    }
+
     fn queue_len(&self, work: Work) -> usize {
         let backlog = Pool::of(work).and_then(|pool| self.queues[pool as usize].backlog(work));
         backlog.map_or(0, |(len, _)| len)
     }
 
     fn window(&self, pool: Pool) -> u32 {
-        let slices = self.share().slices() * self.scale * Work::SLICE_COST;
+        let slices = self.slice_share().slices() * self.scale * Work::SLICE_COST;
         match pool {
             Pool::Short => self.short_window().unwrap_or(u32::MAX),
             _ if self.planted.has(Plant::NoMinimumShare) && self.share() < Share::FULL => 0,

@@ -10,6 +10,7 @@
 //! - `Waiters` limits the number of watches and of requests for locks.
 
 mod budget;
+mod bulk_threads;
 mod chunk_memory;
 mod control;
 mod deadline;

@@ -195,11 +195,12 @@ impl Backend {
             Some(id) => Some(Box::pin(reads.reserve(id, &context.deadline)).await?),
             None => None,
         };
-        let _permit = self
+        let permit = self
             .scheduler()
             .admit(read_work(context), &context.deadline)
             .await?;
         let reply = self.complete(step, &context.deadline).await;
+        permit.charge(|| reply.as_ref().map_or(0, work::reply_len));
         if let Some(id) = namespace {
             reads.record_reply(id, &reply);
         }
@@ -252,10 +253,12 @@ impl Backend {
         }
         // The box keeps the request and the wait out of the future of an exempt request.
         Either::Right(Box::pin(async move {
-            let Ok(_permit) = self.scheduler().admit(work, deadline).await else {
+            let Ok(permit) = self.scheduler().admit(work, deadline).await else {
                 return Err(model::Error::Overloaded.into());
             };
-            (strong.execute(namespace, request, durability, deadline)).await
+            let response = (strong.execute(namespace, request, durability, deadline)).await;
+            permit.charge(|| response.as_ref().map_or(0, work::response_len));
+            response
         }))
     }
 

@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 /// The result of a task, without its type.
@@ -22,8 +23,16 @@ pub(crate) fn spawn<T: Any + Send>(future: impl Future<Output = T> + Send + 'sta
 
 /// Like [`tokio::task::spawn_blocking`].
 pub(crate) fn spawn_blocking<T: Any + Send>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+    spawn_blocking_on(&Handle::current(), work)
+}
+
+/// Like [`Handle::spawn_blocking`].
+pub(crate) fn spawn_blocking_on<T: Any + Send>(
+    pool: &Handle,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Task<T> {
     Task(
-        spawn_blocking_erased(Box::new(|| erase(work()))),
+        spawn_blocking_erased(pool, Box::new(|| erase(work()))),
         PhantomData,
     )
 }
@@ -88,6 +97,9 @@ fn spawn_erased_in(set: &mut JoinSet<Erased>, future: BoxFuture<'static, Erased>
     set.spawn(future);
 }
 
-fn spawn_blocking_erased(work: Box<dyn FnOnce() -> Erased + Send>) -> JoinHandle<Erased> {
-    tokio::task::spawn_blocking(work)
+fn spawn_blocking_erased(
+    pool: &Handle,
+    work: Box<dyn FnOnce() -> Erased + Send>,
+) -> JoinHandle<Erased> {
+    pool.spawn_blocking(work)
 }

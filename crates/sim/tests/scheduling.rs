@@ -94,6 +94,14 @@ fn scheduler_3_only_the_overloading_namespace_is_refused() {
 }
 
 #[test]
+fn scheduler_3_lone_namespace_is_refused_and_keeps_its_rate() {
+    let served = run(0, &[client(2, 3000, 1, 400)]);
+    assert!(served[0].refused > 0);
+    // The resource can complete 7,500 requests.
+    assert!(served[0].latencies.len() > 6750);
+}
+
+#[test]
 fn scheduler_4_lone_namespace_never_waits() {
     let served = run(
         0,

@@ -58,6 +58,7 @@ pub struct Work {
 impl Work {
     /// The cost of the smallest bulk request. No work takes more of a window than this.
     pub(super) const SLICE_COST: u32 = 32;
+    pub(super) const BYTES_PER_COST: usize = 4096;
 
     /// Work that never waits.
     pub const LIVENESS: Self = Self {
@@ -86,8 +87,18 @@ impl Work {
         Self {
             class: Class::of_request(keys, len),
             namespace,
-            cost: u32::try_from(1 + keys / 4 + len / 4096).unwrap_or(u32::MAX),
+            cost: u32::try_from(1 + keys / 4 + len / Self::BYTES_PER_COST).unwrap_or(u32::MAX),
             is_for_peer: false,
+        }
+    }
+
+    /// Describes bulk work of unknown size.
+    #[must_use]
+    pub const fn bulk(namespace: NamespaceId) -> Self {
+        Self {
+            class: Class::Bulk,
+            namespace,
+            ..Self::BACKGROUND
         }
     }
 

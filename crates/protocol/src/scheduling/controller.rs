@@ -4,6 +4,8 @@
 //! and links and the syncs of all replicas. A late request cuts the share at once, and a round
 //! without one raises it a little.
 //!
+//! A cut cannot recall work that has started. A burst therefore starts slowly, as in TCP.
+//!
 //! Giving way cannot help against a slow disk or a distant replica. If a namespace stays late at the
 //! minimum share, its target therefore rises to fit the latency that it has there.
 //!
@@ -37,6 +39,12 @@ const TARGET_LIFETIME: Duration = Duration::from_secs(60);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 /// How long an announcement applies.
 const PRESSURE_LIFETIME: Duration = Duration::from_millis(500);
+/// Heavy work starts slowly again after a pause of this length.
+const RESTART_AFTER: Duration = Duration::from_millis(200);
+/// The node is congested if no sample of a round is faster than this.
+const CONGESTED_LATENCY: Duration = Duration::from_millis(500);
+/// The number of samples that such a round must have.
+const CONGESTED_SAMPLES: u32 = 8;
 
 /// A node's announcement that its short requests are late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +71,11 @@ pub(super) struct Controller {
     /// The active namespaces of this node and of `peers`.
     active: Active,
     next_announcement: Time,
+    /// The limit on the share of bulk and background work during its slow start.
+    ramp: Share,
+    /// The slow start is repeated from this time on.
+    restart_at: Time,
+    is_congested: bool,
 }
 
 /// The samples of all namespaces in one round.
@@ -71,6 +84,10 @@ struct Tally {
     samples: u32,
     late: u32,
     has_cut: bool,
+    /// Whether a sample was faster than [`CONGESTED_LATENCY`].
+    has_prompt_sample: bool,
+    /// Whether a namespace had a standing queue.
+    has_backlog: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,6 +104,8 @@ struct Latency {
     /// The target, if it exceeds [`TARGET_MIN`].
     learned: Duration,
     seen_at: Time,
+    /// The time at which the namespace last became active.
+    active_since: Time,
     /// The number of samples in this round, and the slowest of them.
     round: (u8, Duration),
     /// The slowest sample of each round since the target was set.
@@ -98,6 +117,15 @@ struct Latency {
 impl Controller {
     pub(super) fn share(&self) -> Share {
         self.own.min(self.remote)
+    }
+
+    /// Returns the share, limited by the slow start of bulk and background work.
+    pub(super) fn slice_share(&self) -> Share {
+        self.share().min(self.ramp)
+    }
+
+    pub(super) const fn is_congested(&self) -> bool {
+        self.is_congested
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -112,10 +140,34 @@ impl Controller {
         self.active.with(Some(namespace)) == Active::Several
     }
 
-    /// Keeps a namespace active without measuring its request.
-    pub(super) fn note_activity(&mut self, now: Time, namespace: NamespaceId) {
-        self.latencies.entry(namespace).or_default().seen_at = now;
+    /// Keeps a namespace with a standing queue active, without measuring its request.
+    pub(super) fn on_backlog(&mut self, now: Time, namespace: NamespaceId) {
+        self.latencies.entry(namespace).or_default().touch(now);
         self.active = self.active.with(Some(namespace));
+        self.round.has_backlog = true;
+    }
+
+    /// Handles many concurrent short requests of one namespace. They start slowly if the namespace
+    /// has just become active beside another one.
+    pub(super) fn on_short_burst(&mut self, now: Time, namespace: NamespaceId) {
+        if !self.has_neighbour(namespace) {
+            return;
+        }
+        let latency = self.latencies.entry(namespace).or_default();
+        latency.touch(now);
+        if now.since(latency.active_since) < super::ROUND {
+            self.own = self.own.min(Share::START);
+            (self.base, self.active) = (self.own, Active::Several);
+        }
+    }
+
+    /// Handles a slice that arrives while another one runs. After a pause, slices start slowly on a
+    /// node that also serves short requests.
+    pub(super) fn on_concurrent_slice(&mut self, now: Time) {
+        if now >= self.restart_at && !self.latencies.is_empty() {
+            self.ramp = Share::START;
+        }
+        self.restart_at = now.after(RESTART_AFTER);
     }
 
     /// Records the latency of a short request.
@@ -125,7 +177,9 @@ impl Controller {
         if samples == SAMPLES_PER_ROUND {
             return;
         }
-        (latency.seen_at, latency.round) = (now, (samples + 1, slowest.max(took)));
+        latency.touch(now);
+        latency.round = (samples + 1, slowest.max(took));
+        self.round.has_prompt_sample |= took < CONGESTED_LATENCY;
         self.active = self.active.with(Some(namespace));
         self.round.samples += 1;
         let target = latency.learned.max(TARGET_MIN);
@@ -155,10 +209,16 @@ impl Controller {
             now.since(latency.seen_at) < TARGET_LIFETIME
         });
         let round = mem::take(&mut self.round);
+        self.is_congested = match round.has_prompt_sample {
+            true => self.is_congested && round.has_backlog,
+            false => self.is_congested || round.samples >= CONGESTED_SAMPLES,
+        };
         if local == Active::None {
-            self.own = Share::FULL;
+            (self.own, self.ramp, self.is_congested) = (Share::FULL, Share::FULL, false);
         } else if !round.has_cut {
-            self.own = self.own.raised();
+            (self.own, self.ramp) = (self.own.raised(), self.ramp.raised());
+        } else if self.ramp < Share::FULL {
+            self.ramp = self.ramp.halved();
         }
         (self.base, self.previous_samples) = (self.own, round.samples);
 
@@ -194,6 +254,13 @@ impl Active {
 }
 
 impl Latency {
+    fn touch(&mut self, now: Time) {
+        if now.since(self.seen_at) >= ACTIVE_FOR {
+            self.active_since = now;
+        }
+        self.seen_at = now;
+    }
+
     fn end_round(&mut self, share: Share) {
         let (1.., slowest) = mem::take(&mut self.round) else {
             return;

@@ -17,7 +17,7 @@ use crate::time::Time;
 #[derive(Debug)]
 pub(super) struct FairQueue<W> {
     /// The longest time for which work keeps its place in the window.
-    hold: Duration,
+    pub(super) hold: Duration,
     /// The weight that a namespace may run even if the window is full.
     allowance: u32,
     flows: BTreeMap<NamespaceId, Flow<W>>,
@@ -105,6 +105,20 @@ impl<W> FairQueue<W> {
         } else if self.flow(work).waiting.remove(&number).is_some() {
             self.queued -= 1;
         }
+    }
+
+    /// Delays the next turn of the namespace of `work` by a further `cost`.
+    pub(super) fn charge(&mut self, work: Work, cost: u64) {
+        let current = self.virtual_time;
+        let flow = self.flow(work);
+        flow.virtual_time = flow.virtual_time.max(current).saturating_add(cost);
+    }
+
+    /// Returns the part of the window that the namespace of `work` takes.
+    pub(super) fn weight_of(&self, work: Work) -> u32 {
+        self.flows
+            .get(&work.namespace)
+            .map_or(0, |flow| flow.weight)
     }
 
     /// Frees the places whose time is over (INVARIANT scheduler-1).

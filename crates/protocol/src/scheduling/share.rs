@@ -11,6 +11,8 @@ pub struct Share(u8);
 impl Share {
     /// The share while short requests are on time.
     pub const FULL: Self = Self(64);
+    /// The share with which a burst of work starts.
+    pub(super) const START: Self = Self(2);
 
     /// Returns the share as a fraction of [`Self::FULL`].
     #[must_use]
@@ -58,6 +60,10 @@ impl Share {
     /// Returns the share after a round without late requests.
     pub(super) fn raised(self) -> Self {
         Self(self.0 + 1 + self.0 / 8).min(Self::FULL)
+    }
+
+    pub(super) const fn halved(self) -> Self {
+        Self(self.0.div_ceil(2))
     }
 
     /// Halves the share, and divides it by the factor by which `took` exceeds `target`. Each of the

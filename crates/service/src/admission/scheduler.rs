@@ -19,9 +19,11 @@ use ringwood_protocol::scheduling::{
     self, Class, Decision, Pressure, Round, SAMPLES_PER_ROUND, Share, Ticket, Work,
 };
 use ringwood_types::{NamespaceId, NodeId};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::bulk_threads;
 use super::deadline::Deadline;
 use crate::error::ServiceError;
 use crate::waits::WaitKind;
@@ -57,7 +59,7 @@ struct State {
 #[must_use]
 #[derive(Default)]
 pub(crate) struct Permit<'a> {
-    _submitted: Option<Box<Submitted<'a>>>,
+    submitted: Option<Box<Submitted<'a>>>,
 }
 
 /// The refusal of a request that has not started.
@@ -166,6 +168,20 @@ impl Scheduler {
         self.lock().machine.share()
     }
 
+    /// Returns the size of the next page or batch of a background job, in bytes.
+    pub(crate) fn slice_len(&self) -> u32 {
+        self.lock().machine.slice_share().slice_len()
+    }
+
+    /// Returns the pool for the blocking part of bulk or background work. Its threads have a low
+    /// priority if another namespace sends short requests.
+    pub(crate) fn threads_for(&self, work: Work) -> Handle {
+        match self.has_neighbour(work.namespace()) {
+            true => bulk_threads::handle(),
+            false => Handle::current(),
+        }
+    }
+
     pub(crate) fn short_window(&self) -> Option<u32> {
         self.lock().machine.short_window()
     }
@@ -229,7 +245,7 @@ impl Scheduler {
             submitted.started_at = self.wait(work, deadline, turn).await?;
         }
         Ok(Permit {
-            _submitted: submitted.started_at.is_some().then_some(submitted),
+            submitted: submitted.started_at.is_some().then_some(submitted),
         })
     }
 
@@ -297,6 +313,18 @@ impl Scheduler {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Permit<'_> {
+    /// Charges the namespace for a response. `len` returns its size in bytes, and is not called for
+    /// exempt work.
+    #[inline]
+    pub(crate) fn charge(&self, len: impl FnOnce() -> usize) {
+        if let Some(one) = &self.submitted {
+            let len = len();
+            one.scheduler.lock().machine.charge(one.ticket, len);
+        }
     }
 }
 

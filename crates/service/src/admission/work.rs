@@ -1,9 +1,9 @@
 //! The class and the cost of each kind of request.
 
-use ringwood_node::{BatchItem, Request};
+use ringwood_node::{BatchItem, KeyReply, PageEntry, Reply, Request};
 use ringwood_protocol::scheduling::Work;
 use ringwood_strong::client;
-use ringwood_strong::model::{Check, Condition, Operation, PinnedRead, Transaction};
+use ringwood_strong::model::{Check, Condition, OpResult, Operation, PinnedRead, Transaction};
 use ringwood_types::NamespaceId;
 
 /// The number of keys that a range is assumed to have.
@@ -49,6 +49,31 @@ pub(crate) fn of_strong(namespace: NamespaceId, request: &client::Request) -> Wo
         }
     };
     Work::request(namespace, keys, len)
+}
+
+/// Returns the size of the values in a reply of an eventual namespace.
+pub(crate) fn reply_len(reply: &Reply) -> usize {
+    let of_key =
+        |reply: &KeyReply| -> usize { reply.entries().iter().map(|one| one.value().len()).sum() };
+    match reply {
+        Reply::Key(reply) => of_key(reply),
+        Reply::Batch(replies) => replies.iter().flatten().map(of_key).sum(),
+        Reply::Page(page) => {
+            let values = page.entries.iter().flat_map(PageEntry::values);
+            values.map(|one| one.value().len()).sum()
+        }
+    }
+}
+
+/// Returns the size of the values in a response of a strong namespace.
+pub(crate) fn response_len(response: &client::Response) -> usize {
+    use client::Response as Strong;
+    match response {
+        Strong::Record { record, .. } => record.as_ref().map_or(0, |one| one.value.len()),
+        Strong::Verdict(verdict) => verdict.results.iter().map(OpResult::value_len).sum(),
+        Strong::Page(page) => page.items.iter().map(|one| one.record.value.len()).sum(),
+        _ => 0,
+    }
 }
 
 #[inline]

@@ -160,7 +160,7 @@ impl Replicas for TaskReplicas<'_> {
     }
 
     fn slice_len(&self) -> usize {
-        self.backend.scheduler().share().slice_len() as usize
+        self.backend.scheduler().slice_len() as usize
     }
 
     async fn sleep(&self, duration: Duration) {

@@ -171,7 +171,7 @@ impl<'a> Kv<'a> {
     ) -> Result<ScanPage> {
         let consistency = consistency.for_read(namespace.policy());
         let work = Work::request(namespace.id(), scan.limit.min(self.page_entries_max()), 0);
-        let _permit = self
+        let permit = self
             .backend
             .scheduler()
             .admit(work, &context.deadline)
@@ -184,7 +184,9 @@ impl<'a> Kv<'a> {
         let half_left = u64::try_from(half_left.as_millis()).ok();
         scan.until = half_left.map(|millis| node.engine().now().saturating_add(millis));
         let step = node.execute(now, consistency, Request::Scan { namespace, scan });
-        match self.backend.complete(step, &context.deadline).await? {
+        let reply = self.backend.complete(step, &context.deadline).await?;
+        permit.charge(|| work::reply_len(&reply));
+        match reply {
             Reply::Page(page) => Ok(ScanPage { page, now }),
             _ => Err(ServiceError::unexpected_reply()),
         }
@@ -258,9 +260,11 @@ impl<'a> Kv<'a> {
             .backend
             .scheduler()
             .admit(work::of_write(&request), deadline);
-        let _permit = permit.await?;
+        let permit = permit.await?;
         let now = node.now();
         let step = node.execute(now, options.consistency.for_write(&request), request);
-        Ok((self.backend.complete(step, deadline).await?, now))
+        let reply = self.backend.complete(step, deadline).await?;
+        permit.charge(|| work::reply_len(&reply));
+        Ok((reply, now))
     }
 }

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::GaugeGuard;
@@ -44,8 +44,18 @@ impl DiskThreads {
     ///
     /// # Errors
     /// [`DiskJobError`], which tells whether the job was started.
-    pub async fn run<T: Send + 'static>(
+    pub fn run<T: Send + 'static>(
         &self,
+        until: Instant,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, DiskJobError>> {
+        self.run_on(Handle::current, until, work)
+    }
+
+    /// Like [`Self::run`], on a thread of the pool that `pool` returns.
+    pub(crate) async fn run_on<T: Send + 'static>(
+        &self,
+        pool: impl FnOnce() -> Handle,
         until: Instant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, DiskJobError> {
@@ -53,7 +63,7 @@ impl DiskThreads {
             GaugeGuard::below(&self.queued, self.queue_limit).ok_or(DiskJobError::QueueFull)?;
         let permit = timeout_at(until, Arc::clone(&self.concurrency).acquire_owned()).await;
         let permit = permit.map_err(|_| DiskJobError::NotStarted)?;
-        let running = spawn_blocking(move || {
+        let running = pool().spawn_blocking(move || {
             let _permit = permit;
             work()
         });

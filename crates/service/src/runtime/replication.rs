@@ -28,6 +28,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
 use ringwood_wire::Kind;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use crate::admission::Budget;
@@ -94,10 +95,13 @@ impl ReplicationDriver {
     /// Creates a driver that has no peers yet.
     pub fn new(node: Node, limits: &Limits) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let scheduler = Scheduler::new(cores.try_into().unwrap_or(1), limits.requests);
+        let scheduler = Arc::new(Scheduler::new(
+            cores.try_into().unwrap_or(1),
+            limits.requests,
+        ));
         Self {
-            scheduler: Arc::new(scheduler),
-            strong: StrongRuntime::new(node.clone(), limits.queue_bytes()),
+            scheduler: Arc::clone(&scheduler),
+            strong: StrongRuntime::new(node.clone(), scheduler, limits.queue_bytes()),
             queue_bytes: limits.queue_bytes(),
             tracer: Tracer::new(node.clone()),
             disk_monitor: DiskMonitor::new(node.engine().clone()),
@@ -216,7 +220,13 @@ impl ReplicationDriver {
         until: Instant,
     ) -> Result<ReplicaExecution, Failure> {
         let node = self.node.clone();
-        let result = self.disk.run(until, move || deferred.run(node.now())).await;
+        let bulk = deferred.bulk_read();
+        let pool =
+            move || bulk.map_or_else(Handle::current, |work| self.scheduler.threads_for(work));
+        let result = self
+            .disk
+            .run_on(pool, until, move || deferred.run(node.now()))
+            .await;
         result.map_err(|unfinished| match unfinished {
             DiskJobError::QueueFull | DiskJobError::NotStarted => Failure::Overloaded,
             DiskJobError::TimedOut | DiskJobError::Panicked => Failure::NoResponse,

@@ -29,7 +29,7 @@ use ringwood_wire::Kind;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::admission::Deadline;
+use crate::admission::{Deadline, Scheduler};
 use crate::peer::Peers;
 use queue::{Message, Sender};
 use sampler::Arrival;
@@ -50,6 +50,7 @@ const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The handle to the tasks of the lanes. They start on first use, and end with the handle.
 pub struct StrongRuntime {
     node: Node,
+    scheduler: Arc<Scheduler>,
     lanes: OnceLock<LaneHandles>,
     cluster: Arc<OnceLock<ClusterLink>>,
     direct_reads: DirectReads,
@@ -68,9 +69,10 @@ pub(super) struct ClusterLink {
 }
 
 impl StrongRuntime {
-    pub(super) fn new(node: Node, queue_bytes: usize) -> Self {
+    pub(super) fn new(node: Node, scheduler: Arc<Scheduler>, queue_bytes: usize) -> Self {
         Self {
             node,
+            scheduler,
             lanes: OnceLock::new(),
             cluster: Arc::default(),
             direct_reads: DirectReads::default(),
@@ -326,6 +328,7 @@ impl StrongRuntime {
             supervisor::start(
                 node,
                 direct_reads,
+                &self.scheduler,
                 &self.cluster,
                 self.started,
                 self.queue_bytes,

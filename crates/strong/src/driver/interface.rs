@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringwood_lsm::{Durability, Ticket};
 use ringwood_protocol::Time;
 use ringwood_protocol::region::RegionId;
+use ringwood_protocol::scheduling::Work;
 use ringwood_protocol::topology::{Command, GroupId, GroupView};
 use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::Kind;
@@ -147,6 +148,13 @@ impl JobResult {
 }
 
 impl Job {
+    /// Describes the job to the scheduler, if it is of the bulk class. The replica decides that,
+    /// because only the data shows whether a command is large.
+    #[must_use]
+    pub fn bulk_work(&self) -> Option<Work> {
+        (self.job.is_bulk).then(|| Work::bulk(self.group.namespace).for_peer())
+    }
+
     /// Performs the read.
     #[must_use]
     pub fn run(self) -> JobResult {

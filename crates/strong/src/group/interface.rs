@@ -73,6 +73,9 @@ pub struct Settings {
     /// The size up to which groups fill an engine batch. A single entry may exceed it. It must be at
     /// most half of the largest batch that the engine accepts. Default: 8 MiB.
     pub batch_len_max: usize,
+    /// The size of the entries that a replicated group adds to a batch after its first entry. The
+    /// short writes of other groups wait for that batch. Default: 1 MiB.
+    pub slice_len: usize,
     /// The size of the largest effects that a leader logs. The engine must accept a batch with the
     /// entry, and a batch with its rows. Default: 15 MiB.
     pub entry_len_max: usize,
@@ -104,6 +107,7 @@ impl Default for Settings {
             election: Duration::from_millis(600),
             heartbeat: Duration::from_millis(100),
             batch_len_max: 8 << 20,
+            slice_len: 1 << 20,
             entry_len_max: limits::TRANSACTION_LEN_MAX,
             message_len_max: 1 << 20,
             backlog_len_max: 8 << 20,

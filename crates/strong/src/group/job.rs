@@ -16,6 +16,8 @@ pub struct Job {
     replica: u64,
     /// Whether the job may take seconds, or wait for seconds, even on a healthy disk.
     pub(crate) is_long: bool,
+    /// Whether the job gives way to short requests.
+    pub(crate) is_bulk: bool,
     read: Box<dyn FnOnce() -> Done + Send>,
 }
 
@@ -57,6 +59,7 @@ impl Job {
         Self {
             replica,
             is_long: false,
+            is_bulk: false,
             read,
         }
     }
@@ -65,6 +68,15 @@ impl Job {
         Self {
             is_long: true,
             ..Self::new(replica, read)
+        }
+    }
+
+    pub(super) fn of_shard(replica: u64, job: shard::Job) -> Self {
+        Self {
+            replica,
+            is_long: job.is_long(),
+            is_bulk: job.is_bulk(),
+            read: Box::new(|| Done::Shard(job.run())),
         }
     }
 

@@ -114,7 +114,8 @@ encoded_variants!(OpResult {
 
 impl OpResult {
     /// Returns the size in bytes of the stored value or the output that the result contains.
-    pub(crate) fn value_len(&self) -> usize {
+    #[must_use]
+    pub fn value_len(&self) -> usize {
         match self {
             Self::Got {
                 record: Some(record),

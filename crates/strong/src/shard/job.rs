@@ -12,6 +12,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringwood_protocol::scheduling::Class;
 
 use super::draft::{Draft, Environment};
 use super::evaluate;
@@ -102,6 +103,15 @@ impl Job {
     /// Returns whether the job may take seconds even on a healthy disk.
     pub(crate) const fn is_long(&self) -> bool {
         matches!(self.read, Read::Long(_))
+    }
+
+    /// Returns whether the job belongs to a request of the bulk class.
+    pub(crate) const fn is_bulk(&self) -> bool {
+        match &self.read {
+            Read::Load(_) => false,
+            Read::Scan(scan) => scan.limit as usize > Class::SHORT_KEYS_MAX,
+            Read::Long(_) | Read::Pinned(_) => true,
+        }
     }
 
     /// Performs the read.

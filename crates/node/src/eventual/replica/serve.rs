@@ -9,6 +9,7 @@ use std::time::Duration;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Error, ReadTier, Ticket};
 use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::scheduling::Work;
 
 use super::admission::{error_failure, rejection_failure};
 use super::execute::{self, Executed};
@@ -166,6 +167,12 @@ pub struct Deferred {
 }
 
 impl Deferred {
+    /// Describes the request to the scheduler, if it is a read of the bulk class.
+    #[must_use]
+    pub fn bulk_read(&self) -> Option<Work> {
+        self.request.bulk_work().filter(|_| self.request.is_read())
+    }
+
     /// Runs the request again and may wait for the disk. Never returns
     /// [`ReplicaExecution::Blocking`].
     pub fn run(self, now: UnixMillis) -> ReplicaExecution {

@@ -40,7 +40,7 @@ pub(super) async fn next_page(
     path: Path,
 ) -> Result<Page, Failure> {
     let _permit = scheduler.slice(Work::BACKGROUND).await;
-    let (local, page_len) = (node.clone(), scheduler.share().slice_len());
+    let (local, page_len) = (node.clone(), scheduler.slice_len());
     let next = move || {
         local
             .streaming()

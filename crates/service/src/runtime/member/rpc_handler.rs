@@ -20,7 +20,7 @@ use super::shipping::ShippingDriver;
 use crate::peer::{Peers, RpcHandler};
 use crate::runtime::faults::{Fault, FaultsRequest};
 use crate::runtime::replication::ReplicationDriver;
-use crate::task::spawn_blocking;
+use crate::task::{spawn_blocking, spawn_blocking_on};
 
 /// The [`RpcHandler`] of a cluster member.
 pub(super) struct MemberRpcHandler {
@@ -54,24 +54,16 @@ impl MemberRpcHandler {
             Kind::Pull => {
                 let pull = PullRequest::decode(&payload).ok()?;
                 let node = self.node.clone();
-                let _permit = self
-                    .driver
-                    .scheduler
-                    .slice(Work::BACKGROUND.for_peer())
-                    .await;
-                let pulled = spawn_blocking(move || node.streaming().pull(&pull)).await;
-                Some(pulled.ok()?.to_vec())
+                let pulled = self.read_slice(move || node.streaming().pull(&pull)).await;
+                Some(pulled?.to_vec())
             }
             Kind::ScrubRequest => {
                 let request = ScrubRequest::decode(&payload).ok()?;
                 let node = self.node.clone();
-                let _permit = self
-                    .driver
-                    .scheduler
-                    .slice(Work::BACKGROUND.for_peer())
+                let response = self
+                    .read_slice(move || node.scrub().respond(&request))
                     .await;
-                let response = spawn_blocking(move || node.scrub().respond(&request)).await;
-                Some(response.ok()?.to_vec())
+                Some(response?.to_vec())
             }
             Kind::HandOver => {
                 let hints = HintDelivery::decode(&payload).ok()?;
@@ -150,6 +142,18 @@ impl MemberRpcHandler {
             }
             _ => None,
         }
+    }
+
+    /// Runs a read for the background job of another node, when the scheduler lets it start.
+    async fn read_slice<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let (scheduler, work) = (&self.driver.scheduler, Work::BACKGROUND.for_peer());
+        let _permit = scheduler.slice(work).await;
+        spawn_blocking_on(&scheduler.threads_for(work), read)
+            .await
+            .ok()
     }
 
     async fn call_cluster_task<T>(

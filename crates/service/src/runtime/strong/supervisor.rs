@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::ClusterLink;
 use super::queue::{self, Sender};
 use super::task::{End, Task};
+use crate::admission::Scheduler;
 
 /// More lanes would only make the batches and the frames smaller.
 const LANES_MAX: usize = 16;
@@ -37,6 +38,7 @@ pub(super) struct LaneHandles {
 pub(super) fn start(
     node: Node,
     direct_reads: DirectReads,
+    scheduler: &Arc<Scheduler>,
     cluster: &Arc<OnceLock<ClusterLink>>,
     started: Instant,
     queue_bytes: usize,
@@ -56,7 +58,14 @@ pub(super) fn start(
         lanes
     };
     let (queues, receivers) = queue::queues(count.get(), queue_bytes);
-    let task = |receiver| Task::new(receiver, Arc::clone(cluster), started);
+    let task = |receiver| {
+        Task::new(
+            receiver,
+            Arc::clone(scheduler),
+            Arc::clone(cluster),
+            started,
+        )
+    };
     let (tasks, lanes) = (receivers.into_iter().map(task).collect(), create());
     let frames = Arc::new(ArcSwap::from_pointee(lanes[0].receiver()));
     tokio::spawn(supervise(tasks, lanes, create, Arc::clone(&frames)));

@@ -6,21 +6,27 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use ringwood_lsm::Ticket;
 use ringwood_node::Strong;
 use ringwood_protocol::Time;
 use ringwood_strong::client::Outcome;
-use ringwood_strong::driver::{ClientId, Effect, IdMap, Input, JobResult};
+use ringwood_strong::driver::{ClientId, Effect, IdMap, Input, Job, JobResult};
 use ringwood_strong::message::Frame;
 use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 use tokio::task::{JoinError, JoinSet, spawn_blocking, yield_now};
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 use super::ClusterLink;
 use super::queue::{Message, Receiver};
 use super::sampler::Sampler;
+use crate::admission::Scheduler;
+use crate::task::spawn_blocking_on;
+
+/// The longest wait of a bulk job for the scheduler. The driver takes a late job for a slow disk.
+const BULK_PATIENCE: Duration = Duration::from_millis(100);
 
 /// The reason why a driver has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +55,8 @@ pub(super) struct Task {
     sampler: Sampler,
     /// The engine batch in flight.
     ticket: Option<Ticket>,
-    jobs: JoinSet<JobResult>,
+    jobs: JoinSet<Result<JobResult, JoinError>>,
+    scheduler: Arc<Scheduler>,
     cluster: Arc<OnceLock<ClusterLink>>,
     started: Instant,
 }
@@ -57,6 +64,7 @@ pub(super) struct Task {
 impl Task {
     pub(super) fn new(
         messages: Receiver,
+        scheduler: Arc<Scheduler>,
         cluster: Arc<OnceLock<ClusterLink>>,
         started: Instant,
     ) -> Self {
@@ -67,6 +75,7 @@ impl Task {
             sampler: Sampler::new(started),
             ticket: None,
             jobs: JoinSet::new(),
+            scheduler,
             cluster,
             started,
         }
@@ -146,7 +155,7 @@ impl Task {
         }
         while let Poll::Ready(Some(result)) = self.jobs.poll_join_next(context) {
             // The group of a job that has panicked would wait forever.
-            let done = Input::JobDone(result?);
+            let done = Input::JobDone(result??);
             self.received.push(Message::Input(Box::new(done)));
         }
         if self.messages.poll_take(context, &mut self.received) == Poll::Ready(false) {
@@ -207,6 +216,18 @@ impl Task {
         }
     }
 
+    fn start_job(&mut self, job: Job) {
+        let Some(work) = job.bulk_work() else {
+            self.jobs.spawn_blocking(move || Ok(job.run()));
+            return;
+        };
+        let scheduler = Arc::clone(&self.scheduler);
+        self.jobs.spawn(async move {
+            let _permit = timeout(BULK_PATIENCE, scheduler.slice(work)).await;
+            spawn_blocking_on(&scheduler.threads_for(work), move || job.run()).await
+        });
+    }
+
     fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Reply { id, outcome } => {
@@ -217,7 +238,7 @@ impl Task {
             }
             Effect::Send(frame) => self.send(frame),
             Effect::Write(ticket) => self.ticket = Some(ticket),
-            Effect::Run(job) => drop(self.jobs.spawn_blocking(move || job.run())),
+            Effect::Run(job) => self.start_job(job),
             Effect::Propose(command) => {
                 if let Some(cluster) = self.cluster.get() {
                     (cluster.propose)(command);

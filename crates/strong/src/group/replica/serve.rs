@@ -288,12 +288,7 @@ impl Replica {
                     message,
                     barrier,
                 } => self.hold(Held::Message(to, message), barrier, turn.out),
-                shard::Output::Run(job) if job.is_long() => {
-                    turn.out
-                        .jobs
-                        .push(Job::long(self.token, || Done::Shard(job.run())));
-                }
-                shard::Output::Run(job) => self.start_job(turn.out, || Done::Shard(job.run())),
+                shard::Output::Run(job) => turn.out.jobs.push(Job::of_shard(self.token, job)),
             }
         }
         self.outputs = outputs;

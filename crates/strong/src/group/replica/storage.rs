@@ -340,7 +340,14 @@ impl Storage {
         } else {
             let row_len_max = usize::from(is_upgraded) * ROW_LEN_MAX.min(len_max / 4);
             // With the state in the batch, the entries must follow whatever their size.
-            let len_max = if is_joint { usize::MAX } else { len_max };
+            let len_max = if is_joint {
+                usize::MAX
+            } else if self.log.queued_len() > host.settings.slice_len {
+                let first_len = self.log.queued().next().map_or(0, log::entry_len);
+                len_max.min(batch.encoded_len() + first_len + host.settings.slice_len)
+            } else {
+                len_max
+            };
             self.log.write_entries(store, batch, len_max, row_len_max)?;
         }
         if self.log.finish(store, batch) {

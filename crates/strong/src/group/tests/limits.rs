@@ -51,3 +51,21 @@ fn a_delete_commits_behind_the_writes_that_met_full_followers() {
     revision_of(cluster.call(0, transact(Operation::Delete { key: "a".into() })));
     cluster.converge();
 }
+
+#[test]
+fn entries_larger_than_a_slice_get_one_batch_each() {
+    let mut cluster = Cluster::new(5, 3, 3);
+    cluster.settings.slice_len = 1000;
+    for node in 0..3 {
+        cluster.crash(node);
+        cluster.start(node);
+    }
+    cluster.converge();
+    let leader = cluster.leader();
+    let before = cluster.process(leader).batches;
+    for write in [(); 10].map(|()| cluster.send(leader, put("a", vec![7; 1200]))) {
+        revision_of(cluster.wait_for(write));
+    }
+    cluster.run_for(SECOND);
+    assert!(cluster.process(leader).batches >= before + 10);
+}

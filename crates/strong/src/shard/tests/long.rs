@@ -19,7 +19,7 @@ impl Replicas {
     /// Runs the one job that is held, and all later ones.
     fn release_job(&mut self) {
         let [job] = <[Job; 1]>::try_from(self.held_jobs.take().unwrap()).unwrap();
-        assert!(job.is_long());
+        assert!(job.is_long() && job.is_bulk());
         self.finish(true, job.run());
     }
 

@@ -1,0 +1,45 @@
+//! The threads of low priority on which bulk and background work reads and computes.
+//!
+//! A window limits how many slices run, but even one slice can keep a core from a short request. An
+//! unprivileged thread cannot regain its priority, so these threads form a pool of their own. Work
+//! that holds the lock of a partition must not use them.
+
+use std::sync::LazyLock;
+
+use tokio::runtime::{Builder, Handle, Runtime};
+
+/// The niceness that the threads add. On a busy core, each gets a tenth of the time of another thread.
+const NICENESS: i32 = 10;
+
+/// Nothing drives this runtime. Its blocking threads start on demand, and end when they are idle.
+static POOL: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+    let mut builder = Builder::new_current_thread();
+    builder.thread_name("ringwood-bulk");
+    builder.on_thread_start(lower_priority).build().ok()
+});
+
+/// Returns the pool, which serves only [`Handle::spawn_blocking`].
+pub(super) fn handle() -> Handle {
+    (POOL.as_ref()).map_or_else(Handle::current, |pool| pool.handle().clone())
+}
+
+fn lower_priority() {
+    // Other systems would lower the priority of the whole process.
+    if cfg!(target_os = "linux") {
+        // If a sandbox forbids the call, the thread keeps its priority.
+        let _ = rustix::process::nice(NICENESS);
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_pool_has_a_lower_priority() {
+        let niceness = || rustix::process::getpriority_process(None).unwrap();
+        let before = niceness();
+        let in_pool = handle().spawn_blocking(niceness).await.unwrap();
+        assert_eq!((in_pool, niceness()), ((before + NICENESS).min(19), before));
+    }
+}
