@@ -103,7 +103,7 @@ impl Server {
 
     /// Sends a signal, such as `STOP`.
     pub(crate) fn signal(&self, name: &str) -> Result<()> {
-        ringwood_testkit::signal(&self.process, name)
+        ringwood_testkit::signal(&self.process.child, name)
     }
 
     pub(crate) fn pid(&self) -> u32 {
