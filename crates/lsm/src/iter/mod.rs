@@ -20,6 +20,7 @@ pub(crate) use visible::{View, VisibleCursor};
 use crate::cursor::Values;
 use crate::error::Result;
 use crate::memory::slice::Slice;
+use crate::sstable::Pointer;
 
 /// A bidirectional iterator over a range of keys, created by
 /// [`Keyspace::range`](crate::Keyspace::range).
@@ -55,6 +56,8 @@ pub struct Iter {
     values: Box<dyn Values>,
     /// The current value, if it was read from a value log.
     separated: Option<Slice>,
+    /// The largest stored size of a value that a move reads from a value log.
+    separated_len_max: u32,
 }
 
 impl Iter {
@@ -65,6 +68,7 @@ impl Iter {
             cursor: VisibleCursor::new(sources, view),
             values,
             separated: None,
+            separated_len_max: u32::MAX,
         }
     }
 
@@ -86,6 +90,24 @@ impl Iter {
     #[must_use]
     pub fn is_hidden(&self) -> bool {
         self.cursor.is_hidden()
+    }
+
+    /// Makes later moves omit the values that take more than `len` bytes in a value log.
+    ///
+    /// This saves their reads if the caller passes over most keys. At such a key,
+    /// [`Iter::is_value_omitted`] returns `true` and the value is empty.
+    #[must_use]
+    pub fn without_values_above(mut self, len: u32) -> Self {
+        self.separated_len_max = len;
+        self
+    }
+
+    /// Returns whether the current value was [not read](Iter::without_values_above).
+    #[inline]
+    #[must_use]
+    pub fn is_value_omitted(&self) -> bool {
+        let is_large = |pointer: Pointer| pointer.block.len > self.separated_len_max;
+        self.cursor.shows_pointer() && Pointer::decode(self.cursor.value()).is_some_and(is_large)
     }
 
     /// Returns whether the iterator is positioned at a key.
@@ -220,7 +242,11 @@ impl Iter {
     fn follow_pointer(&mut self) -> Result<()> {
         self.separated = None;
         if self.cursor.shows_pointer() {
-            let value = self.values.value(self.cursor.value());
+            let value = if self.is_value_omitted() {
+                Ok(Slice::empty())
+            } else {
+                self.values.value(self.cursor.value())
+            };
             self.separated = Some(value.inspect_err(|_| self.cursor.leave())?);
         }
         Ok(())

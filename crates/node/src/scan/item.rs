@@ -80,11 +80,8 @@ impl ItemBuilder {
         let mut copied = |bytes| Value::Prefetched(StoredRecord::Copied(self.copy(bytes)));
         let value = match (shown, stored.len()) {
             (Projection::Keys, _) => Value::Omitted,
-            // Copy a multi-value record in full. Do the same with a corrupt record, so that its
-            // reader reports the corruption.
-            (Projection::Heads, len) => {
-                copied(&stored[..RecordHead::decode(stored).map_or(len, |head| head.value_start())])
-            }
+            _ if iter.is_value_omitted() => Value::Deferred,
+            (Projection::Heads, _) => copied(head_of(stored)),
             (_, len) if len > PREFETCHED_LEN_MAX => Value::Deferred,
             (Projection::Records, len) if len > SHARED_LEN_MAX => {
                 Value::Prefetched(StoredRecord::Pinned(iter.pin_value()))
@@ -120,6 +117,12 @@ impl ItemBuilder {
         self.chunk.extend_from_slice(bytes);
         self.chunk.split().freeze()
     }
+}
+
+/// Returns a record without its value. A multi-value record stays whole. So does a corrupt record, so
+/// that its reader reports the corruption.
+pub(super) fn head_of(stored: &[u8]) -> &[u8] {
+    &stored[..RecordHead::decode(stored).map_or(stored.len(), |head| head.value_start())]
 }
 
 impl Item {

@@ -22,7 +22,7 @@ use ringwood_types::{NamespaceId, PartitionId, RecordHead};
 
 use super::bounds::Bounds;
 use super::budget::Budget;
-use super::item::{Item, ItemBuilder, Projection, StoredRecord, Value};
+use super::item::{Item, ItemBuilder, Projection, StoredRecord, Value, head_of};
 use super::partition_iter::PartitionIter;
 use crate::error::NodeError;
 use crate::storage::{PartitionStore, StoredKey};
@@ -90,6 +90,8 @@ pub(crate) struct Merge {
     visit_skips: usize,
     /// Bytes of prefetched keys and values.
     prefetched_bytes: usize,
+    /// The size of the large records that were read only for their heads.
+    pub(crate) discarded_len: usize,
 }
 
 /// A partition and its prefetched entries.
@@ -161,6 +163,7 @@ impl Merge {
             later_prefetch: first_prefetch.max(LATER_PREFETCH_MIN),
             visit_skips,
             prefetched_bytes: 0,
+            discarded_len: 0,
         };
         for (number, group) in partitions.chunks(SEEK_GROUP).enumerate() {
             merge.walk.prefetch_seeks(group, &merge.bounds, last);
@@ -197,7 +200,7 @@ impl Merge {
 
     /// Returns an item with its record, or [`Next::Stopped`] if its key is hidden.
     fn read(
-        &self,
+        &mut self,
         store: &PartitionStore,
         partition: PartitionId,
         item: Item,
@@ -217,6 +220,12 @@ impl Merge {
             Value::Deferred => {
                 let stored = StoredKey::new(self.namespace, partition, &key);
                 match store.get_at(&stored, &self.snapshot, !self.shown.is_live_only())? {
+                    Some(found) if self.shown == Projection::Heads => {
+                        self.discarded_len += found.value.len();
+                        Some(StoredRecord::Copied(Bytes::copy_from_slice(head_of(
+                            &found.value,
+                        ))))
+                    }
                     Some(found) => Some(StoredRecord::Pinned(found.value)),
                     None => return Ok(Next::Stopped(key)), // expired just now
                 }

@@ -7,6 +7,10 @@ use super::bounds::{Bounds, successor};
 use crate::error::NodeError;
 use crate::storage::{StoredKey, split};
 
+/// A move does not read a larger value from a value log. A page visits every partition, and returns
+/// only a few such values.
+const READ_LEN_MAX: u32 = 16 << 10;
+
 /// The shared engine iterator, which moves in the direction of the scan. It stops at deleted and
 /// expired keys, so every move takes bounded time.
 pub(super) struct PartitionIter {
@@ -23,7 +27,7 @@ pub(super) struct PartitionIter {
 impl PartitionIter {
     pub(super) fn new(iter: Iter, namespace: NamespaceId, reverse: bool) -> Self {
         Self {
-            iter: iter.with_hidden_keys(),
+            iter: iter.with_hidden_keys().without_values_above(READ_LEN_MAX),
             namespace,
             reverse,
             sought: Vec::new(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use ringwood_env::{Random, SeededRandom};
 use ringwood_node::{
     DEFAULT_NAMESPACE, Payload, PeerReply, PeerRequest, RangePart, RangeRequest, ReplicaExecution,
     ReplicaRecord,
@@ -210,4 +211,27 @@ fn malformed_range_requests_are_rejected() {
         ..everything(&world)
     };
     assert_eq!(part(&world, &beyond), RangePart::default());
+}
+
+#[test]
+fn separated_values_arrive_whole_and_limit_a_response_of_heads() {
+    let (world, random) = (replica(), SeededRandom::new(1));
+    let value: Bytes = (0..25_000)
+        .flat_map(|_| random.next_u64().to_le_bytes())
+        .collect();
+    for key in 0..10 {
+        write(
+            &world,
+            &[key],
+            crate::builders::put_payload(value.clone(), None),
+        );
+    }
+    let requests = [false, true].map(|keys_only| RangeRequest {
+        keys_only,
+        ..everything(&world)
+    });
+    let in_memory = requests.clone().map(|asked| parts(&world, asked));
+    world.node().engine().flush().unwrap();
+    assert_eq!(part(&world, &requests[1]).keys.len(), 6);
+    assert!(requests.map(|asked| parts(&world, asked)) == in_memory);
 }

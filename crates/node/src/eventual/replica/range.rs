@@ -35,6 +35,9 @@ const LEN_MAX: usize = Frame::PAYLOAD_LEN_MAX - MAX_VALUE_LEN - (1 << 20);
 /// which a coordinator replaces a source.
 const TIME_MAX: UnixMillis = 100;
 
+/// A response without values ends where one with values would, but may read at least this many bytes.
+const DISCARDED_LEN_MIN: usize = 512 << 10;
+
 /// The expiry time that identifies a placeholder. A stored record without a value has none.
 const PLACEHOLDER_DEADLINE: Option<UnixMillis> = Some(0);
 
@@ -124,6 +127,9 @@ fn fill_part(
         };
         len += key.len() + found.record.len() + KEY_OVERHEAD;
         part.keys.push((key, found));
+        if merge.discarded_len >= len_max.max(DISCARDED_LEN_MIN) {
+            break;
+        }
     }
     part.has_more = merge.has_more();
     Ok(())
