@@ -1,0 +1,125 @@
+// The client and its settings.
+
+import { Call, headerValue, namespacePath } from "./call.js";
+import { RingwoodError } from "./errors.js";
+import { Executor, type NamespaceJson } from "./executor.js";
+import { only, type Consistency } from "./model.js";
+import { Namespace } from "./namespace.js";
+import { parseAddress } from "./ring.js";
+
+export interface ClientOptions {
+  /** The bearer token. */
+  token?: string;
+  /** Turns on TLS, and trusts these PEM certificates instead of the default CAs of Node.js. */
+  ca?: string | Buffer;
+  /** The time for all attempts of one operation. The default is 15,000. */
+  timeoutMs?: number;
+  /** The region whose nodes to use. The default is that of an address. */
+  region?: string;
+  /** Whether to use the nodes' own addresses where they are reachable. The default is true. */
+  discover?: boolean;
+}
+
+export interface NamespaceOptions {
+  /** The default is the namespace's. */
+  consistency?: Consistency;
+  /** The default is the client's. */
+  timeoutMs?: number;
+}
+
+/** The fields of a namespace's policy that are fixed at its creation. */
+export interface Policy {
+  mode?: "eventual" | "strong";
+  conflicts?: "lww" | "siblings" | "pn-counter" | "g-counter" | "or-set" | "g-set";
+  shards?: number;
+  routing?: string;
+}
+
+/** A client, which connects at its first request. While idle, it does not keep the process running. */
+export class Client implements AsyncDisposable {
+  readonly #executor: Executor;
+  readonly #timeoutMs: number;
+
+  /**
+   * @param addresses Nodes or load balancers, as a list or separated by commas. An `https://` address
+   * turns on TLS for all connections.
+   */
+  constructor(
+    addresses: string | readonly string[] = "localhost:7400",
+    options: ClientOptions = {},
+  ) {
+    only(options, "token", "ca", "timeoutMs", "region", "discover");
+    const { token, ca, timeoutMs = 15_000, region, discover = true } = options;
+    const listed = (typeof addresses === "string" ? addresses.split(",") : addresses).map((one) =>
+      one.trim(),
+    );
+    const usesTls = ca !== undefined || listed.some((one) => one.startsWith("https://"));
+    const urls = listed.flatMap((one) => parseAddress(one, usesTls) ?? []);
+    if (!urls.length || urls.length < listed.length) {
+      throw new TypeError(
+        `an address must be HOST:PORT or ${usesTls ? "https" : "http"}://HOST:PORT`,
+      );
+    }
+    if (ca !== undefined && !ca.includes("-----BEGIN")) {
+      throw new TypeError("ca must be the contents of a PEM file");
+    }
+    const authorization = token && `Bearer ${headerValue("token", token.trim())}`;
+    this.#timeoutMs = positive(timeoutMs);
+    this.#executor = new Executor({
+      urls,
+      authorization,
+      usesTls,
+      ca,
+      timeoutMs,
+      region,
+      discover,
+    });
+  }
+
+  /** Returns a handle, without a request. */
+  namespace(name = "default", options: NamespaceOptions = {}): Namespace {
+    const { consistency, timeoutMs = this.#timeoutMs } = only(options, "consistency", "timeoutMs");
+    return new Namespace(this.#executor, name, consistency, positive(timeoutMs));
+  }
+
+  /**
+   * Returns a handle, after creating the namespace if it is missing. Throws `NAMESPACE_EXISTS` if an
+   * existing namespace differs in one of the given fields.
+   */
+  async ensureNamespace(name: string, policy: Policy = {}): Promise<Namespace> {
+    only(policy, "mode", "conflicts", "shards", "routing");
+    const describe = (...accepted: string[]) =>
+      this.#executor.send<NamespaceJson>(
+        new Call(namespacePath(name), this.#timeoutMs).accept(...accepted),
+      );
+    // Reading first lets a token without the right to create use an existing namespace.
+    let reply = await describe("NAMESPACE_NOT_FOUND");
+    if (reply.status === 404) {
+      const create = new Call("/v1/namespaces", this.#timeoutMs).json({ name, policy });
+      create.accept("NAMESPACE_EXISTS").effect = "idempotent";
+      if ((await this.#executor.send(create)).status === 201) return this.namespace(name);
+      reply = await describe();
+    }
+    for (const [field, wanted] of Object.entries(policy)) {
+      const found = reply.json.policy[field];
+      if (wanted !== undefined && found !== wanted) {
+        throw new RingwoodError("NAMESPACE_EXISTS", `${name} has ${field} ${found}, not ${wanted}`);
+      }
+    }
+    return this.namespace(name);
+  }
+
+  /** Fails running operations and closes the connections. Held leases then expire. */
+  close(): Promise<void> {
+    return this.#executor.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}
+
+function positive(timeoutMs: number): number {
+  if (typeof timeoutMs === "number" && timeoutMs > 0) return timeoutMs;
+  throw new RangeError("timeoutMs must be a positive number");
+}

@@ -1,0 +1,24 @@
+// The client of Ringwood, a distributed key-value store.
+
+export { Client, type ClientOptions, type NamespaceOptions, type Policy } from "./client.js";
+export { RingwoodError, type Outcome } from "./errors.js";
+export type { Lease, Lock } from "./leases.js";
+export { Condition, Op } from "./model.js";
+export type {
+  Consistency,
+  Data,
+  Entry,
+  OpResult,
+  TxnResult,
+  ValueOptions,
+  WatchEvent,
+  Written,
+} from "./model.js";
+export type {
+  LockOptions,
+  Namespace,
+  ScanOptions,
+  UpdateOptions,
+  WriteOptions,
+} from "./namespace.js";
+export type { Download, Scan, Watch } from "./streams.js";

@@ -1,0 +1,133 @@
+// Retries, outcomes, routing and resumption, against scripted servers.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { text } from "node:stream/consumers";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client } from "ringwood";
+
+const USUAL = { "x-request-id": "1", etag: '"1"' };
+const reply =
+  (body, status = 200, headers = {}) =>
+  (response) =>
+    response
+      .writeHead(status, { ...USUAL, ...headers })
+      .end(typeof body === "string" ? body : JSON.stringify(body));
+const problem = (code, retryable = false, outcome = "not_applied") =>
+  reply({ code, detail: "", retryable, outcome }, 409);
+const OK = reply("");
+const DROP = (response) => response.destroy();
+const HANG = () => {};
+
+/** Serves a path in `routes` from there, and other requests from `script`, whose end repeats. */
+async function serve(context, script, { mode = "strong", timeoutMs = 60_000 } = {}) {
+  const routes = { "/livez": OK, "/v1/namespaces/n": reply({ policy: { mode } }) };
+  const [seen, requests] = [[], []];
+  const server = createServer((request, response) => {
+    seen.push(request);
+    (routes[request.url] ?? script[requests.push(request) - 1] ?? script.at(-1))(response);
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const address = `127.0.0.1:${server.address().port}`;
+  const client = new Client(address, { token: "secret", timeoutMs });
+  context.after(() => client.close().then(() => server.close().closeAllConnections()));
+  return { kv: client.namespace("n"), server, address, routes, seen, requests };
+}
+
+test("a write is repeated only if that is safe", async (context) => {
+  for (const [mode, idempotent, script, expected] of [
+    ["eventual", false, [DROP], "unknown"],
+    ["eventual", false, [reply("<html>", 502)], "unknown"],
+    ["eventual", false, [problem("DEADLINE_EXCEEDED", true, "unknown")], "unknown"],
+    ["eventual", false, [problem("OVERLOADED", true), OK], "stored"],
+    ["eventual", true, [DROP, OK], "stored"],
+    ["strong", false, [DROP, OK], "stored"],
+    ["strong", false, [DROP, problem("FORBIDDEN")], "unknown"],
+    ["strong", false, [DROP, problem("PRECONDITION_FAILED")], "not_applied"],
+    ["strong", false, [problem("OVERLOADED", true, "applied")], "applied"],
+    ["strong", false, [problem("DISK_FULL", true)], "not_applied"],
+  ]) {
+    const { kv, requests } = await serve(context, [OK, ...script], { mode });
+    // HTTP libraries tend to repeat a request that fails on a reused connection.
+    await kv.get("k");
+    await sleep(1);
+    const { outcome = "stored" } = await kv
+      .put("k", "v", { idempotent })
+      .catch((error) => ({ outcome: String(error.outcome) }));
+    const keys = requests.slice(1).map(({ headers }) => headers["idempotency-key"]);
+    assert.deepEqual([outcome, keys], [expected, script.map(() => keys[0])]);
+  }
+});
+
+test("a refused write is not applied", async (context) => {
+  const { kv, server } = await serve(context, [], { timeoutMs: 100 });
+  await once(server.close(), "close");
+  await assert.rejects(kv.put("k", "v"), { outcome: "not_applied" });
+});
+
+test("a silent server causes a timeout", async (context) => {
+  const { kv } = await serve(context, [HANG], { timeoutMs: 100 });
+  await assert.rejects(kv.get("k"), { code: "TIMED_OUT" });
+});
+
+test("a paused download resumes at the same byte and version", async (context) => {
+  const value = "0123456".repeat(100_000);
+  const { kv, requests } = await serve(context, [
+    (response) => {
+      response.writeHead(200, { ...USUAL, "content-length": value.length });
+      response.write(value.slice(0, 300_000), () => response.socket.end());
+    },
+    (response) => reply(value.slice(/\d+/.exec(response.req.headers.range)[0]), 206)(response),
+  ]);
+  const download = await kv.getStream("k");
+  await sleep(100);
+  assert.ok((await text(download)) === value);
+  assert.equal(requests[1].headers["if-match"], '"1"');
+});
+
+test("a watch resumes after its last whole line", async (context) => {
+  const line = (key) =>
+    `${JSON.stringify({ events: [{ op: "put", key, revision: "1" }], cursor: key })}\n`;
+  const { kv, requests } = await serve(context, [
+    reply(line("a") + line("b").slice(0, 20)),
+    reply(line("b")),
+    problem("HISTORY_COMPACTED"),
+  ]);
+  const keys = [];
+  await assert.rejects(async () => {
+    for await (const { key } of await kv.watch()) keys.push(key);
+  }, /HISTORY_COMPACTED/);
+  assert.deepEqual(keys, ["a", "b"]);
+  assert.deepEqual(
+    requests.map(({ url }) => url.split("?")[1]),
+    [undefined, "cursor=a", "cursor=b"],
+  );
+});
+
+test("a lease is lost without confirmed keep-alives", async (context) => {
+  const { kv } = await serve(context, [reply({ lease: "1" }), reply({}), HANG]);
+  const { signal } = await kv.holdLease({ ttlSeconds: 1 });
+  if (!signal.aborted) await once(signal, "abort");
+  assert.equal(signal.reason.code, "TIMED_OUT");
+});
+
+test("a lock is lost with its key", { timeout: 60_000 }, async (context) => {
+  const { kv } = await serve(context, [reply({ lease: "1", token: "5", create_revision: "6" })]);
+  const lock = await kv.lock("k", { ttlSeconds: 1 });
+  await once(lock.signal, "abort");
+  assert.ok(lock.lost);
+});
+
+test("requests go only to verified nodes", { timeout: 60_000 }, async (context) => {
+  const { kv, routes } = await serve(context, [reply("seed", 200, { "ringwood-epoch": 1 })]);
+  const [stranger, owner] = [await serve(context, [OK]), await serve(context, [reply("owner")])];
+  owner.routes["/livez"] = reply("", 200, { "ringwood-node": "c/1" });
+  const nodes = [stranger, owner].map(({ address }, id) => ({ id, address, region: "" }));
+  const namespaces = [{ name: "n", routing: "whole-key", shards: [[0, 1]] }];
+  const ring = { cluster: "c", epoch: 1, seed: "1", region: "", partitions: [[0]] };
+  routes["/v1/cluster/ring"] = reply({ ...ring, nodes, namespaces });
+  while ((await kv.get("k")).text !== "owner" || !stranger.seen.length) await sleep(10);
+  assert.ok((await kv.get("k")).text);
+  assert.ok(stranger.seen.every(({ url, headers }) => url === "/livez" && !headers.authorization));
+});

@@ -1,0 +1,192 @@
+// The operations, against the node with TLS and a token that `.ci/clients` starts.
+import assert from "node:assert/strict";
+import { createReadStream, readFileSync } from "node:fs";
+import { Readable } from "node:stream";
+import { buffer } from "node:stream/consumers";
+import { after, test } from "node:test";
+import { Client, Condition, Op } from "ringwood";
+import { Agent, request } from "undici";
+
+const { TEST_URL: url, TEST_TOKEN: token, TEST_CA } = process.env;
+const ca = readFileSync(TEST_CA);
+const client = new Client(url, { token, ca, timeoutMs: 60_000 });
+const LARGE = Buffer.alloc(1_200_000).map((_, index) => index % 251);
+
+after(() => client.close());
+
+let namespaces = 0;
+const create = (policy = { mode: "strong" }) =>
+  client.ensureNamespace(`node-${namespaces++}`, policy);
+const fails = (code, promise) => assert.rejects(promise, { code, outcome: "not_applied" });
+const all = (items) => Readable.from(items).toArray();
+
+test("any key and value survive a round trip", async () => {
+  const kv = await create();
+  const keys = ["..", "a b+c%2F?#&", "a/../b", "é", "é".repeat(2000), Buffer.of(255, 0)];
+  for (const key of keys) {
+    await kv.put(key, key);
+    assert.deepEqual((await kv.get(key)).value, Buffer.from(key));
+    assert.deepEqual((await all(kv.scan({ prefix: key })))[0].value, Buffer.from(key));
+  }
+  const entries = await all(kv.scan({ pageSize: 2 }));
+  assert.deepEqual(
+    entries.map((entry) => entry.keyBytes),
+    keys.map((key) => Buffer.from(key)),
+  );
+  assert.equal((await all(kv.scan({ reverse: true, end: "b" })))[0].key, "a/../b");
+  const { revision } = await kv.put("empty", "", { ttlSeconds: 600, contentType: "text/plain" });
+  const entry = await kv.get("empty");
+  assert.deepEqual([entry.text, entry.contentType, entry.revision], ["", "text/plain", revision]);
+  assert.ok(entry.expiresAt > new Date());
+  await kv.delete("empty");
+  assert.equal(await kv.get("empty"), null);
+});
+
+test("bad input is rejected", async () => {
+  const kv = client.namespace();
+  await fails("KEY_EMPTY", kv.put("", "v"));
+  await fails("KEY_TOO_LARGE", kv.put("k".repeat(70_000), "v"));
+  await fails("TTL_INVALID", kv.put("k", "v", { ttlSeconds: 0.5 }));
+  await fails("HEADER_INVALID", client.namespace("default", { consistency: "most" }).get("k"));
+  await fails("NAMESPACE_NOT_FOUND", client.namespace("missing").get("k"));
+  await fails("NAMESPACE_EXISTS", client.ensureNamespace("default", { mode: "strong" }));
+  await fails("UNAUTHORIZED", new Client(url, { ca }).namespace().put("k", "v"));
+  const untrusting = new Client(url, { token });
+  await fails("TLS_FAILED", untrusting.namespace().put("k", "v"));
+  await untrusting.close();
+  await fails("CLOSED", untrusting.namespace().put("k", "v"));
+  await assert.rejects(kv.put("k", "v", { ttl: 5 }), /ttlSeconds/);
+  await assert.rejects(kv.put("k", "v", { contentType: "a\r\nb: c" }), /ASCII/);
+  await assert.rejects(
+    kv.update("k", () => undefined),
+    TypeError,
+  );
+  assert.throws(() => kv.scan("prefix"), TypeError);
+  assert.throws(() => new Client(url.replace("https", "http"), { ca }), /https/);
+});
+
+test("conditions guard writes", async () => {
+  const kv = await create();
+  const { revision } = await kv.put("k", "1", { ifRevision: 0n });
+  await fails("PRECONDITION_FAILED", kv.put("k", "2", { ifRevision: 0n }));
+  const when = [
+    Condition.revision("k", revision),
+    Condition.value("k", "1"),
+    Condition.absent("x"),
+  ];
+  const first = await kv.txn({ when, then: [Op.increment("k", 2n ** 60n)] });
+  assert.equal(first.results[0].total, 2n ** 60n + 1n);
+  const second = await kv.txn({ when, otherwise: [Op.get("k")] });
+  assert.deepEqual([second.succeeded, second.results[0].entry.key], [false, "k"]);
+  await kv.txn({ when: [Condition.exists("k")], then: [Op.deletePrefix("k")] });
+  await Promise.all([1, 2, 3].map(() => kv.update("k", async (old) => `${old}!`)));
+  assert.equal((await kv.get("k")).text, "null!!!");
+  await kv.update("k", () => null);
+  assert.equal(await kv.get("k"), null);
+});
+
+test("a batch reports each item", async () => {
+  const kv = await create({});
+  const results = await kv.batch([
+    Op.put("a", "ÿ", { ttlSeconds: 600 }),
+    Op.put("", "v"),
+    Op.delete("b"),
+  ]);
+  assert.deepEqual(
+    results.map((one) => one.error?.code),
+    [undefined, "KEY_EMPTY", undefined],
+  );
+  const [found, missing] = await kv.batch([Op.get("a"), Op.get("b")]);
+  assert.deepEqual([found.entry.text, missing.entry], ["ÿ", undefined]);
+});
+
+test("an update merges siblings of any size", async () => {
+  const kv = await create({ conflicts: "siblings" });
+  await kv.put("k", LARGE);
+  await kv.put("k", "small");
+  assert.ok((await kv.siblings("k"))[1].value.equals(LARGE));
+  await fails(
+    "SIBLINGS",
+    kv.update("k", (old) => old),
+  );
+  await kv.update("k", (old) => old.subarray(0, 7), { merge: Buffer.concat });
+  assert.equal((await kv.get("k")).text, "small\x00\x01");
+});
+
+test("counters keep 64 bits, and sets keep text that resembles JSON", async () => {
+  const kv = client.namespace();
+  assert.deepEqual([await kv.getCounter("node"), await kv.getSet("node")], [0n, new Set()]);
+  assert.equal(await kv.increment("node", 2n ** 60n + 1n), 2n ** 60n + 1n);
+  assert.equal(await kv.getCounter("node"), 2n ** 60n + 1n);
+  const text = '{"by":"1","value":2}';
+  await kv.changeSet("node", { add: ["a", text] });
+  await kv.changeSet("node", { remove: ["a"] });
+  assert.deepEqual(await kv.getSet("node"), new Set([text]));
+});
+
+test("a failed upload keeps the old value", async () => {
+  function* broken() {
+    yield LARGE.subarray(1);
+    throw new Error("the disk has failed");
+  }
+  const kv = await create();
+  await kv.putStream("k", Readable.from(LARGE));
+  await fails("SOURCE_FAILED", kv.putStream("k", broken()));
+  await fails("SOURCE_FAILED", kv.putStream("k", createReadStream("missing-file")));
+  const download = await kv.getStream("k");
+  assert.equal(download.size, LARGE.length);
+  await fails("VALUE_OMITTED", async () => (await all(kv.scan()))[0].value);
+  assert.ok(LARGE.equals(await buffer(download)));
+  await kv.putStream("k", []);
+  assert.deepEqual(await all(await kv.getStream("k")), []);
+});
+
+test("a watch continues a scan, and ends when closed", async () => {
+  const kv = await create();
+  await kv.put("old", "v");
+  const scan = kv.scan({ keysOnly: true });
+  assert.equal((await all(scan))[0].hasValue, false);
+  await kv.txn({ then: [Op.put("new", "v"), Op.delete("old")] });
+  const first = await kv.watch({ cursor: scan.watchCursor });
+  for await (const event of first) if (event.entry) break;
+  const watch = await kv.watch({ cursor: first.cursor });
+  const seen = [];
+  for await (const { key, entry, cause } of watch) {
+    if (seen.push(`${key} ${entry?.text ?? cause}`) === 2) setTimeout(() => watch.close(), 50);
+  }
+  assert.deepEqual(seen, ["new v", "old requested"]);
+});
+
+test("a lock excludes and fences", async () => {
+  const kv = await create();
+  const lock = (options) => kv.lock("lock", { ttlSeconds: 600, ...options });
+  const first = await lock();
+  await kv.put("attached", "v", { lease: first.id });
+  await kv.update("attached", () => "w");
+  await fails("LOCK_HELD", lock({ waitMs: 0 }));
+  await assert.rejects(lock({ signal: AbortSignal.timeout(50) }), { name: "TimeoutError" });
+  assert.ok((await kv.txn({ when: [first.condition] })).succeeded && !first.lost);
+  await first.release();
+  assert.ok(first.lost && !(await kv.get("attached")));
+  const second = await lock();
+  assert.ok(second.token > first.token && !(await kv.txn({ when: [first.condition] })).succeeded);
+  await second[Symbol.asyncDispose]();
+});
+
+test("keys hash to the same shard as on the server", async () => {
+  const { positions } = await import(new URL("ring.js", import.meta.resolve("ringwood")));
+  const { body } = await request(`${url}/v1/cluster/ring`, {
+    dispatcher: new Agent({ connect: { ca } }),
+    headers: { authorization: `Bearer ${token}` },
+  });
+  const position = await positions(BigInt((await body.json()).seed));
+  for (const routing of ["whole-key", "braces", "before:/", "before:0x00"]) {
+    const kv = await create({ mode: "strong", shards: 4, routing });
+    for (const forKey of ["plain", "a/{b}\0c", "/{}x", "}{open"]) {
+      const lease = await kv.holdLease({ forKey, ttlSeconds: 600 });
+      await lease.release();
+      // The top bits of a lease id are its shard.
+      assert.equal(Number(lease.id >> 62n), position(forKey, routing) >> 14);
+    }
+  }
+});

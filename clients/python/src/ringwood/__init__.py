@@ -1,0 +1,39 @@
+"""The client of Ringwood, a distributed key-value store.
+
+`Client` blocks, and `AsyncClient` has the same operations for asyncio. All times are in seconds.
+"""
+
+from ._blocking import Client, Download, Lease, Lock, Namespace, Scan, Watch
+from ._client import AsyncClient
+from ._errors import Outcome, RingwoodError
+from ._leases import AsyncLease, AsyncLock
+from ._model import Condition, Consistency, Entry, Event, Op, OpResult, TxnResult, Written
+from ._namespace import AsyncNamespace
+from ._streams import AsyncDownload, AsyncScan, AsyncWatch
+
+__all__ = [
+    "AsyncClient",
+    "AsyncDownload",
+    "AsyncLease",
+    "AsyncLock",
+    "AsyncNamespace",
+    "AsyncScan",
+    "AsyncWatch",
+    "Client",
+    "Condition",
+    "Consistency",
+    "Download",
+    "Entry",
+    "Event",
+    "Lease",
+    "Lock",
+    "Namespace",
+    "Op",
+    "OpResult",
+    "Outcome",
+    "RingwoodError",
+    "Scan",
+    "TxnResult",
+    "Watch",
+    "Written",
+]

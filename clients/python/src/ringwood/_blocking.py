@@ -1,0 +1,184 @@
+"""The blocking API. Each method takes its logic, signature and docstring from the async one."""
+
+import os
+from collections.abc import Callable, Coroutine
+from functools import wraps
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from weakref import WeakSet
+
+from ._client import BaseClient
+from ._executor import Config, Executor
+from ._leases import AsyncLease, AsyncLock
+from ._model import Entry, Event
+from ._namespace import AsyncNamespace
+from ._runtime import T, finish
+from ._streams import AsyncDownload, AsyncScan, AsyncWatch, Resumable
+from ._threads import ThreadRuntime
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+def _blocking(
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, P], T]:
+    return _adapted(method, finish)
+
+
+def _opening(
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]], wrapper: Callable[[T], R]
+) -> Callable[Concatenate[Any, P], R]:
+    return _adapted(method, lambda opening: wrapper(finish(opening)))
+
+
+def _adapted(
+    method: Callable[Concatenate[Any, P], T], convert: Callable[[T], R]
+) -> Callable[Concatenate[Any, P], R]:
+    @wraps(method)
+    def adapted(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        return convert(method(self._inner, *args, **kwargs))
+
+    return adapted
+
+
+class _Iterator(Generic[T]):
+    _inner: Any
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> T:
+        try:
+            item: T = finish(self._inner.__anext__())
+        except StopAsyncIteration:
+            raise StopIteration from None
+        return item
+
+
+class _Context:
+    _inner: Any
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        finish(self._inner.__aexit__(*exception))
+
+
+class Scan(_Iterator[Entry]):
+    """The blocking form of `AsyncScan`."""
+
+    def __init__(self, inner: AsyncScan) -> None:
+        self._inner: AsyncScan = inner
+
+    @property
+    def watch_cursor(self) -> str | None:
+        return self._inner.watch_cursor
+
+
+class Watch(_Iterator[Event], _Context):
+    """The blocking form of `AsyncWatch`."""
+
+    def __init__(self, inner: AsyncWatch) -> None:
+        self._inner: AsyncWatch = inner
+
+    @property
+    def cursor(self) -> str:
+        return self._inner.cursor
+
+    close = _blocking(Resumable.close)
+
+
+class Download(_Iterator[bytes], _Context):
+    """The blocking form of `AsyncDownload`."""
+
+    def __init__(self, inner: AsyncDownload) -> None:
+        self._inner = inner
+        self.size, self.content_type = inner.size, inner.content_type
+
+    close = _blocking(Resumable.close)
+
+
+class Lease(_Context):
+    """The blocking form of `AsyncLease`."""
+
+    def __init__(self, inner: AsyncLease) -> None:
+        self._inner: AsyncLease = inner
+        self.id = inner.id
+
+    @property
+    def lost(self) -> bool:
+        return self._inner.lost
+
+    wait_lost = _blocking(AsyncLease.wait_lost)
+    release = _blocking(AsyncLease.release)
+
+
+class Lock(Lease):
+    """The blocking form of `AsyncLock`."""
+
+    def __init__(self, inner: AsyncLock) -> None:
+        super().__init__(inner)
+        self.token, self.condition = inner.token, inner.condition
+
+
+class Namespace:
+    """The blocking form of `AsyncNamespace`."""
+
+    def __init__(self, inner: AsyncNamespace) -> None:
+        self._inner = inner
+
+    get = _blocking(AsyncNamespace.get)
+    siblings = _blocking(AsyncNamespace.siblings)
+    put = _blocking(AsyncNamespace.put)
+    delete = _blocking(AsyncNamespace.delete)
+    update = _blocking(AsyncNamespace.update)
+    batch = _blocking(AsyncNamespace.batch)
+    txn = _blocking(AsyncNamespace.txn)
+    increment = _blocking(AsyncNamespace.increment)
+    get_counter = _blocking(AsyncNamespace.get_counter)
+    change_set = _blocking(AsyncNamespace.change_set)
+    get_set = _blocking(AsyncNamespace.get_set)
+    put_stream = _blocking(AsyncNamespace.put_stream)
+    scan = _adapted(AsyncNamespace.scan, Scan)
+    get_stream = _opening(AsyncNamespace.get_stream, Download)
+    watch = _opening(AsyncNamespace.watch, Watch)
+    hold_lease = _opening(AsyncNamespace.hold_lease, Lease)
+    lock = _opening(AsyncNamespace.lock, Lock)
+
+
+class Client(BaseClient):
+    """A blocking client. Threads can share it, and a forked process gets its own connections."""
+
+    namespace = _adapted(BaseClient._namespace, Namespace)
+    ensure_namespace = _opening(BaseClient._ensure_namespace, Namespace)
+
+    def close(self) -> None:
+        """Fails running operations and closes the connections. Held leases then expire."""
+        _executors.discard(self._executor)
+        finish(self._executor.close())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @property
+    def _inner(self) -> BaseClient:
+        return self
+
+    def _new_executor(self, config: Config) -> Executor:
+        executor = Executor(config, ThreadRuntime)
+        _executors.add(executor)
+        return executor
+
+
+def _reset_after_fork() -> None:
+    for executor in _executors:
+        executor.reset()
+
+
+_executors: WeakSet[Executor] = WeakSet()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_reset_after_fork)

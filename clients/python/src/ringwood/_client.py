@@ -1,0 +1,131 @@
+"""The asynchronous client, and the settings of both clients."""
+
+import os
+import ssl
+from collections.abc import Iterable
+from typing import Literal, Self
+
+from ._call import Call, header_value
+from ._errors import RingwoodError
+from ._executor import Config, Executor, namespace_path
+from ._model import Consistency, present
+from ._namespace import AsyncNamespace
+from ._ring import parse_address
+
+Conflicts = Literal["lww", "siblings", "pn-counter", "g-counter", "or-set", "g-set"]
+
+
+class BaseClient:
+    def __init__(
+        self,
+        addresses: str | Iterable[str] = "localhost:7400",
+        *,
+        token: str | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
+        timeout: float = 15,
+        region: str | None = None,
+        discover: bool = True,
+    ) -> None:
+        """Creates a client, which connects at its first request.
+
+        Args:
+            addresses: Nodes or load balancers, as a list or separated by commas. An `https://`
+                address turns on TLS for all connections.
+            token: The bearer token.
+            ca_file: Turns on TLS, and trusts the CAs in this PEM file instead of the system's.
+            timeout: The seconds for all attempts of one operation.
+            region: The region whose nodes to use. The default is that of an address.
+            discover: Whether to use the nodes' own addresses where they are reachable.
+        """
+        listed = [
+            one.strip()
+            for one in (addresses.split(",") if isinstance(addresses, str) else addresses)
+        ]
+        if not listed:
+            raise ValueError("the client needs at least one address")
+        uses_tls = ca_file is not None or any(one.startswith("https://") for one in listed)
+        config = Config(
+            urls=[parse_address(one, uses_tls) for one in listed],
+            authorization=f"Bearer {header_value('token', token.strip())}" if token else None,
+            tls=ssl.create_default_context(cafile=ca_file) if uses_tls else None,
+            timeout=_positive(timeout),
+            region=region,
+            discover=discover,
+        )
+        self._executor = self._new_executor(config)
+
+    def _new_executor(self, config: Config) -> Executor:
+        raise NotImplementedError
+
+    def _namespace(
+        self,
+        name: str = "default",
+        *,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> AsyncNamespace:
+        """Returns a handle, without a request. The default level is the namespace's."""
+        timeout = self._executor.config.timeout if timeout is None else _positive(timeout)
+        return AsyncNamespace(self._executor, name, consistency, timeout)
+
+    async def _ensure_namespace(
+        self,
+        name: str,
+        *,
+        mode: Literal["eventual", "strong"] | None = None,
+        conflicts: Conflicts | None = None,
+        shards: int | None = None,
+        routing: str | None = None,
+    ) -> AsyncNamespace:
+        """Returns a handle, after creating the namespace if it is missing.
+
+        Raises `NAMESPACE_EXISTS` if an existing namespace differs in one of the given fields.
+        """
+        policy = present(mode=mode, conflicts=conflicts, shards=shards, routing=routing)
+        send, timeout = self._executor.send, self._executor.config.timeout
+        # Reading first lets a token without the right to create use an existing namespace.
+        reply = await send(
+            Call(namespace_path(name), timeout, {}, accepted=("NAMESPACE_NOT_FOUND",))
+        )
+        if reply.status == 404:
+            create = Call(
+                "/v1/namespaces", timeout, {}, effect="idempotent", accepted=("NAMESPACE_EXISTS",)
+            )
+            if (await send(create.json({"name": name, "policy": policy}))).status == 201:
+                return self._namespace(name)
+            reply = await send(Call(namespace_path(name), timeout, {}))
+        for field, wanted in policy.items():
+            if (found := reply.json["policy"].get(field)) != wanted:
+                raise RingwoodError(
+                    "NAMESPACE_EXISTS", f"{name!r} has {field} {found!r}, not {wanted!r}"
+                )
+        return self._namespace(name)
+
+
+class AsyncClient(BaseClient):
+    """A client for one event loop. Cancelling a write leaves its outcome unknown."""
+
+    namespace = BaseClient._namespace
+    ensure_namespace = BaseClient._ensure_namespace
+
+    async def close(self) -> None:
+        """Fails running operations and closes the connections. Held leases then expire."""
+        await self._executor.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    def _new_executor(self, config: Config) -> Executor:
+        # Importing aiohttp is slow, and blocking programs do not need it.
+        from ._asyncio import AsyncioRuntime
+
+        return Executor(config, AsyncioRuntime)
+
+
+def _positive(timeout: float) -> float:
+    if not timeout > 0:
+        raise ValueError("timeout must be a positive number of seconds")
+    return timeout

@@ -1,0 +1,48 @@
+"""The error of all operations."""
+
+from typing import Any, Literal
+
+Outcome = Literal["not_applied", "applied", "unknown"]
+
+# After these errors, requests avoid the node until it passes a probe.
+NODE_FAILURES = {"UNREACHABLE", "CONNECTION_LOST", "TIMED_OUT", "TLS_FAILED", "UNAVAILABLE"}
+
+
+class RingwoodError(Exception):
+    """A failed operation.
+
+    Attributes:
+        code: An error code of the server, or one of the client: `UNREACHABLE`, `CONNECTION_LOST`,
+            `TIMED_OUT`, `TLS_FAILED`, `UNEXPECTED_RESPONSE`, `SOURCE_FAILED`, `VALUE_OMITTED`
+            or `CLOSED`.
+        outcome: Whether any attempt took effect. A read has `not_applied`.
+        retryable: Whether the cause may pass. Check `outcome` before you repeat a write.
+        request_id: The id of the last attempt in the server's log.
+    """
+
+    def __init__(self, code: str, detail: str, *, retryable: bool = False) -> None:
+        super().__init__(code, detail)
+        self.code = code
+        self.retryable = retryable
+        self.outcome: Outcome = "not_applied"
+        self.request_id: str | None = None
+
+    def __str__(self) -> str:
+        doubt = "; the write may or may not have been applied" if self.outcome == "unknown" else ""
+        return f"{self.code}: {self.args[1]}{doubt}"
+
+
+def from_problem(problem: dict[str, Any]) -> RingwoodError:
+    error = RingwoodError(problem["code"], problem["detail"], retryable=problem["retryable"])
+    if (outcome := problem.get("outcome")) not in (None, "not_applied"):
+        error.outcome = "applied" if outcome == "applied" else "unknown"
+    error.request_id = problem.get("request_id")
+    return error
+
+
+def transient(code: str, detail: str) -> RingwoodError:
+    return RingwoodError(code, detail, retryable=True)
+
+
+def closed() -> RingwoodError:
+    return RingwoodError("CLOSED", "the client or the stream has been closed")

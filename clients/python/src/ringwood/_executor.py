@@ -1,0 +1,274 @@
+"""Runs a call to completion: chooses nodes, makes attempts, and keeps the ring current.
+
+Invariants:
+1. After an unknown outcome, a write is sent again only if a second copy has no further effect.
+2. The outcome of an error covers all attempts. A later `not_applied` does not settle an `unknown`.
+"""
+
+import json
+import math
+import random
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from time import monotonic
+from urllib.parse import quote
+
+from ._call import Call, Upload
+from ._errors import NODE_FAILURES, RingwoodError, closed, from_problem, transient
+from ._monitor import QUIET, Monitor, Wait
+from ._ring import Node, Ring, rotated
+from ._runtime import Exchange, Runtime
+
+# Half of the time for which a shard remembers an idempotency key.
+KEY_LIFETIME = 300
+# A retry with less time would only replace an informative error with a timeout.
+ATTEMPT_MIN = 0.05
+# The most nodes that one choice probes.
+SAMPLE = 8
+# These errors are retryable, but last until an operator or another client acts.
+LASTING = ("DISK_FULL", "LOCK_HELD")
+
+
+@dataclass(frozen=True)
+class Config:
+    urls: list[str]
+    authorization: str | None = field(repr=False)
+    tls: ssl.SSLContext | None
+    timeout: float
+    region: str | None
+    discover: bool
+
+
+class Executor:
+    def __init__(self, config: Config, runtime: Callable[[ssl.SSLContext | None], Runtime]) -> None:
+        self.config, self._new_runtime = config, runtime
+        self.reset()
+
+    def reset(self) -> None:
+        """Starts without connections or background tasks, as a forked process must."""
+        self.runtime = self._new_runtime(self.config.tls)
+        self.monitor = Monitor(self.runtime, self._nodes, self._is_repeatable)
+        self._seeds = [Node(url) for url in self.config.urls]
+        self._ring: Ring | None = None
+        self._highest_epoch = self._refreshes = 0
+        self._next_refresh = -math.inf
+
+    async def close(self) -> None:
+        self.monitor.close()
+        await self.runtime.close()
+
+    async def send(self, call: Call) -> Exchange:
+        return (await self.open(call)).exchange
+
+    async def open(self, call: Call) -> Wait:
+        """Returns the successful attempt. All attempts and pauses share the call's timeout."""
+        call.fit_target()
+        started = monotonic()
+        deadline = started + call.timeout + call.server_wait
+        tried: list[Node] = []
+        failures = 0
+        while True:
+            node = self._pick(call, tried)
+            if node in tried:
+                tried.clear()
+            tried.append(node)
+            attempt = Wait(node, self.runtime.exchange(node.url), call, deadline)
+            try:
+                await self._attempt(call, attempt)
+                return attempt
+            except RingwoodError as error:
+                failures += 1
+                if error.outcome == "unknown":
+                    call.is_in_doubt, deadline = True, min(deadline, started + KEY_LIFETIME)
+                fails_over = error.code in NODE_FAILURES and self._pick(call, tried) not in tried
+                pause = 0 if fails_over and failures <= 2 else backoff(failures)
+                if error.code == "RATE_LIMITED":
+                    pause += int(attempt.exchange.headers.get("retry-after", 0))
+                may_pass = fails_over or (error.retryable and error.code not in LASTING)
+                may_retry = may_pass and await self._is_safe(call, error, deadline)
+                if not may_retry or monotonic() + pause + ATTEMPT_MIN >= deadline:
+                    conclude(call, error)
+                    raise
+            await self.runtime.sleep(pause)
+
+    async def read(self, stream: Wait, timeout: float) -> bytes:
+        """Returns the next bytes of a response that `open` has left unread."""
+        stream.started = monotonic()
+        stream.deadline = stream.started + timeout
+        try:
+            self.monitor.begin(stream)
+            chunk = await stream.exchange.read()
+        except RingwoodError as error:
+            stream.exchange.abort(error)
+            if error.code in NODE_FAILURES:
+                stream.node.is_up = False
+            raise
+        finally:
+            self.monitor.end(stream)
+        return chunk
+
+    async def _is_safe(self, call: Call, error: RingwoodError, deadline: float) -> bool:
+        if error.outcome == "unknown":
+            return await self._is_repeatable(call, deadline)
+        is_consumed = isinstance(call.body, Upload) and call.body.is_started
+        return error.outcome == "not_applied" and not is_consumed
+
+    async def _is_repeatable(self, call: Call, deadline: float) -> bool:
+        if call.effect == "keyed_if_strong" and (left := deadline - monotonic()) > 0:
+            # The ring is no evidence: the namespace may have been created again in the other mode.
+            with suppress(RingwoodError):
+                reply = await self.send(Call(namespace_path(call.namespace), left, {}))
+                call.effect = "keyed" if reply.json["policy"]["mode"] == "strong" else "write"
+        return call.effect in ("read", "idempotent", "keyed")
+
+    def _nodes(self) -> list[Node]:
+        return self._seeds + (self._ring.nodes if self._ring else [])
+
+    def _pick(self, call: Call, tried: list[Node]) -> Node:
+        """Returns the best node. It is in `tried` only if there is no alternative."""
+        if ring := self._ring:
+            node = self._first_up(ring.owners(call.namespace, call.key), tried)
+            # An error of a live node is no reason to leave the region.
+            node = node or self._first_up(rotated(ring.local), tried)
+            if node := node or self._first_up(rotated(ring.local), []):
+                return node
+        elif len(self._seeds) == 1:
+            return self._seeds[0]
+        seeds = rotated(self._seeds)
+        node = self._first_up(seeds + rotated(ring.nodes if ring else []), tried)
+        return node or min(seeds, key=lambda seed: (not seed.is_up, seed in tried))
+
+    def _first_up(self, nodes: list[Node], tried: list[Node]) -> Node | None:
+        for index, node in enumerate(nodes):
+            if node.is_up and node not in tried:
+                return node
+            if not node.is_up and index < SAMPLE:
+                self.monitor.probe(node)
+        return None
+
+    async def _attempt(self, call: Call, attempt: Wait) -> None:
+        node, exchange = attempt.node, attempt.exchange
+        upload = call.body if isinstance(call.body, Upload) else None
+        try:
+            if attempt.started - node.responded_at > QUIET and self._needs_ping(call, node):
+                await self.monitor.ping(node, attempt.deadline)
+            epoch = self._prepare(call, attempt)
+            self.monitor.begin(attempt)
+            await exchange.send(call)
+            problem = decode(call, attempt)
+        except RingwoodError as error:
+            exchange.abort(closed())
+            if upload and upload.failure:
+                detail = f"cannot read the value, so nothing was stored: {upload.failure!r}"
+                raise RingwoodError("SOURCE_FAILED", detail) from upload.failure
+            if error.code in NODE_FAILURES:
+                node.is_up = False
+            if (
+                exchange.may_be_sent
+                and call.effect != "read"
+                and (not upload or upload.is_complete)
+            ):
+                error.outcome = "unknown"
+            raise
+        finally:
+            self.monitor.end(attempt)
+        node.responded_at, node.is_up = monotonic(), True
+        lags = self._observe_epoch(node, epoch, int(exchange.headers.get("ringwood-epoch", epoch)))
+        if problem and problem.code not in call.accepted:
+            if problem.code == "HOST_FORBIDDEN" and node.identity:
+                problem = transient("UNREACHABLE", f"{node.url} rejects its advertised name")
+            node.is_up = problem.code not in NODE_FAILURES
+            # The namespace may have been created through another node a moment ago.
+            problem.retryable |= lags and problem.code == "NAMESPACE_NOT_FOUND"
+            if call.effect == "read":
+                problem.outcome = "not_applied"
+            raise problem
+
+    def _needs_ping(self, call: Call, quiet: Node) -> bool:
+        """A discovered address may have a new owner, and some writes cannot fail over once sent."""
+        is_final = call.effect in ("write", "keyed_if_strong")
+        return bool(quiet.identity or (is_final and self.monitor.others(quiet)))
+
+    def _prepare(self, call: Call, attempt: Wait) -> int:
+        """Sets the headers and time limit of an attempt. Returns the epoch that it sends."""
+        epoch = self._ring.epoch if self._ring else 0
+        if self.config.discover:
+            call.headers["ringwood-epoch"] = str(epoch)
+        if self.config.authorization:
+            call.headers["authorization"] = self.config.authorization
+        if isinstance(call.body, Upload):
+
+            def extend(waits_for_source: bool) -> None:
+                attempt.deadline = math.inf if waits_for_source else monotonic() + call.timeout
+
+            call.body.on_wait = extend
+        elif call.expects != "stream":
+            # The server gets nine tenths of the time, so that its report of the outcome arrives.
+            left = min(attempt.deadline - monotonic(), call.timeout, 86_400)
+            call.headers["ringwood-timeout-ms"] = str(max(0, int(left * 900)))
+        return epoch
+
+    def _observe_epoch(self, node: Node, sent: int, epoch: int) -> bool:
+        """Refreshes an outdated ring. Returns whether the node is behind another node."""
+        # A lower epoch at a configured address may be that of a cluster that replaced ours.
+        is_outdated = epoch > sent or (epoch < sent and not node.identity)
+        if is_outdated and (overdue := monotonic() - self._next_refresh) >= 0:
+            # Refreshes become rarer while the epoch keeps changing, as during a rebalance.
+            self._refreshes = self._refreshes + 1 if overdue < 10 else 1
+            self._next_refresh = math.inf
+            self.runtime.spawn(self._refresh())
+        self._highest_epoch = max(epoch, self._highest_epoch)
+        return epoch < self._highest_epoch
+
+    async def _refresh(self) -> None:
+        old, config = self._ring, self.config
+        if old:
+            # All clients notice a change at the same time.
+            await self.runtime.sleep(random.uniform(0, 0.5))
+        # After a failure, a later response starts another refresh.
+        with suppress(RingwoodError):
+            reply = (await self.send(Call("/v1/cluster/ring", config.timeout, {}))).json
+            is_stale = old and old.cluster == reply["cluster"] and old.epoch > reply["epoch"]
+            if reply["cluster"] and not is_stale:
+                self._ring = ring = Ring(reply, old, config.region, config.tls is not None)
+                self._highest_epoch = ring.epoch
+                for node in rotated(ring.local)[:SAMPLE] + rotated(ring.nodes)[:SAMPLE]:
+                    self.monitor.probe(node)
+        self._next_refresh = monotonic() + backoff(self._refreshes, 0.5, 30)
+
+
+def decode(call: Call, attempt: Wait) -> RingwoodError | None:
+    """Parses a response, and returns its error. Raises if the response is not Ringwood's."""
+    exchange = attempt.exchange
+    status, headers = exchange.status, exchange.headers
+    try:
+        if status >= 300:
+            exchange.json = json.loads(exchange.body)
+            return from_problem(exchange.json)
+        if call.expects == "json":
+            exchange.json = json.loads(exchange.body)
+        if "x-request-id" in headers and (call.expects != "value" or "etag" in headers):
+            return None
+    except (ValueError, KeyError, TypeError):
+        pass
+    detail = f"the response from {attempt.node.url} is not Ringwood's (status {status})"
+    # A proxy uses these statuses when the server behind it is down or slow.
+    raise RingwoodError("UNEXPECTED_RESPONSE", detail, retryable=502 <= status <= 504)
+
+
+def conclude(call: Call, error: RingwoodError) -> None:
+    """Makes the outcome of the last attempt cover all attempts."""
+    # A shard records a failed condition under the idempotency key, which settles every attempt.
+    is_settled = call.effect == "keyed" and error.code == "PRECONDITION_FAILED"
+    if call.is_in_doubt and not is_settled and error.outcome == "not_applied":
+        error.outcome = "unknown"
+
+
+def backoff(failures: int, first: float = 0.01, most: float = 0.5) -> float:
+    return min(first * 2.0 ** min(failures - 1, 16), most) * random.uniform(0.5, 1)
+
+
+def namespace_path(name: str) -> str:
+    return f"/v1/namespaces/{quote(name, safe='')}"

@@ -1,0 +1,144 @@
+"""Leases and locks, which a background task keeps alive."""
+
+import math
+from collections.abc import Callable
+from contextlib import suppress
+from time import monotonic
+from typing import Self
+
+from ._call import Call
+from ._errors import RingwoodError
+from ._executor import Executor
+from ._model import Condition, base64
+from ._monitor import TICK
+
+# The longest wait of one request for a lock.
+WAIT_STEP = 10
+
+
+class AsyncLease:
+    """A lease that is kept alive until `release`. Pass `id` to a put to attach its key."""
+
+    id: int
+
+    def __init__(
+        self, executor: Executor, call: Callable[[str], Call], key: bytes | None, ttl: int
+    ) -> None:
+        self._executor, self._new_call, self._key, self._ttl = executor, call, key, ttl
+        # A lease lasts at least one TTL from the sending of its latest confirmed keep-alive.
+        self._valid_until = math.inf
+        self._is_lost = self._is_released = False
+
+    @property
+    def lost(self) -> bool:
+        """Whether the lease has ended or may have ended. Once true, it stays true."""
+        if monotonic() >= self._valid_until or self._executor.monitor.is_closed:
+            self._is_lost = True
+        return self._is_lost
+
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Waits until `lost` is true or the timeout passes, and returns `lost`."""
+        deadline = math.inf if timeout is None else monotonic() + timeout
+        while not self.lost and monotonic() < deadline:
+            await self._executor.runtime.sleep(TICK)
+        return self.lost
+
+    async def release(self) -> None:
+        """Ends the lease and deletes its keys. Raises `LEASE_NOT_FOUND` if it had expired."""
+        self._is_lost = True
+        if not self._is_released:
+            await self._executor.send(self._call(f"leases/{self.id}").write("DELETE", "keyed"))
+            self._is_released = True
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: object, *_: object) -> None:
+        try:
+            await self.release()
+        except RingwoodError:
+            if kind is None:
+                raise
+
+    def _call(self, resource: str) -> Call:
+        call = self._new_call(resource)
+        # A stale read could miss a lock that was just acquired.
+        call.headers["ringwood-consistency"] = "quorum"
+        call.key, call.is_unqueued = self._key, True
+        return call
+
+    async def _grant(self) -> None:
+        place = {} if self._key is None else {"for_key64": base64(self._key)}
+        call = self._call("leases").write("POST", "keyed").json({"ttl": self._ttl, **place})
+        self.id = int((await self._executor.send(call)).json["lease"])
+        # The grant may have spent most of the TTL on a failover.
+        await self._renew(call.timeout)
+        self._executor.runtime.spawn(self._keep_alive())
+
+    async def _renew(self, timeout: float) -> None:
+        call, sent_at = self._call(f"leases/{self.id}/keep-alive").json({}), monotonic()
+        call.timeout = timeout
+        await self._executor.send(call)
+        self._valid_until = sent_at + self._ttl
+
+    async def _keep_alive(self) -> None:
+        while True:
+            due = self._valid_until - self._ttl * 2 / 3
+            await self.wait_lost(max(due - monotonic(), TICK))
+            if self.lost:
+                return
+            try:
+                # A node that hangs must leave time for another one.
+                await self._renew(self._ttl / 4)
+            except RingwoodError as error:
+                if not error.retryable:
+                    self._is_lost = True
+
+
+class AsyncLock(AsyncLease):
+    """A lock, with the lease that holds it. Every later holder has a greater fencing `token`.
+
+    A paused holder can continue after it has lost the lock, so guard its writes with `condition`.
+    A deletion of the lock's key is noticed at the next keep-alive.
+    """
+
+    token = 0
+    condition: Condition
+
+    async def _acquire(self, key: bytes, value: bytes, deadline: float) -> None:
+        await self._grant()
+        try:
+            while not self.token and not self.lost:
+                await self._request(key, value, max(0, deadline - monotonic()))
+            if self.lost:
+                raise RingwoodError(
+                    "LEASE_NOT_FOUND", "the lease of the lock was not renewed in time"
+                )
+        except BaseException:
+            # The request may have succeeded. If the release fails too, the lease expires.
+            self._is_lost = True
+            self._executor.runtime.spawn(self._release_quietly())
+            raise
+        self.condition = Condition.create_revision(key, self.token)
+
+    async def _request(self, key: bytes, value: bytes, left: float) -> None:
+        call = self._call("locks").at_key(key)
+        # The holder's lease gets the same token again.
+        call.effect, call.server_wait = "idempotent", min(left, WAIT_STEP)
+        call.accepted = ("LOCK_HELD",) if left > WAIT_STEP else ()
+        call.json(
+            {"lease": str(self.id), "wait_ms": int(call.server_wait * 1000), "value": base64(value)}
+        )
+        self.token = int((await self._executor.send(call)).json.get("token", 0))
+
+    async def _release_quietly(self) -> None:
+        with suppress(RingwoodError):
+            await self.release()
+
+    async def _renew(self, timeout: float) -> None:
+        await super()._renew(timeout)
+        if self.token and self._key:
+            call = self._call("kv").at_key(self._key)
+            call.timeout = timeout
+            if (await self._executor.send(call)).json["create_revision"] != str(self.token):
+                self._is_lost = True

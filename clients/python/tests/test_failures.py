@@ -1,0 +1,167 @@
+"""Retries, outcomes, routing and resumption, against scripted servers."""
+
+import json
+import socket
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from ringwood import RingwoodError
+
+DROP, HANG = "drop", "hang"
+OK = (200, "", {})
+
+
+def reply(body, status=200, headers=None):
+    return status, body if isinstance(body, str) else json.dumps(body), headers or {}
+
+
+def problem(code, retryable=False, outcome="not_applied"):
+    return reply({"code": code, "detail": "", "retryable": retryable, "outcome": outcome}, 409)
+
+
+class Handler(BaseHTTPRequestHandler):
+    """Serves a path in `routes` from there, and other requests from `script`, whose end repeats."""
+
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def serve(self):
+        self.rfile.read(int(self.headers.get("content-length", 0)))
+        server = self.server
+        server.seen.append((self.path, self.headers))
+        if not (step := server.routes.get(self.path)):
+            server.requests.append((self.path, self.headers))
+            step = server.script[min(len(server.requests), len(server.script)) - 1]
+        if step == HANG:
+            self.rfile.read()
+        if step in (DROP, HANG):
+            self.close_connection = True
+            return
+        status, body, extra = step
+        self.send_response_only(status)
+        usual = {"x-request-id": "1", "etag": '"1"', "content-type": "text/plain"}
+        for name, value in (usual | {"content-length": len(body)} | extra).items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body.encode())
+        self.close_connection = "content-length" in extra
+
+    do_GET = do_PUT = do_POST = do_DELETE = serve
+
+
+@pytest.fixture
+def serve():
+    servers = []
+
+    def serve(*script, mode="strong"):
+        server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        server.script, server.requests, server.seen = script, [], []
+        server.routes = {"/livez": OK, "/v1/namespaces/n": reply({"policy": {"mode": mode}})}
+        server.address = f"127.0.0.1:{server.server_port}"
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        servers.append(server)
+        return server
+
+    yield serve
+    for server in servers:
+        server.shutdown()
+        server.server_close()
+
+
+@pytest.mark.parametrize(
+    ("mode", "idempotent", "script", "expected"),
+    [
+        ("eventual", False, [DROP], "unknown"),
+        ("eventual", False, [reply("<html>", 502)], "unknown"),
+        ("eventual", False, [problem("DEADLINE_EXCEEDED", True, "unknown")], "unknown"),
+        ("eventual", False, [problem("OVERLOADED", True), OK], "stored"),
+        ("eventual", True, [DROP, OK], "stored"),
+        ("strong", False, [DROP, OK], "stored"),
+        ("strong", False, [DROP, problem("FORBIDDEN")], "unknown"),
+        ("strong", False, [DROP, problem("PRECONDITION_FAILED")], "not_applied"),
+        ("strong", False, [problem("OVERLOADED", True, "applied")], "applied"),
+        ("strong", False, [problem("DISK_FULL", True)], "not_applied"),
+    ],
+)
+def test_write_is_repeated_only_if_safe(connect, serve, mode, idempotent, script, expected):
+    server = serve(OK, *script, mode=mode)
+    kv = connect(server.address).namespace("n")
+    # HTTP libraries tend to repeat a request that fails on a reused connection.
+    kv.get("k")
+    try:
+        kv.put("k", "v", idempotent=idempotent)
+        outcome = "stored"
+    except RingwoodError as error:
+        outcome = error.outcome
+    keys = [headers["idempotency-key"] for _, headers in server.requests[1:]]
+    assert (outcome, keys) == (expected, keys[:1] * len(script))
+
+
+def test_refused_write_is_not_applied(connect):
+    with socket.socket() as unused, pytest.raises(RingwoodError) as caught:
+        unused.bind(("127.0.0.1", 0))
+        port = unused.getsockname()[1]
+        connect([f"127.0.0.1:{port}", f"localhost:{port}"], timeout=0.1).namespace().put("k", "v")
+    assert caught.value.outcome == "not_applied"
+
+
+def test_silent_server_causes_a_timeout(connect, serve):
+    with pytest.raises(RingwoodError, match="TIMED_OUT"):
+        connect(serve(HANG).address, timeout=0.1).namespace().get("k")
+
+
+def test_download_resumes_at_the_same_byte_and_version(connect, serve):
+    server = serve(reply("abc", headers={"content-length": 6}), reply("def", 206))
+    download = connect(server.address).namespace().get_stream("k")
+    data, headers = b"".join(download), server.requests[1][1]
+    # The bytes that arrived together with the failure may be requested again.
+    assert (headers["range"], data) in [("bytes=3-", b"abcdef"), ("bytes=0-", b"def")]
+    assert headers["if-match"] == '"1"'
+
+
+def test_watch_resumes_after_its_last_whole_line(connect, serve):
+    def line(key):
+        return json.dumps({"events": [{"op": "put", "key": key, "revision": "1"}], "cursor": key})
+
+    server = serve(
+        reply(f"{line('a')}\n{line('b')[:20]}"),
+        reply(f"{line('b')}\n"),
+        problem("HISTORY_COMPACTED"),
+    )
+    watch = connect(server.address).namespace("n").watch()
+    assert [next(watch).key, next(watch).key] == ["a", "b"]
+    with pytest.raises(RingwoodError, match="HISTORY_COMPACTED"):
+        next(watch)
+    assert [path.partition("?")[2] for path, _ in server.requests] == ["", "cursor=a", "cursor=b"]
+
+
+def test_lease_is_lost_without_confirmed_keep_alives(connect, serve):
+    server = serve(reply({"lease": "1"}), reply({}), HANG)
+    assert connect(server.address).namespace("n").hold_lease(ttl=1).wait_lost(60)
+
+
+def test_lock_is_lost_with_its_key(connect, serve):
+    server = serve(reply({"lease": "1", "token": "5", "create_revision": "6"}))
+    assert connect(server.address).namespace("n").lock("k", ttl=1).wait_lost(60)
+
+
+def test_requests_go_only_to_verified_nodes(connect, serve):
+    seed = serve(reply("seed", headers={"ringwood-epoch": 1}))
+    stranger, owner = serve(OK), serve(reply("owner"))
+    owner.routes["/livez"] = reply("", headers={"ringwood-node": "c/1"})
+    nodes = [
+        {"id": i, "address": one.address, "region": ""} for i, one in enumerate([stranger, owner])
+    ]
+    layouts = [{"name": "n", "routing": "whole-key", "shards": [[0, 1]]}]
+    ring = {"cluster": "c", "epoch": 1, "seed": "1", "region": "", "partitions": [[0]]}
+    seed.routes["/v1/cluster/ring"] = reply(ring | {"nodes": nodes, "namespaces": layouts})
+    kv, deadline = connect(seed.address, token="secret").namespace("n"), time.monotonic() + 60
+    while kv.get("k").text != "owner" or not stranger.seen:
+        assert time.monotonic() < deadline
+    assert kv.get("k").text
+    assert {(path, headers["authorization"]) for path, headers in stranger.seen} == {
+        ("/livez", None)
+    }

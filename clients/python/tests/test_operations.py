@@ -1,0 +1,188 @@
+"""The operations, against a real node with TLS and a token."""
+
+import io
+import itertools
+import os
+import random
+import threading
+
+import pytest
+import urllib3
+
+from ringwood import Client, Condition, Op, RingwoodError
+from ringwood._ring import position
+
+URL, TOKEN, CA = (os.environ[f"TEST_{name}"] for name in ("URL", "TOKEN", "CA"))
+LARGE = random.Random(1).randbytes(1_200_000)
+NAMES = (f"python-{number}" for number in itertools.count())
+
+
+def fails(code):
+    return pytest.raises(
+        RingwoodError, check=lambda e: (e.code, e.outcome) == (code, "not_applied")
+    )
+
+
+@pytest.fixture
+def client(connect):
+    return connect(URL, token=TOKEN, ca_file=CA)
+
+
+@pytest.fixture
+def kv(client):
+    return client.ensure_namespace(next(NAMES), mode="strong")
+
+
+def test_any_key_and_value_survive_a_round_trip(kv):
+    keys = ["..", "a/../b", "a b+c%2F?#&", "é", "\udcff\0", "é" * 2000]
+    for key in keys:
+        kv.put(key, key)
+        assert kv.get(key).value == key.encode(errors="surrogateescape")
+        assert next(kv.scan(key)).value == kv.get(key).value
+    assert sorted(entry.key for entry in kv.scan(page_size=2)) == sorted(keys)
+    assert next(kv.scan(reverse=True, end="b")).key == "a/../b"
+    written = kv.put("empty", "", ttl=600, content_type="text/plain")
+    entry = kv.get("empty")
+    assert (entry.value, entry.content_type, entry.revision) == (
+        b"",
+        "text/plain",
+        written.revision,
+    )
+    assert entry.expires_at
+    kv.delete("empty")
+    assert kv.get("empty") is None
+
+
+def test_bad_input_is_rejected(connect, client, kv):
+    for code, action in {
+        "KEY_EMPTY": lambda: kv.put("", "v"),
+        "KEY_TOO_LARGE": lambda: kv.put("k" * 70_000, "v"),
+        "TTL_INVALID": lambda: kv.put("k", "v", ttl=0.5),
+        "HEADER_INVALID": lambda: client.namespace(consistency="most").get("k"),
+        "NAMESPACE_NOT_FOUND": lambda: client.namespace("missing").get("k"),
+        "NAMESPACE_EXISTS": lambda: client.ensure_namespace("default", mode="strong"),
+        "UNAUTHORIZED": lambda: connect(URL, ca_file=CA).namespace().put("k", "v"),
+        "TLS_FAILED": lambda: connect(URL, token=TOKEN).namespace().put("k", "v"),
+    }.items():
+        with fails(code):
+            action()
+    with pytest.raises(TypeError):
+        kv.put("k", 5)
+    with pytest.raises(ValueError, match="ASCII"):
+        kv.put("k", "v", content_type="a\r\nb: c")
+    with pytest.raises(ValueError, match="not encrypted"):
+        connect(URL.replace("https", "http"), ca_file=CA)
+    client.close()
+    with fails("CLOSED"):
+        kv.put("k", "v")
+
+
+def test_conditions_guard_writes(kv):
+    revision = kv.put("k", "1", if_revision=0).revision
+    with fails("PRECONDITION_FAILED"):
+        kv.put("k", "2", if_revision=0)
+    when = [Condition.revision("k", revision), Condition.value("k", "1"), Condition.absent("x")]
+    assert kv.txn(when=when, then=[Op.increment("k", 2)]).results[0].total == 3
+    result = kv.txn(when=when, otherwise=[Op.get("k")])
+    assert not result and result.results[0].entry.text == "3"
+    assert kv.txn(when=[Condition.exists("k")], then=[Op.delete_prefix("k")])
+    assert kv.update("k", lambda old: repr(old)) == b"None"
+    assert kv.update("k", lambda _: None) is kv.get("k") is None
+
+
+def test_batch_reports_each_item(client):
+    kv = client.namespace(consistency="all")
+    results = kv.batch([Op.put("a", b"\xff", ttl=600), Op.put("", "v"), Op.delete("b")])
+    assert [one.error and one.error.code for one in results] == [None, "KEY_EMPTY", None]
+    found, missing = kv.batch([Op.get("a"), Op.get("b")])
+    assert (found.entry.value, missing.entry) == (b"\xff", None)
+
+
+def test_update_merges_siblings_of_any_size(client):
+    kv = client.ensure_namespace(next(NAMES), conflicts="siblings")
+    kv.put("k", LARGE)
+    kv.put("k", "small")
+    assert [entry.value for entry in kv.siblings("k")] == [b"small", LARGE]
+    with fails("SIBLINGS"):
+        kv.update("k", lambda old: old)
+    kv.update("k", lambda old: old[:7], merge=b"".join)
+    assert kv.get("k").value == b"small" + LARGE[:2]
+
+
+def test_counters_and_sets_work_in_the_default_namespace(client):
+    kv, key = client.namespace(), next(NAMES)
+    assert (kv.get_counter(key), kv.get_set(key)) == (0, set())
+    assert kv.increment(key, 2**60 + 1) == kv.get_counter(key) == 2**60 + 1
+    kv.change_set(key, add=["a", "b"])
+    kv.change_set(key, remove=["a"])
+    assert kv.get_set(key) == {"b"}
+
+
+def test_failed_upload_keeps_the_old_value(kv):
+    def broken():
+        yield LARGE[::-1]
+        raise OSError("the disk has failed")
+
+    kv.put_stream("k", io.BytesIO(LARGE))
+    with fails("SOURCE_FAILED"):
+        kv.put_stream("k", broken())
+    with kv.get_stream("k") as download:
+        assert (download.size, b"".join(download)) == (len(LARGE), LARGE)
+    with fails("VALUE_OMITTED"):
+        _ = next(kv.scan()).value
+    kv.put_stream("k", [])
+    assert list(kv.get_stream("k")) == []
+
+
+def test_watch_continues_a_scan_and_ends_when_closed(kv):
+    kv.put("old", "v")
+    scan = kv.scan(keys_only=True)
+    assert [entry.has_value for entry in scan] == [False]
+    kv.txn(then=[Op.put("new", "v"), Op.delete("old")])
+    with kv.watch(cursor=scan.watch_cursor) as first:
+        next(first)
+    watch = kv.watch(cursor=first.cursor)
+    assert [(one.key, one.cause) for one in itertools.islice(watch, 2)] == [
+        ("new", None),
+        ("old", "requested"),
+    ]
+    threading.Timer(0.05, watch.close).start()
+    assert list(watch) == []
+
+
+def test_lock_excludes_and_fences(kv):
+    with kv.lock("lock", ttl=600) as first:
+        kv.put("attached", "v", lease=first.id)
+        kv.update("attached", lambda old: old * 2)
+        with fails("LOCK_HELD"):
+            kv.lock("lock", ttl=600, wait=0)
+        assert kv.txn(when=[first.condition]) and not first.lost
+    assert first.lost and kv.get("attached") is None
+    with kv.lock("lock", ttl=600) as second:
+        assert second.token > first.token and not kv.txn(when=[first.condition])
+
+
+@pytest.mark.parametrize("routing", ["whole-key", "braces", "before:/", "before:0x00"])
+def test_keys_hash_to_the_same_shard_as_on_the_server(routing):
+    http = urllib3.PoolManager(ca_certs=CA, headers={"authorization": f"Bearer {TOKEN}"})
+    seed = int(http.request("GET", f"{URL}/v1/cluster/ring").json()["seed"])
+    with Client(URL, token=TOKEN, ca_file=CA, timeout=60) as client:
+        kv = client.ensure_namespace(next(NAMES), mode="strong", shards=4, routing=routing)
+        for key in (b"plain", b"a/{b}\0c", b"/{}x", b"}{open"):
+            # The top bits of a lease id are its shard.
+            assert kv.hold_lease(for_key=key).id >> 62 == position(key, routing, seed) >> 62
+
+
+def test_forked_process_has_its_own_connections():
+    with Client(URL, token=TOKEN, ca_file=CA, timeout=60) as client:
+        kv = client.namespace()
+        kv.put("forked", "before")
+        if not (child := os.fork()):
+            try:
+                kv.put("forked", "child")
+            finally:
+                os._exit(0)
+        os.waitpid(child, 0)
+        # This write is not retried, so it would fail on a connection that the child has used.
+        kv.put("other", "v")
+        assert kv.get("forked").text == "child"

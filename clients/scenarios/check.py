@@ -1,0 +1,75 @@
+"""Runs the tests, examples and scenarios of the installed clients. `.ci/clients` starts it."""
+
+import secrets
+import subprocess
+import sys
+from pathlib import Path
+
+import faults
+from cluster import ENVIRONMENT, PATIENCE, cluster, node
+
+PYTHON = Path(__file__).resolve().parents[1] / "python"
+EXAMPLES = {
+    "sessions": ["session/ada ended", "session/ada home", "session/ada home,shop"],
+    "cart": ["2 siblings", "bread milk tea"],
+    "election": ["a led", "b led", "c led"],
+}
+APPLICATION_LINES_MAX = 15
+
+
+def run(work: Path, *command: str | Path, **variables: str) -> list[str]:
+    result = subprocess.run(
+        command,
+        cwd=work,
+        env=ENVIRONMENT | variables,
+        capture_output=True,
+        text=True,
+        timeout=3 * PATIENCE,
+    )
+    assert result.returncode == 0, f"{command}\n{result.stdout}{result.stderr}"
+    return result.stdout.splitlines()
+
+
+def tests(binary: Path, work: Path) -> None:
+    """Runs the tests against a node with TLS and a token."""
+    token = secrets.token_hex(32)
+    (work / "token").touch(0o600)
+    (work / "token").write_text(token)
+    run(work, binary, "cert", "create", "n1")
+    tls = "--tls-cert", work / "certs/n1/tls.crt", "--tls-key", work / "certs/n1/tls.key"
+    with node(binary, *tls, "--token-file", work / "token") as server:
+        access = {"TEST_URL": server.url, "TEST_TOKEN": token, "TEST_CA": f"{work}/certs/ca.crt"}
+        pytest = "pytest", "--quiet", "--tb=short", "-p", "no:cacheprovider", PYTHON / "tests"
+        print("Python:", run(work, *pytest, **access)[-1])
+        report = run(
+            work, "node", "--test", "--test-reporter=tap", *work.glob("test/*.test.mjs"), **access
+        )
+        print("Node.js:", *(line[2:] for line in report if line.startswith("# pass")))
+
+
+def examples(url: str, work: Path) -> None:
+    for name, expected in EXAMPLES.items():
+        commands = [
+            (sys.executable, PYTHON / f"examples/{name}.py"),
+            ("node", work / f"examples/{name}.mjs"),
+        ]
+        if name == "sessions":
+            commands.append((work / "from-git/bin/python", commands[0][1]))
+            for _, script in commands:
+                assert len(script.read_text().splitlines()) <= APPLICATION_LINES_MAX, script
+        for command in commands:
+            output = run(work, *command, url)
+            assert sorted(output) == expected, f"{command}: {output}"
+
+
+def main(binary: Path, work: Path) -> None:
+    tests(binary, work)
+    with cluster(binary) as nodes:
+        examples(nodes["n1"].url, work)
+        for fault, times in faults.run(nodes, work).items():
+            steps = ", ".join(f"{sdk} {seconds:.1f} s" for sdk, seconds in times.items())
+            print(f"Longest step with a {fault} leader: {steps}")
+
+
+if __name__ == "__main__":
+    main(*map(Path, sys.argv[1:]))
