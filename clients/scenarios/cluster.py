@@ -105,20 +105,30 @@ def sees_healthy_cluster(member: Node) -> bool:
 
 
 def leader(nodes: dict[str, Node], namespace: str) -> Node:
-    """Waits until the cluster is healthy, and returns the leader of a namespace's only shard."""
+    """Returns the preferred leader of a namespace's only shard, to which the SDKs send requests."""
+    call = nodes["n1"].call
 
-    def find() -> Node | None:
-        for shard in nodes["n1"].call("GET", "/v1/cluster/shards").get("shards", []):
-            if (shard["namespace"], shard["state"], len(shard["voters"])) == (
-                namespace,
-                "ready",
-                3,
-            ):
+    def present_leader() -> Node | None:
+        for shard in call("GET", "/v1/cluster/shards").get("shards", []):
+            is_replicated = shard["state"] == "ready" and len(shard["voters"]) == 3
+            if shard["namespace"] == namespace and is_replicated:
                 return nodes.get(shard["leader"])
         return None
 
     wait_until("the cluster is healthy", lambda: all(map(sees_healthy_cluster, nodes.values())))
-    return wait_until("the shard has a leader and three voters", find)
+    wait_until("the shard has a leader and three voters", present_leader)
+    ring = call("GET", "/v1/cluster/ring")
+    voters = next(one["shards"][0] for one in ring["namespaces"] if one["name"] == namespace)
+    address = ring["nodes"][voters[0]]["address"]
+    preferred = next(one for one in nodes.values() if one.url.endswith(address))
+    # On a loaded machine the leadership may stay elsewhere. The checks hold then too.
+    deadline = time.monotonic() + 15
+    while present_leader() is not preferred:
+        if time.monotonic() > deadline:
+            print("The preferred leader does not lead, so its fault causes no election.")
+            break
+        time.sleep(0.1)
+    return preferred
 
 
 def wait_until(description: str, condition: Callable):

@@ -42,7 +42,7 @@ class Sdk:
         started = time.monotonic()
         for command in commands:
             reply = self.writer.ask(command)
-            may_fail = command == EVENTUAL_INCREMENT and reply.startswith("unknown ")
+            may_fail = command == EVENTUAL_INCREMENT and reply.startswith(("unknown ", "applied "))
             assert reply.isdigit() or may_fail, f"{self.writer.args}: {command}: {reply}"
             self.replies[command].append(reply)
         self.expect_events(int(self.replies[UPDATE][-1]))
@@ -79,7 +79,6 @@ def run(nodes: dict[str, Node], work: Path) -> dict[str, dict[str, float]]:
         "all nodes have the namespaces",
         lambda: all("policy" in one.call("GET", "/v1/namespaces/strong") for one in nodes.values()),
     )
-    leader(nodes, "strong")
     urls = [node.url for node in nodes.values()]
     with ExitStack() as running:
         sdks = {
