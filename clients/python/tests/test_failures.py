@@ -40,7 +40,7 @@ class Handler(BaseHTTPRequestHandler):
         if step in (DROP, HANG):
             self.close_connection = True
             return
-        status, body, extra = step
+        status, body, extra = step(self.headers) if callable(step) else step
         self.send_response_only(status)
         usual = {"x-request-id": "1", "etag": '"1"', "content-type": "text/plain"}
         for name, value in (usual | {"content-length": len(body)} | extra).items():
@@ -114,12 +114,13 @@ def test_silent_server_causes_a_timeout(connect, serve):
 
 
 def test_download_resumes_at_the_same_byte_and_version(connect, serve):
-    server = serve(reply("abc", headers={"content-length": 6}), reply("def", 206))
+    def rest(headers):
+        return reply("abcdef"[int(headers["range"].removeprefix("bytes=")[:-1]) :], 206)
+
+    server = serve(reply("abc", headers={"content-length": 6}), rest)
     download = connect(server.address).namespace().get_stream("k")
-    data, headers = b"".join(download), server.requests[1][1]
-    # The bytes that arrived together with the failure may be requested again.
-    assert (headers["range"], data) in [("bytes=3-", b"abcdef"), ("bytes=0-", b"def")]
-    assert headers["if-match"] == '"1"'
+    assert b"".join(download) == b"abcdef"
+    assert server.requests[1][1]["if-match"] == '"1"'
 
 
 def test_watch_resumes_after_its_last_whole_line(connect, serve):

@@ -53,9 +53,7 @@ class AsyncioRuntime:
                 ),
                 timeout=aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT),
                 cookie_jar=aiohttp.DummyCookieJar(),
-                skip_auto_headers=["Accept", "Accept-Encoding", "Content-Type"],
                 max_field_size=HEADER_MAX,
-                middlewares=[_send_once],
             )
         return self._sessions[is_unqueued]
 
@@ -70,6 +68,8 @@ class AsyncioExchange(Exchange):
     async def send(self, call: Call) -> None:
         self.may_be_sent = True
         body = call.body
+        # Compression by a proxy would hide the size of a download.
+        call.headers["accept-encoding"] = "identity"
         try:
             async with asyncio.timeout(None) as self._wait:
                 self._response = response = await self._runtime.session(call.is_unqueued).request(
@@ -80,6 +80,9 @@ class AsyncioExchange(Exchange):
                     if isinstance(body, bytes) and len(body) > CHUNK_SIZE
                     else body,
                     allow_redirects=False,
+                    # Both options cost time, and a read needs neither.
+                    skip_auto_headers=["Content-Type"] if call.method == "PUT" else None,
+                    middlewares=None if call.effect == "read" else [_send_once],
                 )
                 self.status, self.headers = response.status, response.headers
                 if call.expects != "stream" or self.status >= 300:

@@ -175,12 +175,14 @@ class Executor:
         finally:
             self.monitor.end(attempt)
         node.responded_at, node.is_up = monotonic(), True
-        lags = self._observe_epoch(node, epoch, int(exchange.headers.get("ringwood-epoch", epoch)))
+        if reported := exchange.headers.get("ringwood-epoch"):
+            self._observe_epoch(node, epoch, int(reported))
         if problem and problem.code not in call.accepted:
             if problem.code == "HOST_FORBIDDEN" and node.identity:
                 problem = transient("UNREACHABLE", f"{node.url} rejects its advertised name")
             node.is_up = problem.code not in NODE_FAILURES
             # The namespace may have been created through another node a moment ago.
+            lags = int(reported or epoch) < self._highest_epoch
             problem.retryable |= lags and problem.code == "NAMESPACE_NOT_FOUND"
             if call.effect == "read":
                 problem.outcome = "not_applied"
@@ -210,8 +212,8 @@ class Executor:
             call.headers["ringwood-timeout-ms"] = str(max(0, int(left * 900)))
         return epoch
 
-    def _observe_epoch(self, node: Node, sent: int, epoch: int) -> bool:
-        """Refreshes an outdated ring. Returns whether the node is behind another node."""
+    def _observe_epoch(self, node: Node, sent: int, epoch: int) -> None:
+        """Refreshes an outdated ring."""
         # A lower epoch at a configured address may be that of a cluster that replaced ours.
         is_outdated = epoch > sent or (epoch < sent and not node.identity)
         if is_outdated and (overdue := monotonic() - self._next_refresh) >= 0:
@@ -220,7 +222,6 @@ class Executor:
             self._next_refresh = math.inf
             self.runtime.spawn(self._refresh())
         self._highest_epoch = max(epoch, self._highest_epoch)
-        return epoch < self._highest_epoch
 
     async def _refresh(self) -> None:
         old, config = self._ring, self.config
