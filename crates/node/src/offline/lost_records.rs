@@ -45,12 +45,14 @@ pub fn mark_lost_shards(
     })?;
     // A rebuilt manifest lists only the keyspaces that still have data, so any of them can be missing.
     let has = |name| db.keyspace(name).is_ok();
-    let is_node = [DATA, STATE_KEYSPACE, LOG_KEYSPACE].into_iter().any(has);
+    let has_shards = has(STATE_KEYSPACE) || has(LOG_KEYSPACE);
+    let is_node = has_shards || has(DATA);
     let lost = match db.keyspace(SYSTEM) {
         Ok(system) if is_node || Catalog::exists(&system)? => {
             mark_shards(&db, system, &engine.path, has_losses)
         }
-        Err(_) if is_node && has_losses => Err(lost_identity(&engine.path)),
+        // The intact store of another application may also have a keyspace named `data`.
+        Err(_) if has_shards || (is_node && has_losses) => Err(lost_identity(&engine.path)),
         // The store belongs to another application.
         _ => Ok(BTreeMap::new()),
     };
