@@ -26,7 +26,8 @@ export class Upload {
       this.onWait(true);
       for await (const chunk of this.source) {
         this.onWait(false);
-        yield toBytes(chunk);
+        // The source may reuse its buffer before the socket has sent it.
+        yield Buffer.from(toBytes(chunk));
         this.onWait(true);
       }
     } catch (cause) {

@@ -76,6 +76,7 @@ export class Executor {
   async send<Json>(call: Call): Promise<Exchange<Json>> {
     call.fitTarget();
     const started = performance.now();
+    const startedAt = Date.now();
     let deadline = started + call.timeoutMs + call.serverWaitMs;
     const tried: Node[] = [];
     for (let attempts = 1; ; attempts++) {
@@ -99,6 +100,8 @@ export class Executor {
         throw conclude(call, error);
       }
       await sleep(pause);
+      // The monotonic clock stops while the machine is suspended, but the key still ages.
+      if (call.isInDoubt && Date.now() - startedAt > KEY_LIFETIME_MS) throw conclude(call, error);
     }
   }
 
@@ -256,7 +259,9 @@ export class Executor {
     );
     if (!json.cluster || (old?.cluster === json.cluster && old.epoch > json.epoch)) return;
     this.#ring = new Ring(json, old, this.#config, await positions(BigInt(json.seed)));
-    this.#highestEpoch = json.epoch;
+    // A response may have reported a later epoch while the ring was on its way.
+    const isReplaced = old && old.cluster !== json.cluster;
+    this.#highestEpoch = Math.max(json.epoch, isReplaced ? 0 : this.#highestEpoch);
     for (const nodes of [this.#ring.local, this.#ring.nodes]) {
       for (const node of rotated(nodes).slice(0, SAMPLE)) this.#monitor.probe(node);
     }

@@ -24,7 +24,7 @@ export interface Lease extends AsyncDisposable {
   release(): Promise<void>;
 }
 
-/** A lock, with the lease that holds it. A deletion of its key is noticed at the next keep-alive. */
+/** A lock, with the lease that holds it. Each keep-alive checks that the lease still has the key. */
 export interface Lock extends Lease {
   /** The fencing token. Every later holder has a greater one. */
   readonly token: bigint;
@@ -147,8 +147,8 @@ export class HeldLease implements Lease {
     this.#expiry = setTimeout(() => this.#expire(), Math.min(left, DELAY_MAX_MS));
     if (!this.#lock) return;
     const { json } = await send(this.#call("kv").atKey(this.#lock.key));
-    if (json.create_revision !== this.#lock.token) {
-      throw new RingwoodError("KEY_NOT_FOUND", "the key of the lock was deleted");
+    if (json.create_revision !== this.#lock.token || json.lease !== String(this.id)) {
+      throw new RingwoodError("KEY_NOT_FOUND", "the key of the lock was deleted or overwritten");
     }
   }
 

@@ -237,6 +237,9 @@ export class Namespace {
     source: Iterable<Data> | AsyncIterable<Data>,
     options: ValueOptions & Omit<WriteOptions, "idempotent"> = {},
   ): Promise<Written> {
+    if (typeof source === "string" || ArrayBuffer.isView(source)) {
+      throw new TypeError("expected a stream or chunks; use put() for a whole value");
+    }
     // An error before the first read would end the process. That read reports it instead.
     const stream = source instanceof Readable ? source.on("error", () => {}) : undefined;
     const call = this.#store(

@@ -60,6 +60,14 @@ test("a write is repeated only if that is safe", async (context) => {
   }
 });
 
+test("a write is not repeated after a long suspension", async (context) => {
+  const { kv, requests } = await serve(context, [DROP, OK]);
+  const now = Date.now();
+  context.mock.method(Date, "now", () => now + 3_600_000 * requests.length);
+  await assert.rejects(kv.put("k", "v"), { outcome: "unknown" });
+  assert.equal(requests.length, 1);
+});
+
 test("a refused write is not applied", async (context) => {
   const { kv, server } = await serve(context, [], { timeoutMs: 100 });
   await once(server.close(), "close");
@@ -113,10 +121,13 @@ test("a lease is lost without confirmed keep-alives", async (context) => {
 });
 
 test("a lock is lost with its key", { timeout: 60_000 }, async (context) => {
-  const { kv } = await serve(context, [reply({ lease: "1", token: "5", create_revision: "6" })]);
-  const lock = await kv.lock("k", { ttlSeconds: 1 });
-  await once(lock.signal, "abort");
-  assert.ok(lock.lost);
+  for (const key of [{ create_revision: "6", lease: "1" }, { create_revision: "5" }]) {
+    const { kv, routes } = await serve(context, [reply({ lease: "1", token: "5" })]);
+    routes["/v1/namespaces/n/kv/k"] = reply(key);
+    const lock = await kv.lock("k", { ttlSeconds: 1 });
+    await once(lock.signal, "abort");
+    assert.ok(lock.lost);
+  }
 });
 
 test("requests go only to verified nodes", { timeout: 60_000 }, async (context) => {
@@ -130,4 +141,16 @@ test("requests go only to verified nodes", { timeout: 60_000 }, async (context) 
   while ((await kv.get("k")).text !== "owner" || !stranger.seen.length) await sleep(10);
   assert.ok((await kv.get("k")).text);
   assert.ok(stranger.seen.every(({ url, headers }) => url === "/livez" && !headers.authorization));
+});
+
+test("a lagging node is retried after an older ring", { timeout: 60_000 }, async (context) => {
+  const lagging = [problem("NAMESPACE_NOT_FOUND"), reply("found")];
+  const { kv, routes } = await serve(context, [
+    reply("", 200, { "ringwood-epoch": 2 }),
+    (response) => (response.req.headers["ringwood-epoch"] === "0" ? OK : lagging.shift())(response),
+  ]);
+  const ring = { cluster: "c", epoch: 1, seed: "1", region: "", partitions: [] };
+  routes["/v1/cluster/ring"] = reply({ ...ring, nodes: [], namespaces: [] });
+  while ((await kv.get("k")).text !== "found") await sleep(10);
+  assert.equal(lagging.length, 0);
 });

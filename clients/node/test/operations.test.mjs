@@ -133,6 +133,7 @@ test("a failed upload keeps the old value", async () => {
   await kv.putStream("k", Readable.from(LARGE));
   await fails("SOURCE_FAILED", kv.putStream("k", broken()));
   await fails("SOURCE_FAILED", kv.putStream("k", createReadStream("missing-file")));
+  await assert.rejects(kv.putStream("k", "photo.jpg"), TypeError);
   const download = await kv.getStream("k");
   assert.equal(download.size, LARGE.length);
   await fails("VALUE_OMITTED", async () => (await all(kv.scan()))[0].value);

@@ -100,6 +100,14 @@ def test_write_is_repeated_only_if_safe(connect, serve, mode, idempotent, script
     assert (outcome, keys) == (expected, keys[:1] * len(script))
 
 
+def test_write_is_not_repeated_after_a_long_suspension(connect, serve, monkeypatch):
+    server = serve(DROP, OK)
+    monkeypatch.setattr("ringwood._executor.time", lambda: 3600 * len(server.requests))
+    with pytest.raises(RingwoodError) as caught:
+        connect(server.address).namespace("n").put("k", "v")
+    assert (caught.value.outcome, len(server.requests)) == ("unknown", 1)
+
+
 def test_refused_write_is_not_applied(connect):
     with socket.socket() as unused, pytest.raises(RingwoodError) as caught:
         unused.bind(("127.0.0.1", 0))
@@ -144,8 +152,10 @@ def test_lease_is_lost_without_confirmed_keep_alives(connect, serve):
     assert connect(server.address).namespace("n").hold_lease(ttl=1).wait_lost(60)
 
 
-def test_lock_is_lost_with_its_key(connect, serve):
-    server = serve(reply({"lease": "1", "token": "5", "create_revision": "6"}))
+@pytest.mark.parametrize("key", [{"create_revision": "6", "lease": "1"}, {"create_revision": "5"}])
+def test_lock_is_lost_with_its_key(connect, serve, key):
+    server = serve(reply({"lease": "1", "token": "5"}))
+    server.routes["/v1/namespaces/n/kv/k"] = reply(key)
     assert connect(server.address).namespace("n").lock("k", ttl=1).wait_lost(60)
 
 
@@ -166,3 +176,16 @@ def test_requests_go_only_to_verified_nodes(connect, serve):
     assert {(path, headers["authorization"]) for path, headers in stranger.seen} == {
         ("/livez", None)
     }
+
+
+def test_lagging_node_is_retried_after_an_older_ring_arrives(connect, serve):
+    lagging = iter([problem("NAMESPACE_NOT_FOUND"), reply("found")])
+    server = serve(
+        reply("", headers={"ringwood-epoch": 2}),
+        lambda headers: OK if headers["ringwood-epoch"] == "0" else next(lagging),
+    )
+    ring = {"cluster": "c", "epoch": 1, "seed": "1", "region": "", "partitions": []}
+    server.routes["/v1/cluster/ring"] = reply(ring | {"nodes": [], "namespaces": []})
+    kv, deadline = connect(server.address).namespace("n"), time.monotonic() + 60
+    while kv.get("k").text != "found":
+        assert time.monotonic() < deadline

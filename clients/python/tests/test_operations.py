@@ -41,6 +41,7 @@ def test_any_key_and_value_survive_a_round_trip(kv):
         assert next(kv.scan(key)).value == kv.get(key).value
     assert sorted(entry.key for entry in kv.scan(page_size=2)) == sorted(keys)
     assert next(kv.scan(reverse=True, end="b")).key == "a/../b"
+    assert next(kv.scan(bytearray(b"a/"))).key == "a/../b"
     written = kv.put("empty", "", ttl=600, content_type="text/plain")
     entry = kv.get("empty")
     assert (entry.value, entry.content_type, entry.revision) == (
@@ -126,6 +127,10 @@ def test_failed_upload_keeps_the_old_value(kv):
     kv.put_stream("k", io.BytesIO(LARGE))
     with fails("SOURCE_FAILED"):
         kv.put_stream("k", broken())
+    with fails("SOURCE_FAILED"):
+        kv.put_stream("k", [b"a", None, b"b"])
+    with pytest.raises(TypeError, match="open file"):
+        kv.put_stream("k", "photo.jpg")
     with kv.get_stream("k") as download:
         assert (download.size, b"".join(download)) == (len(LARGE), LARGE)
     with fails("VALUE_OMITTED"):
@@ -170,7 +175,8 @@ def test_keys_hash_to_the_same_shard_as_on_the_server(routing):
         kv = client.ensure_namespace(next(NAMES), mode="strong", shards=4, routing=routing)
         for key in (b"plain", b"a/{b}\0c", b"/{}x", b"}{open"):
             # The top bits of a lease id are its shard.
-            assert kv.hold_lease(for_key=key).id >> 62 == position(key, routing, seed) >> 62
+            lease = kv.hold_lease(ttl=600, for_key=key)
+            assert lease.id >> 62 == position(key, routing, seed) >> 62
 
 
 def test_forked_process_has_its_own_connections():

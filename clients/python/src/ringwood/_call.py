@@ -21,7 +21,7 @@ QUERY_HEADER_MAX = 120_000
 class Upload:
     """A request body that can be read only once. `pull` returns `None` at its end."""
 
-    def __init__(self, pull: Callable[[], Awaitable[Data | None]]) -> None:
+    def __init__(self, pull: Callable[[], Awaitable[bytes | None]]) -> None:
         self._pull = pull
         self.is_started = self.is_complete = False
         self.failure: Exception | None = None
@@ -36,8 +36,8 @@ class Upload:
         self.on_wait(True)
         try:
             while (chunk := await self._pull()) is not None:
-                if data := to_bytes(chunk):
-                    return data
+                if chunk:
+                    return chunk
         except Exception as error:
             self.failure = error
             raise RingwoodError("SOURCE_FAILED", repr(error)) from error
@@ -77,9 +77,9 @@ class Call:
     def query(self, **parameters: Data | int | None) -> Self:
         for name, value in parameters.items():
             if value is not None:
-                text = str(value).lower() if isinstance(value, bool) else value
+                text = str(value).lower() if isinstance(value, (int, float)) else to_bytes(value)
                 self.path += "&" if "?" in self.path else "?"
-                self.path += urlencode({name: text}, errors="surrogateescape")
+                self.path += urlencode({name: text})
         return self
 
     def header(self, name: str, value: str | None) -> None:

@@ -12,7 +12,7 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from time import monotonic
+from time import monotonic, time
 from urllib.parse import quote
 
 from ._call import Call, Upload
@@ -65,7 +65,7 @@ class Executor:
     async def open(self, call: Call) -> Wait:
         """Returns the successful attempt. All attempts and pauses share the call's timeout."""
         call.fit_target()
-        started = monotonic()
+        started, started_at = monotonic(), time()
         deadline = started + call.timeout + call.server_wait
         tried: list[Node] = []
         failures = 0
@@ -91,7 +91,11 @@ class Executor:
                 if not may_retry or monotonic() + pause + ATTEMPT_MIN >= deadline:
                     conclude(call, error)
                     raise
-            await self.runtime.sleep(pause)
+                await self.runtime.sleep(pause)
+                # The monotonic clock stops while the machine is suspended, but the key still ages.
+                if call.is_in_doubt and time() - started_at > KEY_LIFETIME:
+                    conclude(call, error)
+                    raise
 
     async def read(self, stream: Wait, timeout: float) -> bytes:
         """Returns the next bytes of a response that `open` has left unread."""
@@ -234,7 +238,9 @@ class Executor:
             is_stale = old and old.cluster == reply["cluster"] and old.epoch > reply["epoch"]
             if reply["cluster"] and not is_stale:
                 self._ring = ring = Ring(reply, old, config.region, config.tls is not None)
-                self._highest_epoch = ring.epoch
+                # A response may have reported a later epoch while the ring was on its way.
+                is_replaced = old and old.cluster != ring.cluster
+                self._highest_epoch = max(ring.epoch, 0 if is_replaced else self._highest_epoch)
                 for node in rotated(ring.local)[:SAMPLE] + rotated(ring.nodes)[:SAMPLE]:
                     self.monitor.probe(node)
         self._next_refresh = monotonic() + backoff(self._refreshes, 0.5, 30)

@@ -99,7 +99,7 @@ class AsyncLock(AsyncLease):
     """A lock, with the lease that holds it. Every later holder has a greater fencing `token`.
 
     A paused holder can continue after it has lost the lock, so guard its writes with `condition`.
-    A deletion of the lock's key is noticed at the next keep-alive.
+    Each keep-alive also checks that the lock's key still exists and belongs to the lease.
     """
 
     token = 0
@@ -140,5 +140,6 @@ class AsyncLock(AsyncLease):
         if self.token and self._key:
             call = self._call("kv").at_key(self._key)
             call.timeout = timeout
-            if (await self._executor.send(call)).json["create_revision"] != str(self.token):
+            found = (await self._executor.send(call)).json
+            if (found["create_revision"], found.get("lease")) != (str(self.token), str(self.id)):
                 self._is_lost = True

@@ -228,12 +228,17 @@ class AsyncNamespace:
 
         The timeout limits each wait for the server. Once begun, a transfer is not retried.
         """
+        if isinstance(source, (str, bytes, bytearray)):
+            raise TypeError("expected an open file or chunks; use put() for a whole value")
+        # `to_bytes` rejects a chunk that is `None`, which would otherwise end the value early.
         if isinstance(source, AsyncIterable):
-            stream = aiter(source)
+            stream = (to_bytes(chunk) async for chunk in source)
             upload = Upload(lambda: anext(stream, None))
         else:
             read = getattr(source, "read", None)
-            chunks = iter(lambda: read(CHUNK_SIZE) or b"", b"") if read else iter(source)
+            chunks = (
+                iter(lambda: to_bytes(read(CHUNK_SIZE)), b"") if read else map(to_bytes, source)
+            )
             upload = Upload(
                 lambda: self._executor.runtime.call_blocking(lambda: next(chunks, None))
             )

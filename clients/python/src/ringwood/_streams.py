@@ -138,6 +138,10 @@ class AsyncWatch(Resumable):
                 return
             except RingwoodError as error:
                 await self._recover(error)
+            except (ValueError, KeyError, KeyboardInterrupt):
+                # Bytes may have been consumed, so a further iteration must start at the cursor.
+                self._disconnect()
+                raise
 
     async def _line(self, stream: Wait) -> bytearray:
         searched = 0
