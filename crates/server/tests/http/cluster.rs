@@ -83,6 +83,10 @@ impl RpcHandler for Replica {
     }
 
     fn handle_message(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
+        // A node on a busy machine reports pressure, which only slows down bulk work.
+        if kind == Kind::Pressure {
+            return;
+        }
         assert_eq!(kind, Kind::CancelReads);
         (self.ring).cancel_reads(from, Encoded::decode(&payload).unwrap());
     }
