@@ -38,7 +38,7 @@ use ringwood_strong::program::{Halt, Interpreter, PlainPut, ROW_WORK, Store};
 use self::db::{Db, Failure, Outcome, fail};
 use crate::command::{self, Command, Group, Id, Scope, Spec};
 use crate::program::{Batch, Code, plain_set};
-use crate::remote::Request;
+use crate::remote::{Facts, Request};
 use crate::resp::Reply;
 
 /// The limits on the replies that share an allocation, which lives until the last of them is sent.
@@ -116,6 +116,20 @@ fn make_room(buffer: &mut BytesMut, len: usize, count: usize) {
 /// Redis also has are a [`Reply::Error`].
 pub fn execute(store: &mut dyn Store, command: &Command) -> Result<Reply, Halt> {
     attempt(&Db::new(store), command.args(), 0, OUTPUT_LEN_MAX)
+}
+
+/// Like [`execute`], for a store that reads from `facts`. Their memory counts as the command's own.
+///
+/// # Errors
+/// As for [`execute`].
+pub fn execute_on_facts(
+    store: &mut dyn Store,
+    facts: &Facts,
+    command: &Command,
+) -> Result<Reply, Halt> {
+    let mut db = Db::new(store);
+    db.memory = facts.memory.second();
+    attempt(&db, command.args(), 0, OUTPUT_LEN_MAX)
 }
 
 /// Runs a command, and undoes it if it fails or if its reply and the `used` bytes exceed `room`.

@@ -27,6 +27,8 @@ pub struct WorkingMemory {
 pub(crate) struct Share {
     memory: &'static WorkingMemory,
     len: AtomicUsize,
+    /// The bytes that the same command holds in another share.
+    held_elsewhere: usize,
 }
 
 impl WorkingMemory {
@@ -46,11 +48,19 @@ impl WorkingMemory {
         Share {
             memory: self,
             len: AtomicUsize::new(0),
+            held_elsewhere: 0,
         }
     }
 }
 
 impl Share {
+    /// Returns a second share for the same command. This one must not grow while that one exists.
+    pub(crate) fn second(&self) -> Self {
+        let mut second = self.memory.share();
+        second.held_elsewhere = self.len.load(Relaxed);
+        second
+    }
+
     /// Enlarges the reservation to `len` bytes. The error is temporary if other commands hold them.
     #[inline]
     pub(crate) fn cover(&self, len: usize) -> Result<(), Error> {
@@ -63,14 +73,15 @@ impl Share {
     #[cold]
     fn grow(&self, len: usize) -> Result<(), Error> {
         let capacity = self.memory.capacity.load(Relaxed);
-        if len > capacity {
+        let len_max = capacity.saturating_sub(self.held_elsewhere);
+        if len > len_max {
             return Err(Error::invalid(format!(
                 "the command would read more than {} MiB; work on smaller parts of the data, or \
                  raise limits.command_bytes",
                 capacity >> 20
             )));
         }
-        let len = len.next_multiple_of(STEP_LEN).min(capacity);
+        let len = len.next_multiple_of(STEP_LEN).min(len_max);
         let add =
             |used: usize| Some(used + len - self.len.load(Relaxed)).filter(|&sum| sum <= capacity);
         self.memory
@@ -110,6 +121,7 @@ mod tests {
         first.cover(CAPACITY).unwrap();
         let error = first.cover(CAPACITY + 1).unwrap_err();
         assert!(error.to_string().contains("limits.command_bytes"));
+        assert_eq!(first.second().cover(FREE_LEN + 1), Err(error));
         second.cover(FREE_LEN).unwrap();
         assert_eq!(second.cover(FREE_LEN + 1), Err(Error::Overloaded));
         drop(first);

@@ -40,7 +40,7 @@ pub(super) enum Failure {
 pub(super) struct Db<'a> {
     store: RefCell<&'a mut dyn Store>,
     used: Cell<usize>,
-    memory: Share,
+    pub(super) memory: Share,
     unreported_work: Cell<usize>,
     draws: Cell<u64>,
 }

@@ -20,7 +20,7 @@ const FACTS_LEN_MAX: usize = 64 << 20;
 pub struct Facts {
     pub(super) keys: BTreeMap<Bytes, Fetched>,
     len: usize,
-    memory: Share,
+    pub(crate) memory: Share,
 }
 
 #[derive(Debug)]

@@ -20,6 +20,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::admission::GaugeGuard;
 
+/// The most waiters that stay beyond their patience. Each holds a request permit, even if its client
+/// has left.
+const PATIENT_WAITERS_MAX: usize = 256;
+
 /// A fixed number of bytes from which requests reserve.
 #[derive(Debug)]
 pub struct Budget {
@@ -30,6 +34,7 @@ pub struct Budget {
     turn: Mutex<()>,
     /// The number of those waiters that have been served.
     turns: AtomicUsize,
+    patient_waiters: AtomicUsize,
 }
 
 /// Bytes reserved from a [`Budget`] until this value is dropped.
@@ -47,6 +52,7 @@ impl Budget {
             waiting: AtomicUsize::new(0),
             turn: Mutex::new(()),
             turns: AtomicUsize::new(0),
+            patient_waiters: AtomicUsize::new(0),
         }
     }
 
@@ -75,6 +81,7 @@ impl Budget {
         patience: Duration,
         until: Instant,
     ) -> Option<Reservation> {
+        let place = GaugeGuard::below(&self.patient_waiters, PATIENT_WAITERS_MAX);
         let mut taking = pin!(async {
             if len <= self.capacity() / 64 {
                 return self.take(len, until).await;
@@ -88,7 +95,7 @@ impl Budget {
             let turns = self.turns.load(Relaxed);
             match timeout_at(Instant::now() + patience, &mut taking).await {
                 Ok(taken) => return taken,
-                Err(_) if self.turns.load(Relaxed) == turns => return None,
+                Err(_) if place.is_none() || self.turns.load(Relaxed) == turns => return None,
                 Err(_) => {}
             }
         }

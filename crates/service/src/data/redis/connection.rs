@@ -19,7 +19,7 @@ use ringwood_redis::session::{ClientInfo, Request, Session};
 use tokio::time::Instant;
 
 use super::blocking::Blocked;
-use super::database::{Database, Watches};
+use super::database::{Database, Watches, writes};
 use super::reply_memory::ReplyMemory;
 use super::{Redis, access, errors};
 use crate::admission::{Budget, Deadline, Reservation};
@@ -380,8 +380,4 @@ impl Drop for Connection<'_> {
     fn drop(&mut self) {
         self.redis.state.clients.remove(self.session.client());
     }
-}
-
-fn writes(commands: &[Command]) -> bool {
-    commands.iter().any(|command| command.spec().writes())
 }

@@ -130,7 +130,9 @@ impl<'a> Database<'a> {
                 let program = pack_within(shard, commands, protocol, Batch::Pipeline, room);
                 let enlarged = match strong.run(current, program, &[]).await {
                     Ok(ran) => break ran.output,
-                    Err(error) => Box::pin(memory.enlarge(error, &context.deadline)),
+                    Err(error) => {
+                        Box::pin(memory.enlarge(error, &context.deadline, writes(commands)))
+                    }
                 };
                 let deadline = enlarged.await?;
                 restarted = Some(Box::new(RequestContext {
@@ -171,7 +173,11 @@ impl<'a> Database<'a> {
                 };
                 match eventual::execute(backend, context, namespace, command, memory).await {
                     Ok(reply) => return Ok(reply),
-                    Err(error) => deadline = memory.enlarge(error, &context.deadline).await?,
+                    Err(error) => {
+                        deadline = memory
+                            .enlarge(error, &context.deadline, command.spec().writes())
+                            .await?
+                    }
                 }
             }
         };
@@ -308,9 +314,18 @@ async fn atomically(
         };
         match ran {
             Ok(replies) => return Ok(replies),
-            Err(error) => deadline = memory.enlarge(error, &context.deadline).await?,
+            Err(error) => {
+                deadline = memory
+                    .enlarge(error, &context.deadline, writes(commands))
+                    .await?
+            }
         }
     }
+}
+
+/// Returns whether any of `commands` may write.
+pub(super) fn writes(commands: &[Command]) -> bool {
+    commands.iter().any(|command| command.spec().writes())
 }
 
 /// Adds the keys of `commands` to the node's counters and to its sample of hot keys.

@@ -91,12 +91,15 @@ impl<'a> ReplyMemory<'a> {
     }
 
     /// Waits for the room that a command has asked for with `error`, so that it can run again. Any
-    /// other error is returned. The next run gets the returned deadline, because a write that started
-    /// just before the old one would have an unknown outcome.
+    /// other error is returned. The result is the deadline of the next run.
+    ///
+    /// Only reads may outlast their deadline. A late write could overwrite one that its client has
+    /// sent after giving up.
     pub(super) async fn enlarge(
         &mut self,
         error: ServiceError,
         deadline: &Deadline,
+        writes: bool,
     ) -> Result<Deadline> {
         let needed = error.needed_room.ok_or(error)?.get() as usize;
         // A transaction reports only the size up to the first reply that does not fit.
@@ -104,7 +107,13 @@ impl<'a> ReplyMemory<'a> {
         // INVARIANT room-1
         (self.reservation, self.room) = (None, FREE_ROOM);
         let patience = deadline.timeout() * 3 / 4;
-        let until = deadline.started_at() + deadline.timeout() * WAIT_TIMEOUTS_MAX;
+        // A write that started just before its deadline would have an unknown outcome.
+        let wait = if writes {
+            patience
+        } else {
+            deadline.timeout() * WAIT_TIMEOUTS_MAX
+        };
+        let until = deadline.started_at() + wait;
         let _timer = deadline.tag().time(WaitKind::Memory);
         self.reservation = Some(
             self.budget
@@ -113,7 +122,11 @@ impl<'a> ReplyMemory<'a> {
                 .ok_or_else(exhausted)?,
         );
         (self.room, self.expected) = (room, room);
-        Ok(deadline.restarted())
+        Ok(if writes {
+            *deadline
+        } else {
+            deadline.restarted()
+        })
     }
 
     /// Ends the commands, and returns the reservation for the `len` bytes that wait to be sent.
@@ -151,20 +164,21 @@ mod tests {
             Budget::new(3 << 20),
             Deadline::after(Duration::from_secs(4)),
         );
-        let run = async || {
+        let run = async |writes: bool| {
             let mut memory = ReplyMemory::new(&budget);
             assert!(memory.try_cover(1 << 20));
             tokio::time::sleep(Duration::from_millis(1)).await;
             let error = memory.cover(2 << 20).unwrap_err();
-            memory.enlarge(error, &deadline).await.unwrap();
+            let next = memory.enlarge(error, &deadline, writes).await.unwrap();
+            assert_eq!(next.expires_at() == deadline.expires_at(), writes);
             assert_eq!(memory.finish(2 << 20).unwrap().len(), 2 << 20);
         };
-        tokio::join!(run(), run());
+        tokio::join!(run(true), run(false));
 
         let (_all, mut memory) = (budget.try_take(3 << 20).unwrap(), ReplyMemory::new(&budget));
         assert!(memory.try_cover(FREE_ROOM));
         let error = memory.cover(FREE_ROOM + 1).unwrap_err();
-        let error = memory.enlarge(error, &deadline).await.unwrap_err();
+        let error = memory.enlarge(error, &deadline, false).await.unwrap_err();
         assert_eq!((error.code(), error.needed_room), (Code::Overloaded, None));
     }
 }

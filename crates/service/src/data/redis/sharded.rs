@@ -173,7 +173,7 @@ fn interpret(
     store.set_budget(budget);
     let replies = commands
         .iter()
-        .map(|command| interpreter::execute(&mut store, command));
+        .map(|command| interpreter::execute_on_facts(&mut store, facts, command));
     let replies = match replies.collect() {
         Ok(replies) => replies,
         Err(Halt::WouldBlock) => Vec::new(),
