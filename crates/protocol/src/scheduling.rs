@@ -292,7 +292,7 @@ impl<W> Scheduler<W> {
     pub fn short_window(&self) -> Option<u32> {
         // INVARIANT scheduler-4
         let window = match self.is_contended() {
-            true => self.share().short_window(),
+            true => self.controller.short_share().short_window(),
             false => self.controller.is_congested().then_some(CONGESTED_WINDOW)?,
         };
         Some(window * self.scale)
@@ -320,9 +320,9 @@ impl<W> Scheduler<W> {
         })
     }
 
-    /// Returns whether short requests are late while several namespaces send them.
+    /// Returns whether short requests are late or start slowly while several namespaces send them.
     fn is_contended(&self) -> bool {
-        self.share() < Share::FULL && self.controller.has_several_namespaces()
+        self.controller.short_share() < Share::FULL && self.controller.has_several_namespaces()
     }
 
     fn queue_len(&self, work: Work) -> usize {

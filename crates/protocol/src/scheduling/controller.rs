@@ -75,6 +75,8 @@ pub(super) struct Controller {
     ramp: Share,
     /// The slow start is repeated from this time on.
     restart_at: Time,
+    /// Like `ramp`, for the window of short requests. Neither is announced.
+    short_ramp: Share,
     is_congested: bool,
 }
 
@@ -124,6 +126,11 @@ impl Controller {
         self.share().min(self.ramp)
     }
 
+    /// Returns the share, limited by the slow start of short requests.
+    pub(super) fn short_share(&self) -> Share {
+        self.share().min(self.short_ramp)
+    }
+
     pub(super) const fn is_congested(&self) -> bool {
         self.is_congested
     }
@@ -156,8 +163,7 @@ impl Controller {
         let latency = self.latencies.entry(namespace).or_default();
         latency.touch(now);
         if now.since(latency.active_since) < super::ROUND {
-            self.own = self.own.min(Share::START);
-            (self.base, self.active) = (self.own, Active::Several);
+            (self.short_ramp, self.active) = (Share::START, Active::Several);
         }
     }
 
@@ -214,11 +220,16 @@ impl Controller {
             false => self.is_congested || round.samples >= CONGESTED_SAMPLES,
         };
         if local == Active::None {
-            (self.own, self.ramp, self.is_congested) = (Share::FULL, Share::FULL, false);
+            (self.own, self.is_congested) = (Share::FULL, false);
         } else if !round.has_cut {
-            (self.own, self.ramp) = (self.own.raised(), self.ramp.raised());
-        } else if self.ramp < Share::FULL {
-            self.ramp = self.ramp.halved();
+            self.own = self.own.raised();
+        }
+        for ramp in [&mut self.ramp, &mut self.short_ramp] {
+            *ramp = match round.has_cut {
+                _ if local == Active::None || *ramp == Share::FULL => Share::FULL,
+                true => ramp.halved(),
+                false => ramp.raised(),
+            };
         }
         (self.base, self.previous_samples) = (self.own, round.samples);
 

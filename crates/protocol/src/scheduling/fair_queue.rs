@@ -14,6 +14,9 @@ use super::class::Work;
 use super::injected_bugs::{Plant, Planted};
 use crate::time::Time;
 
+/// The largest cost by which responses delay a namespace. It equals 16 MiB.
+const DEBT_MAX: u64 = 4096;
+
 #[derive(Debug)]
 pub(super) struct FairQueue<W> {
     /// The longest time for which work keeps its place in the window.
@@ -107,11 +110,16 @@ impl<W> FairQueue<W> {
         }
     }
 
-    /// Delays the next turn of the namespace of `work` by a further `cost`.
+    /// Delays the next turn of the namespace of `work` by a further `cost`. The debt is bounded,
+    /// because work that starts without waiting does not advance the queue's time (INVARIANT scheduler-1).
     pub(super) fn charge(&mut self, work: Work, cost: u64) {
+        if self.queued == 0 {
+            return;
+        }
         let current = self.virtual_time;
         let flow = self.flow(work);
-        flow.virtual_time = flow.virtual_time.max(current).saturating_add(cost);
+        let charged = (flow.virtual_time.max(current) + cost).min(current + DEBT_MAX);
+        flow.virtual_time = flow.virtual_time.max(charged);
     }
 
     /// Returns the part of the window that the namespace of `work` takes.

@@ -27,7 +27,9 @@ fn with_light_client() -> Scheduler<u32> {
 fn burst_starts_slowly_only_beside_short_requests() {
     let started = |mut scheduler: Scheduler<u32>, keys| {
         let tickets = (0..32).filter_map(|_| start(&mut scheduler, NOW, work(2, keys)));
-        tickets.count()
+        let count = tickets.count();
+        assert_eq!(scheduler.share(), Share::FULL);
+        count
     };
     assert_eq!(started(Scheduler::new(1, 1000), 1), 32);
     assert_eq!(started(Scheduler::new(1, 1000), 1000), 32);
@@ -63,4 +65,16 @@ fn scheduler_4_lone_namespace_has_a_window_only_while_all_requests_are_slow() {
         assert!(scheduler.wake(now).is_some());
         assert_eq!(scheduler.short_window(), window);
     }
+}
+
+#[test]
+fn scheduler_1_responses_cost_nothing_while_no_work_waits() {
+    let mut scheduler = with_light_client();
+    let running = start(&mut scheduler, NOW, work(2, 1000)).unwrap();
+    scheduler.charge(running, 1 << 30);
+    for id in [2, 3] {
+        assert!(start(&mut scheduler, NOW, work(id, 1000)).is_none());
+    }
+    scheduler.finish(NOW, running, Some(NOW));
+    assert_eq!(scheduler.poll_started(NOW), Some(2));
 }
