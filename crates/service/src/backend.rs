@@ -154,8 +154,21 @@ impl Backend {
             }
             Execution::ReplicatedKey(op) => return self.coordinate_key(op, deadline).await,
             Execution::ReplicatedScan(page) => {
-                let begin = |now, until| page.begin(now, until);
-                let reply = self.coordinate(deadline, self.node.page_entries_max(), begin);
+                let driver = &self.replication;
+                let runtime =
+                    (page.bulk_namespace()).and_then(|id| self.scheduler().bulk_runtime(id));
+                let times = (
+                    driver.time(Instant::now()),
+                    driver.time(deadline.expires_at()),
+                );
+                let keys = self.node.page_entries_max();
+                let reply = driver.coordinate_on(
+                    move || runtime,
+                    page.begin(times.0, times.1),
+                    times,
+                    keys,
+                    deadline.tag(),
+                );
                 reply.await.ok_or_else(internal_error)?
             }
             Execution::ReplicatedBatch(batch) => {

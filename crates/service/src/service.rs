@@ -10,6 +10,7 @@ use ringwood_api::error::Code;
 use ringwood_api::json::{ConfigReply, RequestTrace};
 use ringwood_env::{Clock, UnixMillis};
 use ringwood_node::{Namespace, Node};
+use ringwood_protocol::scheduling::Class;
 use tokio::sync::watch;
 
 use crate::admin::{
@@ -33,6 +34,7 @@ use crate::gate::{Gate, Guarded};
 use crate::housekeeping;
 use crate::operations::{GuardedStrong, Keys, loggable};
 use crate::runtime::{Member, ReplicationDriver};
+use crate::task::spawn_blocking_on;
 use crate::telemetry::history::RequestCounts;
 use crate::tls::ClientTls;
 use crate::trace::{Finished, Trace, Tracer};
@@ -406,6 +408,27 @@ impl Service {
     #[must_use]
     pub fn page_len_max(&self) -> usize {
         self.backend.node.page_len_max()
+    }
+
+    /// Runs `encode`, which produces about `len` bytes for a client of `namespace`. Beside the short
+    /// requests of another namespace, a large response is encoded on a thread of low priority.
+    ///
+    /// # Errors
+    /// `INTERNAL` if `encode` panics on that thread.
+    pub async fn encode_response<T: Send + 'static>(
+        &self,
+        namespace: &Namespace,
+        len: usize,
+        encode: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T> {
+        if len > Class::SHORT_LEN_MAX
+            && let Some(runtime) = self.backend.scheduler().bulk_runtime(namespace.id())
+        {
+            let encoded = spawn_blocking_on(runtime, encode).await;
+            return encoded
+                .map_err(|_| ServiceError::new(Code::Internal, "cannot encode the response"));
+        }
+        Ok(encode())
     }
 
     /// Returns the epoch of this node's ring, or `None` if the node has no ring.

@@ -1,8 +1,8 @@
 //! The controller that sets the [`Share`] of heavy work from the latency of short requests.
 //!
 //! Latency is measured from the start of a request to its end, so it includes the queues of lanes
-//! and links and the syncs of all replicas. A late request cuts the share at once, and a round
-//! without one raises it a little.
+//! and links and the syncs of all replicas. A late request cuts the share at once, and after a
+//! few rounds without one, each further round raises it a little.
 //!
 //! A cut cannot recall work that has started. A burst therefore starts slowly, as in TCP.
 //!
@@ -29,6 +29,8 @@ pub const SAMPLES_PER_ROUND: u8 = 16;
 const TARGET_MIN: Duration = Duration::from_millis(5);
 /// The share is cut if at least one in this many samples is late.
 const LATE_ONE_IN: u32 = 48;
+/// The share rises from this round after a cut on.
+const RECOVERY_ROUNDS: u8 = 3;
 /// The number of rounds from which a target is derived.
 const ROUNDS_PER_TARGET: usize = 16;
 /// How long a namespace counts as active after a request.
@@ -39,7 +41,8 @@ const TARGET_LIFETIME: Duration = Duration::from_secs(60);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 /// How long an announcement applies.
 const PRESSURE_LIFETIME: Duration = Duration::from_millis(500);
-/// Heavy work starts slowly again after a pause of this length.
+/// Heavy work starts slowly again after a pause of this length. A slow start ends after an equal
+/// pause in the short requests.
 const RESTART_AFTER: Duration = Duration::from_millis(200);
 /// The node is congested if no sample of a round is faster than this.
 const CONGESTED_LATENCY: Duration = Duration::from_millis(500);
@@ -77,6 +80,8 @@ pub(super) struct Controller {
     restart_at: Time,
     /// Like `ramp`, for the window of short requests. Neither is announced.
     short_ramp: Share,
+    /// The number of rounds until the share may rise.
+    recovery: u8,
     is_congested: bool,
 }
 
@@ -219,15 +224,21 @@ impl Controller {
             true => self.is_congested && round.has_backlog,
             false => self.is_congested || round.samples >= CONGESTED_SAMPLES,
         };
+        self.recovery = match round.has_cut {
+            true => RECOVERY_ROUNDS,
+            false => self.recovery.saturating_sub(1),
+        };
         if local == Active::None {
             (self.own, self.is_congested) = (Share::FULL, false);
-        } else if !round.has_cut {
+        } else if self.recovery == 0 {
             self.own = self.own.raised();
         }
+        let is_quiet = (self.latencies.values()).all(|one| now.since(one.seen_at) >= RESTART_AFTER);
         for ramp in [&mut self.ramp, &mut self.short_ramp] {
             *ramp = match round.has_cut {
-                _ if local == Active::None || *ramp == Share::FULL => Share::FULL,
+                _ if is_quiet || *ramp == Share::FULL => Share::FULL,
                 true => ramp.halved(),
+                false if self.recovery > 0 => *ramp,
                 false => ramp.raised(),
             };
         }

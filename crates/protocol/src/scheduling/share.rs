@@ -40,7 +40,7 @@ impl Share {
     pub(super) fn slices(self) -> u32 {
         match self {
             Self::FULL => 32,
-            _ => u32::from(self.0).div_ceil(4),
+            _ => u32::from(self.0).div_ceil(16),
         }
     }
 

@@ -78,3 +78,14 @@ fn scheduler_1_responses_cost_nothing_while_no_work_waits() {
     scheduler.finish(NOW, running, Some(NOW));
     assert_eq!(scheduler.poll_started(NOW), Some(2));
 }
+
+#[test]
+fn slow_start_ends_when_short_requests_pause() {
+    let mut scheduler = with_light_client();
+    assert!(start(&mut scheduler, NOW, work(2, 1000)).is_some());
+    assert!(start(&mut scheduler, NOW, work(2, 1000)).is_none());
+    for (rounds, share) in [(1, Share::START.raised()), (2, Share::FULL)] {
+        assert!(scheduler.wake(NOW.after(rounds * ROUND)).is_some());
+        assert_eq!(scheduler.slice_share(), share);
+    }
+}

@@ -1,26 +1,30 @@
 //! The threads of low priority on which bulk and background work reads and computes.
 //!
 //! A window limits how many slices run, but even one slice can keep a core from a short request. An
-//! unprivileged thread cannot regain its priority, so these threads form a pool of their own. Work
-//! that holds the lock of a partition must not use them.
+//! unprivileged thread cannot regain its priority, so these threads form a runtime of their own. Work
+//! that holds the lock of a partition, or holds back the writes of a shard,
+//! must not use them.
 
 use std::sync::LazyLock;
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 /// The niceness that the threads add. On a busy core, each gets a tenth of the time of another thread.
 const NICENESS: i32 = 10;
 
-/// Nothing drives this runtime. Its blocking threads start on demand, and end when they are idle.
+/// The runtime starts on first use. It owns no sockets.
 static POOL: LazyLock<Option<Runtime>> = LazyLock::new(|| {
-    let mut builder = Builder::new_current_thread();
-    builder.thread_name("ringwood-bulk");
+    let mut builder = Builder::new_multi_thread();
+    builder.enable_time().thread_name("ringwood-bulk");
     builder.on_thread_start(lower_priority).build().ok()
 });
 
-/// Returns the pool, which serves only [`Handle::spawn_blocking`].
-pub(super) fn handle() -> Handle {
-    (POOL.as_ref()).map_or_else(Handle::current, |pool| pool.handle().clone())
+/// Returns the runtime. A node on a single-threaded runtime has none, because its clock may be paused.
+pub(super) fn handle() -> Option<&'static Handle> {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => POOL.as_ref().map(Runtime::handle),
+        _ => None,
+    }
 }
 
 fn lower_priority() {
@@ -35,11 +39,11 @@ fn lower_priority() {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn only_the_pool_has_a_lower_priority() {
         let niceness = || rustix::process::getpriority_process(None).unwrap();
         let before = niceness();
-        let in_pool = handle().spawn_blocking(niceness).await.unwrap();
+        let in_pool = handle().unwrap().spawn_blocking(niceness).await.unwrap();
         assert_eq!((in_pool, niceness()), ((before + NICENESS).min(19), before));
     }
 }

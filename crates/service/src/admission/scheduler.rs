@@ -173,13 +173,15 @@ impl Scheduler {
         self.lock().machine.slice_share().slice_len()
     }
 
-    /// Returns the pool for the blocking part of bulk or background work. Its threads have a low
-    /// priority if another namespace sends short requests.
+    /// Returns the runtime of low priority, if a namespace other than `namespace` sends short requests.
+    pub(crate) fn bulk_runtime(&self, namespace: NamespaceId) -> Option<&'static Handle> {
+        self.has_neighbour(namespace).then(bulk_threads::handle)?
+    }
+
+    /// Returns the pool for the blocking part of a bulk or background read.
     pub(crate) fn threads_for(&self, work: Work) -> Handle {
-        match self.has_neighbour(work.namespace()) {
-            true => bulk_threads::handle(),
-            false => Handle::current(),
-        }
+        self.bulk_runtime(work.namespace())
+            .map_or_else(Handle::current, Handle::clone)
     }
 
     pub(crate) fn short_window(&self) -> Option<u32> {

@@ -13,7 +13,8 @@ use ringwood_node::{
     BatchItem, DEFAULT_NAMESPACE, Durability, Execution, Namespace, NodeError, Put, Reply, Request,
     Scan,
 };
-use ringwood_protocol::scheduling::Work;
+use ringwood_protocol::scheduling::{Class, Work};
+use ringwood_types::Routing;
 use tokio::time::Instant;
 
 use super::consistency::RequestedConsistency;
@@ -170,7 +171,12 @@ impl<'a> Kv<'a> {
         consistency: RequestedConsistency,
     ) -> Result<ScanPage> {
         let consistency = consistency.for_read(namespace.policy());
-        let work = Work::request(namespace.id(), scan.limit.min(self.page_entries_max()), 0);
+        let mut keys = scan.limit.min(self.page_entries_max());
+        // Even a short page makes the replicas seek in every partition.
+        if self.backend.member().is_some() && namespace.policy().routing == Routing::WholeKey {
+            keys = keys.max(Class::SHORT_KEYS_MAX + 1);
+        }
+        let work = Work::request(namespace.id(), keys, 0);
         let permit = self
             .backend
             .scheduler()

@@ -62,6 +62,8 @@ pub struct ReplicationDriver {
     peers: OnceLock<Arc<Peers>>,
     /// Unset until the first coordinator needs a lane.
     lanes: OnceLock<Box<[LaneHandle]>>,
+    /// The lanes on the runtime of low priority.
+    bulk_lanes: OnceLock<Box<[LaneHandle]>>,
     /// The number of batches sent to other nodes.
     batches: AtomicU64,
     /// The number of requests in those batches.
@@ -108,6 +110,7 @@ impl ReplicationDriver {
             node,
             peers: OnceLock::new(),
             lanes: OnceLock::new(),
+            bulk_lanes: OnceLock::new(),
             batches: AtomicU64::new(0),
             batched: AtomicU64::new(0),
             queued: QueuedRequests::default(),

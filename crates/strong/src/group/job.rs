@@ -16,7 +16,7 @@ pub struct Job {
     replica: u64,
     /// Whether the job may take seconds, or wait for seconds, even on a healthy disk.
     pub(crate) is_long: bool,
-    /// Whether the job gives way to short requests.
+    /// Whether the job gives way to short requests. It must not hold back any.
     pub(crate) is_bulk: bool,
     read: Box<dyn FnOnce() -> Done + Send>,
 }
@@ -75,7 +75,7 @@ impl Job {
         Self {
             replica,
             is_long: job.is_long(),
-            is_bulk: job.is_bulk(),
+            is_bulk: job.is_bulk() && !job.excludes_writes(),
             read: Box::new(|| Done::Shard(job.run())),
         }
     }

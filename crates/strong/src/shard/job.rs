@@ -114,6 +114,11 @@ impl Job {
         }
     }
 
+    /// Returns whether the writes of the shard wait for the job.
+    pub(crate) fn excludes_writes(&self) -> bool {
+        matches!(&self.read, Read::Long(one) if one.body.excludes_writes())
+    }
+
     /// Performs the read.
     #[must_use]
     pub fn run(self) -> JobResult {

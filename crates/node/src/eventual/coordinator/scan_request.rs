@@ -9,7 +9,8 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Level, ReplicaTargets};
-use ringwood_types::{CausalHistory, ContextToken, Object, PartitionId};
+use ringwood_protocol::scheduling::Class;
+use ringwood_types::{CausalHistory, ContextToken, NamespaceId, Object, PartitionId, Routing};
 
 use super::scan::{CoverageGap, QuorumScan, RangeOutcome, RangeQuery};
 use super::{Coordinator, Effect, Tag};
@@ -64,6 +65,13 @@ impl PreparedScan {
 
     pub(crate) fn node(&self) -> &Node {
         &self.node
+    }
+
+    /// Returns the namespace if the scan is bulk work: its page is long, or it seeks in all partitions.
+    #[must_use]
+    pub fn bulk_namespace(&self) -> Option<NamespaceId> {
+        let is_wide = self.only.is_none() && self.namespace.policy().routing == Routing::WholeKey;
+        (is_wide || self.scan.limit > Class::SHORT_KEYS_MAX).then(|| self.namespace.id())
     }
 
     /// Starts the coordinator, which replies by `deadline`.

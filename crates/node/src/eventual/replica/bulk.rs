@@ -33,7 +33,12 @@ impl PeerRequest {
                 let lens = one.writes.iter().map(|(_, payload)| payload.value_len());
                 (one.namespace, one.writes.len(), lens.sum())
             }
-            Self::Range(one) => (one.namespace, one.limit as usize, 0),
+            // A seek in a partition costs about as much as four keys.
+            Self::Range(one) => (
+                one.namespace,
+                (one.limit as usize).max(4 * one.partitions.len()),
+                0,
+            ),
             Self::StoreHint(_) | Self::Promise(_) => return None,
         };
         let work = Work::request(owner_id(namespace), keys, len);

@@ -156,10 +156,16 @@ async fn scan(call: &mut Call<'_>) -> Result<FullResponse> {
     let scanned = keys.scan(&call.context, scan, options, snapshot).await?;
     let reply = replies::page(call, scanned, encoding, keys_only);
     let len = ENTRY_OVERHEAD + reply.items.iter().map(entries::json_len).sum::<usize>();
-    let mut response = match call.route.dialect {
+    let dialect = call.route.dialect;
+    let encode = move || match dialect {
         Dialect::Native => json::respond(StatusCode::OK, &reply, len),
         Dialect::Compat => json::respond(StatusCode::OK, &CompatPageReply::new(reply, limit), len),
     };
+    let mut response = call
+        .app
+        .service
+        .encode_response(&namespace, len, encode)
+        .await?;
     if let Some(reservation) = reservation {
         response.body_mut().hold(reservation);
     }

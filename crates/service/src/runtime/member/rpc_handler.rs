@@ -20,7 +20,7 @@ use super::shipping::ShippingDriver;
 use crate::peer::{Peers, RpcHandler};
 use crate::runtime::faults::{Fault, FaultsRequest};
 use crate::runtime::replication::ReplicationDriver;
-use crate::task::{spawn_blocking, spawn_blocking_on};
+use crate::task::spawn_blocking;
 
 /// The [`RpcHandler`] of a cluster member.
 pub(super) struct MemberRpcHandler {
@@ -151,9 +151,8 @@ impl MemberRpcHandler {
     ) -> Option<T> {
         let (scheduler, work) = (&self.driver.scheduler, Work::BACKGROUND.for_peer());
         let _permit = scheduler.slice(work).await;
-        spawn_blocking_on(&scheduler.threads_for(work), read)
-            .await
-            .ok()
+        // The read takes the lock of its partition, so it keeps the normal priority.
+        spawn_blocking(read).await.ok()
     }
 
     async fn call_cluster_task<T>(

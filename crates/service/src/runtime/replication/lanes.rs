@@ -2,7 +2,8 @@
 //!
 //! There is one lane for each worker thread of the runtime. Fewer lanes make larger batches, so a
 //! request takes the first lane that is not busy. A request that is heavy enough to make a lane
-//! busy by itself searches from the other end, where it delays no small request.
+//! busy by itself searches from the other end, where it delays no small request. Bulk scans beside
+//! the short requests of another namespace have further lanes, on threads of low priority.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -70,6 +71,22 @@ impl ReplicationDriver {
     pub(crate) fn coordinate<C>(
         self: &Arc<Self>,
         coordinator: C,
+        times: (Time, Time),
+        keys: usize,
+        tag: WaitTag,
+    ) -> impl Future<Output = Option<C::Outcome>>
+    where
+        C: Coordinator<Outcome: Send> + Send + 'static,
+    {
+        self.coordinate_on(|| None, coordinator, times, keys, tag)
+    }
+
+    /// Like [`Self::coordinate`], on the runtime of low priority if `bulk_runtime` returns it.
+    #[inline]
+    pub(crate) fn coordinate_on<C>(
+        self: &Arc<Self>,
+        bulk_runtime: impl Fn() -> Option<&'static Handle>,
+        coordinator: C,
         (now, until): (Time, Time),
         keys: usize,
         tag: WaitTag,
@@ -94,7 +111,13 @@ impl ReplicationDriver {
         poll_fn(move |context| {
             let outcome = Pin::new(&mut receiver).poll(context);
             if let Some(request) = request.take() {
-                let lane = choose(self.lanes(), load);
+                let lanes = match bulk_runtime() {
+                    Some(runtime) => self.bulk_lanes.get_or_init(|| self.start_lanes(runtime)),
+                    None => self
+                        .lanes
+                        .get_or_init(|| self.start_lanes(&Handle::current())),
+                };
+                let lane = choose(lanes, load);
                 lane.load.fetch_add(load, Relaxed);
                 // If the runtime has ended, this drops the request, which wakes the receiver.
                 let _ = lane.inputs.send(LaneInput::Start(request));
@@ -111,18 +134,15 @@ impl ReplicationDriver {
         })
     }
 
-    /// Returns the lanes. The first call starts their tasks.
-    fn lanes(self: &Arc<Self>) -> &[LaneHandle] {
-        self.lanes.get_or_init(|| {
-            let runtime = Handle::current();
-            let start = |_| {
-                let (inputs, receiver) = mpsc::unbounded_channel();
-                runtime.spawn(lane_task::run(Arc::downgrade(self), receiver));
-                let load = AtomicUsize::new(0);
-                LaneHandle { inputs, load }
-            };
-            (0..runtime.metrics().num_workers()).map(start).collect()
-        })
+    /// Starts one lane for each worker thread of `runtime`.
+    fn start_lanes(self: &Arc<Self>, runtime: &Handle) -> Box<[LaneHandle]> {
+        let start = |_| {
+            let (inputs, receiver) = mpsc::unbounded_channel();
+            runtime.spawn(lane_task::run(Arc::downgrade(self), receiver));
+            let load = AtomicUsize::new(0);
+            LaneHandle { inputs, load }
+        };
+        (0..runtime.metrics().num_workers()).map(start).collect()
     }
 }
 
