@@ -45,7 +45,7 @@ use self::db::{Db, Failure, Outcome, fail};
 use crate::command::{self, Command, Group, Id, Scope, Spec};
 use crate::program::{Batch, Code, plain_set};
 use crate::pubsub::Emission;
-use crate::remote::Request;
+use crate::remote::{Facts, Request};
 use crate::resp::Reply;
 use crate::script::is_bound;
 
@@ -132,19 +132,24 @@ pub fn execute(store: &mut dyn Store, command: &Command) -> Result<Reply, Halt> 
     attempt(&db, command.args(), 0, room_max(&db))
 }
 
-/// Like [`execute`], but appends the keyspace events of the command to `events`.
+/// Like [`execute`], for a store that reads from `facts`. Their memory counts as the command's own.
+/// The keyspace events of the command are appended to `events`, if that is given.
 ///
 /// # Errors
 /// As for [`execute`].
-pub fn execute_with_events(
+pub fn execute_on_facts(
     store: &mut dyn Store,
+    facts: &Facts,
     command: &Command,
-    events: &mut Vec<Emission>,
+    events: Option<&mut Vec<Emission>>,
 ) -> Result<Reply, Halt> {
-    let db = Db::new(store);
-    db.outbox.reports_events.set(true);
+    let mut db = Db::new(store);
+    db.memory = facts.memory.second();
+    db.outbox.reports_events.set(events.is_some());
     let reply = attempt(&db, command.args(), 0, room_max(&db))?;
-    events.extend(db.outbox.take());
+    if let Some(events) = events {
+        events.extend(db.outbox.take());
+    }
     Ok(reply)
 }
 

@@ -12,3 +12,4 @@ pub mod remote;
 pub mod resp;
 pub mod script;
 pub mod session;
+pub mod working_memory;

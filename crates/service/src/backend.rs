@@ -157,8 +157,21 @@ impl Backend {
             }
             Execution::ReplicatedKey(op) => return self.coordinate_key(op, deadline).await,
             Execution::ReplicatedScan(page) => {
-                let begin = |now, until| page.begin(now, until);
-                let reply = self.coordinate(deadline, self.node.page_entries_max(), begin);
+                let driver = &self.replication;
+                let runtime =
+                    (page.bulk_namespace()).and_then(|id| self.scheduler().bulk_runtime(id));
+                let times = (
+                    driver.time(Instant::now()),
+                    driver.time(deadline.expires_at()),
+                );
+                let keys = self.node.page_entries_max();
+                let reply = driver.coordinate_on(
+                    move || runtime,
+                    page.begin(times.0, times.1),
+                    times,
+                    keys,
+                    deadline.tag(),
+                );
                 reply.await.ok_or_else(internal_error)?
             }
             Execution::ReplicatedBatch(batch) => {
@@ -198,11 +211,12 @@ impl Backend {
             Some(id) => Some(Box::pin(reads.reserve(id, &context.deadline)).await?),
             None => None,
         };
-        let _permit = self
+        let permit = self
             .scheduler()
             .admit(read_work(context), &context.deadline)
             .await?;
         let reply = self.complete(step, &context.deadline).await;
+        permit.charge(|| reply.as_ref().map_or(0, work::reply_len));
         if let Some(id) = namespace {
             reads.record_reply(id, &reply);
         }
@@ -255,10 +269,12 @@ impl Backend {
         }
         // The box keeps the request and the wait out of the future of an exempt request.
         Either::Right(Box::pin(async move {
-            let Ok(_permit) = self.scheduler().admit(work, deadline).await else {
+            let Ok(permit) = self.scheduler().admit(work, deadline).await else {
                 return Err(model::Error::Overloaded.into());
             };
-            (strong.execute(namespace, request, durability, deadline)).await
+            let response = (strong.execute(namespace, request, durability, deadline)).await;
+            permit.charge(|| response.as_ref().map_or(0, work::response_len));
+            response
         }))
     }
 

@@ -14,10 +14,13 @@ use super::class::Work;
 use super::injected_bugs::{Plant, Planted};
 use crate::time::Time;
 
+/// The largest cost by which responses delay a namespace. It equals 16 MiB.
+const DEBT_MAX: u64 = 4096;
+
 #[derive(Debug)]
 pub(super) struct FairQueue<W> {
     /// The longest time for which work keeps its place in the window.
-    hold: Duration,
+    pub(super) hold: Duration,
     /// The weight that a namespace may run even if the window is full.
     allowance: u32,
     flows: BTreeMap<NamespaceId, Flow<W>>,
@@ -105,6 +108,25 @@ impl<W> FairQueue<W> {
         } else if self.flow(work).waiting.remove(&number).is_some() {
             self.queued -= 1;
         }
+    }
+
+    /// Delays the next turn of the namespace of `work` by a further `cost`. The debt is bounded,
+    /// because work that starts without waiting does not advance the queue's time (INVARIANT scheduler-1).
+    pub(super) fn charge(&mut self, work: Work, cost: u64) {
+        if self.queued == 0 {
+            return;
+        }
+        let current = self.virtual_time;
+        let flow = self.flow(work);
+        let charged = (flow.virtual_time.max(current) + cost).min(current + DEBT_MAX);
+        flow.virtual_time = flow.virtual_time.max(charged);
+    }
+
+    /// Returns the part of the window that the namespace of `work` takes.
+    pub(super) fn weight_of(&self, work: Work) -> u32 {
+        self.flows
+            .get(&work.namespace)
+            .map_or(0, |flow| flow.weight)
     }
 
     /// Frees the places whose time is over (INVARIANT scheduler-1).

@@ -28,6 +28,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
 use ringwood_wire::Kind;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use super::redis_listener::RedisListener;
@@ -63,6 +64,8 @@ pub struct ReplicationDriver {
     peers: OnceLock<Arc<Peers>>,
     /// Unset until the first coordinator needs a lane.
     lanes: OnceLock<Box<[LaneHandle]>>,
+    /// The lanes on the runtime of low priority.
+    bulk_lanes: OnceLock<Box<[LaneHandle]>>,
     /// The number of batches sent to other nodes.
     batches: AtomicU64,
     /// The number of requests in those batches.
@@ -90,6 +93,8 @@ pub struct ReplicationDriver {
     pub(crate) tracer: Tracer,
     /// The memory budget of coordinators that continue after their response.
     background: Budget,
+    /// The memory that the long send queues of all peer links share, in bytes.
+    pub(crate) queue_bytes: usize,
     /// The origin of the [`Time`] values that coordinators use.
     started: Instant,
 }
@@ -98,16 +103,21 @@ impl ReplicationDriver {
     /// Creates a driver that has no peers yet.
     pub fn new(node: Node, limits: &Limits) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let scheduler = Scheduler::new(cores.try_into().unwrap_or(1), limits.requests);
+        let scheduler = Arc::new(Scheduler::new(
+            cores.try_into().unwrap_or(1),
+            limits.requests,
+        ));
         Self {
-            scheduler: Arc::new(scheduler),
-            strong: StrongRuntime::new(node.clone()),
+            scheduler: Arc::clone(&scheduler),
+            strong: StrongRuntime::new(node.clone(), scheduler, limits.queue_bytes()),
+            queue_bytes: limits.queue_bytes(),
             hub: Arc::new(Hub::new(node.clone(), limits.behind_bytes)),
             tracer: Tracer::new(node.clone()),
             disk_monitor: DiskMonitor::new(node.engine().clone()),
             node,
             peers: OnceLock::new(),
             lanes: OnceLock::new(),
+            bulk_lanes: OnceLock::new(),
             batches: AtomicU64::new(0),
             batched: AtomicU64::new(0),
             queued: QueuedRequests::default(),
@@ -222,7 +232,13 @@ impl ReplicationDriver {
         until: Instant,
     ) -> Result<ReplicaExecution, Failure> {
         let node = self.node.clone();
-        let result = self.disk.run(until, move || deferred.run(node.now())).await;
+        let bulk = deferred.bulk_read();
+        let pool =
+            move || bulk.map_or_else(Handle::current, |work| self.scheduler.threads_for(work));
+        let result = self
+            .disk
+            .run_on(pool, until, move || deferred.run(node.now()))
+            .await;
         result.map_err(|unfinished| match unfinished {
             DiskJobError::QueueFull | DiskJobError::NotStarted => Failure::Overloaded,
             DiskJobError::TimedOut | DiskJobError::Panicked => Failure::NoResponse,

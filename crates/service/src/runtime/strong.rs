@@ -29,7 +29,7 @@ use ringwood_wire::Kind;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::admission::Deadline;
+use crate::admission::{Deadline, Scheduler};
 use crate::peer::Peers;
 use queue::{Message, Sender};
 use sampler::Arrival;
@@ -50,9 +50,12 @@ const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The handle to the tasks of the lanes. They start on first use, and end with the handle.
 pub struct StrongRuntime {
     node: Node,
+    scheduler: Arc<Scheduler>,
     lanes: OnceLock<LaneHandles>,
     cluster: Arc<OnceLock<ClusterLink>>,
     direct_reads: DirectReads,
+    /// The limit of the lanes' queues, and that of their mailboxes.
+    queue_bytes: usize,
     last_id: AtomicU64,
     /// The origin of the [`Time`] values that the driver uses.
     started: Instant,
@@ -66,12 +69,14 @@ pub(super) struct ClusterLink {
 }
 
 impl StrongRuntime {
-    pub(super) fn new(node: Node) -> Self {
+    pub(super) fn new(node: Node, scheduler: Arc<Scheduler>, queue_bytes: usize) -> Self {
         Self {
             node,
+            scheduler,
             lanes: OnceLock::new(),
             cluster: Arc::default(),
             direct_reads: DirectReads::default(),
+            queue_bytes,
             last_id: AtomicU64::new(0),
             started: Instant::now(),
         }
@@ -320,7 +325,14 @@ impl StrongRuntime {
     fn lanes(&self) -> &LaneHandles {
         self.lanes.get_or_init(|| {
             let (node, direct_reads) = (self.node.clone(), self.direct_reads.clone());
-            supervisor::start(node, direct_reads, &self.cluster, self.started)
+            supervisor::start(
+                node,
+                direct_reads,
+                &self.scheduler,
+                &self.cluster,
+                self.started,
+                self.queue_bytes,
+            )
         })
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringwood_lsm::{Durability, Ticket};
 use ringwood_protocol::Time;
 use ringwood_protocol::region::RegionId;
+use ringwood_protocol::scheduling::Work;
 use ringwood_protocol::topology::{Command, GroupId, GroupView};
 use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::Kind;
@@ -147,6 +148,13 @@ impl JobResult {
 }
 
 impl Job {
+    /// Describes the job to the scheduler, if it is of the bulk class. The replica decides that,
+    /// because only the data shows whether a command is large.
+    #[must_use]
+    pub fn bulk_work(&self) -> Option<Work> {
+        (self.job.is_bulk).then(|| Work::bulk(self.group.namespace).for_peer())
+    }
+
     /// Performs the read.
     #[must_use]
     pub fn run(self) -> JobResult {
@@ -204,6 +212,8 @@ pub struct Settings {
     /// The number of jobs that a node runs at once. Each lane may run an equal part of this number even
     /// if other lanes use all of it. Default: 32.
     pub jobs_max: usize,
+    /// The size at which the mailboxes of all lanes are full, in bytes. Default: 128 MiB.
+    pub mail_len_max: usize,
     /// The settings of each group.
     pub group: group::Settings,
 }
@@ -224,6 +234,7 @@ impl Default for Settings {
             stall: Duration::from_secs(2),
             balance_delay: Duration::from_secs(3),
             jobs_max: 32,
+            mail_len_max: 128 << 20,
             group: group::Settings::default(),
         }
     }

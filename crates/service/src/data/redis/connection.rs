@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::blocking::Blocked;
 use super::control::Control;
-use super::database::{Database, Watches};
+use super::database::{Database, Watches, writes};
 use super::reply_memory::ReplyMemory;
 use super::{Redis, access, errors, scripts};
 use crate::admission::{Budget, Deadline, Reservation};
@@ -410,8 +410,4 @@ impl Drop for Connection<'_> {
         self.redis.state.controls.remove(self.session.client().id());
         self.redis.state.clients.remove(self.session.client());
     }
-}
-
-fn writes(commands: &[Command]) -> bool {
-    commands.iter().any(|command| command.spec().writes())
 }

@@ -125,15 +125,24 @@ impl<'a> Database<'a> {
             && let Some(shard) = only_shard(&strong.sharding(), &commands[..1], &[])
         {
             check_support(strong, commands)?;
+            // The box keeps the future of a command with a small reply small.
+            let mut restarted: Option<Box<RequestContext<'_>>> = None;
             let mut replies = loop {
+                let current = restarted.as_deref().unwrap_or(context);
                 let room = memory.room(strong);
                 let mut program = pack_within(shard, commands, protocol, Batch::Pipeline, room);
                 notify::prepare(strong, &mut program);
-                let enlarged = match strong.run(context, program, &[]).await {
+                let enlarged = match strong.run(current, program, &[]).await {
                     Ok(ran) => break ran.output,
-                    Err(error) => Box::pin(memory.enlarge(error, &context.deadline)),
+                    Err(error) => {
+                        Box::pin(memory.enlarge(error, &context.deadline, writes(commands)))
+                    }
                 };
-                enlarged.await?;
+                let deadline = enlarged.await?;
+                restarted = Some(Box::new(RequestContext {
+                    deadline,
+                    ..*context
+                }));
             };
             if let Some(output) = &mut replies {
                 notify::publish(strong, context, output);
@@ -163,10 +172,19 @@ impl<'a> Database<'a> {
     ) -> Result<Reply> {
         let Some(strong) = self.as_strong() else {
             let (backend, namespace) = (self.redis.backend, &self.namespace);
+            let mut deadline = context.deadline;
             loop {
+                let context = &RequestContext {
+                    deadline,
+                    ..*context
+                };
                 match eventual::execute(backend, context, namespace, command, memory).await {
                     Ok(reply) => return Ok(reply),
-                    Err(error) => memory.enlarge(error, &context.deadline).await?,
+                    Err(error) => {
+                        deadline = memory
+                            .enlarge(error, &context.deadline, command.spec().writes())
+                            .await?
+                    }
                 }
             }
         };
@@ -289,7 +307,12 @@ async fn atomically(
 ) -> Result<Option<Vec<Reply>>> {
     check_support(strong, commands)?;
     count_keys(strong, commands);
+    let mut deadline = context.deadline;
     loop {
+        let context = &RequestContext {
+            deadline,
+            ..*context
+        };
         let ran = match only_shard(&strong.sharding(), commands, watched) {
             None => sharded::execute(strong, context, commands, watched, protocol, memory).await,
             Some(shard) => {
@@ -305,7 +328,11 @@ async fn atomically(
         };
         match ran {
             Ok(replies) => return Ok(replies),
-            Err(error) => memory.enlarge(error, &context.deadline).await?,
+            Err(error) => {
+                deadline = memory
+                    .enlarge(error, &context.deadline, writes(commands))
+                    .await?
+            }
         }
     }
 }
@@ -315,6 +342,11 @@ fn check_support(strong: Strong<'_>, commands: &[Command]) -> Result<()> {
     let specs = commands.iter().map(Command::spec);
     let mut extended = specs.filter(|spec| spec.is_extended());
     extended.try_for_each(|spec| strong.require_extended_redis(spec.writes()))
+}
+
+/// Returns whether any of `commands` may write.
+pub(super) fn writes(commands: &[Command]) -> bool {
+    commands.iter().any(|command| command.spec().writes())
 }
 
 /// Adds the keys of `commands` to the node's counters and to its sample of hot keys.

@@ -197,9 +197,9 @@ fn interpret(
     let mut store = RemoteStore::new(facts, setting);
     store.set_budget(budget);
     let mut events = Vec::new();
-    let replies = commands.iter().map(|command| match reports_events {
-        true => interpreter::execute_with_events(&mut store, command, &mut events),
-        false => interpreter::execute(&mut store, command),
+    let replies = commands.iter().map(|command| {
+        let events = reports_events.then_some(&mut events);
+        interpreter::execute_on_facts(&mut store, facts, command, events)
     });
     let replies = match replies.collect() {
         Ok(replies) => replies,

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::ClusterLink;
 use super::queue::{self, Sender};
 use super::task::{End, Task};
+use crate::admission::Scheduler;
 
 /// More lanes would only make the batches and the frames smaller.
 const LANES_MAX: usize = 16;
@@ -37,13 +38,18 @@ pub(super) struct LaneHandles {
 pub(super) fn start(
     node: Node,
     direct_reads: DirectReads,
+    scheduler: &Arc<Scheduler>,
     cluster: &Arc<OnceLock<ClusterLink>>,
     started: Instant,
+    queue_bytes: usize,
 ) -> LaneHandles {
     let workers = Handle::current().metrics().num_workers();
     let count = NonZeroUsize::new(LANES_MAX.min(workers - 1)).unwrap_or(NonZeroUsize::MIN);
     let create = move || {
-        let mut settings = Settings::default();
+        let mut settings = Settings {
+            mail_len_max: queue_bytes,
+            ..Settings::default()
+        };
         settings.group.interpreter = &Redis;
         let mut lanes = Strong::new_lanes(&node, settings, count);
         for lane in &mut lanes {
@@ -51,8 +57,15 @@ pub(super) fn start(
         }
         lanes
     };
-    let (queues, receivers) = queue::queues(count.get());
-    let task = |receiver| Task::new(receiver, Arc::clone(cluster), started);
+    let (queues, receivers) = queue::queues(count.get(), queue_bytes);
+    let task = |receiver| {
+        Task::new(
+            receiver,
+            Arc::clone(scheduler),
+            Arc::clone(cluster),
+            started,
+        )
+    };
     let (tasks, lanes) = (receivers.into_iter().map(task).collect(), create());
     let frames = Arc::new(ArcSwap::from_pointee(lanes[0].receiver()));
     tokio::spawn(supervise(tasks, lanes, create, Arc::clone(&frames)));
