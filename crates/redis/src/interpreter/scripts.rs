@@ -216,7 +216,7 @@ impl Commands<'_, '_> {
             }
             (Id::Scan, [cursor, options @ ..]) => self.scan(
                 ScanOptions::cursor(cursor)?,
-                &ScanOptions::parse(options, true)?,
+                &ScanOptions::parse(options, Id::Scan)?,
             ),
             (id, _) if is_data || matches!(id, Id::Publish | Id::SPublish) => self.attempt(args),
             _ => fail("ERR This Redis command is not allowed from script"),

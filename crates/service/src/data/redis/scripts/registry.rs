@@ -67,7 +67,7 @@ impl Weighter<Key, Entry> for Size {
 
 impl Default for Cache {
     fn default() -> Self {
-        Self(Mutex::new(Entries::with_weighter(1000, CACHE_LEN, Size)))
+        Self(Mutex::new(Entries::with_weighter(CACHE_LEN, Size)))
     }
 }
 
