@@ -2,12 +2,17 @@
 
 use bytes::Bytes;
 
+use super::client::ClientInfo;
 use super::server::{REDIS_VERSION, ServerFacts};
 use crate::resp::Reply;
 
 /// Every write is logged, and no snapshot or rewrite ever runs.
 const PERSISTENCE: &str = "loading:0\nasync_loading:0\nrdb_changes_since_last_save:0\n\
                            rdb_bgsave_in_progress:0\naof_enabled:1\naof_rewrite_in_progress:0\n";
+
+/// The name that the Prometheus exporter gives its connection. Its older releases ignore a line of
+/// `INFO keyspace` that has a field which is not a number.
+const EXPORTER: &str = "redis_exporter";
 
 /// The number of keys in a numbered database.
 #[derive(Clone, Debug)]
@@ -27,12 +32,17 @@ pub struct DatabaseSize {
 /// Returns whether `INFO` with the arguments `sections` needs the sizes of the databases.
 #[must_use]
 pub fn info_lists_databases(sections: &[Bytes]) -> bool {
-    is_selected("keyspace", sections) || is_selected("namespaces", sections)
+    is_selected("keyspace", sections)
 }
 
 /// Returns the reply to `INFO` with the arguments `sections`.
 #[must_use]
-pub fn info(sections: &[Bytes], facts: &ServerFacts, databases: &[DatabaseSize]) -> Reply {
+pub fn info(
+    client: &ClientInfo,
+    sections: &[Bytes],
+    facts: &ServerFacts,
+    databases: &[DatabaseSize],
+) -> Reply {
     let clients = format!(
         "connected_clients:{}\nblocked_clients:{}\nmaxclients:{}\npubsub_clients:{}\n",
         facts.clients, facts.blocked_clients, facts.clients_max, facts.pubsub_clients
@@ -46,7 +56,7 @@ pub fn info(sections: &[Bytes], facts: &ServerFacts, databases: &[DatabaseSize])
     );
     let [user, system] = facts.cpu_us.map(|time| time as f64 / 1e6);
     let cpu = format!("used_cpu_sys:{system:.6}\nused_cpu_user:{user:.6}\n");
-    let (mut keyspace, mut namespaces) = (String::new(), String::new());
+    let mut keyspace = String::new();
     for DatabaseSize {
         number,
         namespace,
@@ -55,9 +65,11 @@ pub fn info(sections: &[Bytes], facts: &ServerFacts, databases: &[DatabaseSize])
         mean_ttl_ms,
     } in databases
     {
-        // The Prometheus exporter ignores a line that has any other field.
-        keyspace += &format!("db{number}:keys={keys},expires={expiring},avg_ttl={mean_ttl_ms}\n");
-        namespaces += &format!("namespace_db{number}:{namespace}\n");
+        keyspace += &format!("db{number}:keys={keys},expires={expiring},avg_ttl={mean_ttl_ms}");
+        if client.name != EXPORTER {
+            keyspace += &format!(",namespace={namespace}");
+        }
+        keyspace.push('\n');
     }
     let (server, memory) = (server(facts), memory(facts));
     let all = [
@@ -72,7 +84,6 @@ pub fn info(sections: &[Bytes], facts: &ServerFacts, databases: &[DatabaseSize])
         ),
         ("CPU", &cpu),
         ("Cluster", "cluster_enabled:0\n"),
-        ("Namespaces", &namespaces),
         ("Keyspace", &keyspace),
     ];
     let selected = all.iter().filter(|(title, _)| is_selected(title, sections));

@@ -90,7 +90,7 @@ async fn cache_accepts_writes_beyond_its_quota_and_keeps_the_newest_key() {
 }
 
 #[tokio::test]
-async fn info_counts_the_keys_that_expire() {
+async fn info_counts_expiring_keys_and_names_the_namespace_except_to_the_exporter() {
     let (_server, mut redis) = start(config()).await;
     redis
         .expect(&[
@@ -101,7 +101,14 @@ async fn info_counts_the_keys_that_expire() {
         ])
         .await;
     until(&mut redis, "INFO", |info| {
-        info.contains("db0:keys=2,expires=1,avg_ttl=8")
+        info.contains("db0:keys=2,expires=1,avg_ttl=8") && info.contains(",namespace=redis\r\n")
+    })
+    .await;
+    redis
+        .expect(&[("CLIENT SETNAME redis_exporter", "OK")])
+        .await;
+    until(&mut redis, "INFO keyspace", |info| {
+        info.contains("db0:keys=2,expires=1,") && !info.contains("namespace")
     })
     .await;
 }

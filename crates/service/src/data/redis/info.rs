@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_node::Scan;
 use ringwood_redis::resp::Reply;
-use ringwood_redis::session::{self, DatabaseSize, ServerFacts};
+use ringwood_redis::session::{self, ClientInfo, DatabaseSize, ServerFacts};
 
 use super::Redis;
 use super::database::Database;
@@ -25,6 +25,7 @@ const SAMPLE_KEYS: usize = 128;
 pub(super) async fn run(
     redis: Redis<'_>,
     context: &RequestContext<'_>,
+    client: &ClientInfo,
     sections: &[Bytes],
     mut facts: ServerFacts,
 ) -> Reply {
@@ -58,7 +59,7 @@ pub(super) async fn run(
         .address
         .get()
         .map_or(0, |address| address.port());
-    session::info(sections, &facts, &sizes)
+    session::info(client, sections, &facts, &sizes)
 }
 
 /// Returns the size of a numbered database that has keys and responds.

@@ -379,7 +379,7 @@ impl<'a> Connection<'a> {
 
     async fn info(&self, context: &RequestContext<'_>, sections: &[Bytes]) -> Reply {
         let facts = self.view(context).facts();
-        info::run(self.redis, context, sections, facts).await
+        info::run(self.redis, context, self.session.client(), sections, facts).await
     }
 }
 
