@@ -157,7 +157,8 @@ impl Turn<'_> {
         revision
     }
 
-    fn evaluate_part(
+    /// Returns `None` if `part` exceeds `budget`, or needs a row beyond `tier`.
+    pub(super) fn evaluate_part(
         &self,
         attempt: AttemptId,
         part: &Transaction,
@@ -209,7 +210,6 @@ impl Host for Turn<'_> {
         let is_loaded = self.loaded == Some(attempt);
         let evaluated = match self.tenure.pacing.ready.take_if(|_| is_loaded) {
             Some(ready) => Some(*ready),
-            None if is_loaded => self.evaluate_part(attempt, part, ReadTier::Disk, usize::MAX),
             None if self.may_write() => {
                 self.evaluate_part(attempt, part, ReadTier::Memory, self.context.step_work)
             }

@@ -1,6 +1,8 @@
 //! The work that no client waits for directly: timers, and loading the parts of transactions across
 //! shards.
 
+use ringwood_lsm::ReadTier;
+
 use super::{EXPIRY_ROUNDS_MAX, Run, Server};
 use crate::commit::AttemptId;
 use crate::model::{Error, LeaseId, Transaction, Verdict};
@@ -87,7 +89,7 @@ impl Server<'_> {
         Ok(())
     }
 
-    /// Loads the rows of `part` and deletes its overdue keys. The commit protocol then evaluates it.
+    /// Loads the rows of `part`, deletes its overdue keys, and evaluates it for the commit protocol.
     pub(super) fn load_part(
         &mut self,
         run: Run,
@@ -122,9 +124,16 @@ impl Server<'_> {
         committer.withdraw(run.ticket);
         match outcome {
             Ok(()) => {
+                if self.turn.tenure.pacing.ready.is_none() && committer.awaits(attempt) {
+                    // This run needs a budget too, because a script can take longer than before.
+                    let evaluated =
+                        self.turn
+                            .evaluate_part(attempt, part, ReadTier::Disk, run.budget);
+                    self.turn.tenure.pacing.ready = Some(Box::new(evaluated.ok_or(Wait::Long)?));
+                }
                 self.turn.loaded = Some(attempt);
                 committer.resume(self.turn.context.now, &mut self.turn, attempt);
-                self.turn.loaded = None;
+                (self.turn.loaded, self.turn.tenure.pacing.ready) = (None, None);
             }
             Err(error) => committer.fail(&mut self.turn, attempt, error),
         }

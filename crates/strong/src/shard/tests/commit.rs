@@ -6,7 +6,7 @@ use super::*;
 pub(super) struct Pair {
     pub(super) home: Replicas,
     pub(super) other: Replicas,
-    home_key: String,
+    pub(super) home_key: String,
     pub(super) other_key: String,
 }
 

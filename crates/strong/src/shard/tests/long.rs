@@ -138,6 +138,28 @@ fn next_attempt_takes_over_the_evaluation_of_a_long_part() {
 }
 
 #[test]
+fn deferred_part_keeps_its_budget_on_the_lane() {
+    let mut pair = Pair::new();
+    // An overdue key defers the part.
+    let expiring = put_with(&pair.other_key, Expiry::After { millis: 5 }, None);
+    pair.other.transact(all([expiring])).unwrap();
+    pair.other.context.step_work = 100 * ROW_WORK;
+    pair.other.pass(1000);
+    pair.home.pass(1000);
+    let mut program = Script::program(&[&format!("get {},budget", pair.other_key)]);
+    program.shard = pair.other.id;
+    let id = pair
+        .home
+        .begin([increment(&pair.home_key, 1), Operation::Run { program }]);
+    pair.exchange();
+    let output = vec![bytes("none,true")];
+    assert_eq!(
+        pair.home.verdict_of(id).unwrap().results[1],
+        OpResult::Ran { output }
+    );
+}
+
+#[test]
 fn jobs_delete_many_overdue_keys_and_end_a_lease_with_many_keys() {
     for reader in 0..3 {
         let mut shard = Replicas::new();
