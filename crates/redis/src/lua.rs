@@ -32,6 +32,7 @@ use ringwood_strong::program::Halt;
 pub(crate) use self::budget::{Limits, Stop, now};
 use self::sandbox::Sandbox;
 use crate::resp::{ErrorReply, Protocol, Reply};
+use crate::working_memory::{FREE_LEN, Share};
 
 /// A machine that uses more bytes after a run collects its garbage. It is dropped, with its compiled
 /// scripts, unless that halves them.
@@ -94,14 +95,14 @@ pub(crate) fn run(
 
 /// Checks that a script compiles.
 pub(crate) fn check(source: &[u8], limits: Limits) -> Result<(), ErrorReply> {
-    inspect(limits, |machine| {
+    inspect(limits, |machine, limits| {
         machine.compile(source, false, limits).map(drop)
     })
 }
 
 /// Runs the body of a library, and returns the functions that it registers.
 pub(crate) fn functions(source: &[u8], limits: Limits) -> Result<Vec<Registered>, ErrorReply> {
-    inspect(limits, |machine| {
+    inspect(limits, |machine, limits| {
         let (chunk, sandbox) = (machine.compile(source, true, limits)?, &machine.sandbox);
         let (is_done, value): (bool, Value) = sandbox.register.call(chunk)?;
         let (true, Value::Table(list)) = (is_done, &value) else {
@@ -118,13 +119,21 @@ pub(crate) fn functions(source: &[u8], limits: Limits) -> Result<Vec<Registered>
     })
 }
 
-/// Runs `work`, which uses no data, on a machine of its own.
+/// Runs `work`, which uses no data, on a machine of its own and with the memory that is available.
 fn inspect<T>(
-    limits: Limits,
-    work: impl FnOnce(&Machine) -> mlua::Result<T>,
+    mut limits: Limits,
+    work: impl FnOnce(&Machine, Limits) -> mlua::Result<T>,
 ) -> Result<T, ErrorReply> {
-    let result = Machine::new().and_then(|machine| machine.conclude(work(&machine)));
-    result.map_err(|stop| ErrorReply::new(format!("ERR {}", limits.explain(&stop))))?
+    let share = Share::default();
+    let reserved = share.cover_script(0, limits.memory).ok();
+    limits.memory = reserved.unwrap_or(FREE_LEN);
+    let result = Machine::new().and_then(|machine| machine.conclude(work(&machine, limits)));
+    result.map_err(|stop| match stop {
+        Stop::Memory if reserved.is_none() => ErrorReply::constant(
+            "OOM other commands hold the memory that this source needs; load it again later",
+        ),
+        _ => ErrorReply::new(format!("ERR {}", limits.explain(&stop))),
+    })?
 }
 
 /// A sandbox with its compiled chunks.

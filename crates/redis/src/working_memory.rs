@@ -1,4 +1,4 @@
-//! [`WorkingMemory`]: bounds the data that all running commands of a process have read.
+//! [`WorkingMemory`]: bounds the memory of all running commands and scripts of a process.
 //!
 //! A command learns its size only as it reads, and may hold back the writes of its shard meanwhile.
 //! It therefore never waits for memory. It fails without effect, which frees its share for the others.
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use ringwood_strong::model::Error;
 
 /// The bytes that a command may read without a reservation, so that small commands are never refused.
-const FREE_LEN: usize = 4 << 20;
+pub(crate) const FREE_LEN: usize = 4 << 20;
 /// Reservations grow in steps of this many bytes.
 const STEP_LEN: usize = 64 << 10;
 
@@ -70,6 +70,16 @@ impl Share {
         }
     }
 
+    /// Reserves up to `wanted` bytes for a script, beside the `used` ones, and returns their number.
+    /// A script gets at most half of the capacity, so that its commands can still read.
+    pub(crate) fn cover_script(&self, used: usize, wanted: usize) -> Result<usize, Error> {
+        let len = wanted.min(FREE_LEN.max(self.memory.capacity.load(Relaxed) / 2));
+        if len > FREE_LEN {
+            self.cover(used + len)?;
+        }
+        Ok(len)
+    }
+
     #[cold]
     fn grow(&self, len: usize) -> Result<(), Error> {
         let capacity = self.memory.capacity.load(Relaxed);
@@ -126,5 +136,17 @@ mod tests {
         assert_eq!(second.cover(FREE_LEN + 1), Err(Error::Overloaded));
         drop(first);
         second.cover(CAPACITY).unwrap();
+    }
+
+    #[test]
+    fn script_reserves_at_most_half_of_the_capacity() {
+        const HALF: usize = 2 * FREE_LEN;
+        static MEMORY: WorkingMemory = WorkingMemory::new(2 * HALF);
+        let (first, second) = (MEMORY.share(), MEMORY.share());
+        assert_eq!(first.cover_script(1, usize::MAX), Ok(HALF));
+        assert_eq!(second.cover_script(0, HALF), Err(Error::Overloaded));
+        assert_eq!(second.cover_script(HALF, FREE_LEN), Ok(FREE_LEN));
+        drop(first);
+        assert_eq!(second.cover_script(0, HALF), Ok(HALF));
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_strong::model::limits::READ_LEN_MAX;
-use ringwood_strong::model::{Kind, Limit};
+use ringwood_strong::model::{Error, Kind, Limit};
 use ringwood_strong::program::{self, Halt, ROW_WORK, Store};
 use ringwood_wire::{Encoded, Reader};
 
@@ -19,10 +19,13 @@ use crate::command::End;
 use crate::command::args::WRONG_TYPE;
 use crate::pubsub::Outbox;
 use crate::resp::{ErrorReply, Reply};
-use crate::working_memory::Share;
+use crate::working_memory::{FREE_LEN, Share};
 
 /// A pipeline stops after the command that reaches this part of the budget.
 const PIPELINE_BUDGET: usize = 8 << 20;
+
+/// A pipeline also stops once its scripts have run for this many nanoseconds.
+const PIPELINE_SCRIPT_NANOS: usize = 4_000_000;
 
 /// The part of the budget that one lookup uses in addition to the bytes that it reads.
 const LOOKUP_COST: usize = 64;
@@ -49,6 +52,9 @@ pub(super) struct Db<'a> {
     store: RefCell<&'a mut dyn Store>,
     used: Cell<usize>,
     pub(super) memory: Share,
+    /// The bytes of `memory` that belong to the running script.
+    script_len: Cell<usize>,
+    script_nanos: Cell<usize>,
     unreported_work: Cell<usize>,
     draws: Cell<u64>,
     pub(super) outbox: Outbox,
@@ -107,6 +113,8 @@ impl<'a> Db<'a> {
             store: RefCell::new(store),
             used: Cell::new(0),
             memory: Share::default(),
+            script_len: Cell::new(0),
+            script_nanos: Cell::new(0),
             unreported_work: Cell::new(0),
             draws: Cell::new(0),
             outbox: Outbox::default(),
@@ -142,7 +150,7 @@ impl<'a> Db<'a> {
         self.used.set(used);
         self.spend(bytes)?;
         self.memory
-            .cover(used)
+            .cover(used + self.script_len.get())
             .map_err(|error| Failure::Halt(error.into()))
     }
 
@@ -160,19 +168,28 @@ impl<'a> Db<'a> {
         Ok(())
     }
 
-    /// Counts the time of a script. A pipeline stops after about 4 ms of scripts, and a program leaves
-    /// its lane after about 8 ms.
-    pub(super) fn spend_time(&self, time: Duration) -> Result<(), Halt> {
+    /// Reserves up to `wanted` bytes for a script that is about to run, and returns their number.
+    pub(super) fn reserve_for_script(&self, wanted: usize) -> Result<usize, Error> {
+        let len = self.memory.cover_script(self.used.get(), wanted)?;
+        self.script_len.set(if len > FREE_LEN { len } else { 0 });
+        Ok(len)
+    }
+
+    /// Passes the memory of a script on to later commands, and counts its `time`. A program leaves its
+    /// lane after about 8 ms of scripts.
+    pub(super) fn end_script(&self, time: Duration) -> Result<(), Halt> {
         let nanos = time.as_nanos().try_into().unwrap_or(usize::MAX);
-        let left = (PIPELINE_BUDGET + 1).saturating_sub(self.used.get());
-        self.used
-            .set(self.used.get() + left.min(nanos.saturating_mul(2)));
+        self.script_len.set(0);
+        self.script_nanos
+            .set(self.script_nanos.get().saturating_add(nanos));
         self.spend(nanos / 2)
     }
 
     /// Returns whether a pipeline should continue in another program.
     pub(super) fn is_spent(&self) -> bool {
-        self.used.get() > PIPELINE_BUDGET || self.store().is_spent()
+        self.used.get() > PIPELINE_BUDGET
+            || self.script_nanos.get() > PIPELINE_SCRIPT_NANOS
+            || self.store().is_spent()
     }
 
     /// Checks that a plain string or an element of `len` bytes can be stored.

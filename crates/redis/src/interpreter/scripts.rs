@@ -1,7 +1,7 @@
 //! Runs a [bound](crate::script) script, and the commands that it calls.
 //!
 //! On a lane a script gets a few milliseconds and megabytes. One that needs more starts again as a
-//! long evaluation, with the limits of its binding.
+//! long evaluation, with the limits of its binding and with reserved memory.
 //!
 //! # Invariants
 //! - `script-2`: a script that is stopped fails its whole program, and so changes nothing. The store
@@ -27,9 +27,9 @@ use crate::lua::{self, Call, Limits, Stop};
 use crate::pubsub::revealed_prefix;
 use crate::resp::{ErrorReply, Protocol, Reply};
 use crate::script::{self, Binding, Caller, DIGEST_LEN, Ending, Trail};
+use crate::working_memory::FREE_LEN;
 
 const LANE_TIME: Duration = Duration::from_millis(8);
-const LANE_MEMORY: usize = 4 << 20;
 
 /// Each page of `SCAN` lists all matching keys, so a page is never smaller than this.
 const SCAN_PAGE_MIN: usize = 1000;
@@ -81,18 +81,23 @@ fn evaluate(db: &Db<'_>, binding: &Binding, all: &[Bytes]) -> Outcome {
     };
     let (is_brief, mut limits) = (db.store().has_budget(), Limits::from(caller.limits));
     if is_brief {
-        (limits.time, limits.memory) = (limits.time.min(LANE_TIME), limits.memory.min(LANE_MEMORY));
+        (limits.time, limits.memory) = (limits.time.min(LANE_TIME), limits.memory.min(FREE_LEN));
     }
+    // Most scripts leave their lane for lack of time, and can finish without a reservation.
+    let reserved = db.reserve_for_script(limits.memory);
+    limits.memory = *reserved.as_ref().unwrap_or(&FREE_LEN);
     let (reply, took) = match lua::run(&call, limits, &commands, is_brief) {
         Ok(done) => done,
         Err(Stop::Halt(halt)) => return Err(halt.into()),
         Err(stop) => {
             // This exceeds any budget, so only a long evaluation continues to the error.
             db.spend(usize::MAX / 2)?;
-            return Err(Failure::Halt(Error::invalid(limits.explain(&stop)).into()));
+            let refusal = reserved.err().filter(|_| matches!(stop, Stop::Memory));
+            let error = refusal.unwrap_or_else(|| Error::invalid(limits.explain(&stop)));
+            return Err(Failure::Halt(error.into()));
         }
     };
-    db.spend_time(took)?;
+    db.end_script(took)?;
     Ok(match caller.is_audited {
         true => commands.trail.take().attach(&reply, call.protocol),
         false => reply,

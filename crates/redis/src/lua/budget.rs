@@ -42,7 +42,7 @@ impl Limits {
         match stop {
             Stop::Memory => format!(
                 "the script needed more than {} bytes of memory and was stopped; let it handle less \
-                 data, or raise limits.script_bytes",
+                 data, or raise limits.script_bytes and keep limits.command_bytes at least twice as large",
                 self.memory
             ),
             Stop::Halt(Halt::Failed(error)) => error.to_string(),
