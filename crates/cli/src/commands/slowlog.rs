@@ -39,7 +39,7 @@ impl Slowlog {
         };
         let reply = match call.with_json().wait() {
             Err(error) if error.is(Code::RouteNotFound) => bail!(
-                "{} has no slow log; connect to a node that runs Ringwood 0.12.0 or later",
+                "{} has no slow log; connect to a node that runs Ringwood 0.13.0 or later",
                 client.base()
             ),
             reply => reply?,
@@ -68,7 +68,7 @@ impl Slowlog {
         let outdated = reply
             .nodes_outdated
             .iter()
-            .map(|node| (node, "must be upgraded to 0.12.0"));
+            .map(|node| (node, "must be upgraded to 0.13.0"));
         for (node, cause) in silent.chain(outdated) {
             output::warn(
                 format,

@@ -150,7 +150,7 @@ impl ClientBuilder {
     }
 
     /// Asks the server to time each data request, and passes each result to `receive` as JSON. It has
-    /// the fields of an entry of `/v1/cluster/slow-requests`. A server before 0.12.0 sends none.
+    /// the fields of an entry of `/v1/cluster/slow-requests`. A server before 0.13.0 sends none.
     pub fn on_trace(
         mut self,
         receive: impl Fn(&str) + Send + Sync + RefUnwindSafe + 'static,

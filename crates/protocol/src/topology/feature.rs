@@ -84,7 +84,7 @@ impl Feature {
             Self::LargeValues | Self::Regions => "0.9.0",
             Self::WaitQueues | Self::PartialFailures => "0.10.0",
             Self::ConditionalReads | Self::BatchedLog => "0.11.0",
-            Self::Scheduling => "0.12.0",
+            Self::Scheduling => "0.13.0",
         }
     }
 }
