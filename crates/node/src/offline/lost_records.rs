@@ -40,6 +40,7 @@ pub fn mark_lost_shards(
 ) -> Result<BTreeMap<String, Vec<u16>>, OpenError> {
     let db = Db::open(Options {
         create: false,
+        read_only: !has_losses,
         expiry_filters: expiry_filters(),
         ..engine.clone()
     })?;
