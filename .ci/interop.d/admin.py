@@ -7,11 +7,13 @@ from ringwood_client.api.default import (
     cluster_accept_loss_post_v_1_cluster_accept_loss,
     cluster_apply_post_v_1_cluster_apply,
     cluster_cancel_post_v_1_cluster_cancel,
+    cluster_events_get_v_1_cluster_events,
     cluster_get_get_v_1_cluster,
     cluster_history_get_v_1_cluster_history,
     cluster_hot_keys_get_v_1_cluster_hot_keys,
     cluster_leave_post_v_1_cluster_leave,
     cluster_moves_get_v_1_cluster_moves,
+    cluster_node_stats_get_v_1_cluster_node_stats,
     cluster_nodes_get_v_1_cluster_nodes,
     cluster_partitions_get_v_1_cluster_partitions,
     cluster_plan_post_v_1_cluster_plan,
@@ -25,6 +27,7 @@ from ringwood_client.api.default import (
     cluster_ring_get_v_1_cluster_ring,
     cluster_set_put_v_1_cluster_settings,
     cluster_settings_get_v_1_cluster_settings,
+    cluster_slow_requests_get_v_1_cluster_slow_requests,
     cluster_stay_post_v_1_cluster_stay,
     cluster_where_get_v_1_cluster_where,
     livez_get_livez,
@@ -35,6 +38,7 @@ from ringwood_client.api.default import (
     namespace_list_get_v_1_namespaces,
     namespace_set_put_v_1_namespaces_ns,
     node_checkpoint_post_v_1_cluster_nodes_self_checkpoint,
+    node_config_get_v_1_cluster_nodes_self_config,
     node_get_get_v_1_cluster_nodes_self,
     node_leadership_get_v_1_cluster_nodes_self_leadership,
     node_verify_post_v_1_cluster_nodes_self_verify,
@@ -111,6 +115,17 @@ def use_cluster_views(client: Client) -> None:
     expect(models.QuotasReply, cluster_quotas_get_v_1_cluster_quotas.sync(client=client))
     assert cluster_regions_get_v_1_cluster_regions.sync(client=client) == []
     assert members(client)
+
+
+def use_diagnostics(client: Client) -> None:
+    events = cluster_events_get_v_1_cluster_events.sync(client=client, limit=5)
+    assert len(expect(models.EventsReply, events).events) <= 5
+    stats = cluster_node_stats_get_v_1_cluster_node_stats.sync(client=client, seconds=10)
+    assert not expect(models.NodeStatsReply, stats).outdated
+    slow = cluster_slow_requests_get_v_1_cluster_slow_requests.sync(client=client, limit=5)
+    assert expect(models.SlowRequestsReply, slow).nodes_reporting > 0
+    config = node_config_get_v_1_cluster_nodes_self_config.sync(client=client)
+    assert expect(models.ConfigReply, config).settings
 
 
 def members(client: Client) -> list[models.NodeRow]:

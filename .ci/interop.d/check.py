@@ -76,6 +76,7 @@ def use_any_node(client: Client) -> None:
     admin.use_tokens(client)
     admin.use_node(client)
     admin.use_cluster_views(client)
+    admin.use_diagnostics(client)
 
 
 def scrape(client: Client) -> str:
