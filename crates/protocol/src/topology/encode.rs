@@ -506,6 +506,7 @@ encoded_variants!(Feature {
     13 => ConditionalReads {},
     14 => BatchedLog {},
     15 => Scheduling {},
+    16 => ExtendedRedis {},
 });
 
 encoded_variants!(AutoRebalance {
