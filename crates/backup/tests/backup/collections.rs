@@ -1,4 +1,4 @@
-//! Backups of collections: their rows in incremental layers, their restore, and backup format 2.
+//! Backups of collections: their rows in incremental layers, their restore, and backup formats 2 and 5.
 
 use bytes::Bytes;
 use ringwood_backup::{BackupId, catalog};
@@ -25,12 +25,16 @@ const READS: [&str; 8] = [
 ];
 
 fn node_with_database() -> Single {
+    node_with_policy(Policy::default())
+}
+
+fn node_with_policy(policy: Policy) -> Single {
     let node = Single::new(2);
     let policy = Policy {
         mode: Mode::Strong,
         shards: Some(2),
         created_by: Some(Creator::Redis),
-        ..Policy::default()
+        ..policy
     };
     node.node.namespace_admin().create("redis", policy).unwrap();
     node
@@ -138,6 +142,71 @@ fn stream_restores_with_its_groups_from_a_backup_of_format_5() {
         String::from_utf8(reply.to_vec()).unwrap()
     };
     assert_eq!(describe(&copy), describe(&source));
+}
+
+/// Takes a full and an incremental backup of a cache with streams and chunked strings, and returns
+/// the node in its final state.
+fn extended_history(store: &Memory) -> Single {
+    let node = node_with_policy(Policy {
+        bytes_max: Some(1 << 30),
+        evict: true,
+        keyspace_events: Some("AKE".to_owned()),
+        ..Policy::default()
+    });
+    for id in 1..60 {
+        redis(&node, &format!("XADD stream {id} f {}", "v".repeat(3 * id)));
+    }
+    for command in [
+        "XADD empty MAXLEN 0 7-7 f v",
+        "SETRANGE long 2000000 end",
+        "SETBIT bitmap 800000 1",
+        "PFADD visitors ada alan grace",
+    ] {
+        redis(&node, command);
+    }
+    run(node.back_up(store)).unwrap();
+    for command in [
+        "XGROUP CREATE stream g 0",
+        "XREADGROUP GROUP g c COUNT 50 STREAMS stream >",
+        "XACK stream g 1",
+        "XDEL stream 59",
+        "SETRANGE long 4094 across",
+        "PEXPIREAT long 4000000000000",
+    ] {
+        redis(&node, command);
+    }
+    run(node.back_up(store)).unwrap();
+    node
+}
+
+#[test]
+fn fixture_of_format_5_restores_streams_long_strings_and_the_policy_of_a_cache() {
+    let current = Memory::default();
+    let source = extended_history(&current);
+    for store in [&current, &fixture(5, &current)] {
+        let (plan, _) = run(catalog::find(store, None)).unwrap();
+        assert!(plan.base.is_some() && has_format(store, &plan.id, 5));
+        let copy = Single::new(2);
+        copy.verify(store, &plan.id).unwrap();
+        copy.restore(store, &plan.id).unwrap();
+        for read in [
+            "XRANGE stream - +",
+            "XINFO GROUPS stream",
+            "XPENDING stream g",
+            "XINFO STREAM empty",
+            "STRLEN long",
+            "GETRANGE long 4000 4200",
+            "GETRANGE long -10 -1",
+            "PEXPIRETIME long",
+            "GET bitmap",
+            "PFCOUNT visitors",
+        ] {
+            assert!(redis(&copy, read) == redis(&source, read), "{read}");
+        }
+        let database = copy.node.namespace("redis").unwrap();
+        assert_eq!(database.policy().cache_bytes(), Some(1 << 30));
+        assert_eq!(database.policy().keyspace_events.as_deref(), Some("AKE"));
+    }
 }
 
 #[test]

@@ -9,7 +9,7 @@ use ringwood_testkit::{http, ports, wait};
 use serde_json::{Value, json};
 
 /// A timeout that is generous even on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns a loopback address that is currently unused.
 pub(crate) fn free_address() -> String {

@@ -27,14 +27,20 @@
 //! metadata format 9. All nodes were killed, with one fold of the dot journal behind them and later
 //! records still in it. `n3` missed the last 16 writes. The state of two strong namespaces was not
 //! flushed, so only their Raft logs have it, partly in shared rows.
+//!
+//! `fixtures/make-streams.sh` wrote an eighth fixture with release 0.14.0. It has node format 9 and
+//! metadata format 10. Its Redis database is a cache with keyspace notifications, streams and chunked
+//! strings. A script and a function are stored. `n3` missed the last commands, and `n2` was killed.
 
+use std::io::{self, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
 use ringwood_testkit::http;
 use serde_json::{Value, json};
 
-use super::cluster::{free_address, wait_until};
+use super::cluster::{TIMEOUT, free_address, wait_until};
 use super::support::{Server, ringwood, run};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -204,7 +210,7 @@ fn a_cluster_of_release_0_9_0_keeps_its_large_values_and_ships_its_queues() {
     let directory = tempfile::tempdir().unwrap();
     unpack("regions-0.9.0.tar.gz", directory.path());
     let peers = NODES.map(|_| free_address());
-    let start = |at| start_copy(directory.path(), &peers, at);
+    let start = |at| start_copy(directory.path(), &peers, at, &[]);
     let eu = [start(0), start(1)];
     wait_until("eu serves", || eu.iter().all(serves));
     let remote = |field: &str| get_json(&eu[0], "/v1/cluster/regions")[1][field].take();
@@ -269,6 +275,70 @@ fn a_cluster_of_release_0_11_0_keeps_its_journaled_dots_and_its_unflushed_shards
     stdout(&nodes[1], &["namespace", "create", "fresh"]);
 }
 
+#[test]
+fn a_cluster_of_release_0_14_0_keeps_its_streams_long_strings_scripts_and_policies() {
+    let directory = tempfile::tempdir().unwrap();
+    unpack("streams-0.14.0.tar.gz", directory.path());
+    let (peers, listeners) = (NODES.map(|_| free_address()), NODES.map(|_| free_address()));
+    let start = |at: usize| {
+        start_copy(
+            directory.path(),
+            &peers,
+            at,
+            &["--resp-listen", &listeners[at]],
+        )
+    };
+    let nodes = [0, 1, 2].map(start);
+    wait_until("all nodes serve", || nodes.iter().all(serves));
+    let policy = get_json(&nodes[2], "/v1/namespaces/redis")["policy"].take();
+    assert_eq!(policy["evict"], true);
+    assert_eq!(policy["bytes_max"], 1 << 30);
+    for (command, expected) in [
+        (
+            "CONFIG GET notify-keyspace-events",
+            "notify-keyspace-events AKE",
+        ),
+        ("XLEN stream", ":189"),
+        ("XRANGE stream - + COUNT 1", "11-0 number 11"),
+        ("XREVRANGE stream + - COUNT 1", "199-0 number 199"),
+        ("XPENDING stream workers", ":49 12-0 60-0 ada 49"),
+        ("STRLEN long", ":2000003"),
+        ("GETRANGE long 4094 4099", "across"),
+        ("GETRANGE long -3 -1", "end"),
+        ("BITPOS bitmap 1", ":800000"),
+        ("PFCOUNT visitors", ":3"),
+        (
+            "EVALSHA 098e0f0d1448c0a81dafe820f66d460eb09263da 0 script",
+            "script",
+        ),
+        ("FCALL echo 0 function", "function"),
+        // The group and the empty stream continue from their stored ids.
+        (
+            "XREADGROUP GROUP workers alan COUNT 1 STREAMS stream >",
+            "stream 61-0 number 61",
+        ),
+        ("XADD empty 7-* f v", "7-8"),
+    ] {
+        let mut reply = String::new();
+        wait_until("the shard has a leader", || {
+            reply = redis_reply(&listeners[2], command);
+            !reply.starts_with("-TRYAGAIN")
+        });
+        assert_eq!(reply, expected, "{command}");
+    }
+}
+
+/// Sends a Redis command. Returns the lines of its reply without the lengths, joined by spaces.
+fn redis_reply(address: &str, command: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    write!(stream, "{command}\r\nQUIT\r\n").unwrap();
+    let replies = io::read_to_string(stream).unwrap();
+    let lines = replies.strip_suffix("+OK\r\n").unwrap().lines();
+    let values: Vec<_> = lines.filter(|line| !line.starts_with(['*', '$'])).collect();
+    values.join(" ")
+}
+
 fn unpack(name: &str, directory: &Path) {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let mut tar = Command::new("tar");
@@ -280,20 +350,20 @@ fn unpack(name: &str, directory: &Path) {
 pub(crate) fn start_fixture(name: &str, directory: &Path) -> Vec<Server> {
     unpack(name, directory);
     let peers = NODES.map(|_| free_address());
-    let start = |at| start_copy(directory, &peers, at);
+    let start = |at| start_copy(directory, &peers, at, &[]);
     let nodes: Vec<_> = (0..NODES.len()).map(start).collect();
     wait_until("all nodes serve", || nodes.iter().all(serves));
     nodes
 }
 
 /// Starts node `at` of an unpacked fixture. `peers` has the peer addresses of all its nodes.
-fn start_copy(directory: &Path, peers: &[String], at: usize) -> Server {
+fn start_copy(directory: &Path, peers: &[String], at: usize, flags: &[&str]) -> Server {
     let (name, peer, join) = (NODES[at], &peers[at], peers.join(","));
     let data = directory.join(name);
     // An unpacked directory is a copy, which serves only once it is known to be up to date.
     run(ringwood(&["vouch"]).arg(&data)).assert_ok();
     let arguments = ["--name", name, "--peer-listen", peer, "--join", &join];
-    Server::begin_at(&data, &free_address(), &arguments)
+    Server::begin_at(&data, &free_address(), &[&arguments[..], flags].concat())
 }
 
 fn serves(node: &Server) -> bool {

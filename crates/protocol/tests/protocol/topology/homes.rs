@@ -226,6 +226,11 @@ fn format_9_is_stable_and_begins_with_the_raise_to_protocol_10() {
     check_format(9, 10);
 }
 
+#[test]
+fn format_10_is_stable_and_begins_with_the_raise_to_protocol_12() {
+    check_format(10, 12);
+}
+
 /// `RINGWOOD_WRITE_FIXTURE=1` writes the fixture if it does not exist.
 #[allow(clippy::disallowed_methods)] // The fixture is a real file.
 fn check_format(format: u8, protocol: u8) {
