@@ -144,9 +144,10 @@ impl Large<'_> {
             Source::String { revision, .. } => {
                 let strong = Strong::new(self.backend, self.waiters, &download.namespace)?;
                 let (version, range) = ((download.key.clone(), *revision), download.range.clone());
-                let piece = Box::pin(string::read(strong, context, version, range, memory)).await?;
-                download.range.start += piece.bytes.len() as u64;
-                return Ok(Some(piece));
+                let (bytes, memory) =
+                    Box::pin(string::read(strong, context, version, range, memory)).await?;
+                download.range.start += bytes.len() as u64;
+                return Ok(Some(Piece { bytes, memory }));
             }
         };
         let steps = Steps::new(self, &context.deadline);

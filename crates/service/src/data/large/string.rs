@@ -7,8 +7,8 @@ use ringwood_api::error::Code;
 use ringwood_redis::remote::STRING_PIECE_LEN;
 use ringwood_strong::model::Revision;
 
-use super::{Piece, memory_exhausted};
-use crate::admission::ChunkMemory;
+use super::memory_exhausted;
+use crate::admission::{ChunkMemory, ChunkReservation};
 use crate::context::RequestContext;
 use crate::data::{ElementRange, Strong};
 use crate::error::{Result, ServiceError};
@@ -23,7 +23,7 @@ pub(super) async fn read(
     (key, revision): (Bytes, Revision),
     range: Range<u64>,
     memory: ChunkMemory<'_>,
-) -> Result<Piece> {
+) -> Result<(Bytes, ChunkReservation)> {
     let memory = memory.take(READ_LEN, context.deadline.expires_at()).await;
     let memory = memory.ok_or_else(memory_exhausted)?;
     let offset = range.start / STRING_PIECE_LEN as u64;
@@ -47,5 +47,5 @@ pub(super) async fn read(
         return Err(ServiceError::new(Code::ChangedMeanwhile, detail));
     }
     let bytes = bytes.slice(start..end.min(bytes.len()));
-    Ok(Piece { bytes, memory })
+    Ok((bytes, memory))
 }
