@@ -234,7 +234,7 @@ fn stored_format_is_stable() {
         .zip(rows)
         .map(|(row, value)| (row.to_be_bytes().to_vec(), value.into()));
     assert_eq!(list.memory.rows, rows.collect());
-    assert_eq!(Shape::ALL.map(|shape| shape.kind().0), [1, 2, 3, 4]);
+    assert_eq!(Shape::ALL.map(|shape| shape.kind().0), [1, 2, 3, 4, 5]);
 }
 
 #[test]
