@@ -12,7 +12,7 @@ install_python_tools() {
     rm -rf "$work/venv"
     hash -r
     python3 -m venv "$work/venv"
-    "$work/venv/bin/pip" install --quiet --disable-pip-version-check \
+    "$work/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile \
         --requirement "$source/requirements.txt"
     cp "$source/requirements.txt" "$work/venv/"
 }
