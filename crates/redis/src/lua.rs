@@ -41,6 +41,11 @@ const KEPT_LEN_MAX: usize = 6 << 20;
 /// The compiler gets at least this long, so that a large script reaches the cache of a lane.
 const COMPILE_TIME_MIN: Duration = Duration::from_millis(50);
 
+/// Keys and arguments of up to this many bytes in all do not count as a script's memory.
+const FREE_INPUT_LEN: usize = 16 << 10;
+/// The memory of a key or an argument in Lua, apart from its bytes.
+const INPUT_OVERHEAD: usize = 48;
+
 thread_local! {
     static MACHINE: Cell<Option<Box<Machine>>> = const { Cell::new(None) };
 }
@@ -75,19 +80,17 @@ pub fn digest(source: &[u8]) -> String {
     sha1_smol::Sha1::from(source).digest().to_string()
 }
 
-/// Runs a call, and returns its reply and the time that it took. The thread keeps its machine for the
-/// next call if `keeps_machine` is set.
+/// Runs a call, and returns its reply and the time that it took.
 pub(crate) fn run(
     call: &Call<'_>,
     limits: Limits,
     host: &dyn Host,
-    keeps_machine: bool,
 ) -> Result<(Reply, Duration), Stop> {
     let mut machine = MACHINE.take().map_or_else(Machine::new, Ok)?;
     let started = now();
     let result = machine.call(call, limits, host);
     let result = machine.conclude(result);
-    if keeps_machine && !matches!(result, Err(Stop::Memory)) && machine.shrink() {
+    if !matches!(result, Err(Stop::Memory)) && machine.shrink() {
         MACHINE.set(Some(machine));
     }
     Ok((result?.unwrap_or_else(Reply::Error), started.elapsed()))
@@ -159,12 +162,21 @@ impl Machine {
         let Sandbox {
             lua, state, run, ..
         } = &self.sandbox;
-        self.sandbox.begin(limits, call.seed)?;
+        // Under a memory limit, `mlua` wraps each allocation in a slow protected call.
+        let inputs = call.keys.iter().chain(call.args);
+        let input_len: usize = inputs.map(|input| INPUT_OVERHEAD + input.len()).sum();
+        let is_small = input_len <= FREE_INPUT_LEN;
+        if !is_small {
+            self.sandbox.begin(limits, call.seed)?;
+        }
         let keys = values::strings(lua, &state.budget, call.keys)?;
         let args = values::strings(lua, &state.budget, call.args)?;
         let (is_done, value): (bool, Value) = lua.scope(|scope| {
             let command =
                 scope.create_function(|lua, args: MultiValue| self.command(lua, host, args))?;
+            if is_small {
+                self.sandbox.begin(limits, call.seed)?;
+            }
             run.call((chunk, command, keys, args, call.function))
         })?;
         if is_done {

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! argument 0    `|` | the encoded binding
-//! argument 1    the source
+//! argument 1    the source, or nothing if the program [has it already](omit_repeated_sources)
 //! the rest      unchanged: the number of keys, the keys and the arguments
 //! ```
 //!
@@ -21,6 +21,7 @@ mod trail;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringwood_strong::model::Program;
 use ringwood_wire::{Encoded, Writer, encoded_fields};
 
 pub use self::libraries::Libraries;
@@ -31,6 +32,8 @@ pub use crate::lua::digest;
 use crate::resp::ErrorReply;
 
 const MARK: u8 = b'|';
+/// A program shares the sources of this many different bindings.
+const SHARED_SOURCES_MAX: usize = 16;
 
 /// The length of a [`digest`], in bytes.
 pub const DIGEST_LEN: usize = 40;
@@ -107,6 +110,34 @@ pub fn bind(command: &mut Command, code: Code, caller: &Caller) {
     name.put(&[MARK]);
     binding.write(&mut name);
     command.replace_start(name.into_vec().into(), code.source);
+}
+
+/// Shortens the `program` that was packed from `commands`, so that it has each source once. A job queue
+/// sends long pipelines that call one script of 40 KB.
+pub fn omit_repeated_sources(program: &mut Program, commands: &[Command]) {
+    let (mut sources, mut at) = (Sources::default(), 1);
+    for args in commands.iter().map(Command::args) {
+        if is_bound(args) && sources.earlier(args).is_some() {
+            program.code[at + 1] = Bytes::new();
+        }
+        at += args.len();
+    }
+}
+
+/// The first bindings of a program, with their sources. The sender and the leader build the same list.
+#[derive(Default)]
+pub(crate) struct Sources(Vec<(Bytes, Bytes)>);
+
+impl Sources {
+    /// Notes a bound command. Returns the source of an earlier one with the same binding.
+    pub(crate) fn earlier(&mut self, args: &[Bytes]) -> Option<Bytes> {
+        let found = self.0.iter().find(|(binding, _)| *binding == args[0]);
+        let source = found.map(|(_, source)| source.clone());
+        if source.is_none() && self.0.len() < SHARED_SOURCES_MAX {
+            self.0.push((args[0].clone(), args[1].clone()));
+        }
+        source
+    }
 }
 
 /// Returns whether `command` runs a script or a function.

@@ -184,9 +184,10 @@ pub trait Store {
         Ok(())
     }
 
-    /// Returns whether the run moves to another thread once it has [spent](Self::spend) its budget.
-    fn has_budget(&self) -> bool {
-        false
+    /// Returns the work that the run can still [spend](Self::spend) before it restarts on another
+    /// thread, or `None` if it has no budget.
+    fn budget_left(&self) -> Option<usize> {
+        None
     }
 
     /// Returns whether the shard has all keys of its namespace.

@@ -19,6 +19,7 @@ use crate::command::End;
 use crate::command::args::WRONG_TYPE;
 use crate::pubsub::Outbox;
 use crate::resp::{ErrorReply, Reply};
+use crate::script::Sources;
 use crate::working_memory::{FREE_LEN, Share};
 
 /// A pipeline stops after the command that reaches this part of the budget.
@@ -26,6 +27,8 @@ const PIPELINE_BUDGET: usize = 8 << 20;
 
 /// A pipeline also stops once its scripts have run for this many nanoseconds.
 const PIPELINE_SCRIPT_NANOS: usize = 4_000_000;
+/// It stops earlier if a script leaves less than this of the store's budget.
+const SCRIPT_WORK_RESERVE: usize = program::STEP_WORK / 8;
 
 /// The part of the budget that one lookup uses in addition to the bytes that it reads.
 const LOOKUP_COST: usize = 64;
@@ -55,6 +58,7 @@ pub(super) struct Db<'a> {
     /// The bytes of `memory` that belong to the running script.
     script_len: Cell<usize>,
     script_nanos: Cell<usize>,
+    pub(super) sources: RefCell<Sources>,
     unreported_work: Cell<usize>,
     draws: Cell<u64>,
     pub(super) outbox: Outbox,
@@ -115,6 +119,7 @@ impl<'a> Db<'a> {
             memory: Share::default(),
             script_len: Cell::new(0),
             script_nanos: Cell::new(0),
+            sources: RefCell::default(),
             unreported_work: Cell::new(0),
             draws: Cell::new(0),
             outbox: Outbox::default(),
@@ -175,14 +180,26 @@ impl<'a> Db<'a> {
         Ok(len)
     }
 
-    /// Passes the memory of a script on to later commands, and counts its `time`. A program leaves its
-    /// lane after about 8 ms of scripts.
+    /// Passes the memory of a script on to later commands, and counts its `time` as work.
+    ///
+    /// The time takes at most half of the remaining budget, and a pipeline stops while enough is left.
+    /// Exceeding the budget would repeat all scripts of the program.
     pub(super) fn end_script(&self, time: Duration) -> Result<(), Halt> {
         let nanos = time.as_nanos().try_into().unwrap_or(usize::MAX);
+        let left = self.store().budget_left().unwrap_or(usize::MAX);
+        let work = nanos.min(left) / 2;
+        let mut total = self.script_nanos.get().saturating_add(nanos);
+        if left - work < SCRIPT_WORK_RESERVE {
+            total = total.max(PIPELINE_SCRIPT_NANOS + 1);
+        }
         self.script_len.set(0);
-        self.script_nanos
-            .set(self.script_nanos.get().saturating_add(nanos));
-        self.spend(nanos / 2)
+        self.script_nanos.set(total);
+        self.spend(work)
+    }
+
+    /// Returns the time of the scripts that have ended.
+    pub(super) fn script_time(&self) -> Duration {
+        Duration::from_nanos(self.script_nanos.get() as u64)
     }
 
     /// Returns whether a pipeline should continue in another program.

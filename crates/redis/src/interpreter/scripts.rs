@@ -30,6 +30,8 @@ use crate::script::{self, Binding, Caller, DIGEST_LEN, Ending, Trail};
 use crate::working_memory::FREE_LEN;
 
 const LANE_TIME: Duration = Duration::from_millis(8);
+/// This work exceeds any budget, and so restarts the program as a long evaluation.
+const LONG_WORK: usize = usize::MAX / 2;
 
 /// Each page of `SCAN` lists all matching keys, so a page is never smaller than this.
 const SCAN_PAGE_MIN: usize = 1000;
@@ -58,7 +60,8 @@ pub(super) fn unbound(spec: &Spec, args: &[Bytes]) -> Outcome {
 }
 
 fn evaluate(db: &Db<'_>, binding: &Binding, all: &[Bytes]) -> Outcome {
-    let (caller, source) = (&binding.caller, &all[1]);
+    let earlier = db.sources.borrow_mut().earlier(all);
+    let (caller, source) = (&binding.caller, earlier.as_ref().unwrap_or(&all[1]));
     let (keys, args) = split_keys(all, binding.function.is_some())?;
     let commands = Commands {
         db,
@@ -79,19 +82,22 @@ fn evaluate(db: &Db<'_>, binding: &Binding, all: &[Bytes]) -> Outcome {
         },
         seed: db.random_below(u64::MAX),
     };
-    let (is_brief, mut limits) = (db.store().has_budget(), Limits::from(caller.limits));
-    if is_brief {
+    let mut limits = Limits::from(caller.limits);
+    if db.store().budget_left().is_some() {
+        if db.script_time() > LANE_TIME {
+            db.spend(LONG_WORK)?;
+        }
         (limits.time, limits.memory) = (limits.time.min(LANE_TIME), limits.memory.min(FREE_LEN));
     }
     // Most scripts leave their lane for lack of time, and can finish without a reservation.
     let reserved = db.reserve_for_script(limits.memory);
     limits.memory = *reserved.as_ref().unwrap_or(&FREE_LEN);
-    let (reply, took) = match lua::run(&call, limits, &commands, is_brief) {
+    let (reply, took) = match lua::run(&call, limits, &commands) {
         Ok(done) => done,
         Err(Stop::Halt(halt)) => return Err(halt.into()),
         Err(stop) => {
-            // This exceeds any budget, so only a long evaluation continues to the error.
-            db.spend(usize::MAX / 2)?;
+            // Only a long evaluation continues to the error.
+            db.spend(LONG_WORK)?;
             let refusal = reserved.err().filter(|_| matches!(stop, Stop::Memory));
             let error = refusal.unwrap_or_else(|| Error::invalid(limits.explain(&stop)));
             return Err(Failure::Halt(error.into()));

@@ -82,7 +82,7 @@ fn command(text: &str, store: &mut dyn Store) -> Result<String, Halt> {
             let value = value.first().map(|value| bytes(value));
             done(store.set_element(key, row.as_bytes(), value)?)
         }
-        ["budget"] => store.has_budget().to_string(),
+        ["budget"] => store.budget_left().is_some().to_string(),
         ["count"] => store.key_count()?.to_string(),
         ["evict", bytes_max] => {
             let mut hand = Eviction::default();

@@ -44,8 +44,9 @@ impl Meter {
         }
     }
 
-    pub(super) const fn has_budget(&self) -> bool {
-        self.is_cancelled.is_none() && self.budget < usize::MAX
+    pub(super) fn budget_left(&self) -> Option<usize> {
+        let has_budget = self.is_cancelled.is_none() && self.budget < usize::MAX;
+        has_budget.then(|| self.budget - self.used())
     }
 
     pub(super) const fn is_over_budget(&self) -> bool {

@@ -100,7 +100,7 @@ fn on_kept_machine(source: &str, function: Option<&str>) -> Result<Reply, Stop> 
         protocol: Protocol::Resp2,
         seed: 1,
     };
-    lua::run(&call, LIMITS.into(), &Cold, true).map(|(reply, _)| reply)
+    lua::run(&call, LIMITS.into(), &Cold).map(|(reply, _)| reply)
 }
 
 #[test]
@@ -117,6 +117,36 @@ fn scripts_return_the_recorded_replies() {
         }
     }
     assert!(differences.is_empty(), "{differences:#?}");
+}
+
+#[test]
+fn program_carries_a_repeated_source_once() {
+    let (mut client, mut commands, mut expected) = (Client::new(), Vec::new(), Vec::new());
+    for number in (0..20).chain(0..20) {
+        let mut command = parse(&["eval", "", "0"]);
+        script::bind(
+            &mut command,
+            code(&format!("return {number}")),
+            &client.caller,
+        );
+        commands.extend([command, parse(&["exists", "k"])]);
+        expected.extend([format!(":{number}\r\n"), ":0\r\n".to_owned()]);
+    }
+    let mut program = pack(
+        ShardId::default(),
+        &commands,
+        Protocol::Resp2,
+        Batch::Transaction,
+    );
+    script::omit_repeated_sources(&mut program, &commands);
+    assert_eq!(
+        program.code.iter().filter(|part| part.is_empty()).count(),
+        16
+    );
+    assert_eq!(
+        Redis.run(&program.code, &mut client.store).unwrap(),
+        expected
+    );
 }
 
 #[test]

@@ -15,7 +15,7 @@ use ringwood_node::Namespace;
 use ringwood_redis::command::{Command, Scope};
 use ringwood_redis::program::{Batch, pack_within};
 use ringwood_redis::resp::{Protocol, Reply};
-use ringwood_redis::session;
+use ringwood_redis::{script, session};
 use ringwood_strong::model::{ShardId, Sharding, limits};
 use ringwood_types::NamespaceId;
 
@@ -124,13 +124,16 @@ impl<'a> Database<'a> {
         if let Some(strong) = self.as_strong()
             && let Some(shard) = only_shard(&strong.sharding(), &commands[..1], &[])
         {
-            check_support(strong, commands)?;
+            let is_extended = check_support(strong, commands)?;
             // The box keeps the future of a command with a small reply small.
             let mut restarted: Option<Box<RequestContext<'_>>> = None;
             let mut replies = loop {
                 let current = restarted.as_deref().unwrap_or(context);
                 let room = memory.room(strong);
                 let mut program = pack_within(shard, commands, protocol, Batch::Pipeline, room);
+                if is_extended {
+                    script::omit_repeated_sources(&mut program, commands);
+                }
                 notify::prepare(strong, &mut program);
                 let enlarged = match strong.run(current, program, &[]).await {
                     Ok(ran) => break ran.output,
@@ -305,7 +308,7 @@ async fn atomically(
     protocol: Protocol,
     memory: &mut ReplyMemory<'_>,
 ) -> Result<Option<Vec<Reply>>> {
-    check_support(strong, commands)?;
+    let is_extended = check_support(strong, commands)?;
     count_keys(strong, commands);
     let mut deadline = context.deadline;
     loop {
@@ -318,6 +321,9 @@ async fn atomically(
             Some(shard) => {
                 let room = memory.room(strong);
                 let mut program = pack_within(shard, commands, protocol, Batch::Transaction, room);
+                if is_extended {
+                    script::omit_repeated_sources(&mut program, commands);
+                }
                 notify::prepare(strong, &mut program);
                 let wrap = |mut replies: Vec<Bytes>| {
                     notify::publish(strong, context, &mut replies);
@@ -337,11 +343,14 @@ async fn atomically(
     }
 }
 
-/// Checks that every member of the cluster can run `commands` and store their data.
-fn check_support(strong: Strong<'_>, commands: &[Command]) -> Result<()> {
+/// Checks that every member of the cluster can run `commands` and store their data. Returns whether
+/// any of them needs peer protocol 12, as scripts do.
+fn check_support(strong: Strong<'_>, commands: &[Command]) -> Result<bool> {
     let specs = commands.iter().map(Command::spec);
     let mut extended = specs.filter(|spec| spec.is_extended());
-    extended.try_for_each(|spec| strong.require_extended_redis(spec.writes()))
+    extended.try_fold(false, |_, spec| {
+        strong.require_extended_redis(spec.writes()).map(|()| true)
+    })
 }
 
 /// Returns whether any of `commands` may write.

@@ -300,8 +300,8 @@ impl Store for ShardStore<'_, '_> {
         self.draft.view.spend(work)
     }
 
-    fn has_budget(&self) -> bool {
-        self.draft.view.meter.is_some_and(Meter::has_budget)
+    fn budget_left(&self) -> Option<usize> {
+        self.draft.view.meter.and_then(Meter::budget_left)
     }
 
     fn is_only_shard(&self) -> bool {
