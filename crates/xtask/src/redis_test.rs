@@ -2,10 +2,12 @@
 //! compares the replies.
 //!
 //! Commands go out in pipelined batches, which alternate between RESP2 and RESP3. After each batch
-//! the test checks one random choice and one scan. A failure prints the first difference, with the
-//! latest commands that named the same keys. Redis 7.2 can take the place of Valkey.
+//! the test checks one random choice and one scan. It prints each kind of difference once, with the
+//! latest commands that named the same keys, and continues with empty databases.
+//! Redis 7.2 can take the place of Valkey.
 
 mod compare;
+mod differences;
 mod everyday;
 mod generate;
 mod pubsub;
@@ -21,10 +23,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use ringwood_testkit::{Process, ports, wait};
 use serde_json::json;
 
+use self::differences::{Differences, describe, kind};
 use self::generate::Generator;
 use crate::server::Server;
 use crate::server::resp::{Connection, Value};
@@ -73,6 +76,9 @@ struct Comparison {
     theirs: Connection,
     is_valkey: bool,
     history: Vec<Vec<String>>,
+    differences: Differences,
+    /// The keys of the commands that have differed. Their contents may differ too.
+    diverged: Vec<String>,
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
@@ -110,9 +116,10 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         ours,
         theirs,
         history: Vec::new(),
+        differences: Differences::default(),
+        diverged: Vec::new(),
     };
-    pubsub::check(address, comparison.theirs.server_address()?)?;
-    scripts::check(&mut comparison.ours, &mut comparison.theirs)?;
+    comparison.play_fixed_cases()?;
     let seed = arguments.seed;
     let random = Generator::new(seed, arguments.shards > 1);
     (comparison.run(random, arguments.commands)).with_context(|| format!("seed {seed}"))?;
@@ -132,6 +139,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         );
     }
     process::check_no_panic(directory.path())?;
+    (comparison.differences.check()).with_context(|| format!("seed {seed}"))?;
     println!(
         "{} commands with seed {seed}: no difference",
         comparison.history.len()
@@ -140,6 +148,14 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 }
 
 impl Comparison {
+    fn play_fixed_cases(&mut self) -> Result<()> {
+        let (ours, theirs) = (self.ours.server_address()?, self.theirs.server_address()?);
+        let played = pubsub::check(ours, theirs, &mut self.differences);
+        self.differences.add_failure("pub/sub", played);
+        scripts::check(&mut self.ours, &mut self.theirs, &mut self.differences)?;
+        self.reset_after(0)
+    }
+
     fn run(&mut self, mut random: Generator, commands: usize) -> Result<()> {
         let mut streams = streams::StreamCommands::default();
         while self.history.len() < commands {
@@ -155,9 +171,29 @@ impl Comparison {
             if random.below(100) == 0 {
                 batch.push(random.fill("flushdb [sync|async]"));
             }
+            let before = self.differences.count;
             self.compare(batch)?;
-            everyday::check(&mut random, &mut self.ours, &mut self.theirs)?;
-            unspecified::check(&mut random, &mut self.ours, &mut self.theirs)?;
+            self.reset_after(before)?;
+            let before = self.differences.count;
+            let checked = unspecified::check(&mut random, &mut self.ours, &mut self.theirs);
+            self.differences.add_failure("choices and scans", checked);
+            everyday::check(
+                &mut random,
+                &mut self.ours,
+                &mut self.theirs,
+                &mut self.differences,
+            )?;
+            self.reset_after(before)?;
+        }
+        Ok(())
+    }
+
+    /// Empties both databases if there have been more than `differences`.
+    fn reset_after(&mut self, differences: usize) -> Result<()> {
+        if self.differences.count > differences {
+            self.diverged.clear();
+            self.ours.call(&["flushdb"])?;
+            self.theirs.call(&["flushdb"])?;
         }
         Ok(())
     }
@@ -185,6 +221,7 @@ impl Comparison {
     fn check(&mut self, command: Vec<String>, ours: &Value, theirs: &Value) -> Result<()> {
         if compare::agrees(&command, ours, theirs)
             || (self.is_valkey && compare::is_valkey_change(&command, ours, theirs))
+            || command.iter().any(|arg| self.diverged.contains(arg))
         {
             self.history.push(command);
             return Ok(());
@@ -204,13 +241,13 @@ impl Comparison {
         for earlier in related.iter().rev() {
             writeln!(history, "  {:.200}", format!("{earlier:?}"))?;
         }
-        bail!(
-            "command {} differs: {:.2000}\nRingwood:  {:.2000}\nreference: {:.2000}\nafter:\n{history}",
-            self.history.len(),
-            format!("{command:?}"),
-            format!("{ours:?}"),
-            format!("{theirs:?}"),
-        )
+        let text = format!("{}\nafter:\n{history}", describe(&command, ours, theirs));
+        self.differences
+            .add(&kind(&command[0], ours, theirs), &text);
+        let keys = command.iter().filter(|arg| generate::is_key(arg));
+        self.diverged.extend(keys.cloned());
+        self.history.push(command);
+        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 
 use anyhow::{Result, ensure};
 
+use super::differences::{Differences, describe, kind};
 use super::generate::Generator;
 use super::round_trip::contents;
 use crate::server::resp::{Connection, Value};
@@ -15,6 +16,7 @@ pub(super) fn check(
     random: &mut Generator,
     ours: &mut Connection,
     theirs: &mut Connection,
+    differences: &mut Differences,
 ) -> Result<()> {
     let templates = Vec::from_iter(TEMPLATES.lines().filter(|line| !line.starts_with('#')));
     let batch = Vec::from_iter((0..BATCH_LEN).map(|_| draw(random, &templates)));
@@ -24,12 +26,21 @@ pub(super) fn check(
         .zip(theirs.pipeline(&batch)?);
     for (command, (ours, theirs)) in batch.iter().zip(replies) {
         let is_geo = command[0].starts_with("geo") || command[0] == "zrange";
-        ensure!(
-            ours == theirs || (is_geo && is_close(&ours, &theirs)),
-            "{command:?} differs\nRingwood:  {ours:?}\nreference: {theirs:?}"
-        );
+        if ours != theirs && !(is_geo && is_close(&ours, &theirs)) {
+            differences.add(
+                &kind(&command[0], &ours, &theirs),
+                &describe(command, &ours, &theirs),
+            );
+            // The later replies may only repeat this difference.
+            return Ok(());
+        }
     }
-    let key = random.fill("$k|$k|$pf|$ge");
+    differences.add_failure("DUMP and RESTORE", move_key(random, ours, theirs));
+    Ok(())
+}
+
+fn move_key(random: &mut Generator, ours: &mut Connection, theirs: &mut Connection) -> Result<()> {
+    let key = random.fill("$k|$k|$pf|$ge|w0|w1");
     let payloads = [
         theirs.call(&["dump", &key[0]])?,
         ours.call(&["dump", &key[0]])?,

@@ -7,21 +7,25 @@ use std::net::SocketAddr;
 
 use anyhow::{Result, ensure};
 
+use super::differences::{Differences, describe};
 use crate::server::resp::{Connection, Value};
 
 const EXCHANGES: &str = include_str!("pubsub.txt");
 const END: &str = "end-of-exchange";
 
 /// Plays the exchanges in both protocol versions. They leave database 0 empty.
-pub(super) fn check(ours: SocketAddr, theirs: SocketAddr) -> Result<()> {
+pub(super) fn check(
+    ours: SocketAddr,
+    theirs: SocketAddr,
+    differences: &mut Differences,
+) -> Result<()> {
     for hello in ["hello 2", "hello 3"] {
         let (mut ours, mut theirs) = (connect(ours, hello)?, connect(theirs, hello)?);
         for line in EXCHANGES.lines().filter(|line| !line.starts_with('#')) {
             let (ours, theirs) = (play(&mut ours, line)?, play(&mut theirs, line)?);
-            ensure!(
-                ours == theirs,
-                "after {hello:?}, this line differs: {line}\nRingwood:  {ours:?}\nreference: {theirs:?}"
-            );
+            if ours != theirs {
+                differences.add(line, &describe(&(hello, line), &ours, &theirs));
+            }
         }
     }
     Ok(())

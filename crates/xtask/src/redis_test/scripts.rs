@@ -2,8 +2,9 @@
 //!
 //! The scripts are those of the interpreter's unit test. `scripts.txt` has the commands around them.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
+use super::differences::{Differences, describe};
 use crate::server::resp::{Connection, Value};
 
 const SCRIPTS: &str = include_str!("../../../redis/src/interpreter/scripts/cases.txt");
@@ -18,7 +19,11 @@ const OWN_WORDS: [&str; 5] = [
     " please use eval.",
 ];
 
-pub(super) fn check(ours: &mut Connection, theirs: &mut Connection) -> Result<()> {
+pub(super) fn check(
+    ours: &mut Connection,
+    theirs: &mut Connection,
+    differences: &mut Differences,
+) -> Result<()> {
     let cases = |file: &'static str| file.lines().filter(|line| !line.starts_with(['#', ' ']));
     let mut compare = |command: &[&str], is_exact: bool| -> Result<()> {
         let (ours, theirs) = (ours.call(command)?, theirs.call(command)?);
@@ -27,10 +32,9 @@ pub(super) fn check(ours: &mut Connection, theirs: &mut Connection) -> Result<()
             (false, false) => !is_exact || ours == theirs,
             _ => false,
         };
-        ensure!(
-            agrees,
-            "{command:?} differs\nRingwood:  {ours:?}\nreference: {theirs:?}"
-        );
+        if !agrees {
+            differences.add(&command.concat(), &describe(&command, &ours, &theirs));
+        }
         Ok(())
     };
     for version in ["3", "2"] {

@@ -50,7 +50,9 @@ impl Comparison {
                     _ => {}
                 }
             }
+            let before = self.differences.count;
             self.compare(vec![command])?;
+            self.reset_after(before)?;
         }
         self.compare_lines(&["mget long wide", "del long wide"])
     }
