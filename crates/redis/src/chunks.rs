@@ -17,7 +17,7 @@ pub(crate) fn create(
     len: usize,
     expires_at: Option<UnixMillis>,
 ) -> Result<Chunked, Halt> {
-    let is_joined = len <= store.value_len_max() && store.may_chunk(key)?;
+    let is_joined = len <= store.value_len_max() && store.may_join();
     let header = Chunked { len, is_joined };
     let head = Head {
         kind: Kind::CHUNKED,

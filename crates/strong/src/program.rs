@@ -107,8 +107,13 @@ pub trait Store {
         0
     }
 
-    /// Returns whether `key` may become a chunked string that
-    /// [is joined](crate::model::Chunked::is_joined). That would drop a lease or a media type.
+    /// Returns whether a string within the limit for plain values may be chunked. See
+    /// [`Program::may_join`](crate::model::Program::may_join).
+    fn may_join(&self) -> bool {
+        false
+    }
+
+    /// Returns whether `key` may become a chunked string. That would drop a lease or a media type.
     fn may_chunk(&mut self, _key: &Bytes) -> Result<bool, Halt> {
         Ok(false)
     }

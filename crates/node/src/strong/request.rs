@@ -233,6 +233,7 @@ impl Node {
             if let Operation::Run { program } = operation {
                 program.value_len_max = value_len_max as u64;
                 program.string_len_max = string_len_max;
+                program.may_join = string_len_max > 0 && namespace.policy().history().is_zero();
                 program.default_ttl_ms = default_ttl.map(|seconds| seconds.saturating_mul(1000));
             }
         }

@@ -75,6 +75,13 @@ impl Record {
             .then(|| Chunked::decode(&self.value).ok())?
     }
 
+    /// Returns whether the record is the head of a chunked string that [is joined](Chunked::is_joined).
+    #[must_use]
+    #[inline]
+    pub fn is_joined(&self) -> bool {
+        self.chunked().is_some_and(|header| header.is_joined)
+    }
+
     /// Turns a chunked string that [is joined](Chunked::is_joined) into a plain value, and returns any
     /// other record unchanged. `read` reads a row of the elements table.
     pub(crate) fn joined<E: From<Error>>(

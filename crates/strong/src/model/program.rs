@@ -27,6 +27,10 @@ pub struct Program {
     /// at 0 until all members have peer protocol 12. The program then neither stores such a string
     /// nor [is large](super::Transaction::may_be_large).
     pub string_len_max: u32,
+    /// Whether the program may store [joined](super::Chunked::is_joined) strings. Their log entries lack
+    /// the value, so the accepting node sets it only if clients cannot watch the namespace. It needs a
+    /// `string_len_max` above 0.
+    pub may_join: bool,
 }
 
 /// The flags in the encoding of a program. Before peer protocol 12, there is only the first.
@@ -42,6 +46,7 @@ impl Encoded for Program {
         (self.commands, (self.value_len_max, self.default_ttl_ms)).write(to);
         if has_limit {
             to.u32(self.string_len_max);
+            to.bool(self.may_join);
         }
     }
 
@@ -62,6 +67,7 @@ impl Encoded for Program {
                 0 => 0,
                 _ => from.u32().filter(|&len| len > 0)?,
             },
+            may_join: flags & HAS_STRING_LIMIT != 0 && from.bool()?,
         })
     }
 }
@@ -78,6 +84,7 @@ impl Program {
             value_len_max: u64::MAX,
             default_ttl_ms: None,
             string_len_max: 0,
+            may_join: false,
         }
     }
 }

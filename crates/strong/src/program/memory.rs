@@ -112,6 +112,10 @@ impl Store for MemoryStore {
         self.string_len_max
     }
 
+    fn may_join(&self) -> bool {
+        true
+    }
+
     fn may_chunk(&mut self, _: &Bytes) -> Result<bool, Halt> {
         Ok(true)
     }

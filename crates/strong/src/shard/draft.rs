@@ -215,7 +215,7 @@ impl<'a> Draft<'a> {
     }
 
     #[cold]
-    fn join(&self, record: Record) -> Result<Record, Halt> {
+    pub(super) fn join(&self, record: Record) -> Result<Record, Halt> {
         record.joined(|row_key| {
             self.view.spend(ROW_WORK + Chunked::CHUNK_LEN)?;
             match self.writes.elements.get(row_key) {

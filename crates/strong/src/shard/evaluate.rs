@@ -263,6 +263,9 @@ fn increment(
         value: Bytes::from_static(b"0"),
         ..Record::default()
     });
+    if record.is_joined() {
+        record = draft.join(record)?;
+    }
     if record.kind() != Kind::PLAIN {
         return Err(Error::WrongKind.into());
     }

@@ -232,7 +232,7 @@ fn read_string(view: &View<'_>, found: Found<'_>, scan: &Scan) -> Result<Option<
     let Some(mut record) = found.record(Bytes::copy_from_slice)? else {
         return Ok(None);
     };
-    if scan.keys_only && record.chunked().is_some_and(|header| header.is_joined) {
+    if scan.keys_only && record.is_joined() {
         record.collection = None;
     }
     record

@@ -1,7 +1,8 @@
 //! [`OpenString`]: reads and changes parts of a string, whether it is plain or chunked.
 //!
-//! A string is chunked if it exceeds the limit for plain values, or once a command changes a part of it
-//! while it is longer than [`REWRITE_LEN_MAX`]. It stays chunked until it is replaced.
+//! A string is chunked if it exceeds the limit for plain values. A watch event must have the value of a
+//! shorter string, and a log entry has only the changed chunks. A shorter string is therefore chunked only
+//! in a namespace without history, once a command changes a part of it above [`REWRITE_LEN_MAX`].
 
 #[cfg(test)]
 mod tests;
@@ -190,7 +191,7 @@ impl OpenString<'_, '_> {
         let must = len > store.value_len_max();
         Ok(!matches!(self.form, Form::Chunked(_))
             && store.string_len_max() > 0
-            && (must || len > REWRITE_LEN_MAX)
+            && (must || len > REWRITE_LEN_MAX && store.may_join())
             && (must && !self.exists || store.may_chunk(self.key)?))
     }
 }

@@ -41,7 +41,8 @@ async fn string_above_a_log_entry_is_stored_changed_and_read_over_http() {
 async fn chunked_string_keeps_the_limit_of_its_namespace_and_moves_between_shards() {
     let (server, mut redis) = start(config()).await;
     let mut http = Client::connect(server.address).await;
-    let policy = json!({"mode": "strong", "shards": 4, "value_len_max": 3_000_000});
+    let policy =
+        json!({"mode": "strong", "shards": 4, "history_seconds": 0, "value_len_max": 3_000_000});
     http.create_namespace(&json!({"name": "redis", "policy": policy}))
         .await;
     let others = format!(

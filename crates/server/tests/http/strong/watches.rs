@@ -227,3 +227,29 @@ async fn restore_that_replaces_the_namespace_tells_its_watchers_to_scan_again() 
     crate::backup::run_job(client, "/v1/backups/restore", restore).await;
     assert_eq!(watch.end().await, "HISTORY_COMPACTED");
 }
+
+#[tokio::test]
+async fn event_has_the_whole_value_after_a_partial_change_of_a_redis_string() {
+    let server = Running::with(crate::resp::config()).await;
+    let mut strong = Strong::create(server.address, "redis", json!({"history_seconds": 0})).await;
+    let mut redis = crate::resp::Redis::connect(server.resp_address).await;
+    let value = "x".repeat(20_000);
+    // Without history, these strings are stored in chunks.
+    for key in ["a", "b"] {
+        assert_eq!(redis.call(&format!("APPEND {key} {value}")).await, "20000");
+        assert_eq!(strong.value(key).await.unwrap(), value);
+    }
+    ok(strong
+        .call("PUT", "", &[], r#"{"history_seconds":300}"#)
+        .await);
+    let mut watch = strong.watch("").await;
+    for (command, end) in [
+        ("APPEND a y", "y"),
+        ("SETRANGE a 20000 z", "z"),
+        ("EXPIRE b 9999", ""),
+    ] {
+        redis.call(command).await;
+        let found = text(&watch.events(1).await[0]["value"]);
+        assert_eq!(found.strip_prefix(&value), Some(end), "{command}");
+    }
+}

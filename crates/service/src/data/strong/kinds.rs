@@ -12,9 +12,7 @@ use crate::error::{Result, ServiceError};
 #[must_use]
 pub fn collection_type(record: &Record) -> Option<CollectionType> {
     if record.is_chunked() {
-        // Only the event of a watch has the head of a joined string. It looks like a large value.
-        let is_joined = record.chunked().is_some_and(|header| header.is_joined);
-        return (!is_joined).then_some(CollectionType::String);
+        return Some(CollectionType::String);
     }
     Shape::of(record.kind()).map(|shape| match shape {
         Shape::Hash => CollectionType::Hash,

@@ -203,7 +203,7 @@ impl Strong<'_> {
         let deadline = context.deadline.extended(wait);
         let events = self.call(request, &deadline);
         match self.waiters.unless_stopping(events).await?? {
-            Response::Events(page) => Ok(page),
+            Response::Events(page) => require_values(&page).map(|()| page),
             _ => Err(ServiceError::unexpected_reply()),
         }
     }
@@ -243,4 +243,16 @@ impl Strong<'_> {
             false => ReadMode::Leader,
         })
     }
+}
+
+/// Fails if the value of an event is not in the log. Only a write from a time when the namespace kept no
+/// history can lack it.
+fn require_values(page: &WatchPage) -> Result<()> {
+    for event in page.events.iter().rev() {
+        if matches!(&event.change, model::Change::Put { record } if record.is_joined()) {
+            let floor = event.revision;
+            return Err(NodeError::Strong(model::Error::HistoryCompacted { floor }).into());
+        }
+    }
+    Ok(())
 }

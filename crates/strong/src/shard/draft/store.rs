@@ -48,6 +48,9 @@ impl Draft<'_> {
         };
         let output = interpreter.run(&program.code, &mut store)?;
         self.undo = UndoLog::default();
+        if !program.may_join && self.tally.is_write {
+            self.store_joined_as_plain()?;
+        }
         self.tally.grows &= self.tally.usage.bytes >= 0;
         if self.tally.grows {
             self.check_growth(self.tally.usage.bytes)?;
@@ -60,6 +63,24 @@ impl Draft<'_> {
             true => Err(Limit::OutputLen.into()),
             false => Ok(output),
         }
+    }
+
+    /// Stores the joined strings that the draft has written as plain values, so that their events have
+    /// the value. Such strings come from a backup, or from a time when the namespace kept no history.
+    fn store_joined_as_plain(&mut self) -> Result<(), Halt> {
+        let mut joined = Vec::new();
+        for (key, change) in &self.writes.keys {
+            if let Ok(record) = &change.after
+                && record.is_joined()
+            {
+                joined.push((key.clone(), record.clone()));
+            }
+        }
+        for (key, record) in joined {
+            let plain = self.join(record.clone())?;
+            self.put_unchecked(&key, Some(&record), plain)?;
+        }
+        Ok(())
     }
 
     /// Like [`check_space`](Self::check_space), for writes that the draft already has. Writes that
@@ -108,6 +129,10 @@ impl Store for ShardStore<'_, '_> {
 
     fn string_len_max(&self) -> usize {
         (self.program.string_len_max as usize).min(limits::STRING_LEN_MAX)
+    }
+
+    fn may_join(&self) -> bool {
+        self.program.may_join
     }
 
     fn may_chunk(&mut self, key: &Bytes) -> Result<bool, Halt> {
