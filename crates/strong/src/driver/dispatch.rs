@@ -53,11 +53,13 @@ impl Driver {
     pub(super) fn route_output(&mut self) {
         while let Some(output) = self.hosted.poll_output() {
             match output {
-                Output::Send(group, message) if message.is_bulk() => {
+                Output::Send(group, message) if !message.is_bulk() => {
+                    self.send_to_member(group, message);
+                }
+                Output::Send(group, message) | Output::SendBulk(group, message) => {
                     let to = message.to();
                     (self.outbox).push_bulk(to, Item::Group { group, message }.to_vec());
                 }
-                Output::Send(group, message) => self.send_to_member(group, message),
                 Output::Respond(id, result) => self.respond(id, result),
                 Output::Commit(to, message) => self.send_commit(to, message),
                 Output::Report(command) => self.effects.push_back(Effect::Propose(command)),

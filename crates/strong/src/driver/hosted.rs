@@ -86,6 +86,7 @@ struct Entry {
 #[derive(Debug)]
 pub(super) enum Output {
     Send(GroupId, GroupMessage),
+    SendBulk(GroupId, GroupMessage),
     Respond(RequestId, Result<ShardResponse, Error>),
     /// A message for the leader of this group.
     Commit(GroupId, commit::Message),
@@ -386,9 +387,18 @@ impl Hosted {
         if !from.responses.is_empty() {
             to.extend((from.responses.drain(..)).map(|(id, result)| Output::Respond(id, result)));
         }
-        if from.commit_messages.is_empty() && from.reports.is_empty() && from.jobs.is_empty() {
+        if from.commit_messages.is_empty()
+            && from.reports.is_empty()
+            && from.bulk_messages.is_empty()
+            && from.jobs.is_empty()
+        {
             return;
         }
+        to.extend(
+            from.bulk_messages
+                .drain(..)
+                .map(|message| Output::SendBulk(id, message)),
+        );
         to.extend(from.commit_messages.drain(..).map(|(shard, message)| {
             let shard = shard.get();
             Output::Commit(GroupId { shard, ..id }, message)

@@ -81,6 +81,8 @@ pub struct Settings {
     pub entry_len_max: usize,
     /// The size of an append, and of a chunk of a snapshot. Default: 1 MiB.
     pub message_len_max: usize,
+    /// A larger entry travels on the bulk link. Default: 128 KiB.
+    pub short_entry_len_max: usize,
     /// The size of the unapplied entries at which a leader delays writes and a follower drops
     /// appends. All groups of a node together may have eight times as much. Default: 8 MiB.
     pub backlog_len_max: usize,
@@ -110,6 +112,7 @@ impl Default for Settings {
             slice_len: 1 << 20,
             entry_len_max: limits::TRANSACTION_LEN_MAX,
             message_len_max: 1 << 20,
+            short_entry_len_max: 128 << 10,
             backlog_len_max: 8 << 20,
             write_delay: Duration::from_millis(250),
             history_min: Duration::from_secs(2),
@@ -169,6 +172,8 @@ pub struct Output {
     /// Messages for the same group on the node [`GroupMessage::to`]. They may be lost, repeated or
     /// reordered.
     pub messages: Vec<GroupMessage>,
+    /// Like `messages`, for appends that must not delay requests and heartbeats.
+    pub bulk_messages: Vec<GroupMessage>,
     /// Responses. After [`Error::NotLeader`], the request can be sent to another replica.
     pub responses: Vec<(RequestId, Result<ShardResponse, Error>)>,
     /// Messages for the leaders of other shards of the namespace. They may be lost.

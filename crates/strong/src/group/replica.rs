@@ -2,8 +2,9 @@
 //!
 //! `storage` holds the log and the shard, and decides what each batch contains. `serve` routes
 //! requests, `peers` handles the messages of other members, `leadership` has the duties of a leader,
-//! and `inspect` describes the copy.
+//! `bulk_link` chooses the link for its appends, and `inspect` describes the copy.
 
+mod bulk_link;
 mod inspect;
 mod leadership;
 mod peers;

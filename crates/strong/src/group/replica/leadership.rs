@@ -13,6 +13,7 @@ use super::super::earliest;
 use super::super::interface::{Output, Request, Settings};
 use super::super::job::{Done, Job};
 use super::super::steering::{Situation, Step};
+use super::bulk_link::BulkLink;
 use super::{Replica, Turn};
 use crate::log::{self, Command, Entry, Member};
 use crate::model::Error;
@@ -56,6 +57,7 @@ pub(super) struct Leadership {
 
     pub(super) snapshots: BTreeMap<Member, Outgoing>,
     pub(super) paused: BTreeMap<Member, Pause>,
+    pub(super) bulk_link: BulkLink,
     /// The followers whose disk is full, with Raft's time at which that knowledge expires.
     pub(super) full: BTreeMap<Member, Time>,
     pub(super) damaged: BTreeSet<Member>,

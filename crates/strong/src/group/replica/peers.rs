@@ -11,6 +11,7 @@ use super::super::interface::Output;
 use super::super::job::Done;
 use super::super::message::{Body, Route, entries_of};
 use super::super::mix;
+use super::bulk_link::Link;
 use super::leadership::Pause;
 use super::{Replica, Turn};
 use crate::log::{self, Command, Member};
@@ -72,7 +73,18 @@ impl Replica {
             // A group never sends a snapshot through Raft.
             raft::Body::Snapshot { .. } => return,
             // The response to the last heartbeat must not end the rest that follows it.
-            raft::Body::AppendReply { ok: true, .. } => {}
+            raft::Body::AppendReply {
+                ok: true, index, ..
+            } => {
+                if let Some(leadership) = &mut self.leadership
+                    && leadership.bulk_link.is_in_use()
+                {
+                    let term = self.raft.term_at(index);
+                    leadership
+                        .bulk_link
+                        .on_confirmed(turn.time(), from, index, term);
+                }
+            }
             _ if is_of_leader => drop(self.clock.wake(turn.time())),
             _ => self.stay_awake(turn),
         }
@@ -154,7 +166,47 @@ impl Replica {
             entries.clear();
         }
         let is_needed = self.is_quorum_full();
+        if let Some(leadership) = &self.leadership {
+            let len_max = self.host.settings.short_entry_len_max;
+            let is_large = entries_of(&message)
+                .iter()
+                .any(|one| log::entry_len(one) > len_max);
+            if is_large || leadership.bulk_link.is_in_use() {
+                return self.send_on_chosen_link(to, message, is_large, turn);
+            }
+        }
         self.send(to, Body::Raft { message, is_needed }, turn);
+    }
+
+    #[cold]
+    fn send_on_chosen_link(
+        &mut self,
+        to: Member,
+        message: raft::Message<Member>,
+        is_large: bool,
+        turn: &mut Turn<'_>,
+    ) {
+        // The bulk link cannot carry the messages for a relay.
+        let may_be_relayed =
+            turn.config.group.spans_regions() && !self.raft.members().has_voter(to);
+        let link = match &mut self.leadership {
+            Some(leadership) if leadership.term == message.term => {
+                leadership
+                    .bulk_link
+                    .choose(turn.time(), to, &message, is_large && !may_be_relayed)
+            }
+            _ => Link::Requests,
+        };
+        let (route, is_needed) = (self.route(to), self.is_quorum_full());
+        let carry = |message| route.carry(Body::Raft { message, is_needed });
+        match link {
+            Link::Requests => turn.out.messages.push(carry(message)),
+            Link::Bulk => turn.out.bulk_messages.push(carry(message)),
+            Link::Both(heartbeat) => {
+                turn.out.messages.push(carry(heartbeat));
+                turn.out.bulk_messages.push(carry(message));
+            }
+        }
     }
 
     fn send(&self, to: Member, body: Body, turn: &mut Turn<'_>) {

@@ -42,6 +42,8 @@ pub(super) struct Cluster {
     pub(super) noise: f64,
     /// The delay of a message between nodes 0 to 2 and the other nodes.
     pub(super) wan_delay: Duration,
+    /// The further delay of an append on the bulk link.
+    pub(super) bulk_delay: Duration,
     /// The nodes that can neither send nor receive.
     pub(super) isolated: BTreeSet<usize>,
     pub(super) messages_sent: usize,
@@ -165,6 +167,7 @@ impl Cluster {
             now: Time::ZERO,
             noise: 0.0,
             wan_delay: Duration::ZERO,
+            bulk_delay: Duration::ZERO,
             isolated: BTreeSet::new(),
             messages_sent: 0,
             responses: BTreeMap::new(),
@@ -175,6 +178,16 @@ impl Cluster {
         cluster.found(Generation::FIRST, &Vec::from_iter(0..founders));
         (0..count).for_each(|node| cluster.start(node));
         cluster
+    }
+
+    /// Restarts all nodes, so that entries above `len` bytes take the bulk link, which has `delay`.
+    pub(super) fn with_bulk_link(mut self, len: usize, delay: Duration) -> Self {
+        (self.settings.short_entry_len_max, self.bulk_delay) = (len, delay);
+        for node in 0..self.nodes.len() {
+            self.crash(node);
+            self.start(node);
+        }
+        self
     }
 
     /// Starts a generation, as the creation of a namespace and `ForceGroup` do.
@@ -320,13 +333,17 @@ impl Cluster {
         out.reports
             .into_iter()
             .for_each(|one| self.metadata.record(one));
-        for message in out.messages {
+        let bulk_sent_at = self.now.after(self.bulk_delay);
+        let short = out.messages.into_iter().map(|one| (one, now.monotonic));
+        for (message, sent_at) in
+            short.chain(out.bulk_messages.into_iter().map(|one| (one, bulk_sent_at)))
+        {
             self.messages_sent += 1;
             let noisy = || self.random.chance(self.noise);
             for _ in 0..usize::from(!noisy()) + usize::from(noisy()) {
                 let is_remote = (node < 3) != (message.to().get() < 3);
                 let delay = STEP * u32::from(noisy()) * 15 + self.wan_delay * u32::from(is_remote);
-                (self.network).push((self.now.after(delay), node, message.to_vec()));
+                (self.network).push((sent_at.after(delay), node, message.to_vec()));
             }
         }
     }

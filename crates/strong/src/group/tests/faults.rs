@@ -122,8 +122,7 @@ fn heal(cluster: &mut Cluster) {
     }
 }
 
-fn run(seed: u64) {
-    let mut cluster = Cluster::new(seed, NODES, 3);
+fn run(mut cluster: Cluster) {
     cluster.noise = *cluster.random.pick(&[0.0, 0.02, 0.1]);
     cluster.history = *cluster.random.pick(&[Duration::ZERO, 300 * SECOND]);
     let mut clients = Clients::default();
@@ -156,6 +155,7 @@ fn a_counter_stays_exact_under_faults_and_moves() {
     let seeds = std::env::var("RINGWOOD_GROUP_SEEDS").map_or(3, |text| text.parse().unwrap());
     for seed in 0..seeds {
         println!("seed {seed}");
-        run(seed);
+        run(Cluster::new(seed, NODES, 3));
+        run(Cluster::new(seed, NODES, 3).with_bulk_link(crate::log::ENTRY_OVERHEAD, SECOND / 20));
     }
 }

@@ -69,3 +69,45 @@ fn entries_larger_than_a_slice_get_one_batch_each() {
     cluster.run_for(SECOND);
     assert!(cluster.process(leader).batches >= before + 10);
 }
+
+#[test]
+fn large_entry_on_a_slow_link_is_sent_once_and_delays_no_read_or_heartbeat() {
+    let mut cluster = Cluster::new(6, 3, 3).with_bulk_link(1000, SECOND * 3 / 2);
+    cluster.converge();
+    let leader = cluster.leader();
+    let term = cluster.status(leader).term;
+    let writes = [vec![7; 8000], vec![7]].map(|value| cluster.send(leader, put("a", value)));
+    cluster.run_for(SECOND);
+    assert_eq!(
+        value_of(cluster.call((leader + 1) % 3, get("b", ReadMode::Follower))),
+        None
+    );
+    assert!(cluster.responses.is_empty());
+    assert_eq!(
+        cluster
+            .network
+            .iter()
+            .filter(|one| one.2.len() > 8000)
+            .count(),
+        2
+    );
+    for write in writes {
+        revision_of(cluster.wait_for(write));
+    }
+    let began = cluster.now;
+    revision_of(cluster.call(leader, put("a", "short")));
+    assert!(cluster.now.since(began) < SECOND / 10);
+    cluster.run_for(5 * SECOND);
+    assert_eq!(cluster.status(leader).term, term);
+}
+
+#[test]
+fn large_entries_take_the_request_link_while_the_bulk_link_is_dead() {
+    let mut cluster = Cluster::new(7, 3, 3).with_bulk_link(1000, 1000 * SECOND);
+    cluster.converge();
+    for limit in [3 * SECOND, SECOND / 10] {
+        let began = cluster.now;
+        revision_of(cluster.call_leader(put("a", vec![7; 8000])));
+        assert!(cluster.now.since(began) < limit);
+    }
+}
