@@ -16,7 +16,7 @@ use super::meter::Meter;
 use super::overlay::EntryRows;
 use super::queues::Queues;
 use super::view::Frozen;
-use super::{evaluate, expiry};
+use super::{evaluate, expiry, staging};
 use crate::commit::LockSet;
 use crate::model::{LeaseId, OpResult, Operation, Revision, Transaction, Usage, Verdict};
 
@@ -103,8 +103,10 @@ impl LongEvaluation {
         if !met_locks && !matches!(self.body, Body::Part(_)) {
             evaluated.locks = LockSet::default();
         }
-        // Larger effects are staged, and their pieces are small enough for the lane.
-        if evaluated.changes.effects.size() <= self.environment.entry_len_max {
+        // The pieces of a staged write are small enough for the lane.
+        let is_staged = matches!(&self.body, Body::Transact(one) if one.may_be_large())
+            && staging::is_needed(&evaluated.changes.effects, self.environment.entry_len_max);
+        if !is_staged {
             let changes = evaluated.changes.effects.changes.iter().cloned();
             evaluated.changes.rows = Some(Box::new(EntryRows::new(last.next(), changes)));
         }

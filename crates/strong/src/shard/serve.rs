@@ -26,7 +26,7 @@ use super::state::Through;
 use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
 use super::turn::Turn;
 use super::view::Extent;
-use super::{evaluate, expiry, idempotency, plain};
+use super::{evaluate, expiry, idempotency, plain, staging};
 use crate::commit::{self, Committer, LockSet};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Revision, Transaction};
@@ -246,7 +246,7 @@ impl Server<'_> {
             (result, changes) = (Err(error), Changes::default());
         }
         if environment.may_be_large
-            && changes.effects.size() > environment.entry_len_max
+            && staging::is_needed(&changes.effects, environment.entry_len_max)
             && let Ok(verdict) = &mut result
         {
             return self.stage(run, std::mem::take(verdict), changes);

@@ -1,6 +1,6 @@
-//! [`Staging`]: logs a write whose effects exceed one entry, atomically.
+//! [`Staging`]: logs a write whose effects are too large for one entry, atomically.
 //!
-//! One huge entry would hold up the heartbeats of its link, and would not fit into a batch of the engine.
+//! One huge entry would hold up the heartbeats of its lane, and would not fit into a batch of the engine.
 //! The leader therefore cuts the effects into pieces, and logs them in three steps:
 //!
 //! 1. It *stores* each piece as a row of the staged table. Other writes wait, and reads see the old state.
@@ -35,6 +35,12 @@ pub(super) const TICKET: u64 = 0;
 /// A piece ends before it exceeds this many bytes or rows, so that the lane can handle it.
 const PIECE_LEN: usize = 1 << 20;
 const PIECE_ROWS: usize = 2048;
+/// Short writes wait for the pieces in the log. A write therefore has smaller pieces, down to
+/// `PIECE_LEN_MIN`, if it then needs no more than `PIECES` of them.
+const PIECE_LEN_MIN: usize = 256 << 10;
+const PIECES: usize = 64;
+/// A write up to this size is staged only if the log cannot store it. A pipeline usually ends earlier.
+const UNSTAGED_LEN_MAX: usize = 3 << 20;
 /// An upper bound on the bytes that an entry has in addition to the effects of its piece.
 const ENTRY_OVERHEAD: usize = 128;
 /// The number of entries that may be unapplied.
@@ -86,12 +92,13 @@ impl Staging {
             let max = entry_len_max as u64;
             return Err(Limit::EntryLen { max });
         }
+        let piece_len = (changes.effects.size() / PIECES).clamp(PIECE_LEN_MIN, PIECE_LEN);
         let unstored = Unstored {
             changes: changes.effects.changes.into(),
             usage: changes.effects.usage,
             deleted: changes.deleted,
             began: last,
-            piece_len: PIECE_LEN.min(entry_len_max / 2),
+            piece_len: piece_len.min(entry_len_max / 2),
             count: 0,
         };
         Ok(Self::at(Step::Store(Box::new(unstored)), reply))
@@ -171,6 +178,20 @@ impl Unstored {
         }
         deleted
     }
+}
+
+/// Returns whether the `effects` of a program should be staged.
+///
+/// Watches see the keys of a staged write at several revisions. Effects that fit into an entry are
+/// therefore staged only if they change one key, and if the pieces would be much smaller.
+#[inline]
+pub(super) fn is_needed(effects: &Effects, entry_len_max: usize) -> bool {
+    let (len, changes) = (effects.size(), &effects.changes);
+    let is_key = |effect: &&Effect| matches!(effect, Effect::Put { .. } | Effect::Delete { .. });
+    len > entry_len_max
+        || len > UNSTAGED_LEN_MAX
+            && changes.iter().filter(is_key).count() == 1
+            && changes.iter().all(|effect| effect.size() <= len / 2)
 }
 
 /// Adds the row of the progress to `entry`. The row is deleted once no piece is left.

@@ -131,3 +131,24 @@ fn joined_string_is_a_plain_value_for_gets_scans_and_conditions() {
         assert!(shard.stored_tables().contains(&Table::Elements));
     }
 }
+
+#[test]
+fn large_write_to_one_key_takes_small_entries_and_one_to_two_keys_keeps_its_revision() {
+    let value = "v".repeat(50_000);
+    let rows = Vec::from_iter((0..70).map(|n| format!("set a {n} {value}"))).join(",");
+    for (heads, is_staged) in [("put a 1 h", true), ("put a 1 h,put b 1 h", false)] {
+        let mut shard = Replicas::new();
+        let mut program = Script::program(&[&format!("{heads},{rows}")]);
+        program.string_len_max = 1;
+        let transaction = Transaction::of(Operation::Run { program });
+        let id = shard.submit(true, ShardRequest::Transact { transaction });
+        for _ in 0..20 {
+            shard.wait(0);
+            shard.commit();
+        }
+        verdict(shard.response(id).unwrap().0).unwrap();
+        let longest = shard.log.iter().flatten().map(|entry| entry.len()).max();
+        assert_eq!(longest < Some(260 << 10), is_staged);
+        assert_eq!(shard.leader.digest(), shard.follower.digest());
+    }
+}
