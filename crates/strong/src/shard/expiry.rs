@@ -5,6 +5,7 @@
 //! each node's clock.
 
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -16,8 +17,42 @@ use crate::program::Halt;
 
 /// The maximum number of index rows that one sweep visits, including deleted ones.
 const SWEEP_ROWS_MAX: usize = 1000;
-/// All shards of a namespace may sweep in one turn of a lane. They share that maximum, down to this.
+/// That number for a sweep that need not keep up with new rows.
+const SWEEP_ROWS: usize = 128;
+/// All shards of a namespace may sweep in one turn of a lane. They share those numbers, down to this.
 const SWEEP_ROWS_MIN: usize = 32;
+/// The rate at which a namespace works off a backlog.
+const ROWS_PER_MILLISECOND: usize = 25;
+
+/// The extent of one sweep, and its distance from the next one during a backlog.
+#[derive(Debug)]
+pub(super) struct SweepPlan {
+    /// The first index row.
+    from: Bytes,
+    rows: usize,
+    /// The part of `rows` that makes up for new rows.
+    pub(super) extra_rows: usize,
+    pub(super) pause: Duration,
+}
+
+impl SweepPlan {
+    /// Plans a sweep that leaves most of the lane to requests. It also makes up for the `added` rows
+    /// that clients have written during the backlog, so the index cannot outgrow the sweeps.
+    pub(super) fn new(from: Bytes, added: usize, shards: usize) -> Self {
+        let [rows, rows_max] =
+            [SWEEP_ROWS, SWEEP_ROWS_MAX].map(|all| SWEEP_ROWS_MIN.max(all / shards));
+        let (rows, extra_rows, millis) = match rows + added > rows_max && added >= rows {
+            true => (rows_max, added.min(rows_max), 1),
+            false => (rows + added, added, rows * shards / ROWS_PER_MILLISECOND),
+        };
+        Self {
+            from,
+            rows,
+            extra_rows,
+            pause: Duration::from_millis(millis as u64),
+        }
+    }
+}
 
 /// Deletes those of `keys` that are overdue, or as many as fit into an entry.
 pub(super) fn expire(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<(), Halt> {
@@ -36,23 +71,22 @@ pub(super) fn expire(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<(), Halt> 
     Ok(())
 }
 
-/// Deletes the first overdue rows at or after the index row `from`. Returns the index row at which
+/// Deletes the first overdue rows that `plan` covers. Returns the index row at which
 /// the next sweep starts, or `None` if the index is exhausted.
-pub(super) fn sweep(draft: &mut Draft<'_>, from: &Bytes) -> Result<Option<Bytes>, Halt> {
+pub(super) fn sweep(draft: &mut Draft<'_>, plan: &SweepPlan) -> Result<Option<Bytes>, Halt> {
     let range = KeyRange {
-        start: from.clone(),
+        start: plan.from.clone(),
         end: None,
     };
     let (mut due, mut next) = (Vec::new(), None);
     let (mut rows, mut keys_len) = (0, 0);
-    let rows_max = SWEEP_ROWS_MIN.max(SWEEP_ROWS_MAX / draft.environment.sharding.count() as usize);
     draft
         .view
         .visit(Table::Deadlines, &range, false, |row_key, found| {
             let deadline =
                 Deadline::of_row_key(row_key).ok_or_else(|| malformed(Table::Deadlines))?;
             keys_len += deadline.key.len();
-            let is_full = rows == rows_max || !has_room(draft, rows, keys_len);
+            let is_full = rows == plan.rows || !has_room(draft, rows, keys_len);
             if is_full || deadline.time > draft.environment.now {
                 next = Some(Bytes::copy_from_slice(row_key));
                 return Ok(ControlFlow::Break(()));

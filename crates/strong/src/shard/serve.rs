@@ -191,7 +191,7 @@ impl Server<'_> {
         let work = task.work.clone();
         let mut environment = self.turn.environment(false);
         environment.seed ^= task.ticket;
-        let sweep_from = self.turn.tenure.timers.sweep_from();
+        let sweep = self.turn.tenure.timers.plan_sweep(self.turn.sharding);
         let state = self
             .turn
             .state
@@ -201,7 +201,7 @@ impl Server<'_> {
             let mut view = state.view();
             view.meter = Some(&meter);
             // An error occurs again when the shard repeats the evaluation.
-            let _ = Draft::evaluate(&view, environment, |draft| work.load(draft, &sweep_from));
+            let _ = Draft::evaluate(&view, environment, |draft| work.load(draft, &sweep));
         });
         self.turn.out.push(Output::Run(job));
     }

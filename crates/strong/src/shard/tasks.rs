@@ -81,7 +81,11 @@ impl Work {
     }
 
     /// Reads the rows that the work needs.
-    pub(super) fn load(&self, draft: &mut Draft<'_>, sweep_from: &Bytes) -> Result<(), Halt> {
+    pub(super) fn load(
+        &self,
+        draft: &mut Draft<'_>,
+        sweep: &expiry::SweepPlan,
+    ) -> Result<(), Halt> {
         match self {
             Self::Transact(transaction)
             | Self::Part {
@@ -104,7 +108,7 @@ impl Work {
             Self::PinnedScan | Self::Queue(_) => Ok(()),
             Self::Lease { lease, .. } => draft.lease(*lease).map(drop),
             Self::EndLease(lease) => evaluate::revoke(draft, *lease).map(drop),
-            Self::Sweep => expiry::sweep(draft, sweep_from).map(drop),
+            Self::Sweep => expiry::sweep(draft, sweep).map(drop),
         }
     }
 }

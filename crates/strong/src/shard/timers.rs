@@ -10,8 +10,9 @@ use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_wire::Encoded;
 
+use super::expiry::SweepPlan;
 use crate::format::{Deadline, Effect, Effects, LeaseRow, Table, lease_of_key};
-use crate::model::{LeaseId, Now};
+use crate::model::{LeaseId, Now, Sharding};
 
 /// The minimum time between two sweeps without a backlog. It bounds the number of log entries.
 const SWEEP_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -32,6 +33,8 @@ pub(super) struct Timers {
     /// No row of the deadline index precedes this key. `None` if the index is empty.
     sweep_from: Option<Bytes>,
     sweep: Sweep,
+    /// During a backlog, the number of new index rows that no sweep has made up for.
+    added: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -59,7 +62,10 @@ impl Timers {
                 continue;
             };
             match (table, value) {
-                (Table::Deadlines, Some(_)) => self.sweep_by(now, key),
+                (Table::Deadlines, Some(_)) => {
+                    self.added = self.added.map(|added| added + 1);
+                    self.sweep_by(now, key);
+                }
                 (Table::Leases, Some(row)) => {
                     if let (Some(lease), Ok(row)) = (lease_of_key(key), LeaseRow::decode(row)) {
                         self.start_lease(now, lease, row.ttl_seconds);
@@ -133,15 +139,19 @@ impl Timers {
         is_due
     }
 
-    pub(super) fn sweep_from(&self) -> Bytes {
-        self.sweep_from.clone().unwrap_or_default()
+    pub(super) fn plan_sweep(&self, sharding: &Sharding) -> SweepPlan {
+        let from = self.sweep_from.clone().unwrap_or_default();
+        SweepPlan::new(from, self.added.unwrap_or(0), sharding.count() as usize)
     }
 
     /// Schedules the sweep that starts at the index row `next`.
-    pub(super) fn finish_sweep(&mut self, now: Now, next: Option<Bytes>) {
+    pub(super) fn finish_sweep(&mut self, now: Now, plan: &SweepPlan, next: Option<Bytes>) {
+        let added = self.added.take().unwrap_or(0);
         let wait = next.as_ref().map(|next| match wait_for(now, next) {
-            // Even a backlog yields to other work.
-            Duration::ZERO => Duration::from_millis(1),
+            Duration::ZERO => {
+                self.added = Some(added.saturating_sub(plan.extra_rows));
+                plan.pause.min(SWEEP_INTERVAL_MIN)
+            }
             wait => wait.max(SWEEP_INTERVAL_MIN),
         });
         self.sweep = wait.map_or(Sweep::Idle, |wait| Sweep::At(now.monotonic.after(wait)));

@@ -36,6 +36,10 @@ const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(10);
 const BACKLOGS_MAX: usize = 8;
 /// Entries share a row up to this size, in bytes. A read of one entry decodes its whole row.
 const ROW_LEN_MAX: usize = 32 << 10;
+/// After an entry above `BULK_ENTRY_LEN` that stores no new data, such as a sweep, the state is written
+/// once it has `BULK_STATE_LEN`. Few later writes replace such rows, and short writes wait for their batch.
+const BULK_ENTRY_LEN: usize = 1 << 10;
+const BULK_STATE_LEN: usize = 128 << 10;
 
 /// What the log of a copy is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -235,7 +239,13 @@ impl Storage {
         if entry.index > stored {
             // A snapshot for a new member can start only once the stored state includes the member.
             let is_urgent = self.applied.changed == entry.index
-                || self.shard.unwritten_len() >= settings.batch_len_max / 4;
+                || self.shard.unwritten_len() >= settings.batch_len_max / 4
+                || len > BULK_ENTRY_LEN
+                    && self.shard.unwritten_len() >= BULK_STATE_LEN
+                    && matches!(
+                        Command::of(&entry),
+                        Ok(Some(Command::Effects { grows: false, .. }))
+                    );
             self.state = match self.state {
                 _ if is_urgent => StateWrite::Due,
                 StateWrite::Unneeded => StateWrite::At(now.monotonic.after(settings.write_delay)),

@@ -74,13 +74,13 @@ impl Server<'_> {
     }
 
     pub(super) fn sweep(&mut self, run: Run) -> Result<(), Wait> {
-        let from = self.turn.tenure.timers.sweep_from();
-        let swept = self.evaluate(run, |draft| expiry::sweep(draft, &from))?;
+        let plan = self.turn.tenure.timers.plan_sweep(self.turn.sharding);
+        let swept = self.evaluate(run, |draft| expiry::sweep(draft, &plan))?;
         self.check_locks(run, &swept.locks)?;
         self.turn.accept(swept.changes);
         let (now, timers) = (self.turn.context.now, &mut self.turn.tenure.timers);
         match swept.result {
-            Ok(next) => timers.finish_sweep(now, next),
+            Ok(next) => timers.finish_sweep(now, &plan, next),
             Err(error) => {
                 tracing::warn!(%error, "cannot delete expired keys; trying again");
                 timers.retry_sweep(now);

@@ -40,14 +40,30 @@ fn sweep_deletes_each_key_at_its_latest_deadline() {
 }
 
 #[test]
-fn sweep_works_off_a_backlog() {
+fn sweep_works_off_a_backlog_at_a_limited_rate() {
     let mut shard = Replicas::new();
     shard
         .transact(all((0..2500).map(|n| expiring(&n.to_string(), 10))))
         .unwrap();
     shard.wait(60);
     shard.commit();
+    assert!((1000..2400).contains(&shard.follower.usage().keys));
+    shard.wait(100);
+    shard.commit();
     assert_eq!(shard.follower.usage(), Usage::default());
+}
+
+#[test]
+fn sweep_keeps_up_with_writes_above_that_rate() {
+    let mut shard = Replicas::new();
+    for step in 0..100 {
+        let puts = (0..100).map(|n| expiring(&format!("{step}-{n}"), 1));
+        shard.transact(all(puts)).unwrap();
+        shard.wait(1);
+        shard.commit();
+    }
+    // A pause of 50 ms leaves 5,000 keys behind. The limited rate alone would leave over 7,400.
+    assert!(shard.follower.usage().keys < 5500);
 }
 
 #[test]
