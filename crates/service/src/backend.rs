@@ -274,6 +274,9 @@ impl Backend {
             };
             let response = (strong.execute(namespace, request, durability, deadline)).await;
             permit.charge(|| response.as_ref().map_or(0, work::response_len));
+            if matches!(&response, Ok(client::Response::Verdict(verdict)) if verdict.is_long) {
+                permit.end_as_bulk();
+            }
             response
         }))
     }

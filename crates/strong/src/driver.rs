@@ -84,8 +84,8 @@ use writer::{BatchWriter, Progress};
 
 pub use id_map::{IdHasher, IdMap};
 pub use interface::{
-    ClientId, ClientRequest, Configuration, Effect, Input, Job, JobResult, NamespaceOptions,
-    Settings,
+    ClientId, ClientRequest, Configuration, Demotion, Effect, Input, Job, JobResult,
+    NamespaceOptions, Settings,
 };
 pub use lanes::{Lanes, lane_of};
 pub use waits::Awaited;
@@ -281,6 +281,7 @@ impl Driver {
                 self.on_write_progress(progress);
             }
             Input::JobDone(result) => self.hosted.job_done(result),
+            Input::JobDemoted(demotion) => self.hosted.job_demoted(&demotion),
             Input::Drain => self.lane.all.drain(),
         }
     }

@@ -78,6 +78,7 @@ pub(crate) struct ClassLoad {
 struct Submitted<'a> {
     scheduler: &'a Scheduler,
     ticket: Ticket,
+    class: Class,
     started_at: Option<Time>,
 }
 
@@ -241,6 +242,7 @@ impl Scheduler {
         let mut submitted = Box::new(Submitted {
             scheduler: self,
             ticket,
+            class: work.class(),
             started_at,
         });
         if let Some(turn) = turn {
@@ -326,6 +328,17 @@ impl Permit<'_> {
         if let Some(one) = &self.submitted {
             let len = len();
             one.scheduler.lock().machine.charge(one.ticket, len);
+        }
+    }
+
+    /// Ends a request that its replica has found to be bulk work. The namespace pays for a slice, and the
+    /// duration is not taken for the latency of a short request.
+    pub(crate) fn end_as_bulk(mut self) {
+        self.charge(|| Share::FULL.slice_len() as usize);
+        if let Some(one) = &mut self.submitted
+            && one.class == Class::Short
+        {
+            one.started_at = None;
         }
     }
 }

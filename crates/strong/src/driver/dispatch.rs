@@ -86,7 +86,7 @@ impl Driver {
     /// Passes a request to the local copy of `group`. Exactly one response follows.
     pub(super) fn serve(&mut self, group: GroupId, request: group::Request) {
         let id = request.id;
-        let is_backlogged = self.hosted.is_backlogged();
+        let is_backlogged = self.hosted.is_backlogged(&request.body);
         if (is_backlogged || self.hosted.has_stalled_job())
             && self
                 .hosted

@@ -11,22 +11,25 @@ use std::sync::Arc;
 
 use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions};
 use ringwood_protocol::Time;
+use ringwood_protocol::scheduling::Class;
 use ringwood_protocol::topology::{Command, GroupId};
 use ringwood_types::NodeId;
 
 use super::budget::Budget;
-use super::interface::{Configuration, Job, JobResult, Settings};
+use super::interface::{Configuration, Demotion, Job, JobResult, Settings};
 use super::lanes::Lane;
 use crate::commit;
 use crate::group::{self, DirectReads, Group, GroupMessage, Host};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::Store;
 use crate::model::{Error, Now};
-use crate::shard::{RequestId, ShardResponse};
+use crate::shard::{RequestId, ShardRequest, ShardResponse};
 
 /// The number of long jobs that a lane runs at once. It bounds their memory.
 const LONG_JOBS_MAX: usize = 2;
-/// A long job counts as hung after this many times [`Settings::stall`].
+/// A lane starts no bulk read while this many run at a low priority.
+const DEMOTED_JOBS_MAX: usize = 8;
+/// A long or demoted job counts as hung after this many times [`Settings::stall`].
 const LONG_JOB_STALLS: u32 = 30;
 
 /// The local groups of a lane.
@@ -69,6 +72,10 @@ pub(super) struct Hosted {
     /// Like `jobs` and `jobs_running`, for the long jobs. Their delays do not indicate a slow disk.
     long_jobs: VecDeque<Job>,
     long_jobs_running: VecDeque<Time>,
+    /// The start times of the jobs that have left `jobs_running` for a thread of low priority.
+    demoted_running: VecDeque<Time>,
+    /// The bulk reads that have left `jobs` to wait for those.
+    bulk_jobs: VecDeque<Job>,
 }
 
 #[derive(Debug)]
@@ -119,6 +126,8 @@ impl Hosted {
             jobs_running: VecDeque::new(),
             long_jobs: VecDeque::new(),
             long_jobs_running: VecDeque::new(),
+            demoted_running: VecDeque::new(),
+            bulk_jobs: VecDeque::new(),
             job_budget: lane.all.jobs.share(),
             lane,
         }
@@ -283,11 +292,18 @@ impl Hosted {
     }
 
     pub(super) fn has_running_jobs(&self) -> bool {
-        !self.jobs_running.is_empty() || !self.long_jobs_running.is_empty()
+        !self.jobs_running.is_empty()
+            || !self.long_jobs_running.is_empty()
+            || !self.demoted_running.is_empty()
     }
 
     /// Returns the jobs that may start.
     pub(super) fn take_jobs(&mut self) -> impl Iterator<Item = Job> {
+        if self.demoted_running.len() >= DEMOTED_JOBS_MAX {
+            let (mut bulk, others) = self.jobs.drain(..).partition(|one| one.job.is_bulk);
+            self.jobs = others;
+            self.bulk_jobs.append(&mut bulk);
+        }
         // The guaranteed part keeps a lane from waiting for jobs whose end would not wake it.
         let jobs_max = self.settings.jobs_max;
         let guaranteed = jobs_max.div_ceil(self.lane.all.count.get());
@@ -316,24 +332,45 @@ impl Hosted {
                 self.now.monotonic.since(since) >= stalls * self.settings.stall
             })
         };
-        (exceeds(&self.jobs_running, 2) || exceeds(&self.long_jobs_running, LONG_JOB_STALLS))
+        (exceeds(&self.jobs_running, 2)
+            || exceeds(&self.long_jobs_running, LONG_JOB_STALLS)
+            || exceeds(&self.demoted_running, LONG_JOB_STALLS))
             && !is_planted(Plant::HungReadsIgnored)
     }
 
-    /// Returns whether the disk is so slow that new requests would only lengthen the queue of jobs.
-    pub(super) fn is_backlogged(&self) -> bool {
-        let oldest = self.jobs.front();
-        oldest.is_some_and(|job| self.now.monotonic.since(job.since) >= self.settings.stall)
+    /// Returns whether `request` would only lengthen a queue of jobs that hardly moves.
+    pub(super) fn is_backlogged(&self, request: &ShardRequest) -> bool {
+        let is_late = |job: &Job| self.now.monotonic.since(job.since) >= self.settings.stall;
+        self.jobs.front().is_some_and(is_late)
+            || self.bulk_jobs.front().is_some_and(is_late) && is_bulk_read(request)
+    }
+
+    pub(super) fn job_demoted(&mut self, job: &Demotion) {
+        if !job.is_long
+            && let Ok(at) = self.jobs_running.binary_search(&job.started)
+        {
+            self.jobs_running.remove(at);
+            self.job_budget.publish(self.jobs_running.len());
+            self.demoted_running.push_back(job.started);
+        }
     }
 
     pub(super) fn job_done(&mut self, done: JobResult) {
         let running = match done.is_long {
             true => &mut self.long_jobs_running,
+            false if done.is_demoted => &mut self.demoted_running,
             false => &mut self.jobs_running,
         };
         if let Ok(at) = running.binary_search(&done.started) {
             running.remove(at);
             self.job_budget.publish(self.jobs_running.len());
+        }
+        // A resumed job ends here too, even if it is not demoted, and then resumes the next one.
+        if self.demoted_running.len() < DEMOTED_JOBS_MAX
+            && let Some(job) = self.bulk_jobs.pop_front()
+        {
+            let since = self.now.monotonic;
+            self.jobs.push_back(Job { since, ..job });
         }
         self.with(done.group, |one, now, out| {
             one.job_done(now, done.result, out)
@@ -410,7 +447,21 @@ impl Hosted {
                 true => &mut self.long_jobs,
                 false => &mut self.jobs,
             };
-            queue.push_back(Job { group, job, since });
+            queue.push_back(Job {
+                group,
+                job,
+                since,
+                is_demoted: false,
+            });
         }
+    }
+}
+
+const fn is_bulk_read(request: &ShardRequest) -> bool {
+    match request {
+        ShardRequest::Scan { scan, .. } | ShardRequest::ScanPinned { scan, .. } => {
+            scan.limit as usize > Class::SHORT_KEYS_MAX
+        }
+        other => matches!(other, ShardRequest::ReadPinned { .. }),
     }
 }

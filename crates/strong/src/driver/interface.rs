@@ -96,6 +96,8 @@ pub enum Input {
     Written(Result<(), ringwood_lsm::Error>),
     /// The job of an [`Effect::Run`] has ended.
     JobDone(JobResult),
+    /// A job runs at a low priority. This goes to its lane, before its result.
+    JobDemoted(Demotion),
     /// The node is about to stop, so other nodes should lead its groups.
     Drain,
 }
@@ -128,6 +130,14 @@ pub struct Job {
     pub(super) job: group::Job,
     /// When the job was queued, or when it started once it runs.
     pub(super) since: Time,
+    pub(super) is_demoted: bool,
+}
+
+/// The result of [`Job::demote`].
+#[derive(Debug)]
+pub struct Demotion {
+    pub(super) started: Time,
+    pub(super) is_long: bool,
 }
 
 /// The result of a [`Job`].
@@ -135,6 +145,7 @@ pub struct Job {
 pub struct JobResult {
     pub(super) group: GroupId,
     pub(super) result: group::JobResult,
+    pub(super) is_demoted: bool,
     pub(super) started: Time,
     pub(super) is_long: bool,
 }
@@ -155,12 +166,24 @@ impl Job {
         (self.job.is_bulk).then(|| Work::bulk(self.group.namespace).for_peer())
     }
 
+    /// Prepares the job for a thread of low priority, where its delay says nothing about the disk.
+    /// Returns `None` if short requests wait for the job, so that it must keep its priority.
+    #[must_use]
+    pub fn demote(&mut self) -> Option<Demotion> {
+        self.is_demoted = self.job.is_bulk && !self.job.excludes_writes;
+        self.is_demoted.then_some(Demotion {
+            started: self.since,
+            is_long: self.job.is_long,
+        })
+    }
+
     /// Performs the read.
     #[must_use]
     pub fn run(self) -> JobResult {
         JobResult {
             group: self.group,
             is_long: self.job.is_long,
+            is_demoted: self.is_demoted,
             result: self.job.run(),
             started: self.since,
         }

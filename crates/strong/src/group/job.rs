@@ -16,8 +16,10 @@ pub struct Job {
     replica: u64,
     /// Whether the job may take seconds, or wait for seconds, even on a healthy disk.
     pub(crate) is_long: bool,
-    /// Whether the job gives way to short requests. It must not hold back any.
+    /// Whether the job gives way to short requests.
     pub(crate) is_bulk: bool,
+    /// Whether the writes of the shard wait for the job.
+    pub(crate) excludes_writes: bool,
     read: Box<dyn FnOnce() -> Done + Send>,
 }
 
@@ -60,6 +62,7 @@ impl Job {
             replica,
             is_long: false,
             is_bulk: false,
+            excludes_writes: false,
             read,
         }
     }
@@ -75,7 +78,8 @@ impl Job {
         Self {
             replica,
             is_long: job.is_long(),
-            is_bulk: job.is_bulk() && !job.excludes_writes(),
+            is_bulk: job.is_bulk(),
+            excludes_writes: job.excludes_writes(),
             read: Box::new(|| Done::Shard(job.run())),
         }
     }

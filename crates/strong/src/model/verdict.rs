@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_wire::{encoded_fields, encoded_variants};
+use ringwood_wire::{Encoded, Reader, Writer, encoded_variants};
 
 use super::error::Error;
 use super::id::Revision;
@@ -20,14 +20,39 @@ pub struct Verdict {
     pub revision: Revision,
     /// Whether this is the recorded result of an earlier request with the same idempotency key.
     pub replayed: bool,
+    /// Whether the leader has found the transaction to be bulk work. The flag needs peer protocol 12, so
+    /// only a transaction that [may be large](super::Transaction::may_be_large) gets it. It is never stored.
+    pub is_long: bool,
 }
 
-encoded_fields!(Verdict {
-    failed,
-    results,
-    revision,
-    replayed
-});
+/// The flags in the last byte of the encoding.
+const REPLAYED: u8 = 1;
+const LONG: u8 = 2;
+
+impl Encoded for Verdict {
+    fn write(&self, to: &mut Writer) {
+        self.failed.write(to);
+        self.results.write(to);
+        self.revision.write(to);
+        to.u8(u8::from(self.replayed) * REPLAYED + u8::from(self.is_long) * LONG);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let (failed, results, revision) = (
+            Encoded::read(from)?,
+            Encoded::read(from)?,
+            Encoded::read(from)?,
+        );
+        let flags = from.u8().filter(|&flags| flags <= REPLAYED + LONG)?;
+        Some(Self {
+            failed,
+            results,
+            revision,
+            replayed: flags & REPLAYED != 0,
+            is_long: flags & LONG != 0,
+        })
+    }
+}
 
 impl Verdict {
     /// Returns whether all conditions held.

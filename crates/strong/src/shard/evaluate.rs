@@ -53,6 +53,7 @@ pub(super) fn transact(draft: &mut Draft<'_>, transaction: &Transaction) -> Resu
             false => draft.view.revision(),
         },
         replayed: false,
+        is_long: false,
     })
 }
 

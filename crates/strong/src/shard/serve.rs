@@ -225,6 +225,7 @@ impl Server<'_> {
             self.respond(run, Err(Error::IdempotencyKeyReused), Barrier::None);
             return Ok(());
         }
+        let is_long = self.turn.tenure.pacing.ready.is_some();
         let evaluated = match self.turn.tenure.pacing.ready.take() {
             Some(ready) => self.admit_ready(run, *ready)?,
             None => self.admit(run, |draft| evaluate::transact(draft, transaction))?,
@@ -246,10 +247,13 @@ impl Server<'_> {
             (result, changes) = (Err(error), Changes::default());
         }
         if environment.may_be_large
-            && staging::is_needed(&changes.effects, environment.entry_len_max)
             && let Ok(verdict) = &mut result
         {
-            return self.stage(run, std::mem::take(verdict), changes);
+            let is_staged = staging::is_needed(&changes.effects, environment.entry_len_max);
+            verdict.is_long = is_long || is_staged;
+            if is_staged {
+                return self.stage(run, std::mem::take(verdict), changes);
+            }
         }
         let has_failed = result.as_ref().is_ok_and(|verdict| !verdict.succeeded());
         let barrier = match self.turn.accept(changes) {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ringwood_strong::client::{Request, Response, WatchCursor, WatchRequest};
+use ringwood_strong::client::{Request, Response, ScanRequest, WatchCursor, WatchRequest};
 use ringwood_strong::driver::{Driver, Input};
-use ringwood_strong::model::{KeyRange, Operation, Transaction};
+use ringwood_strong::model::{Error, KeyRange, Operation, ReadMode, Scan, Transaction};
 
 use super::world::{Host, StrongWorld, get, put, value};
 use super::{all_rest, has_preferred_leaders, resting_shard};
@@ -32,6 +32,8 @@ fn large_write_is_evaluated_and_decoded_by_jobs_and_causes_no_election() {
     let id = world.start(leader, Request::Transact(large));
     // A read of this length would count as a hung disk.
     world.run_for(4300);
+    let job = &mut world.hosts[leader].held_jobs.as_mut().unwrap()[0];
+    assert!(job.bulk_work().is_some() && job.demote().is_none());
     assert_eq!(value(world.call(follower, get("7"))), None);
     assert!(!world.hosts[leader].drivers().any(Driver::has_stalled_disk));
     release_jobs(&mut world, leader);
@@ -43,6 +45,43 @@ fn large_write_is_evaluated_and_decoded_by_jobs_and_causes_no_election() {
     world.run_for(500);
     for status in world.hosts.iter().flat_map(Host::statuses) {
         assert_eq!((status.term, status.usage.keys), (before.term, 4201));
+    }
+}
+
+#[test]
+fn starved_scans_are_no_stalled_disk_and_hold_up_only_other_bulk_reads() {
+    let scan = |limit| {
+        Request::Scan(ScanRequest {
+            scan: Scan {
+                range: KeyRange::ALL,
+                reverse: false,
+                keys_only: false,
+                limit,
+                len_max: 1000,
+            },
+            mode: ReadMode::Leader,
+            cursor: None,
+            snapshot: false,
+        })
+    };
+    let mut world = StrongWorld::with_lanes(&[1], 1);
+    world.call(0, put("a", "1")).unwrap();
+    world.hosts[0].held_jobs = Some(Vec::new());
+    let scans = Vec::from_iter((0..40).map(|_| world.start(0, scan(1000))));
+    world.run_for(50);
+    let mut starved = world.hosts[0].held_jobs.take().unwrap();
+    for job in &mut starved {
+        world.input(0, Input::JobDemoted(job.demote().unwrap()));
+    }
+    world.run_for(4100);
+    world.call(0, scan(10)).unwrap();
+    assert!(!world.hosts[0].drivers().any(Driver::has_stalled_disk));
+    assert_eq!(world.call(0, scan(1000)), Err(Error::Overloaded));
+    for job in starved {
+        world.input(0, Input::JobDone(job.run()));
+    }
+    for id in scans {
+        world.finish(id).unwrap();
     }
 }
 

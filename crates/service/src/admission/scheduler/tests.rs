@@ -74,3 +74,18 @@ async fn wait_behind_stuck_work_ends_with_its_place_the_deadline_or_the_timer() 
     let _last = admit(TIMEOUT).await.unwrap();
     assert_eq!(began.elapsed().as_millis() / 10, 10);
 }
+
+#[tokio::test(start_paused = true)]
+async fn request_that_turns_out_to_be_bulk_is_not_late() {
+    let (scheduler, _timer) = under_pressure().await;
+    sleep(Duration::from_secs(2)).await;
+    let (long, short) = (
+        scheduler.slice(work(1, 1)).await,
+        scheduler.slice(work(1, 1)).await,
+    );
+    sleep(Duration::from_millis(500)).await;
+    long.end_as_bulk();
+    assert_eq!(scheduler.share(), Share::FULL);
+    drop(short);
+    assert!(scheduler.share() < Share::FULL);
+}

@@ -14,6 +14,7 @@ use ringwood_protocol::Time;
 use ringwood_strong::client::Outcome;
 use ringwood_strong::driver::{ClientId, Effect, IdMap, Input, Job, JobResult};
 use ringwood_strong::message::Frame;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 use tokio::task::{JoinError, JoinSet, spawn_blocking, yield_now};
@@ -25,7 +26,7 @@ use super::sampler::Sampler;
 use crate::admission::Scheduler;
 use crate::task::spawn_blocking_on;
 
-/// The longest wait of a bulk job for the scheduler. The driver takes a late job for a slow disk.
+/// The longest wait of a bulk job for the scheduler. The writes of its shard may wait too.
 const BULK_PATIENCE: Duration = Duration::from_millis(100);
 
 /// The reason why a driver has ended.
@@ -216,15 +217,24 @@ impl Task {
         }
     }
 
-    fn start_job(&mut self, job: Job) {
+    fn start_job(&mut self, mut job: Job) {
         let Some(work) = job.bulk_work() else {
             self.jobs.spawn_blocking(move || Ok(job.run()));
             return;
         };
         let scheduler = Arc::clone(&self.scheduler);
+        let threads = if let Some(runtime) = scheduler.bulk_runtime(work.namespace())
+            && let Some(demotion) = job.demote()
+        {
+            self.received
+                .push(Message::Input(Box::new(Input::JobDemoted(demotion))));
+            runtime.clone()
+        } else {
+            Handle::current()
+        };
         self.jobs.spawn(async move {
             let _permit = timeout(BULK_PATIENCE, scheduler.slice(work)).await;
-            spawn_blocking_on(&scheduler.threads_for(work), move || job.run()).await
+            spawn_blocking_on(&threads, move || job.run()).await
         });
     }
 

@@ -258,3 +258,19 @@ fn held_reads_pass_a_long_write_and_held_writes_count_as_backlog() {
     shard.release_job();
     assert_eq!((shard.responses.len(), shard.leader.held_len()), (22, 0));
 }
+
+#[test]
+fn verdict_reports_a_long_program_only_to_a_node_that_can_decode_the_flag() {
+    for (step_work, string_len_max, is_long) in
+        [(1, 1, true), (1, 0, false), (usize::MAX, 1, false)]
+    {
+        let mut shard = Replicas::new();
+        shard.context.step_work = step_work;
+        let mut program = Script::program(&["put a 0 1,put b 0 1,put c 0 1"]);
+        program.string_len_max = string_len_max;
+        let id = shard.begin([Operation::Run { program }]);
+        let verdict = shard.verdict_of(id).unwrap();
+        assert_eq!(verdict.is_long, is_long);
+        assert_eq!(Verdict::decode(&verdict.to_vec()), Ok(verdict));
+    }
+}
