@@ -40,7 +40,7 @@ mod reachability;
 mod relay;
 mod socket;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod version_floor;
 
 pub use client::Peers;

@@ -148,10 +148,20 @@ impl Peers {
     ///
     /// # Errors
     /// [`Failure`], which tells whether the node may have received the request.
-    pub async fn call<Q: RpcRequest>(
+    pub fn call<Q: RpcRequest>(
         &self,
         to: NodeId,
         question: &Q,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Q::Answer, Failure>> {
+        self.call_encoded::<Q>(to, question.to_vec(), deadline)
+    }
+
+    /// Like [`Self::call`], for a caller that frees the request before it waits.
+    pub(crate) async fn call_encoded<Q: RpcRequest>(
+        &self,
+        to: NodeId,
+        payload: Vec<u8>,
         deadline: Instant,
     ) -> Result<Q::Answer, Failure> {
         const {
@@ -161,7 +171,7 @@ impl Peers {
             )
         }
         let node = self.node(to).ok_or(Failure::Unreachable)?;
-        let (began, payload) = (Instant::now(), question.to_vec());
+        let began = Instant::now();
         let answer = match node.detour(Q::KIND) {
             None => node.link(Q::KIND).call(Q::KIND, payload, deadline).await,
             // The box keeps the futures of direct requests small.
@@ -183,6 +193,12 @@ impl Peers {
     pub fn supports(&self, node: NodeId, kind: Kind) -> bool {
         let node = self.node(node);
         node.is_some_and(|node| kind.is_known_in(node.link(kind).version()))
+    }
+
+    /// Returns whether the link for this kind of message is reconnecting or silent.
+    pub(crate) fn is_down(&self, node: NodeId, kind: Kind) -> bool {
+        self.node(node)
+            .is_none_or(|node| node.link(kind).reachability.is_down())
     }
 
     /// Sends a one-way message without waiting. The message is silently dropped if there is no

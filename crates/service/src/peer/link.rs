@@ -310,7 +310,8 @@ async fn send(
             let Outgoing { head, payload, .. } = &one;
             // INVARIANT peers-1: a request counts as sent from here, unless its caller has left.
             if head.request == 0 || calls.mark_sent(head.request) {
-                if payload.len() < UNCOPIED_LEN || !outgoing.is_empty() {
+                if payload.len() < UNCOPIED_LEN || payload.len() < WRITE_LEN && !outgoing.is_empty()
+                {
                     head.write(payload, &mut bytes);
                 } else if let Err(why) =
                     connection::write_with_frame(write, &mut bytes, head, payload).await

@@ -28,9 +28,9 @@ mod messages;
 mod tls;
 mod unauthenticated;
 
-const SERVER: NodeId = NodeId::new(2);
+pub(crate) const SERVER: NodeId = NodeId::new(2);
 
-fn config(node: u64, cluster: u128, secret: Option<&[u8]>) -> PeerConfig {
+pub(crate) fn config(node: u64, cluster: u128, secret: Option<&[u8]>) -> PeerConfig {
     let identity = Identity {
         cluster: Some(ClusterId::new(cluster)),
         node: Some(NodeId::new(node)),
@@ -111,7 +111,7 @@ async fn listen(address: &str, handler: &Arc<impl RpcHandler>) -> (SocketAddr, J
     (address, serving)
 }
 
-fn peers_of(config: PeerConfig, address: SocketAddr) -> Arc<Peers> {
+pub(crate) fn peers_of(config: PeerConfig, address: SocketAddr) -> Arc<Peers> {
     let peers = Peers::new(config);
     peers.set_address(SERVER, &address.to_string());
     Arc::new(peers)

@@ -27,7 +27,7 @@ use ringwood_node::{
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
-use ringwood_wire::Kind;
+use ringwood_wire::{Encoded, Kind};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
@@ -140,7 +140,7 @@ impl ReplicationDriver {
 
     /// Sends a replica request to another node, outside a batch, and waits for the reply until `until`.
     pub async fn ask(&self, to: NodeId, request: &PeerRequest, until: Instant) -> PeerReply {
-        (self.ask_for(self.next_coordinator(), to, request, until)).await
+        (self.ask_for(self.next_coordinator(), to, request.clone(), until)).await
     }
 
     /// Executes a replica request of this node.
@@ -154,19 +154,11 @@ impl ReplicationDriver {
         &self,
         coordinator: u64,
         to: NodeId,
-        request: &PeerRequest,
+        request: PeerRequest,
         until: Instant,
     ) -> PeerReply {
         let answer = match self.peers.get() {
-            Some(peers) if peers.supports(to, Kind::TimedReplica) => {
-                let remaining = until.saturating_duration_since(Instant::now());
-                let timed = TimedRequest {
-                    terms: RequestTerms::new(remaining, coordinator),
-                    request: Cow::Borrowed(request),
-                };
-                call_timed(peers, to, timed, until).await
-            }
-            Some(peers) => peers.call(to, request, until).await,
+            Some(peers) => call_alone(peers, coordinator, to, request, until).await,
             None => Err(Failure::Unreachable),
         };
         answer.map_or_else(PeerReply::Failed, |answer| {
@@ -292,20 +284,75 @@ impl ReplicationDriver {
 }
 
 /// Sends a request on the link of its class, so that bulk bytes delay no short request.
-async fn call_timed(
+///
+/// The wait can outlast the coordinator and its reservation of memory. Only the encoded request is
+/// therefore kept, which counts towards the queue of the link.
+async fn call_alone(
     peers: &Peers,
+    coordinator: u64,
     to: NodeId,
-    mut timed: TimedRequest<'_>,
+    request: PeerRequest,
     until: Instant,
 ) -> Result<ReplyEnvelope, Failure> {
-    if timed.request.bulk_work().is_some() && peers.version_floor().guarantees(Kind::BulkReplica) {
-        let bulk = BulkRequest(timed);
-        match peers.call(to, &bulk, until).await {
-            // INVARIANT peers-1: the request was not executed. The other link may have reconnected
-            // earlier after a restart of the peer.
-            Err(Failure::Unreachable | Failure::Refused) => timed = bulk.0,
-            answer => return answer,
+    // After a restart of the peer, the request link may reconnect first.
+    let is_bulk = request.bulk_work().is_some()
+        && peers.version_floor().guarantees(Kind::BulkReplica)
+        && (!peers.is_down(to, Kind::BulkReplica) || peers.is_down(to, Kind::TimedReplica));
+    if !is_bulk && !peers.supports(to, Kind::TimedReplica) {
+        let payload = request.to_vec();
+        drop(request);
+        return peers.call_encoded::<PeerRequest>(to, payload, until).await;
+    }
+    let terms = RequestTerms::new(until.saturating_duration_since(Instant::now()), coordinator);
+    let payload = TimedRequest {
+        terms,
+        request: Cow::Owned(request),
+    }
+    .to_vec();
+    match is_bulk {
+        true => {
+            peers
+                .call_encoded::<BulkRequest<'_>>(to, payload, until)
+                .await
+        }
+        false => {
+            peers
+                .call_encoded::<TimedRequest<'_>>(to, payload, until)
+                .await
         }
     }
-    peers.call(to, &timed, until).await
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use futures_util::FutureExt;
+    use ringwood_node::{KeyRequest, ReplicaRequest};
+    use ringwood_types::{Epoch, NamespaceId};
+
+    use super::*;
+    use crate::peer::tests::{SERVER, config, peers_of};
+
+    #[tokio::test]
+    async fn request_to_a_frozen_peer_releases_its_value_while_it_waits() {
+        let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let peers = peers_of(config(1, 7, None), frozen.local_addr().unwrap());
+        for version in [1, 11] {
+            peers.version_floor().raise(version);
+            let value = Bytes::from(vec![0; 1 << 20]);
+            let request = PeerRequest::Key(KeyRequest {
+                epoch: Epoch::new(1),
+                namespace: NamespaceId::new(1),
+                key: "k".into(),
+                request: ReplicaRequest::Store {
+                    record: value.clone(),
+                    deadline: None,
+                },
+            });
+            let until = Instant::now() + Duration::from_secs(600);
+            let mut call = Box::pin(call_alone(&peers, 0, SERVER, request, until));
+            assert!(call.as_mut().now_or_never().is_none());
+            assert!(value.is_unique());
+        }
+    }
 }

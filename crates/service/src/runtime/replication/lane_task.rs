@@ -150,7 +150,7 @@ impl LaneIo<()> for Io<'_> {
         // The request or its response may be large, so another task encodes and decodes them.
         let task =
             tokio::spawn(
-                async move { (driver.ask_for(call.coordinator(), to, &request, until)).await },
+                async move { (driver.ask_for(call.coordinator(), to, request, until)).await },
             );
         self.calls.push(Box::pin(async move {
             let reply = task.await.unwrap_or(PeerReply::Failed(Failure::NoResponse));
