@@ -32,7 +32,7 @@ pub(crate) struct Share {
 }
 
 impl WorkingMemory {
-    const fn new(capacity: usize) -> Self {
+    pub(crate) const fn new(capacity: usize) -> Self {
         Self {
             capacity: AtomicUsize::new(capacity),
             used: AtomicUsize::new(0),
@@ -44,7 +44,7 @@ impl WorkingMemory {
         self.capacity.store(capacity, Relaxed);
     }
 
-    const fn share(&'static self) -> Share {
+    pub(crate) const fn share(&'static self) -> Share {
         Share {
             memory: self,
             len: AtomicUsize::new(0),
@@ -86,7 +86,7 @@ impl Share {
         let len_max = capacity.saturating_sub(self.held_elsewhere);
         if len > len_max {
             return Err(Error::invalid(format!(
-                "the command would read more than {} MiB; work on smaller parts of the data, or \
+                "the command would need more than {} MiB; work on smaller parts of the data, or \
                  raise limits.command_bytes",
                 capacity >> 20
             )));

@@ -18,6 +18,22 @@ struct TreeBuilder {
 }
 
 impl<R: Rows> Collection<R> {
+    /// Estimates the memory to [fill](Self::fill) and save this collection, in bytes: that of the rows,
+    /// and that of the elements, their sorted indexes and the leaves.
+    pub(crate) fn fill_memory(&self, elements: &[Element]) -> (usize, usize) {
+        const ENTRY_OVERHEAD: usize = 16;
+        const INDEXES_LEN: usize = 56;
+        let trees = 1 + usize::from(self.shape == Shape::SortedSet);
+        let lens = elements
+            .iter()
+            .map(|one| ENTRY_OVERHEAD + one.member.len() + one.value.len());
+        let rows_len = trees * lens.sum::<usize>();
+        (
+            rows_len,
+            rows_len + size_of_val(elements) + INDEXES_LEN * elements.len(),
+        )
+    }
+
     /// Has the effect of [adding](Self::add) each of `elements` to this collection, which is empty.
     pub(crate) fn fill(&mut self, elements: &[Element]) -> Result<(), R::Error> {
         let (mut members, mut scores) = (TreeBuilder::default(), TreeBuilder::default());
@@ -38,6 +54,9 @@ impl<R: Rows> Collection<R> {
             });
         }
         let mut by_score = Vec::new();
+        if self.shape == Shape::SortedSet {
+            by_score.reserve_exact(sorted.len());
+        }
         for (
             hash,
             Element {

@@ -64,7 +64,7 @@ pub(super) fn of_sets(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     for key in keys {
         combination.inputs.push((db.open(key, Shape::Set)?, 1.0));
     }
-    let mut elements = combination.evaluate()?;
+    let mut elements = combination.evaluate(db)?;
     match spec.id {
         Id::SInterCard => Ok(Reply::count(elements.len())),
         _ if spec.writes() => db.replace(&args[1], Shape::Set, elements),
@@ -99,7 +99,7 @@ pub(super) fn of_sorted_sets(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcom
         combination.inputs.push((db.open(key, shape)?, 1.0));
     }
     combination.parse(spec, options)?;
-    let mut elements = combination.evaluate()?;
+    let mut elements = combination.evaluate(db)?;
     match spec.id {
         Id::ZInterCard => Ok(Reply::count(elements.len())),
         _ if spec.writes() => db.replace(&args[1], Shape::SortedSet, elements),
@@ -161,22 +161,26 @@ impl Combination<'_> {
     }
 
     /// Returns the resulting elements, in any order.
-    fn evaluate(&mut self) -> Outcome<Vec<Element>> {
+    fn evaluate(&mut self, db: &Db<'_>) -> Outcome<Vec<Element>> {
         if self.operator != Operator::Difference {
             // An intersection then costs as much as its smallest input.
             self.inputs.sort_by_key(|(input, _)| input.len());
         }
         match self.operator {
-            Operator::Union => self.unite(),
+            Operator::Union => self.unite(db),
             Operator::Intersection | Operator::Difference => self.filter_first(),
         }
     }
 
-    fn unite(&mut self) -> Outcome<Vec<Element>> {
-        let mut all: Vec<((u32, Bytes), f64)> = Vec::new();
+    fn unite(&mut self, db: &Db<'_>) -> Outcome<Vec<Element>> {
+        type Hashed = ((u32, Bytes), f64);
+        let mut all: Vec<Hashed> = Vec::new();
         for (input, weight) in &mut self.inputs {
             let shape = input.shape();
-            all.extend(input.all_by_hash()?.into_iter().map(|element| {
+            let elements = input.all_by_hash()?;
+            // Growing and sorting the list each need a second copy of it.
+            db.reserve_scratch(2 * size_of::<Hashed>() * (all.len() + elements.len()))?;
+            all.extend(elements.into_iter().map(|element| {
                 let score = or_zero(weighted(shape, &element, *weight));
                 ((member_hash(&element.member), element.member), score)
             }));

@@ -57,6 +57,8 @@ pub(super) struct Db<'a> {
     pub(super) memory: Share,
     /// The bytes of `memory` that belong to the running script.
     script_len: Cell<usize>,
+    /// The bytes of `memory` that belong to the rows of new collections.
+    built_len: Cell<usize>,
     script_nanos: Cell<usize>,
     pub(super) sources: RefCell<Sources>,
     unreported_work: Cell<usize>,
@@ -118,6 +120,7 @@ impl<'a> Db<'a> {
             used: Cell::new(0),
             memory: Share::default(),
             script_len: Cell::new(0),
+            built_len: Cell::new(0),
             script_nanos: Cell::new(0),
             sources: RefCell::default(),
             unreported_work: Cell::new(0),
@@ -154,8 +157,15 @@ impl<'a> Db<'a> {
         }
         self.used.set(used);
         self.spend(bytes)?;
+        self.reserve_scratch(0)
+    }
+
+    /// Reserves `len` bytes that the command frees again, beside the memory that the program keeps.
+    #[inline]
+    pub(super) fn reserve_scratch(&self, len: usize) -> Outcome<()> {
+        let kept = self.used.get() + self.script_len.get() + self.built_len.get();
         self.memory
-            .cover(used + self.script_len.get())
+            .cover(kept.saturating_add(len))
             .map_err(|error| Failure::Halt(error.into()))
     }
 
@@ -175,7 +185,9 @@ impl<'a> Db<'a> {
 
     /// Reserves up to `wanted` bytes for a script that is about to run, and returns their number.
     pub(super) fn reserve_for_script(&self, wanted: usize) -> Result<usize, Error> {
-        let len = self.memory.cover_script(self.used.get(), wanted)?;
+        let len = self
+            .memory
+            .cover_script(self.used.get() + self.built_len.get(), wanted)?;
         self.script_len.set(if len > FREE_LEN { len } else { 0 });
         Ok(len)
     }
@@ -305,7 +317,11 @@ impl<'a> Db<'a> {
             .map(|one| one.member.len().max(one.value.len()));
         self.check_len(lens.max().unwrap_or(0) as u64)?;
         self.spend(elements.len().saturating_mul(ROW_WORK))?;
+        let (rows_len, scratch_len) = collection.fill_memory(&elements);
+        self.built_len.set(self.built_len.get() + rows_len);
+        self.reserve_scratch(scratch_len)?;
         collection.fill(&elements)?;
+        drop(elements);
         collection.commit().and(Ok(Reply::count(collection.len())))
     }
 

@@ -270,3 +270,25 @@ fn command_whose_reply_exceeds_the_room_has_no_effect() {
     let replies = within(&commands[1..], Batch::Pipeline, needed as usize);
     assert!(replies.unwrap()[0].starts_with(b"$1000"));
 }
+
+#[test]
+fn union_reserves_the_memory_of_its_result() {
+    use crate::working_memory::{FREE_LEN, WorkingMemory};
+    static MEMORY: WorkingMemory = WorkingMemory::new(FREE_LEN);
+    let mut store = MemoryStore::new(1);
+    let members = Vec::from_iter((0..1500).map(|n| format!("1 {n:0800}")));
+    check(
+        &mut store,
+        &[(&format!("zadd a {}", members.join(" ")), ":1500")],
+    );
+    let mut within_memory = |line| {
+        let mut db = Db::new(&mut store);
+        db.memory = MEMORY.share();
+        attempt(&db, parse(line).args(), 0, usize::MAX).map(drop)
+    };
+    within_memory("zunion 1 a").unwrap();
+    let refusal = within_memory("zunionstore d 1 a").unwrap_err();
+    assert!(format!("{refusal:?}").contains("limits.command_bytes"));
+    MEMORY.set_capacity(2 * FREE_LEN);
+    within_memory("zunionstore d 1 a").unwrap();
+}

@@ -16,6 +16,8 @@ const MEDIUM: usize = 200_000;
 /// The number of values in the eventual namespace, which fill the block cache, and in the strong one.
 const VALUES: usize = 100;
 const STRONG_VALUES: usize = 10;
+/// A union of this many members takes most of the memory for commands.
+const UNION_MEMBERS: usize = 100_000;
 
 /// Bytes that do not compress.
 static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
@@ -89,6 +91,8 @@ pub(super) fn all() -> Vec<Load> {
         load(Redis, "puts", Prompt, 200, 0, |n| redis(&format!("SET {n}"), &NOISE[..MB])),
         load(Redis, "idle", Idle, 40, 0, |n| redis(&format!("SET {n}"), &NOISE[..MEDIUM])),
         load(Redis, "blocked", Prompt, 1000, 0, |n| redis(&format!("BLPOP queue{n}"), b"1")),
+        load(Redis, "unions", Prompt, 4, 0, |n| redis(&format!("ZUNIONSTORE union{n} 2 z0"), b"z1")),
+        load(Redis, "puts beside a frozen peer", FrozenPeer, 200, 0, |n| redis(&format!("SET {n}"), &NOISE[..MB])),
         load(Http, "puts beside a frozen peer", FrozenPeer, 200, 0, |n| put(n, MB)),
     ]
 }
@@ -104,18 +108,25 @@ pub(super) fn store_data(url: &str, redis_address: SocketAddr) -> Result<()> {
         retry(&|| store(url, &path, MB))?;
     }
     retry(&|| store(url, "/kv/large", 4 * MB))?;
-    let push = || {
-        let (mut client, push) = (
-            Client::connect(redis_address, false)?,
-            redis("RPUSH list", &NOISE[..MB / 10]),
-        );
-        ensure!(
-            client.call(Protocol::Redis, &push, 0, false)?,
-            "RPUSH was refused"
-        );
-        Ok(())
+    let send = |request: Request| {
+        retry(&|| {
+            let mut client = Client::connect(redis_address, false)?;
+            ensure!(
+                client.call(Protocol::Redis, &request, 0, false)?,
+                "{:.10} was refused",
+                request.target
+            );
+            Ok(())
+        })
     };
-    (0..100).try_for_each(|_| retry(&push))
+    for part in 0..UNION_MEMBERS / 1000 {
+        let members = Vec::from_iter((0..1000).map(|n| format!("{n} member:{part:04}{n:04}")));
+        send(redis(
+            &format!("ZADD z{} {} 0", part % 2, members.join(" ")),
+            b"common",
+        ))?;
+    }
+    (0..100).try_for_each(|_| send(redis("RPUSH list", &NOISE[..MB / 10])))
 }
 
 /// Changes the key that the watchers watch.
