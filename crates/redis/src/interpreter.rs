@@ -27,6 +27,7 @@ mod notify;
 mod numbers;
 mod ranges;
 mod scripts;
+mod series;
 mod sets;
 mod sort;
 mod sorted_sets;
@@ -67,12 +68,25 @@ impl Interpreter for Redis {
         db.outbox.reports_events.set(code.reports_events);
         let mut buffer = BytesMut::new();
         let (mut output, mut used) = (Vec::with_capacity(code.commands.len()), 0);
+        // The replies of the current series that are not encoded yet, and the end of that series.
+        let (mut ready, mut series_end) = (Vec::new().into_iter(), 0);
         for (at, args) in code.commands.iter().enumerate() {
-            let may_stop = code.batch == Batch::Pipeline && at > 0;
+            let may_stop = code.batch == Batch::Pipeline && at > 0 && ready.as_slice().is_empty();
             if may_stop && (db.is_spent() || overtakes_waiters(&db, args)) {
                 break;
             }
-            let reply = match attempt(&db, args, used, code.room) {
+            if at >= series_end
+                && let len @ 2.. = series::len(&code.commands[at..])
+                && !is_bound(args)
+            {
+                series_end = at + len;
+                let room = code.room.saturating_sub(used);
+                ready = series::run(&db, &code.commands[at..series_end], room)?.into_iter();
+            }
+            let reply = match ready
+                .next()
+                .map_or_else(|| attempt(&db, args, used, code.room), Ok)
+            {
                 // The command gets a program of its own, so that it cannot fail the earlier ones.
                 // INVARIANT script-2: the writes of a script have not been undone.
                 Err(Halt::Failed(_)) if may_stop && !is_bound(args) => break,

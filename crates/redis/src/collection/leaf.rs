@@ -210,11 +210,14 @@ pub(super) fn read_key<'a>(from: &mut Reader<'a>) -> Option<&'a [u8]> {
     from.take(usize::try_from(len).ok()?)
 }
 
-/// Reads a varint. Nearly all have one byte, and need no call.
+/// Reads a varint. Nearly all have one or two bytes, and need no call.
 #[inline]
 pub(super) fn read_number(from: &mut Reader<'_>) -> Option<u64> {
-    match from.0.first() {
-        Some(..0x80) => from.u8().map(u64::from),
+    match *from.0 {
+        [0..0x80, ..] => from.u8().map(u64::from),
+        [low, high @ 1..0x80, ..] => from
+            .take(2)
+            .map(|_| u64::from(low & 0x7f) + 0x80 * u64::from(high)),
         _ => from.varint(),
     }
 }

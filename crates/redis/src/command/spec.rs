@@ -117,6 +117,18 @@ pub enum Group {
 }
 
 impl Spec {
+    /// Returns whether the command adds to the collection in its first argument, and has a short reply.
+    /// Several such commands cost less if they run together.
+    #[must_use]
+    #[inline]
+    pub const fn adds_elements(&self) -> bool {
+        use Id::{HMSet, HSet, LPush, RPush, SAdd, XAdd, ZAdd, ZIncrBy};
+        matches!(
+            self.id,
+            HMSet | HSet | LPush | RPush | SAdd | XAdd | ZAdd | ZIncrBy
+        )
+    }
+
     /// Returns whether the command subscribes or unsubscribes.
     #[must_use]
     pub fn changes_subscriptions(&self) -> bool {

@@ -1,6 +1,7 @@
 //! [`Db`]: the store of a shard, in the terms of Redis: typed keys, strings and collections.
 
 mod string;
+mod target;
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell, RefMut};
@@ -13,6 +14,7 @@ use ringwood_strong::program::{self, Halt, ROW_WORK, Store};
 use ringwood_wire::{Encoded, Reader};
 
 pub(super) use self::string::OpenString;
+pub(super) use self::target::Target;
 use super::numbers::index;
 use crate::collection::{Collection, Damaged, Element, Rows, Shape};
 use crate::command::End;

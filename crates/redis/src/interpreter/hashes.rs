@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::db::{Db, Outcome, fail};
+use super::db::{Db, Outcome, Target, fail};
 use super::{members, numbers};
 use crate::collection::{Element, Shape};
 use crate::command::{Id, Spec, args};
@@ -29,7 +29,9 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
             Ok(Reply::Map(pairs.collect()))
         }
         Id::HSetNx if value()?.is_some() => Ok(false.into()),
-        Id::HSet | Id::HMSet | Id::HSetNx => set(db, spec, &args[1], &args[2..]),
+        Id::HSet | Id::HMSet | Id::HSetNx => {
+            db.add_to(&args[1], |hash| set(hash, spec, &args[2..]))
+        }
         Id::HIncrBy => increment(db, args),
         Id::HIncrByFloat => increment_float(db, args),
         Id::HDel => members::remove(db, Shape::Hash, args),
@@ -39,14 +41,14 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     }
 }
 
-fn set(db: &Db<'_>, spec: &Spec, key: &Bytes, pairs: &[Bytes]) -> Outcome {
+pub(super) fn set(target: &mut Target<'_, '_>, spec: &Spec, pairs: &[Bytes]) -> Outcome {
     let (pairs, []) = pairs.as_chunks() else {
         return Err(spec.arity_error().into());
     };
     let fields = (pairs.iter()).map(|[name, value]| Element::field(name.clone(), value.clone()));
-    let mut hash = db.open(key, Shape::Hash)?;
+    let mut hash = target.take(Shape::Hash)?;
     let added = hash.extend(fields)?;
-    hash.commit()?;
+    target.keep(hash, true);
     Ok(if spec.id == Id::HMSet {
         Reply::OK
     } else {

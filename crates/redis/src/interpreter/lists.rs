@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::db::{Db, Open, Outcome, fail};
+use super::db::{Db, Open, Outcome, Target, fail};
 use super::members;
 use super::numbers::{position, ranks};
 use crate::collection::Shape;
@@ -15,8 +15,9 @@ use crate::resp::Reply;
 pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     match spec.id {
         Id::LLen => Ok(Reply::count(db.open(&args[1], Shape::List)?.len())),
-        Id::LPush | Id::LPushX => push(db, args, End::First, spec.id == Id::LPush),
-        Id::RPush | Id::RPushX => push(db, args, End::Last, spec.id == Id::RPush),
+        Id::LPush | Id::LPushX | Id::RPush | Id::RPushX => {
+            db.add_to(&args[1], |list| push(list, spec, &args[2..]))
+        }
         Id::LPop | Id::RPop if args.len() > 3 => Err(spec.arity_error().into()),
         Id::LPop => pop(db, args, End::First),
         Id::RPop => pop(db, args, End::Last),
@@ -49,17 +50,22 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     }
 }
 
-fn push(db: &Db<'_>, args: &[Bytes], end: End, creates: bool) -> Outcome {
-    let mut list = db.open(&args[1], Shape::List)?;
-    if creates || !list.is_empty() {
-        for element in &args[2..] {
-            db.check_len(element.len() as u64)?;
-            let index = if end == End::First { 0 } else { list.len() };
-            list.put_at(index, element.clone(), false)?;
-        }
-        list.commit()?;
+pub(super) fn push(target: &mut Target<'_, '_>, spec: &Spec, elements: &[Bytes]) -> Outcome {
+    let mut list = target.take(Shape::List)?;
+    if matches!(spec.id, Id::LPushX | Id::RPushX) && list.is_empty() {
+        return Ok(Reply::Integer(0));
     }
-    Ok(Reply::count(list.len()))
+    for element in elements {
+        target.db.check_len(element.len() as u64)?;
+        let index = match spec.id {
+            Id::LPush | Id::LPushX => 0,
+            _ => list.len(),
+        };
+        list.put_at(index, element.clone(), false)?;
+    }
+    let len = list.len();
+    target.keep(list, true);
+    Ok(Reply::count(len))
 }
 
 fn pop(db: &Db<'_>, args: &[Bytes], end: End) -> Outcome {

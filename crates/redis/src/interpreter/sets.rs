@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::db::{Db, Outcome};
+use super::db::{Db, Outcome, Target};
 use super::{algebra, members};
 use crate::collection::{Element, Shape};
 use crate::command::args::{self, SYNTAX};
@@ -12,11 +12,7 @@ use crate::resp::Reply;
 pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     let open = || db.open(&args[1], Shape::Set);
     match spec.id {
-        Id::SAdd => {
-            let mut set = open()?;
-            let added = set.extend(args[2..].iter().cloned().map(Element::new))?;
-            set.commit_if(added > 0).and(Ok(Reply::count(added)))
-        }
+        Id::SAdd => db.add_to(&args[1], |set| add(set, &args[2..])),
         Id::SCard => Ok(Reply::count(open()?.len())),
         Id::SIsMember => Ok(open()?.get(&args[2])?.is_some().into()),
         Id::SMIsMember => {
@@ -32,6 +28,13 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         Id::SRandMember => members::random(db, Shape::Set, args),
         _ => algebra::of_sets(db, spec, args),
     }
+}
+
+pub(super) fn add(target: &mut Target<'_, '_>, members: &[Bytes]) -> Outcome {
+    let mut set = target.take(Shape::Set)?;
+    let added = set.extend(members.iter().cloned().map(Element::new))?;
+    target.keep(set, added > 0);
+    Ok(Reply::count(added))
 }
 
 fn transfer(db: &Db<'_>, from: &Bytes, to: &Bytes, member: &Bytes) -> Outcome {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::db::{Db, Outcome, fail};
+use super::db::{Db, Outcome, Target, fail};
 use super::{algebra, members, ranges};
 use crate::collection::{Element, Shape};
 use crate::command::args::{self, Keyword, SYNTAX};
@@ -25,7 +25,7 @@ struct AddOptions {
 pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     let score = |element: Option<Element>| element.map(|element| Reply::Double(element.score));
     match spec.id {
-        Id::ZAdd | Id::ZIncrBy => add(db, &args[1], &args[2..], spec.id == Id::ZIncrBy),
+        Id::ZAdd | Id::ZIncrBy => db.add_to(&args[1], |set| add(set, spec, &args[2..])),
         Id::ZCard => Ok(Reply::count(db.open(&args[1], SHAPE)?.len())),
         Id::ZScore => Ok(score(db.open(&args[1], SHAPE)?.get(&args[2])?).into()),
         Id::ZMScore => {
@@ -105,9 +105,9 @@ impl AddOptions {
     }
 }
 
-fn add(db: &Db<'_>, key: &Bytes, rest: &[Bytes], incr: bool) -> Outcome {
-    let (options, elements) = AddOptions::parse(rest, incr)?;
-    let mut set = db.open(key, SHAPE)?;
+pub(super) fn add(target: &mut Target<'_, '_>, spec: &Spec, rest: &[Bytes]) -> Outcome {
+    let (options, elements) = AddOptions::parse(rest, spec.id == Id::ZIncrBy)?;
+    let mut set = target.take(SHAPE)?;
     let (mut added, mut changed, mut accepted) = (0, 0, None);
     for mut element in elements {
         let old = set.get(&element.member)?.map(|old| old.score);
@@ -135,7 +135,7 @@ fn add(db: &Db<'_>, key: &Bytes, rest: &[Bytes], incr: bool) -> Outcome {
             changed += 1;
         }
     }
-    set.commit_if(changed > 0)?;
+    target.keep(set, changed > 0);
     Ok(match options.incr {
         true => accepted.into(),
         false => Reply::count(if options.ch { changed } else { added }),

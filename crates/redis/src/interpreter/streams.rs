@@ -25,6 +25,7 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 use ringwood_strong::program::ROW_WORK;
 
+pub(super) use self::entries::add;
 use super::db::{Db, KeyRows, Outcome, fail};
 use crate::collection::stream::{Entry, Record, Stream, StreamId};
 use crate::collection::{Damaged, Shape};
@@ -38,7 +39,7 @@ const RECORD_WORK: usize = 2 * ROW_WORK;
 
 pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     match spec.id {
-        Id::XAdd => entries::add(db, spec, args),
+        Id::XAdd => db.add_to(&args[1], |stream| add(stream, spec, &args[2..])),
         Id::XTrim => entries::trim(db, args),
         Id::XDel => entries::delete(db, args),
         Id::XLen => Ok(Reply::count(open(db, &args[1])?.len())),

@@ -292,3 +292,38 @@ fn union_reserves_the_memory_of_its_result() {
     MEMORY.set_capacity(2 * FREE_LEN);
     within_memory("zunionstore d 1 a").unwrap();
 }
+
+#[test]
+fn series_has_the_replies_and_the_result_of_its_single_commands() {
+    for (template, invalid, read) in [
+        ("hset k f# @", "hset k a b c", "hgetall k"),
+        ("lpush k # @", "lpush k a", "lrange k 0 -1"),
+        ("sadd k # @", "sadd k a", "smembers k"),
+        (
+            "zadd k gt ch @ m#",
+            "zadd k 1 a 2",
+            "zrange k 0 -1 withscores",
+        ),
+        ("xadd k maxlen 150 * # @", "xadd k * a", "xrange k - +"),
+    ] {
+        let line = |n: usize| {
+            template
+                .replace('#', &(n % 170).to_string())
+                .replace('@', &n.to_string())
+        };
+        let mut lines = Vec::from_iter((0..300).map(line));
+        // This command fails after it has added an element, if it can have several.
+        lines[100] = format!("{invalid} {}", "x".repeat(101));
+        lines.push(read.to_owned());
+        let lines = Vec::from_iter(lines.iter().map(String::as_str));
+        let [mut single, mut together] = [1, 1].map(MemoryStore::new);
+        (single.value_len_max, together.value_len_max) = (100, 100);
+        let expected = Vec::from_iter(
+            lines
+                .iter()
+                .flat_map(|line| run(&mut single, Batch::Pipeline, &[line])),
+        );
+        assert!(expected[100].starts_with("-ERR"), "{template}");
+        assert_eq!(run(&mut together, Batch::Pipeline, &lines), expected);
+    }
+}

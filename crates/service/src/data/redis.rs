@@ -7,6 +7,7 @@
 //! | `connection` | Takes the steps of a session: pipelines, transactions, `SELECT`, `FLUSHALL` |
 //! | `access` | The permission and the audit line of each command |
 //! | `database` | Runs commands in one namespace, usually as one program on the leader of a shard |
+//! | `combine` | Runs the concurrent additions to one collection as one program |
 //! | `eventual`, `sharded` | Commands in eventual namespaces, and commands that span shards |
 //! | `blocking`, `stream_wait` | Commands that wait for an element, or for an entry of a stream |
 //! | `notify` | The messages of scripts, and keyspace notifications |
@@ -21,6 +22,7 @@
 mod access;
 mod blocking;
 mod clients;
+mod combine;
 mod connection;
 mod control;
 mod database;
@@ -56,6 +58,7 @@ pub use ringwood_redis::working_memory::WORKING_MEMORY;
 /// The state that the Redis connections of a node share.
 #[derive(Default)]
 pub(crate) struct RedisState {
+    combiner: combine::Combiner,
     stream_lines: stream_wait::Lines,
     clients: clients::Clients,
     scripts: scripts::Cache,

@@ -5,10 +5,11 @@ use bytes::Bytes;
 use super::{
     OpenStream, at_least_zero, check_size, commit, first, ids, last, now, open, open_existing,
 };
-use crate::collection::stream::{Entry, StreamId};
+use crate::collection::Shape;
+use crate::collection::stream::{Entry, Stream, StreamId};
 use crate::command::Spec;
 use crate::command::args::{self, Keyword, Options, SYNTAX};
-use crate::interpreter::db::{Db, Outcome, fail};
+use crate::interpreter::db::{Db, Outcome, Target, fail};
 use crate::resp::Reply;
 
 /// Approximate trimming removes multiples of this many entries, so that most calls of `XADD` leave
@@ -17,8 +18,12 @@ const TRIM_BATCH: u64 = 100;
 /// The default `LIMIT` of approximate trimming.
 const TRIM_LIMIT: u64 = 100 * TRIM_BATCH;
 
-pub(super) fn add(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
-    let (mut options, mut trim) = (Options(&args[2..]), Trim::default());
+pub(in crate::interpreter) fn add(
+    target: &mut Target<'_, '_>,
+    spec: &Spec,
+    rest: &[Bytes],
+) -> Outcome {
+    let (db, mut options, mut trim) = (target.db, Options(rest), Trim::default());
     let (mut creates, mut wanted) = (true, NewId::Generated);
     while let Some(arg) = trim.parse(&mut options)? {
         if !arg.eq_ignore_ascii_case(b"nomkstream") {
@@ -35,7 +40,7 @@ pub(super) fn add(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     if wanted == NewId::Exact(StreamId::ZERO) {
         return fail("ERR The ID specified in XADD must be greater than 0-0");
     }
-    let mut stream = open(db, &args[1])?;
+    let mut stream = Stream::new(target.take(Shape::Stream)?);
     if !creates && !stream.exists() {
         return Ok(Reply::Null);
     }
@@ -45,7 +50,7 @@ pub(super) fn add(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     check_size(db, &entry)?;
     stream.append(state, &entry)?;
     trim.apply(&mut stream)?;
-    commit(stream)?;
+    target.keep(stream.into_collection(), true);
     Ok(id.into())
 }
 

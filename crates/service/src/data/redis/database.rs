@@ -20,7 +20,7 @@ use ringwood_strong::model::{ShardId, Sharding, limits};
 use ringwood_types::NamespaceId;
 
 use super::reply_memory::ReplyMemory;
-use super::{Redis, access, eventual, notify, sharded};
+use super::{Redis, access, combine, eventual, notify, sharded};
 use crate::admin::Namespaces;
 use crate::admission::Budget;
 use crate::context::RequestContext;
@@ -125,6 +125,17 @@ impl<'a> Database<'a> {
             && let Some(shard) = only_shard(&strong.sharding(), &commands[..1], &[])
         {
             let is_extended = check_support(strong, commands)?;
+            if let [command] = commands
+                && combine::accepts(strong, command)
+            {
+                let combiner = &self.redis.state.combiner;
+                let ran = Box::pin(combiner.run(strong, context, shard, command, protocol));
+                if let Some(reply) = ran.await? {
+                    count_keys(strong, commands);
+                    answer(Reply::Encoded(reply));
+                    return Ok(1);
+                }
+            }
             // The box keeps the future of a command with a small reply small.
             let mut restarted: Option<Box<RequestContext<'_>>> = None;
             let mut replies = loop {

@@ -1,0 +1,251 @@
+//! Combines the commands with which many connections add to one collection at the same time.
+//!
+//! Each log entry holds all changed nodes of a collection, which are far larger than one element. While a
+//! write of the key is in flight, further commands therefore gather in a *batch*. The first of them is its
+//! *sender*, which runs the batch as one pipeline and passes the replies on. Each connection has
+//! authorized its own command, and audits its own reply.
+//!
+//! # Invariants
+//! - `combine-1`: a command runs again on its own only if the sender knows that it had no effect.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{iter, mem};
+
+use bytes::Bytes;
+use ringwood_api::error::{Code, Outcome};
+use ringwood_redis::command::Command;
+use ringwood_redis::program::{Batch, pack};
+use ringwood_redis::resp::Protocol;
+use ringwood_strong::model::ShardId;
+use ringwood_types::NamespaceId;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::{errors, notify};
+use crate::context::RequestContext;
+use crate::data::strong::Strong;
+use crate::error::{Result, ServiceError};
+use crate::waits::WaitKind;
+
+/// The most commands that join a sender. Their usual replies fit into an idempotency record.
+const MEMBERS_MAX: usize = 63;
+/// The limits on a command in a batch.
+const ARGUMENTS_MAX: usize = 32;
+const COMMAND_LEN_MAX: usize = 4 << 10;
+/// The longest wait for the write in flight. It bounds the added latency where commits are slow.
+const GATHER_MAX: Duration = Duration::from_millis(2);
+/// A batch has the deadline of its sender. The deadline of a member may differ by this much.
+const DEADLINE_SLACK: Duration = Duration::from_millis(50);
+
+/// A namespace, a key, and whether the replies are in RESP3.
+type LineKey = (NamespaceId, Bytes, bool);
+
+/// An encoded reply, or `None` if the command has had no effect and must run on its own.
+type Answer = Result<Option<Bytes>>;
+
+/// The keys to which the connections of a node are adding.
+#[derive(Default)]
+pub(super) struct Combiner(Mutex<BTreeMap<LineKey, Line>>);
+
+#[derive(Default)]
+struct Line {
+    /// The senders that are gathering or in flight.
+    senders: usize,
+    /// The deadline of the sender that is gathering, and the way to pass `members` to it.
+    gathering: Option<(Instant, oneshot::Sender<Vec<Member>>)>,
+    members: Vec<Member>,
+}
+
+struct Member {
+    command: Command,
+    answer: oneshot::Sender<Answer>,
+}
+
+enum Role<'a> {
+    /// A sender, with the receiver of its members unless it starts at once.
+    Sender(Place<'a>, Option<oneshot::Receiver<Vec<Member>>>),
+    Member(oneshot::Receiver<Answer>),
+}
+
+/// Counts a sender in its line. Dropping it lets the next batch start.
+struct Place<'a> {
+    combiner: &'a Combiner,
+    key: LineKey,
+}
+
+/// Returns whether `command` can be in a batch. A rate limit would refuse a batch as a whole.
+#[inline]
+pub(super) fn accepts(strong: Strong<'_>, command: &Command) -> bool {
+    command.spec().adds_elements()
+        && command.args().len() <= ARGUMENTS_MAX
+        && command.args().iter().map(Bytes::len).sum::<usize>() <= COMMAND_LEN_MAX
+        && strong.namespace().policy().requests_per_second.is_none()
+        && !notify::reports_events(strong)
+}
+
+impl Combiner {
+    /// Runs an [accepted](accepts) command, whose key is in `shard`.
+    pub(super) async fn run(
+        &self,
+        strong: Strong<'_>,
+        context: &RequestContext<'_>,
+        shard: ShardId,
+        command: &Command,
+        protocol: Protocol,
+    ) -> Answer {
+        let key = (
+            strong.namespace().id(),
+            command.args()[1].clone(),
+            protocol == Protocol::Resp3,
+        );
+        let (place, members) = match self.join(key, command, context.deadline.expires_at()) {
+            Role::Sender(place, None) => (place, Vec::new()),
+            Role::Sender(place, Some(members)) => {
+                let members = Box::pin(place.gather(members)).await;
+                (place, members)
+            }
+            Role::Member(answer) => {
+                let _timer = context.deadline.tag().time(WaitKind::Leader);
+                return answer.await.unwrap_or_else(|_| Err(sender_lost()));
+            }
+        };
+        let commands =
+            Vec::from_iter(iter::once(command).chain(members.iter().map(|one| &one.command)));
+        let program = pack(shard, commands, protocol, Batch::Pipeline);
+        let ran = strong.run(context, program, &[]).await;
+        drop(place);
+        distribute(
+            ran.and_then(|ran| ran.output.ok_or_else(ServiceError::unexpected_write_reply)),
+            members,
+        )
+    }
+
+    fn join(&self, key: LineKey, command: &Command, due: Instant) -> Role<'_> {
+        let mut lines = self.lines();
+        let line = lines.entry(key.clone()).or_default();
+        if let Some((shared, _)) = line.gathering
+            && shared.max(due) - shared.min(due) <= DEADLINE_SLACK
+        {
+            let ((answer, receiver), command) = (oneshot::channel(), command.clone());
+            line.members.push(Member { command, answer });
+            if line.members.len() == MEMBERS_MAX {
+                line.close();
+            }
+            return Role::Member(receiver);
+        }
+        line.senders += 1;
+        let members = (line.senders > 1 && line.gathering.is_none()).then(|| {
+            let (sender, receiver) = oneshot::channel();
+            line.gathering = Some((due, sender));
+            receiver
+        });
+        Role::Sender(
+            Place {
+                combiner: self,
+                key,
+            },
+            members,
+        )
+    }
+
+    fn lines(&self) -> MutexGuard<'_, BTreeMap<LineKey, Line>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Line {
+    /// Passes the members to the sender that is gathering.
+    fn close(&mut self) {
+        if let Some((_, sender)) = self.gathering.take()
+            && let Err(unsent) = sender.send(mem::take(&mut self.members))
+        {
+            for member in unsent {
+                let _ = member.answer.send(Ok(None));
+            }
+        }
+    }
+}
+
+impl Place<'_> {
+    async fn gather(&self, mut members: oneshot::Receiver<Vec<Member>>) -> Vec<Member> {
+        if let Ok(members) = timeout(GATHER_MAX, &mut members).await {
+            return members.unwrap_or_default();
+        }
+        if let Some(line) = self.combiner.lines().get_mut(&self.key) {
+            line.close();
+        }
+        members.try_recv().unwrap_or_default()
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut lines = self.combiner.lines();
+        if let Some(line) = lines.get_mut(&self.key) {
+            line.close();
+            line.senders -= 1;
+            if line.senders == 0 {
+                lines.remove(&self.key);
+            }
+        }
+    }
+}
+
+/// Answers the members from the `output` of their batch, and returns the sender's own answer.
+fn distribute(output: Result<Vec<Bytes>>, members: Vec<Member>) -> Answer {
+    let mut replies = output.map(Vec::into_iter);
+    let own = replies
+        .as_mut()
+        .map(Iterator::next)
+        .map_err(|error| error.clone());
+    for member in members {
+        // INVARIANT combine-1: a pipeline that stops early has not run its other commands.
+        let _ = member.answer.send(match &mut replies {
+            Ok(replies) => Ok(replies.next()),
+            Err(error) if errors::may_concern_one_command(error) => Ok(None),
+            Err(error) => Err(error.clone()),
+        });
+    }
+    own
+}
+
+fn sender_lost() -> ServiceError {
+    let detail = "the command shared a write with a connection that has been killed";
+    ServiceError::new(Code::Unavailable, detail).with_outcome(Outcome::Unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn combine_1_member_runs_again_only_if_it_had_no_effect() {
+        let (combiner, due) = (Combiner::default(), Instant::now());
+        let command = Command::parse(["lpush", "k", "v"].map(Bytes::from).into()).unwrap();
+        let join = || combiner.join((NamespaceId::new(1), "k".into(), false), &command, due);
+        let refused = ServiceError::new(Code::QuotaExceeded, "full");
+        for (output, expected) in [
+            (Ok(vec!["1".into(), "2".into()]), Ok(Some(Bytes::from("2")))),
+            (Ok(vec!["1".into()]), Ok(None)),
+            (Err(refused), Ok(None)),
+            (Err(sender_lost()), Err(Outcome::Unknown)),
+        ] {
+            let (
+                Role::Sender(_first, None),
+                Role::Sender(place, Some(members)),
+                Role::Member(answer),
+            ) = (join(), join(), join())
+            else {
+                panic!("the commands have not formed a batch");
+            };
+            let _ = distribute(output, place.gather(members).await);
+            assert_eq!(
+                answer.await.unwrap().map_err(|error| error.outcome()),
+                expected
+            );
+        }
+        assert!(combiner.lines().is_empty());
+    }
+}
