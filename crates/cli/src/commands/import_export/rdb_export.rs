@@ -1,8 +1,10 @@
-//! The `export rdb` command. It holds one value at a time in memory.
+//! The `export rdb` command. RDB puts the length of a value first, so each value is built in memory.
 
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::thread;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -25,6 +27,8 @@ use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
 
 const PAGE: usize = 1000;
+/// The number of collections that are read at once. Each needs at least one request.
+const READERS: usize = 8;
 /// The size of the largest string in Redis.
 const STRING_LEN_MAX: u64 = 512 << 20;
 const INVALID: &str = "the server sent an invalid item";
@@ -84,19 +88,20 @@ impl ExportRdb {
             };
             let mut pages = Pages::new(&client, &retry, range, None);
             while let Some(entries) = pages.next()? {
-                for entry in entries {
+                read_page(&pages, &entries, |entry, value| {
                     let name = entry.key_bytes().context(INVALID)?.into();
                     let key = Key {
                         database,
                         name,
                         expires_at: entry.expires_at,
                     };
-                    if let Some(why) = obstacle(&entry) {
+                    if let Some(why) = obstacle(entry) {
                         summary.skip(printable(&key.name), why);
-                    } else if let Some(value) = read_value(&pages, &key.name, &entry)? {
+                    } else if let Some(value) = value {
                         summary.add(writer.write(&key, value).with_context(about)? as u64);
                     }
-                }
+                    Ok(())
+                })?;
             }
         }
         writer.finish().with_context(about)?;
@@ -136,12 +141,43 @@ fn obstacle(entry: &EntryReply) -> Option<String> {
     }
 }
 
-/// Returns `None` if the key has been deleted since the scan.
-fn read_value(pages: &Pages<'_>, key: &[u8], entry: &EntryReply) -> Result<Option<Encoder>> {
+/// Passes each entry with its value to `write`, in order.
+fn read_page(
+    pages: &Pages<'_>,
+    entries: &[EntryReply],
+    mut write: impl FnMut(&EntryReply, Option<Encoder>) -> Result<()>,
+) -> Result<()> {
+    thread::scope(|scope| {
+        let start = |first: usize| {
+            let (sender, receiver) = mpsc::sync_channel(0);
+            let collections = entries.iter().filter(|entry| entry.collection.is_some());
+            let mut own = collections.skip(first).step_by(READERS);
+            scope.spawn(move || own.all(|entry| sender.send(read_value(pages, entry)).is_ok()));
+            receiver
+        };
+        let (readers, mut next) = (Vec::from_iter((0..READERS).map(start)), 0);
+        for entry in entries {
+            let value = match entry.collection {
+                Some(_) => readers[next % READERS].recv()?,
+                None => read_value(pages, entry),
+            };
+            next += usize::from(entry.collection.is_some());
+            write(entry, value?)?;
+        }
+        Ok(())
+    })
+}
+
+/// Returns `None` if the key has been deleted since the scan, or has an [obstacle].
+fn read_value(pages: &Pages<'_>, entry: &EntryReply) -> Result<Option<Encoder>> {
+    if obstacle(entry).is_some() {
+        return Ok(None);
+    }
     let mut value = None::<Encoder>;
     let mut push = |item| value.get_or_insert_default().push(item);
     if entry.collection.is_some() {
-        let mut parts = Parts::new(pages, key);
+        let key = entry.key_bytes().context(INVALID)?;
+        let mut parts = Parts::new(pages, &key);
         while let Some(part) = parts.next()? {
             for element in part.body.elements {
                 push(to_item(part.body.kind, part.body.encoding, element)?);

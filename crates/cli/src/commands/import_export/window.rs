@@ -1,9 +1,10 @@
 //! Sends a window of put items in parallel batches.
 //!
 //! The items are distributed over lanes by key hash, and each lane sends its batches one after
-//! another. A part of a collection, or a large value, is a request of its own in that sequence. That
-//! keeps the writes to one key in order.
+//! another. A part of a collection, or a large value, is a request of its own in that sequence. It
+//! overtakes only the items of other keys, so the writes to one key stay in order.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::thread;
@@ -33,8 +34,10 @@ struct Lane {
     items: Vec<Value>,
     /// The value size of each item.
     lens: Vec<usize>,
-    /// The writes outside batches, each with the number of items that precede it.
+    /// The writes outside batches, each with the number of items that are sent before it.
     singles: Vec<(usize, Single)>,
+    /// The key hashes of the items that are sent after all `singles`.
+    trailing: BTreeSet<u64>,
 }
 
 /// A write that needs a request of its own.
@@ -56,28 +59,31 @@ impl Window {
 
     /// Adds a put item to the lane of its key.
     pub(super) fn push(&mut self, key: &[u8], item: Value, value_len: usize) {
-        let lane = self.lane(key);
+        let (lane, hash) = self.lane(key);
+        lane.trailing.insert(hash);
         lane.items.push(item);
         lane.lens.push(value_len);
     }
 
     /// Adds a part of a collection to the lane of its key.
     pub(super) fn push_part(&mut self, part: Part) {
-        let lane = self.lane(part.key());
-        lane.singles.push((lane.items.len(), Single::Part(part)));
+        let (lane, hash) = self.lane(part.key());
+        lane.push_single(hash, Single::Part(part));
     }
 
     /// Adds a large value to the lane of its key.
     pub(super) fn push_large(&mut self, upload: Upload, fields: Value) {
-        let lane = self.lane(&upload.key);
-        (lane.singles).push((lane.items.len(), Single::Large(upload, fields)));
+        let (lane, hash) = self.lane(&upload.key);
+        lane.push_single(hash, Single::Large(upload, fields));
     }
 
-    fn lane(&mut self, key: &[u8]) -> &mut Lane {
+    /// Returns the lane and the hash of `key`.
+    fn lane(&mut self, key: &[u8]) -> (&mut Lane, u64) {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
         let lane = hasher.finish() % self.lanes.len() as u64;
-        &mut self.lanes[usize::try_from(lane).expect("the remainder is a lane index")]
+        let lane = usize::try_from(lane).expect("the remainder is a lane index");
+        (&mut self.lanes[lane], hasher.finish())
     }
 
     /// Sends all items, and counts each of them in `summary` as stored or skipped.
@@ -124,6 +130,15 @@ impl Window {
 }
 
 impl Lane {
+    fn push_single(&mut self, hash: u64, single: Single) {
+        let mut before = self.singles.last().map_or(0, |&(before, _)| before);
+        if self.trailing.contains(&hash) {
+            self.trailing.clear();
+            before = self.items.len();
+        }
+        self.singles.push((before, single));
+    }
+
     fn send(self, client: &Client, retry: &Retry, sent: &mut Vec<Sent>) -> Result<(), ClientError> {
         let mut start = 0;
         for (end, single) in &self.singles {
@@ -256,6 +271,18 @@ mod tests {
             let expected: Vec<_> = (0..100).filter(|at| at % 7 == key).collect();
             assert_eq!(found, [expected]);
         }
+    }
+
+    #[test]
+    fn part_overtakes_only_the_items_of_other_keys() {
+        let mut window = Window::new(1);
+        for (item, part) in [("a", "b"), ("c", "a"), ("d", "c")] {
+            let body = serde_json::from_value(json!({"type": "set", "elements": []})).unwrap();
+            window.push(item.as_bytes(), Value::Null, 1);
+            window.push_part(Part::new(part.into(), body));
+        }
+        let before = window.lanes[0].singles.iter().map(|&(before, _)| before);
+        assert_eq!(Vec::from_iter(before), [0, 2, 2]);
     }
 
     #[test]
