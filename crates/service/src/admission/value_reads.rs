@@ -10,8 +10,8 @@ use std::time::Duration;
 use ringwood_api::error::Code;
 use ringwood_node::Reply;
 use ringwood_types::NamespaceId;
-use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::{timeout, timeout_at};
 
 use super::budget::Budget;
 use super::deadline::Deadline;
@@ -21,6 +21,9 @@ use crate::waits::WaitKind;
 
 /// Values up to this size need no reservation. The limit on requests bounds their total.
 const SMALL_LEN_MAX: usize = 16 << 10;
+/// From this size on, an estimate takes thousands of gets to fall. A few small values would otherwise
+/// admit any number of gets for the large values of the same namespace.
+const STICKY_LEN: usize = 128 << 10;
 /// A get keeps its reservation for at most this long, so an unavailable shard cannot stop other gets.
 const HOLD_TIME_MAX: Duration = Duration::from_secs(1);
 /// The number of estimates. Further namespaces share them.
@@ -29,6 +32,8 @@ const SLOTS: usize = 256;
 /// The memory for the values that replicas are sending to this node.
 pub(crate) struct ValueReads {
     budget: Budget,
+    /// Held by the get that is next in line for the budget.
+    next: Mutex<()>,
     estimates: [AtomicUsize; SLOTS],
     /// Whether a result has replaced the initial estimate.
     is_measured: [AtomicBool; SLOTS],
@@ -43,6 +48,7 @@ impl ValueReads {
         let initial = limits.value_len.min(budget.capacity() / 8);
         Self {
             budget,
+            next: Mutex::new(()),
             estimates: std::array::from_fn(|_| AtomicUsize::new(initial)),
             is_measured: [const { AtomicBool::new(false) }; SLOTS],
         }
@@ -64,14 +70,26 @@ impl ValueReads {
         let until = deadline.expires_at() - deadline.timeout() / 4;
         let must_wait = self.budget.held() + len > self.budget.capacity();
         let _timer = must_wait.then(|| deadline.tag().time(WaitKind::Memory));
-        let mut reservation = self.budget.take(len, until).await.ok_or_else(|| {
+        let taking = async {
+            let _next = timeout_at(until, self.next.lock()).await.ok()?;
+            // The results of the earlier gets may have raised the estimate.
+            self.budget
+                .take(self.estimate(namespace).load(Relaxed), until)
+                .await
+        };
+        let mut reservation = taking.await.ok_or_else(|| {
             ServiceError::new(
                 Code::Overloaded,
                 "too many reads are waiting for the memory for their values",
             )
         })?;
         // A get that fails lowers the estimate too. A large result raises it again.
-        reservation.shrink_to(self.lower(namespace));
+        let is_sticky = self.estimate(namespace).load(Relaxed) <= STICKY_LEN
+            && self.is_measured[namespace.get() as usize % SLOTS].load(Relaxed);
+        reservation.shrink_to(match is_sticky {
+            true => self.lower_by(namespace, 4096),
+            false => self.lower(namespace),
+        });
         let (turn, ended) = oneshot::channel();
         tokio::spawn(async move {
             let _ = timeout(HOLD_TIME_MAX, ended).await;
@@ -82,7 +100,11 @@ impl ValueReads {
 
     /// Lowers the estimate for one read, and returns its previous value.
     pub(crate) fn lower(&self, namespace: NamespaceId) -> usize {
-        let lower = |len: usize| (len > SMALL_LEN_MAX).then(|| len - len / 32);
+        self.lower_by(namespace, 32)
+    }
+
+    fn lower_by(&self, namespace: NamespaceId, divisor: usize) -> usize {
+        let lower = |len: usize| (len > SMALL_LEN_MAX).then(|| len - len / divisor);
         let (Ok(len) | Err(len)) = self.estimate(namespace).try_update(Relaxed, Relaxed, lower);
         len
     }
@@ -115,9 +137,36 @@ impl ValueReads {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
     use tokio::time::Instant;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn burst_after_some_small_values_waits_and_adapts_to_its_first_result() {
+        let reads = ValueReads::new(&Limits {
+            behind_bytes: 4 << 20,
+            ..Limits::default()
+        });
+        let (id, deadline) = (NamespaceId::new(1), Deadline::after(10 * HOLD_TIME_MAX));
+        let settle = || tokio::time::sleep(Duration::from_millis(1));
+        reads.record(id, 1 << 20);
+        for _ in 0..200 {
+            drop(reads.reserve(id, &deadline).await.unwrap());
+        }
+        let mut burst = Vec::from_iter((0..40).map(|_| Box::pin(reads.reserve(id, &deadline))));
+        for expected in [15..20, 1..4] {
+            settle().await;
+            let mut turns = Vec::new();
+            burst.retain_mut(|get| {
+                get.now_or_never()
+                    .map(|turn| turns.push(turn.unwrap()))
+                    .is_none()
+            });
+            assert!(expected.contains(&turns.len()), "{}", turns.len());
+            reads.record(id, 1 << 20);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_namespaces_with_large_values_wait_and_stalled_reads_give_way() {
