@@ -406,7 +406,9 @@ export type Policy = {
   created_by?: string | null;
   default_ttl?: number | null;
   durability: string;
+  evict?: boolean | null;
   history_seconds?: number | null;
+  keyspace_events?: string | null;
   mode: string;
   read_consistency?: string | null;
   replicas: number;
