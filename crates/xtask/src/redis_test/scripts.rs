@@ -1,6 +1,7 @@
 //! Compares scripts and functions, in both protocol versions.
 //!
-//! The scripts are those of the interpreter's unit test. `scripts.txt` has the commands around them.
+//! The scripts are those of the interpreter's unit test. `scripts.txt` has the commands around them,
+//! and `reports.txt` has the help texts and `LATENCY`.
 
 use anyhow::Result;
 
@@ -9,6 +10,7 @@ use crate::server::resp::{Connection, Value};
 
 const SCRIPTS: &str = include_str!("../../../redis/src/interpreter/scripts/cases.txt");
 const COMMANDS: &str = include_str!("scripts.txt");
+const REPORTS: &str = include_str!("reports.txt");
 
 /// The words of errors that differ between Redis and Valkey.
 const OWN_WORDS: [&str; 5] = [
@@ -43,7 +45,7 @@ pub(super) fn check(
             compare(&["eval", script, "1", "k", "v"], true)?;
             compare(&["del", "k"], true)?;
         }
-        for line in cases(COMMANDS) {
+        for line in cases(COMMANDS).chain(cases(REPORTS)) {
             let command = line.trim_start_matches('~').replace("\\n", "\n");
             compare(
                 &command.split('|').collect::<Vec<_>>(),
