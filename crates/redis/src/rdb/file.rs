@@ -91,7 +91,19 @@ pub fn read_file<E: From<Error>>(
     if !accepted.contains(&u64::from_le_bytes(input.array()?)) {
         return Err(Error::Checksum.into());
     }
-    Ok(input.finish()?)
+    Ok(finish(input)?)
+}
+
+/// Checks that the file has ended. In a pipe, `redis-cli --rdb` also writes the 40 hexadecimal digits
+/// with which the server ends its transfer.
+fn finish(mut input: Input<'_>) -> Result<(), Error> {
+    let end = input.offset;
+    match input.array::<40>() {
+        Ok(mark) if mark.iter().all(u8::is_ascii_hexdigit) => input.finish(),
+        Err(Error::Truncated(len)) if len == end => Ok(()),
+        Err(error @ Error::Io(_)) => Err(error),
+        _ => Err(Error::Damaged("trailing data", end + 1)),
+    }
 }
 
 fn version_of(header: &[u8; 9]) -> Result<u16, Error> {

@@ -111,12 +111,15 @@ impl<'a> Input<'a> {
     }
 
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
-        self.reader
-            .read_exact(bytes)
-            .map_err(|error| match error.kind() {
-                ErrorKind::UnexpectedEof => Error::Truncated(self.offset),
-                _ => error.into(),
-            })?;
+        let mut filled = 0;
+        while filled < bytes.len() {
+            match self.reader.read(&mut bytes[filled..]) {
+                Ok(0) => return Err(Error::Truncated(self.offset + filled as u64)),
+                Ok(len) => filled += len,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
         self.checksum.update(bytes);
         self.offset += bytes.len() as u64;
         Ok(())

@@ -142,7 +142,7 @@ fn every_truncation_and_every_changed_byte_is_an_error() {
     for file in ["redis-6.2", "valkey-9.1"].map(fixture) {
         for at in 0..file.len() {
             assert!(
-                matches!(load(&file[..at]), Err(Error::Truncated(_))),
+                matches!(load(&file[..at]), Err(Error::Truncated(len)) if len == at as u64),
                 "{at}"
             );
             let mut damaged = file.clone();
@@ -189,4 +189,17 @@ fn dump_returns_the_restored_value_and_a_bad_payload_changes_nothing() {
     let of_valkey = b"\x00\x01xP\x00\xed\xaaO\xce#\xba/$";
     assert_eq!(call(&[b"restore", b"s", b"0", of_valkey]), Reply::OK);
     assert_eq!(call(&[b"get", b"s"]), Reply::bulk("x"));
+}
+
+#[test]
+fn only_the_end_mark_of_a_transfer_may_follow_a_file() {
+    for (byte, len, is_valid) in [
+        (b'a', 40, true),
+        (b'a', 39, false),
+        (b'a', 41, false),
+        (b'*', 40, false),
+    ] {
+        let file = [fixture("valkey-9.1"), vec![byte; len]].concat();
+        assert_eq!(load(&file).is_ok(), is_valid, "{len}");
+    }
 }

@@ -117,6 +117,11 @@ impl ImportRdb {
         if importer.expired > 0 {
             output::diagnostic(format_args!("expired keys left out: {}", importer.expired));
         }
+        if let (Ok(()), Some(number), None) = (&imported, self.database, importer.database) {
+            output::diagnostic(format_args!(
+                "the file has no live key in database {number}"
+            ));
+        }
         imported.context("the import is incomplete").and(outcome)
     }
 }
