@@ -55,6 +55,8 @@ export function collections(cluster, pageTest) {
       assert.deepEqual(await stored(type), [{ ...added, value: "<i>é" }]);
     }
     await press(row(page, "<i>é"), "Edit");
+    await attempt(page, "Save", { Score: "1,5" });
+    await sees(page.getByRole("dialog"), "must be a number such as 1.5");
     await store("zset", [{ value: "<i>é", score: "7" }]);
     await attempt(page, "Save", { Score: "8" });
     await sees(page.getByRole("dialog"), "Nothing was saved");

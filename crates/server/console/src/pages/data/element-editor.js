@@ -80,7 +80,7 @@ function elementFields(type, old) {
     read: () => ({
       value: toBase64(value.read()),
       ...(type === "hash" && { field: old?.field ?? encoded(name) }),
-      ...(type === "zset" && { score: score.value.trim() }),
+      ...(type === "zset" && { score: scoreIn(score) }),
     }),
   };
 }
@@ -123,3 +123,11 @@ function entryFields() {
 
 /** @param {HTMLInputElement} input */
 const encoded = (input) => toBase64(fromText(input.value));
+
+/** @param {HTMLInputElement} input */
+function scoreIn(input) {
+  const text = input.value.trim();
+  if (!/^[+-]?(inf|(\d+\.?\d*|\.\d+)(e[+-]?\d+)?)$/i.test(text))
+    throw new Error("The score must be a number such as 1.5, or inf or -inf.");
+  return text;
+}
