@@ -84,6 +84,10 @@ impl Part {
                 Err(error) if error.is(Code::TransactionTooLarge) && count > 1 => {
                     count = count.div_ceil(2)
                 }
+                Err(error) if error.is(Code::OtherKind) => {
+                    let kind = piece.kind;
+                    return Ok(Err(format!("this {kind} needs a strong namespace")));
+                }
                 Err(error) if REJECTIONS.iter().any(|&code| error.is(code)) => {
                     let (kind, position) = (piece.kind, self.body.offset + start as u64);
                     return Ok(Err(format!(
@@ -129,11 +133,10 @@ impl Part {
 }
 
 /// The errors that concern one part, and not the whole import.
-const REJECTIONS: [Code; 10] = [
+const REJECTIONS: [Code; 9] = [
     Code::BodyTooLarge,
     Code::Base64Invalid,
     Code::KeyTooLarge,
-    Code::OtherKind,
     Code::ParameterInvalid,
     Code::PreconditionFailed,
     Code::TransactionInvalid,
@@ -144,6 +147,11 @@ const REJECTIONS: [Code; 10] = [
 
 /// Returns the reason why a format without collections skips one.
 pub(super) fn unsupported(kind: CollectionType) -> String {
+    if kind == CollectionType::String {
+        return "is a long string, which this format cannot hold; use `export ndjson` or \
+                `export tree` to keep it"
+            .to_owned();
+    }
     format!("is a {kind}, which this format cannot hold; use `export ndjson` to keep collections")
 }
 
