@@ -23,6 +23,11 @@ use crate::admission::{Admission, Deadline};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 
+/// A writing program of this many bytes travels and commits in pieces. Its deadline allows for that at
+/// the following rate.
+const LARGE_LEN: usize = 15 << 20;
+const BYTES_PER_SECOND: usize = 2 << 20;
+
 /// The state of a key at one moment. Programs that are guarded by it run only if the key has not been
 /// written, deleted or created since.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -166,6 +171,12 @@ impl Strong<'_> {
         let mut deadline = context.deadline;
         if !then.iter().all(Operation::is_read_only) {
             Admission::throttle_write(&self.backend.node, &mut deadline).await;
+            if let [Operation::Run { program }] = &then[..]
+                && let len @ LARGE_LEN.. = program.code.iter().map(Bytes::len).sum::<usize>()
+            {
+                let extra = Duration::from_secs((len / BYTES_PER_SECOND) as u64);
+                deadline = deadline.extended(extra).tagged(deadline.tag());
+            }
         }
         let response = {
             let conditions = watched.iter().cloned();
