@@ -8,6 +8,11 @@ use ringwood_redis::pubsub::push_marker;
 use ringwood_redis::resp::{Output, Protocol, Reply};
 use tokio::sync::Notify;
 
+/// Messages of up to this many bytes are joined into one reply. Subscribers share the larger ones.
+const COPIED_LEN_MAX: usize = 512;
+/// The most bytes that are allocated in advance for the joined messages.
+const JOINED_LEN: usize = 16 << 10;
+
 /// A queue with many senders and one receiver.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
@@ -38,14 +43,28 @@ impl Mailbox {
     /// Moves messages to `output` until they reach `len_max` bytes.
     pub(crate) fn take(&self, len_max: usize, protocol: Protocol, output: &mut Output) {
         let mut queue = self.lock();
-        let mut len = 0;
+        let (mut len, marker) = (0, push_marker(protocol)[0]);
+        let mut joined = Vec::new();
+        if queue
+            .frames
+            .front()
+            .is_some_and(|frame| frame.len() <= COPIED_LEN_MAX)
+        {
+            joined.reserve(JOINED_LEN.min(queue.len + queue.frames.len()));
+        }
         while len < len_max
             && let Some(frame) = queue.frames.pop_front()
         {
             len += frame.len();
-            output.push(Reply::Encoded(push_marker(protocol)), protocol);
-            output.push(Reply::Encoded(frame), protocol);
+            joined.push(marker);
+            if frame.len() <= COPIED_LEN_MAX {
+                joined.extend_from_slice(&frame);
+            } else {
+                output.push(Reply::Encoded(std::mem::take(&mut joined).into()), protocol);
+                output.push(Reply::Encoded(frame), protocol);
+            }
         }
+        output.push(Reply::Encoded(joined.into()), protocol);
         queue.len -= len;
         queue.taken_len = len;
         if queue.frames.is_empty() {
