@@ -197,6 +197,7 @@ impl Machine {
     /// Implements `redis.call`, and `redis.acl_check_cmd` if the first argument is the sandbox's probe.
     fn command(&self, lua: &Lua, host: &dyn Host, mut args: MultiValue) -> mlua::Result<Value> {
         let Sandbox { state, probe, .. } = &self.sandbox;
+        state.budget.check()?;
         let is_probe = |first: &mut Value| first.as_table() == Some(probe);
         let only_asks = args.pop_front_if(is_probe).is_some();
         let args = values::arguments(&state.budget, args)?;

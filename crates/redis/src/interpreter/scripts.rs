@@ -214,6 +214,10 @@ impl Commands<'_, '_> {
                 spec.name
             ));
         }
+        if spec.writes() {
+            // No request has reserved memory for the values that a script generates.
+            self.db.charge(args.iter().map(Bytes::len).sum())?;
+        }
         let is_data = spec.scope != Scope::Connection && !script::is_call(command);
         match (spec.id, &args[1..]) {
             (Id::Ping, []) => Ok(Reply::Status("PONG")),

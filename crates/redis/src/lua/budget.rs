@@ -10,7 +10,8 @@ use mlua::{Error, Lua, Result};
 use ringwood_strong::program::Halt;
 
 /// The deepest nesting that a library function follows. It bounds the use of the thread's stack.
-pub(super) const DEPTH_MAX: usize = 200;
+/// Each level of a map is also one of the 200 nested C calls that Lua allows.
+pub(super) const DEPTH_MAX: usize = 150;
 
 /// The most values that a function can return, as in Lua's own library.
 pub(super) const RESULTS_MAX: usize = 8000;
@@ -96,7 +97,12 @@ impl Budget {
     /// Fails if the run was stopped, or if its time is over.
     pub(super) fn check(&self) -> Result<()> {
         let is_stopped = self.stop.borrow().is_some();
-        match is_stopped || self.deadline.get().is_some_and(|deadline| now() > deadline) {
+        match is_stopped
+            || self
+                .deadline
+                .get()
+                .is_some_and(|deadline| now() >= deadline)
+        {
             true => Err(self.stop(Stop::Time)),
             false => Ok(()),
         }

@@ -86,7 +86,10 @@ fn classify_native(budget: &Budget, error: &Error) -> Origin {
             classify_native(budget, cause)
         }
         Error::ExternalError(reply) => Origin::Reply(reply.to_string()),
-        Error::RuntimeError(text) => Origin::Library(text.clone()),
+        Error::RuntimeError(text) => {
+            let message = text.split("\nstack traceback:").next();
+            Origin::Library(message.unwrap_or_default().to_owned())
+        }
         Error::MemoryError(_) => Origin::Library(budget.stop(Stop::Memory).to_string()),
         other => Origin::Library(other.to_string()),
     }

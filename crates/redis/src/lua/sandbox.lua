@@ -3,13 +3,15 @@
 -- A script reaches only the values in `globals`. It sees each shared table through an empty proxy,
 -- because Lua 5.1 has no read-only tables. The time limit is checked between instructions, so this
 -- file also wraps or replaces each C function whose time is not bounded by the size of the heap.
+-- A slow C function calls `check_time` first, because dozens of calls fit between two regular checks.
 
 local native = ...
 local error, next, pcall, rawget, rawset, select = error, next, pcall, rawget, rawset, select
 local tonumber, type, unpack, xpcall = tonumber, type, unpack, xpcall
 local concat, insert, remove, sort = table.concat, table.insert, table.remove, table.sort
 local floor, lower, rep, sub = math.floor, string.lower, string.rep, string.sub
-local caught, find, next_match = native.caught, native.find, native.next_match
+local format, maxn, reverse, upper = string.format, table.maxn, string.reverse, string.upper
+local caught, check_time, find, next_match = native.caught, native.check_time, native.find, native.next_match
 
 local INT_MAX = 2 ^ 31 - 1
 local READ_ONLY = "Attempt to modify a readonly table"
@@ -25,8 +27,8 @@ end
 
 local globals = copy(_G, [[_VERSION assert error gcinfo getmetatable ipairs next rawequal select
   tonumber tostring type]])
-local strings = copy(string, "byte len lower reverse sub upper")
-local tables = copy(table, "concat getn maxn")
+local strings = copy(string, "byte len sub")
+local tables = copy(table, "getn")
 local maths = copy(math, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp huge ldexp
   log log10 mod modf pi pow rad sin sinh sqrt tan tanh]])
 
@@ -110,6 +112,7 @@ function globals.loadstring(source) return native.compile(source, environment) e
 -- The settings of the collector would outlive the run (CVE-2024-46981).
 function globals.collectgarbage(option)
   if option == "count" then return collectgarbage("count") end
+  check_time()
   if option == nil or option == "collect" or option == "step" then collectgarbage("collect") end
   return option == "step" or 0
 end
@@ -123,6 +126,9 @@ local function weighed(call)
 end
 
 -- Tables. A sparse table can have a length of billions.
+
+function tables.concat(...) check_time() return concat(...) end
+function tables.maxn(...) check_time() return maxn(...) end
 
 function tables.insert(t, at, ...)
   if hidden[t] then error(READ_ONLY, 0) end
@@ -181,10 +187,13 @@ bit.band, bit.bor, bit.bxor = weighed(bit.band), weighed(bit.bor), weighed(bit.b
 
 -- Strings. The offsets of `next_match` start at 0, and the second one is exclusive.
 
-strings.char, strings.format = weighed(string.char), weighed(string.format)
-strings.find, strings.match = find, native.match
+strings.char, strings.find, strings.match = weighed(string.char), find, native.match
 
-function strings.rep(text, count) return text == "" and "" or rep(text, count) end
+function strings.format(...) native.weigh(...) return format(...) end
+function strings.lower(...) check_time() return lower(...) end
+function strings.upper(...) check_time() return upper(...) end
+function strings.reverse(...) check_time() return reverse(...) end
+function strings.rep(text, count) check_time() return text == "" and "" or rep(text, count) end
 
 function strings.gmatch(text, pattern)
   text, pattern = expect(text, "string", 1, "gmatch"), expect(pattern, "string", 2, "gmatch")

@@ -140,6 +140,7 @@ struct Natives<'a> {
 impl Natives<'_> {
     fn add_runtime(&self) -> Result<()> {
         self.add("caught", errors::caught)?;
+        self.add("check_time", |_, _, ()| Ok(()))?;
         self.add(
             "compile",
             |lua, budget, (source, environment): (LuaString, Table)| {
@@ -198,12 +199,16 @@ impl Natives<'_> {
         self.table.raw_set("null", Value::NULL)
     }
 
+    /// Adds a function that first checks the time limit.
     fn add<A: FromLuaMulti, R: IntoLuaMulti>(
         &self,
         name: &str,
         body: impl Fn(&Lua, &Budget, A) -> Result<R> + 'static,
     ) -> Result<()> {
-        self.add_stateful(name, move |lua, state, args| body(lua, &state.budget, args))
+        self.add_stateful(name, move |lua, state, args| {
+            state.budget.check()?;
+            body(lua, &state.budget, args)
+        })
     }
 
     fn add_stateful<A: FromLuaMulti, R: IntoLuaMulti>(

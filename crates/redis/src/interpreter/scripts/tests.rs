@@ -275,6 +275,22 @@ fn lua_3_memory_is_limited_in_libraries_and_replies() {
 }
 
 #[test]
+fn lua_3_slow_library_functions_check_the_time_first() {
+    let mut client = Client::new();
+    client.caller.limits.time_ms = 0;
+    for call in [
+        "string.upper('a')",
+        "table.concat({})",
+        "collectgarbage()",
+        "redis.sha1hex('')",
+        "redis.call('ping')",
+    ] {
+        let reply = client.eval(call);
+        assert!(reply.contains("more than 0 ms"), "{call}: {reply}");
+    }
+}
+
+#[test]
 fn deep_nesting_is_an_error() {
     for (source, error) in [
         ("cjson.decode(('['):rep(1e5))", "nested"),
