@@ -39,12 +39,14 @@ def main(binary: Path) -> None:
 def check_applications(port: int, other_port: int) -> None:
     # The applications spend most of their time waiting, so they run side by side.
     checks: list[Callable[[int, int], None]]
-    checks = [check_rq, check_bullmq, check_socket_io, check_lock, check_exporter]
+    checks = [check_rq, check_bullmq, check_lock, check_exporter]
     with ThreadPoolExecutor(len(checks)) as pool:
         results = [pool.submit(check, port, other_port) for check in checks]
         check_celery(port, other_port)
         for result in results:
             result.result()
+    # The adapter's requests time out after five seconds, so it must not compete for the CPU.
+    check_socket_io(port, other_port)
 
 
 def check_celery(port: int, worker_port: int) -> None:
@@ -98,15 +100,16 @@ def check_exporter(port: int, other_port: int) -> None:
     listen = f"{HOST}:{free_ports(1)[0]}"
     expected = {"redis_up 1", 'redis_db_keys{db="db2"} 3'}
     expected.add('redis_exporter_last_scrape_error{err=""} 0')
+    http = httpx.Client(timeout=PATIENCE, trust_env=False)
 
     def is_reported() -> bool:
         with suppress(httpx.ConnectError):
-            page = httpx.get(f"http://{listen}/metrics", timeout=PATIENCE, trust_env=False)
+            page = http.get(f"http://{listen}/metrics")
             return expected <= set(page.text.splitlines())
         return False
 
     flags = ["-redis.addr", url(port), "-web.listen-address", listen]
-    with running("prometheus-redis-exporter", *flags):
+    with http, running("prometheus-redis-exporter", *flags):
         wait_until(f"the exporter reports {expected}", is_reported)
 
 
