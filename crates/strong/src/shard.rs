@@ -377,7 +377,8 @@ impl Shard {
             self.tenure.timers.start_lease(now, lease, row.ttl_seconds);
         }
         if let Some(progress) = view.row(Table::Staged, &[])? {
-            self.tenure.begin_staging(Staging::resume(progress));
+            self.tenure
+                .begin_staging(now.monotonic, Staging::resume(progress));
         }
         self.tenure.timers.sweep_by(now, &Bytes::new());
         Ok(committer)

@@ -123,9 +123,9 @@ impl Staging {
     }
 
     /// Records that the entry of a piece has `revision`.
-    pub(super) fn on_appended(&mut self, revision: Revision) {
+    pub(super) fn on_appended(&mut self, now: Time, revision: Revision) {
         self.awaited = Revision::new(revision.get().saturating_sub(WINDOW - 1));
-        self.due = Some(Time::ZERO);
+        self.due = Some(now);
     }
 
     /// Returns the request and its error, for a leader that is deposed.
@@ -142,7 +142,7 @@ impl Staging {
             step,
             reply,
             awaited: Revision::NONE,
-            due: Some(Time::ZERO),
+            due: None,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringwood_lsm::ReadTier;
+use ringwood_protocol::Time;
 use ringwood_wire::{Encoded, Writer};
 
 use super::draft::{Changes, Draft, Environment, Evaluated};
@@ -43,7 +44,8 @@ pub(super) struct Tenure {
 
 impl Tenure {
     /// Holds back other writes and long evaluations until `staging` has ended.
-    pub(super) fn begin_staging(&mut self, staging: Staging) {
+    pub(super) fn begin_staging(&mut self, now: Time, mut staging: Staging) {
+        staging.due = Some(now);
         self.pacing.begin(staging::TICKET, true);
         self.staging = Some(staging);
     }

@@ -27,7 +27,10 @@ impl Server<'_> {
         let environment = self.turn.environment(false);
         let reply = run.caller.map(|(id, _)| (id, verdict));
         match Staging::new(changes, reply, environment.last, environment.entry_len_max) {
-            Ok(staging) => self.turn.tenure.begin_staging(staging),
+            Ok(staging) => self
+                .turn
+                .tenure
+                .begin_staging(self.turn.context.now.monotonic, staging),
             Err(limit) => {
                 self.respond(run, Err(limit.into()), Barrier::Confirmed(environment.last))
             }
@@ -43,7 +46,7 @@ impl Server<'_> {
             match &mut staging.step {
                 Step::Store(unstored) if !self.turn.context.is_disk_full => {
                     if let Some(entry) = unstored.next_entry() {
-                        staging.on_appended(self.turn.append(entry, true));
+                        staging.on_appended(now, self.turn.append(entry, true));
                     } else {
                         let (next, count) = (0, unstored.count);
                         let entry =
@@ -51,7 +54,7 @@ impl Server<'_> {
                         let commit = self.turn.append(entry, false);
                         self.turn.state.deletions.add(unstored.take_deleted(commit));
                         // INVARIANT staging-2
-                        staging.awaited = commit;
+                        (staging.awaited, staging.due) = (commit, Some(now));
                         staging.step = Step::Publish { next, count };
                     }
                     self.turn.tenure.staging = Some(staging);
@@ -100,7 +103,7 @@ impl Server<'_> {
                     return Ok(());
                 }
                 staging.step = Step::Publish { next, count };
-                staging.on_appended(revision);
+                staging.on_appended(self.turn.context.now.monotonic, revision);
             }
             Err(error) => {
                 tracing::error!(
