@@ -68,6 +68,9 @@ mod allowed {
         File, Admin, Writer, Reader, OwnAdmin, OwnWriter, OwnReader, PrefixWriter, PrefixReader,
         ForeignPrefix,
     ];
+    /// A write that names no key, and that changes only the caller's own scripts or functions.
+    pub(super) const WRITE_NARROWED: Allowed =
+        &[File, Admin, Writer, OwnAdmin, OwnWriter, PrefixWriter, ForeignPrefix];
     pub(super) const READ_NAMESPACE: Allowed =
         &[File, Admin, Writer, Reader, OwnAdmin, OwnWriter, OwnReader];
     pub(super) const WRITE_NAMESPACE: Allowed = &[File, Admin, Writer, OwnAdmin, OwnWriter];

@@ -158,7 +158,7 @@ async fn redis_tenant_sees_no_other_client_and_a_refusal_aborts_its_transaction(
         ("GET a/1", "2"),
         ("MOVE a/1 1", "-ERR Ringwood does not support"),
         ("COPY a/1 a/2 DB 1", "-ERR"),
-        ("CLIENT KILL ID 1", "-ERR"),
+        ("CLIENT KILL ID 1", "0"),
     ];
     tenant.expect(&exchanges).await;
     // The keys that an earlier token has watched are checked again.

@@ -50,16 +50,17 @@ pub(in crate::access) const WRITES: &str = "\
 const CASES: &[(Allowed, &str)] = &[
     (READ, READS),
     (WRITE, WRITES),
+    (READ, "eval_ro return 1 @; evalsha_ro x 1 @; fcall_ro f 1 @"),
+    (WRITE, "eval return 1 @; evalsha x 1 @; fcall f 1 @"),
+    // Each scope has its own scripts and functions.
     (
-        READ,
-        "eval_ro return 1 @; evalsha_ro x 1 @; fcall_ro f 1 @; script load return; script exists x; \
-         script help; script kill; function dump; function help; function kill; function list; \
-         function stats",
+        READ_NARROWED,
+        "script load return; script exists x; script help; script kill; function dump; \
+         function help; function kill; function list; function stats",
     ),
     (
-        WRITE,
-        "eval return 1 @; evalsha x 1 @; fcall f 1 @; script flush; function load x; \
-         function delete x; function restore x; function flush",
+        WRITE_NARROWED,
+        "script flush; function load x; function delete x; function restore x; function flush",
     ),
     (WRITE, "publish @ m; spublish @ m"),
     (READ, "subscribe @; psubscribe @*; ssubscribe @"),
