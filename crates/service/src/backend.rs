@@ -207,8 +207,8 @@ impl Backend {
             _ => None,
         };
         let reads = &self.value_reads;
-        let _turn = match namespace.filter(|&id| reads.expected_len(id).is_some()) {
-            Some(id) => Some(Box::pin(reads.reserve(id, &context.deadline)).await?),
+        let _turn = match namespace.filter(|&id| reads.needs_turn(id, &self.admission)) {
+            Some(id) => Some(Box::pin(reads.take_turn(id, &context.deadline)).await?),
             None => None,
         };
         let permit = self
@@ -217,8 +217,8 @@ impl Backend {
             .await?;
         let reply = self.complete(step, &context.deadline).await;
         permit.charge(|| reply.as_ref().map_or(0, work::reply_len));
-        if let Some(id) = namespace {
-            reads.record_reply(id, &reply);
+        if let Some((id, len)) = namespace.zip(ValueReads::len_of(&reply)) {
+            reads.record(id, len);
         }
         reply
     }

@@ -72,6 +72,7 @@ impl Admission {
         }
     }
 
+    #[inline]
     pub(crate) fn in_flight(&self) -> usize {
         self.in_flight.load(Relaxed)
     }

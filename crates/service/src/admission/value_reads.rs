@@ -3,17 +3,23 @@
 //! The size of a value is unknown until the replicas have sent it. A get therefore reserves the size
 //! of the values that its namespace has recently returned. That estimate is the largest size until
 //! the first result. Then it rises at once and falls slowly. If it is small, a get only loads it.
+//!
+//! A burst can start before any result has raised the estimate. On a node with many requests in
+//! flight, each namespace therefore has a window of gets. The gets behind it see the first results.
 
+use std::any::Any;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_node::Reply;
 use ringwood_types::NamespaceId;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio::time::{timeout, timeout_at};
 
 use super::budget::Budget;
+use super::control::Admission;
 use super::deadline::Deadline;
 use super::limits::Limits;
 use crate::error::{Result, ServiceError};
@@ -26,7 +32,11 @@ const SMALL_LEN_MAX: usize = 16 << 10;
 const STICKY_LEN: usize = 128 << 10;
 /// A get keeps its reservation for at most this long, so an unavailable shard cannot stop other gets.
 const HOLD_TIME_MAX: Duration = Duration::from_secs(1);
-/// The number of estimates. Further namespaces share them.
+/// The smallest window. It keeps the batches for replicas efficient.
+const WINDOW_MIN: usize = 32;
+/// A get starts outside the window after this time, because the gets inside may be stuck.
+const WINDOW_PATIENCE: Duration = Duration::from_millis(250);
+/// The number of estimates and windows. Further namespaces share them.
 const SLOTS: usize = 256;
 
 /// The memory for the values that replicas are sending to this node.
@@ -37,16 +47,24 @@ pub(crate) struct ValueReads {
     estimates: [AtomicUsize; SLOTS],
     /// Whether a result has replaced the initial estimate.
     is_measured: [AtomicBool; SLOTS],
+    /// The size of each window, and the number of requests in flight above which windows apply.
+    window_len: usize,
+    windows: [Arc<Semaphore>; SLOTS],
 }
 
 /// The reservation of one get, which ends when this value is dropped.
-pub(crate) type ReadTurn = oneshot::Sender<()>;
+pub(crate) type ReadTurn = Box<dyn Any + Send + Sync>;
 
 impl ValueReads {
     pub(crate) fn new(limits: &Limits) -> Self {
         let budget = Budget::new(limits.behind_bytes / 2);
         let initial = limits.value_len.min(budget.capacity() / 8);
+        let window_len =
+            (limits.behind_bytes / limits.value_len.clamp(1, 1 << 20)).min(1 << 16) * 4;
+        let window_len = window_len.max(WINDOW_MIN);
         Self {
+            window_len,
+            windows: std::array::from_fn(|_| Arc::new(Semaphore::new(window_len))),
             budget,
             next: Mutex::new(()),
             estimates: std::array::from_fn(|_| AtomicUsize::new(initial)),
@@ -60,12 +78,40 @@ impl ValueReads {
         Some(self.estimate(namespace).load(Relaxed)).filter(|&len| len > SMALL_LEN_MAX)
     }
 
-    /// Waits for the memory of one value.
-    pub(crate) async fn reserve(
+    /// Returns whether a get must call [`ValueReads::take_turn`].
+    #[inline]
+    pub(crate) fn needs_turn(&self, namespace: NamespaceId, admission: &Admission) -> bool {
+        self.expected_len(namespace).is_some() || admission.in_flight() > self.window_len
+    }
+
+    /// Waits for a place in the window, and then for the memory of the expected value.
+    pub(crate) async fn take_turn(
         &self,
         namespace: NamespaceId,
         deadline: &Deadline,
     ) -> Result<ReadTurn> {
+        let window = &self.windows[namespace.get() as usize % SLOTS];
+        let mut place = Arc::clone(window).try_acquire_owned().ok();
+        if place.is_none() {
+            let _timer = deadline.tag().time(WaitKind::Memory);
+            let patience = WINDOW_PATIENCE.min(deadline.timeout() / 4);
+            if let Ok(acquired) = timeout(patience, Arc::clone(window).acquire_owned()).await {
+                place = acquired.ok();
+            }
+        }
+        let memory = match self.expected_len(namespace) {
+            Some(_) => Some(self.reserve(namespace, deadline).await?),
+            None => None,
+        };
+        Ok(Box::new((place, memory)))
+    }
+
+    /// Waits for the memory of one value. Dropping the result releases it.
+    async fn reserve(
+        &self,
+        namespace: NamespaceId,
+        deadline: &Deadline,
+    ) -> Result<oneshot::Sender<()>> {
         let len = self.estimate(namespace).load(Relaxed);
         let until = deadline.expires_at() - deadline.timeout() / 4;
         let must_wait = self.budget.held() + len > self.budget.capacity();
@@ -115,18 +161,32 @@ impl ValueReads {
         let is_measured = &self.is_measured[namespace.get() as usize % SLOTS];
         if !is_measured.load(Relaxed) && !is_measured.swap(true, Relaxed) {
             self.estimate(namespace).store(len, Relaxed);
-        } else if len > SMALL_LEN_MAX {
+        } else {
+            self.raise(namespace, len);
+        }
+    }
+
+    /// Like [`ValueReads::record`], for a get that needed no turn.
+    #[inline]
+    pub(crate) fn raise(&self, namespace: NamespaceId, len: usize) {
+        if len > SMALL_LEN_MAX {
             self.estimate(namespace).fetch_max(len, Relaxed);
         }
     }
 
-    /// Like [`ValueReads::record`], for the result of a get in an eventual namespace.
+    /// Returns the size of the values that a get in an eventual namespace has found, unless it failed.
     #[inline]
-    pub(crate) fn record_reply(&self, namespace: NamespaceId, reply: &Result<Reply>) {
-        if let Ok(Reply::Key(reply)) = reply {
-            let values = reply.entries().iter();
-            self.record(namespace, values.map(|entry| entry.value().len()).sum());
-        }
+    pub(crate) fn len_of(reply: &Result<Reply>) -> Option<usize> {
+        let Ok(Reply::Key(reply)) = reply else {
+            return None;
+        };
+        Some(
+            reply
+                .entries()
+                .iter()
+                .map(|entry| entry.value().len())
+                .sum(),
+        )
     }
 
     #[inline]
@@ -166,6 +226,43 @@ mod tests {
             assert!(expected.contains(&turns.len()), "{}", turns.len());
             reads.record(id, 1 << 20);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn first_burst_of_large_values_is_limited_to_one_window() {
+        let limits = Limits {
+            behind_bytes: 4 << 20,
+            ..Limits::default()
+        };
+        let (reads, admission) = (ValueReads::new(&limits), Admission::new(limits));
+        let (id, deadline) = (NamespaceId::new(1), Deadline::after(10 * HOLD_TIME_MAX));
+        reads.record(id, 1);
+        assert!(!reads.needs_turn(id, &admission));
+        let _requests = Vec::from_iter((0..50).map(|_| admission.admit().unwrap()));
+        assert!(reads.needs_turn(id, &admission));
+        let mut burst = Vec::from_iter((0..50).map(|_| Box::pin(reads.take_turn(id, &deadline))));
+        for expected in [WINDOW_MIN..=WINDOW_MIN, 1..=3] {
+            let mut turns = Vec::new();
+            burst.retain_mut(|get| {
+                get.now_or_never()
+                    .map(|turn| turns.push(turn.unwrap()))
+                    .is_none()
+            });
+            assert!(expected.contains(&turns.len()), "{}", turns.len());
+            reads.record(id, 1 << 20);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stuck_gets_delay_their_namespace_only_briefly() {
+        let reads = ValueReads::new(&Limits::default());
+        let (id, deadline) = (NamespaceId::new(1), Deadline::after(10 * HOLD_TIME_MAX));
+        let (started, mut stuck) = (Instant::now(), Vec::new());
+        reads.record(id, 1);
+        while stuck.len() <= reads.window_len {
+            stuck.push(reads.take_turn(id, &deadline).await.unwrap());
+        }
+        assert!((WINDOW_PATIENCE..2 * WINDOW_PATIENCE).contains(&started.elapsed()));
     }
 
     #[tokio::test(start_paused = true)]

@@ -17,7 +17,7 @@ use ringwood_node::{DEFAULT_NAMESPACE, Execution, Namespace, PreparedKeyOp, Scan
 
 use super::targets;
 use crate::admin::Namespaces;
-use crate::admission::Waiters;
+use crate::admission::{ValueReads, Waiters};
 use crate::auth::{Operation, Target};
 use crate::backend::Backend;
 use crate::context::RequestContext;
@@ -130,14 +130,15 @@ impl<'a> Keys<'a> {
             Unfinished::Disk(step) => Box::pin(backend.complete_read(context, *step)).await,
             Unfinished::Replicas(op)
                 if backend.is_read_exempt(context)
-                    && backend
+                    && !backend
                         .value_reads
-                        .expected_len(op.namespace_id())
-                        .is_none() =>
+                        .needs_turn(op.namespace_id(), &backend.admission) =>
             {
                 let namespace = op.namespace_id();
                 let reply = backend.coordinate_key(op, deadline).await;
-                backend.value_reads.record_reply(namespace, &reply);
+                if let Some(len) = ValueReads::len_of(&reply) {
+                    backend.value_reads.raise(namespace, len);
+                }
                 reply
             }
             Unfinished::Replicas(op) => {

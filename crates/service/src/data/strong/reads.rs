@@ -93,16 +93,20 @@ impl Strong<'_> {
         options: ReadOptions,
     ) -> Result<KeyState> {
         let mode = self.read_mode(options);
-        let _turn = match self.backend.value_reads.expected_len(self.namespace.id()) {
-            Some(_) => Some(
+        let turn = match self
+            .backend
+            .value_reads
+            .needs_turn(self.namespace.id(), &self.backend.admission)
+        {
+            true => Some(
                 Box::pin(
                     self.backend
                         .value_reads
-                        .reserve(self.namespace.id(), &context.deadline),
+                        .take_turn(self.namespace.id(), &context.deadline),
                 )
                 .await?,
             ),
-            None => None,
+            false => None,
         };
         let response = {
             let key = key.clone();
@@ -114,7 +118,10 @@ impl Strong<'_> {
             Ok(Response::Record { record, revision }) => {
                 require_value(record.as_ref())?;
                 let len = record.as_ref().map_or(0, |record| record.value.len());
-                self.backend.value_reads.record(self.namespace.id(), len);
+                match turn {
+                    Some(_) => self.backend.value_reads.record(self.namespace.id(), len),
+                    None => self.backend.value_reads.raise(self.namespace.id(), len),
+                }
                 Ok(KeyState {
                     key,
                     namespace: self.namespace.id(),
