@@ -1,6 +1,10 @@
 //! The configuration of a node: engine options, request limits and the cluster to join.
 
+mod sliced_disk;
+
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ringwood_lsm::{KeyspaceOptions, MAX_VALUE_LEN, Options};
@@ -9,6 +13,7 @@ use ringwood_types::{PartitionCount, RecordHead, Ring};
 use crate::bootstrap_state::BootstrapState;
 use crate::cursor::Secret;
 use crate::error::OpenError;
+use sliced_disk::SlicedDisk;
 
 /// The parameters that are fixed when a cluster is created and that every member shares.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,14 +105,25 @@ pub struct NodeConfig {
     /// The maximum time by which another node's clock may be ahead of this node's clock. Default:
     /// 500 ms.
     pub clock_skew_max: Duration,
+    /// The switch of the default disk that [`Node::set_small_syncs`](crate::Node::set_small_syncs) sets.
+    pub small_syncs: Arc<AtomicBool>,
 }
 
 impl NodeConfig {
     /// Returns the default configuration for a node stored in `path` on the real disk.
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
+        let (mut engine, small_syncs) = (Options::new(path), Arc::new(AtomicBool::new(false)));
+        // Encryption ignores wrappers that are added after it, so this cannot wait for `Node::open`.
+        engine.disk = Arc::new(SlicedDisk {
+            disk: Arc::clone(&engine.disk),
+            clock: Arc::clone(&engine.clock),
+            is_on: Arc::clone(&small_syncs),
+            slice_len: Arc::default(),
+        });
         Self {
-            engine: Options::new(path),
+            engine,
+            small_syncs,
             data: KeyspaceOptions::default(),
             partitions: None,
             joins: None,

@@ -25,7 +25,7 @@ mod uploads;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Acquire;
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -121,6 +121,7 @@ pub(crate) struct NodeInner {
     /// The peers that are not healthy.
     unhealthy: ArcSwap<BTreeMap<NodeId, Health>>,
     slow_peers: SlowPeers,
+    small_syncs: Arc<AtomicBool>,
     pub(crate) read_rounds: ReadRounds,
     pub(crate) hot_cache: HotCache,
     pub(crate) disk_marks: Watermarks,
@@ -276,6 +277,17 @@ impl Node {
     #[must_use]
     pub fn write_delay(&self) -> Option<Duration> {
         self.shared.store.db().write_delay()
+    }
+
+    /// Returns whether this node is outside a cluster, so that every write needs its engine.
+    #[must_use]
+    pub fn is_standalone(&self) -> bool {
+        self.shared.is_standalone()
+    }
+
+    /// Sets whether flushes and compactions sync in small slices, which delay the log less.
+    pub fn set_small_syncs(&self, is_on: bool) {
+        self.shared.small_syncs.store(is_on, Relaxed);
     }
 
     /// Returns a snapshot of the node's counters.

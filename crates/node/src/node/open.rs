@@ -146,6 +146,7 @@ impl Node {
                 format: FormatUpgrades::default(),
                 idle: IdleTracker::default(),
                 on_idle: config.on_idle,
+                small_syncs: Arc::clone(&config.small_syncs),
                 limits: Limits::of(&config),
                 data_options: KeyspaceOptions {
                     expiry_filter: None,

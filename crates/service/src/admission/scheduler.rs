@@ -32,6 +32,8 @@ use crate::waits::WaitKind;
 const COUNTERS: usize = 256;
 /// Work without a client starts after this time, even if its window is still full.
 const JOB_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a node counts as shared after competing work. The flushes for that work come later.
+const SHARED_FOR: Duration = Duration::from_secs(5);
 
 /// Decides when the requests and the background jobs of one node may start.
 pub(crate) struct Scheduler {
@@ -50,6 +52,8 @@ struct State {
     /// Whether [`Scheduler::run`] is running. Nothing waits otherwise.
     is_running: bool,
     timer_at: Option<Time>,
+    /// When work last arrived beside the short requests of another namespace.
+    shared_at: Option<Time>,
     /// Indexed by [`Class`].
     refused: [u64; Class::ALL.len()],
     waited: [Duration; Class::ALL.len()],
@@ -94,6 +98,7 @@ impl Scheduler {
                 machine: scheduling::Scheduler::new(cores, requests / 4 * 3),
                 is_running: false,
                 timer_at: None,
+                shared_at: None,
                 refused: Default::default(),
                 waited: Default::default(),
             }),
@@ -194,6 +199,13 @@ impl Scheduler {
         self.lock().machine.has_neighbour(namespace)
     }
 
+    /// Returns whether short requests are competing with another namespace or with background work.
+    pub(crate) fn is_shared(&self) -> bool {
+        let (state, now) = (self.lock(), self.now());
+        state.machine.has_neighbour(Work::BACKGROUND.namespace())
+            && state.shared_at.is_some_and(|at| now.since(at) < SHARED_FOR)
+    }
+
     pub(crate) fn load(&self, class: Class) -> ClassLoad {
         let state = self.lock();
         let (queued, running) = state.machine.load(class);
@@ -230,6 +242,9 @@ impl Scheduler {
                 turn = Some(receiver);
                 sender
             };
+            if work.class() != Class::Liveness && state.machine.has_neighbour(work.namespace()) {
+                state.shared_at = Some(now);
+            }
             let timeout = deadline.as_ref().map(Deadline::timeout);
             (state.is_running).then(|| (state.machine.submit(now, work, timeout, waiter), now))
         });

@@ -35,10 +35,13 @@ async fn lone_namespace_takes_the_lock_only_for_samples() {
         drop(scheduler.slice(work(1, 1)).await);
     }
     assert!(scheduler.is_exempt(work(1, 1)));
+    assert!(!scheduler.is_shared());
     drop(scheduler.slice(work(2, 1)).await);
     assert!(!scheduler.is_exempt(work(1, 1)));
+    assert!(scheduler.is_shared());
 
     sleep(Duration::from_secs(2)).await;
+    assert!(!scheduler.is_shared());
     assert_eq!(scheduler.share(), Share::FULL);
     assert_eq!(scheduler.lock().timer_at, None);
 }
