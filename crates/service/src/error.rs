@@ -9,7 +9,7 @@ use std::time::Duration;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_lsm as lsm;
 use ringwood_node::{NodeError, QuorumFailure};
-use ringwood_protocol::quorum::{read, write};
+use ringwood_protocol::quorum::{Failure, read, write};
 use ringwood_protocol::topology::{HomeRefusal, Refused, RegionRefusal, TokenRefusal};
 
 /// The result of an operation.
@@ -28,6 +28,8 @@ pub struct ServiceError {
     retry_after: Option<Duration>,
     /// The bytes to reserve for the reply, if only the lack of them has failed a Redis command.
     pub(crate) needed_room: Option<NonZeroU32>,
+    /// Whether a write was refused because an engine is behind.
+    pub(crate) is_stall: bool,
 }
 
 impl ServiceError {
@@ -42,6 +44,7 @@ impl ServiceError {
             outcome: Outcome::NotApplied,
             retry_after: (code.retryable() && code.status() >= 500).then_some(DEFAULT_RETRY_AFTER),
             needed_room: None,
+            is_stall: false,
         }
     }
 
@@ -128,6 +131,7 @@ impl From<NodeError> for ServiceError {
                 NodeError::Strong(error) => strong::needed_room(error),
                 _ => None,
             },
+            is_stall: is_stall(&error),
             ..converted
         }
     }
@@ -136,6 +140,21 @@ impl From<NodeError> for ServiceError {
 impl From<Refused> for ServiceError {
     fn from(refused: Refused) -> Self {
         Self::new(code_of_refused(&refused), refused.to_string())
+    }
+}
+
+fn is_stall(error: &NodeError) -> bool {
+    use write::WriteFailure::{NobodyMints, TooFewAnswered};
+    match error {
+        NodeError::Replicas(error) => {
+            let has = |wanted: Failure| error.failures.iter().any(|one| one.1 == wanted);
+            matches!(
+                error.why,
+                QuorumFailure::Write(NobodyMints | TooFewAnswered)
+            ) && has(Failure::Overloaded)
+                && !has(Failure::NoResponse)
+        }
+        _ => matches!(error, NodeError::Engine(lsm::Error::Stalled)),
     }
 }
 

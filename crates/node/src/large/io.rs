@@ -33,6 +33,9 @@ const RETRY_PAUSES: [Duration; 3] = [
     Duration::from_millis(400),
     Duration::from_secs(2),
 ];
+/// A write waits out a stall with this many pauses, which amount to 30 seconds.
+const STALL_PAUSES: u32 = 120;
+const STALL_PAUSE: Duration = Duration::from_millis(250);
 
 /// The cluster, as seen from the node that uploads or downloads a large value.
 pub trait LargeIo: Sync {
@@ -47,6 +50,11 @@ pub trait LargeIo: Sync {
 
     /// Returns whether a request that failed with `error` should be sent again.
     fn is_transient(error: &Self::Error) -> bool;
+
+    /// Returns whether a write failed with `error` only because an engine is behind.
+    fn is_stall(_error: &Self::Error) -> bool {
+        false
+    }
 
     /// Waits for `duration`.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
@@ -82,19 +90,27 @@ pub trait ReclaimIo: LargeIo {
     fn is_backup_running(&self) -> impl Future<Output = bool> + Send;
 }
 
-/// Repeats `attempt` a few times while it fails with a transient error.
+/// Repeats `attempt` a few times while it fails with a transient error. It also waits out a write stall,
+/// because a client cannot resume an upload.
 pub(super) async fn retry<I: LargeIo, T, F>(io: &I, attempt: impl Fn() -> F) -> Result<T, I::Error>
 where
     F: Future<Output = Result<T, I::Error>>,
 {
-    for pause in RETRY_PAUSES {
-        match attempt().await {
-            Err(error) if I::is_transient(&error) => {}
+    let (mut stalls, mut failures) = (0, 0);
+    loop {
+        let pause = match attempt().await {
+            Err(error) if I::is_stall(&error) && stalls < STALL_PAUSES => {
+                stalls += 1;
+                STALL_PAUSE
+            }
+            Err(error) if I::is_transient(&error) && failures < RETRY_PAUSES.len() => {
+                failures += 1;
+                RETRY_PAUSES[failures - 1]
+            }
             result => return result,
-        }
+        };
         io.sleep(pause).await;
     }
-    attempt().await
 }
 
 /// Strict requests to one chunk namespace.

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,6 +33,8 @@ struct Store {
     namespace: Arc<Namespace>,
     clock: Arc<ManualClock>,
     is_backing_up: AtomicBool,
+    /// The number of further requests that fail with a write stall.
+    stalls: AtomicU32,
     _directory: tempfile::TempDir,
 }
 
@@ -44,7 +46,15 @@ impl LargeIo for Store {
     }
 
     async fn complete(&self, step: Execution) -> Result<Reply, NodeError> {
+        if self.stalls.load(Relaxed) > 0 {
+            self.stalls.fetch_sub(1, Relaxed);
+            return Err(NodeError::Engine(ringwood_lsm::Error::Stalled));
+        }
         step.wait()
+    }
+
+    fn is_stall(error: &NodeError) -> bool {
+        matches!(error, NodeError::Engine(ringwood_lsm::Error::Stalled))
     }
 
     fn is_transient(_: &NodeError) -> bool {
@@ -111,6 +121,7 @@ impl Store {
             node,
             clock,
             is_backing_up: AtomicBool::new(false),
+            stalls: AtomicU32::new(0),
             _directory: directory,
         }
     }
@@ -439,4 +450,17 @@ fn download_does_not_fill_the_block_cache() {
     let before = cached();
     assert!(store.has_chunks(sealed.manifest()));
     assert!(cached() < before + 50 * CHUNK_LEN, "{}", cached());
+}
+
+#[test]
+fn upload_waits_out_a_write_stall_for_thirty_seconds() {
+    let store = Store::new(Policy::default());
+    let upload = store.write(put("key"), 0);
+    for (index, stalls, seconds) in [(0, 40, 10), (1, u32::MAX, 30)] {
+        store.stalls.store(stalls, Relaxed);
+        let began = store.clock.monotonic();
+        let written = run(upload.write_chunk(&store, index, vec![0; CHUNK_LEN].into()));
+        assert_eq!(written.is_ok(), index == 0);
+        assert_eq!((store.clock.monotonic() - began).as_secs(), seconds);
+    }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringwood_api::error::Code;
 use ringwood_node::Node;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::deadline::Deadline;
 use super::gauge_guard::GaugeGuard;
@@ -24,6 +24,8 @@ const CHUNK_WRITES_MAX: usize = 12;
 /// How long a chunk counts against that limit. A slower one probably waits for another node, and must
 /// not block the uploads that do not need that node.
 const CHUNK_SLOT_TIME: Duration = Duration::from_secs(2);
+/// A stalled engine asks for this delay again and again.
+const STALL_DELAY: Duration = Duration::from_millis(100);
 
 /// Decides whether and when a request may proceed.
 pub(crate) struct Admission {
@@ -32,6 +34,8 @@ pub(crate) struct Admission {
     keep_alives: AtomicUsize,
     /// Limits the chunks that all uploads are writing.
     chunk_writes: Semaphore,
+    /// The number of writes of uploads that have met a write stall.
+    pub(crate) upload_stalls: AtomicUsize,
 }
 
 /// Counts one request as in flight until it is dropped.
@@ -46,6 +50,7 @@ impl Admission {
             limits,
             in_flight: AtomicUsize::new(0),
             keep_alives: AtomicUsize::new(0),
+            upload_stalls: AtomicUsize::new(0),
             chunk_writes: Semaphore::new(CHUNK_WRITES_MAX),
         }
     }
@@ -91,16 +96,24 @@ impl Admission {
     /// Delays a write for as long as the engine asks, but for no longer than the request timeout.
     ///
     /// The deadline restarts after a delay, so that backpressure slows writes without failing them.
+    /// A standalone node has no other replica, so it also waits out a stall for half of the timeout.
     pub(crate) async fn throttle_write(node: &Node, deadline: &mut Deadline) {
         if let Some(delay) = node.write_delay() {
             // Without the box, the future of every write would contain a timer.
-            let (tag, delay) = (deadline.tag(), delay.min(deadline.timeout()));
             Box::pin(async move {
-                let _timer = tag.time(WaitKind::Backpressure);
-                tokio::time::sleep(delay).await;
+                let until = deadline.expires_at() - deadline.timeout() / 2;
+                let _timer = deadline.tag().time(WaitKind::Backpressure);
+                tokio::time::sleep(delay.min(deadline.timeout())).await;
+                while node.is_standalone()
+                    && node.write_delay() >= Some(STALL_DELAY)
+                    && !node.engine().is_disk_full()
+                    && Instant::now() + STALL_DELAY < until
+                {
+                    tokio::time::sleep(STALL_DELAY).await;
+                }
+                *deadline = deadline.restarted();
             })
             .await;
-            *deadline = deadline.restarted();
         }
     }
 }

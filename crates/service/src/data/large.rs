@@ -16,6 +16,7 @@ mod string;
 mod upload;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringwood_api::error::Code;
@@ -109,7 +110,15 @@ impl LargeIo for Steps {
 
     async fn complete(&self, step: Execution) -> Result<Reply> {
         let deadline = Deadline::after(self.timeout).tagged(self.tag);
-        self.backend.complete(step, &deadline).await
+        let reply = self.backend.complete(step, &deadline).await;
+        if reply.as_ref().is_err_and(Self::is_stall) {
+            self.backend.admission.upload_stalls.fetch_add(1, Relaxed);
+        }
+        reply
+    }
+
+    fn is_stall(error: &ServiceError) -> bool {
+        error.is_stall
     }
 
     fn is_transient(error: &ServiceError) -> bool {

@@ -7,6 +7,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ring::digest;
@@ -17,10 +19,10 @@ use ringwood_protocol::scheduling::Work;
 use ringwood_strong::model::{Check, LeaseId};
 use ringwood_types::NamespaceId;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{Large, Steps, WINDOW, memory_exhausted, task_failed};
-use crate::admission::ChunkMemory;
+use crate::admission::{ChunkMemory, ChunkReservation};
 use crate::context::RequestContext;
 use crate::data::{Applied, Strong, StrongWrite, WriteOptions, Written};
 use crate::error::{Result, ServiceError};
@@ -28,6 +30,9 @@ use crate::error::{Result, ServiceError};
 /// The size of a chunk beside the short requests of another namespace. A chunk is one log write,
 /// and those requests wait for it.
 const SMALL_CHUNK_LEN: usize = 256 << 10;
+/// How long an upload waits out a write stall for its memory or its manifest.
+const STALL_PATIENCE: Duration = Duration::from_secs(30);
+const STALL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The bytes of a value as they arrive from a client.
 pub trait ValueSource: Send {
@@ -149,9 +154,22 @@ impl Large<'_> {
                 consistency,
                 durability,
             } = write.options;
-            let step = sealed.put(consistency.for_read(namespace.policy()), durability);
-            let reply = self.backend.complete(step, &context.deadline).await?;
-            return Written::from_reply(reply).map(Applied::Eventual);
+            let until = Instant::now() + STALL_PATIENCE;
+            loop {
+                let step = sealed.put(consistency.for_read(namespace.policy()), durability);
+                match self
+                    .backend
+                    .complete(step, &context.deadline.restarted())
+                    .await
+                {
+                    Err(error)
+                        if error.is_stall
+                            && error.outcome() == Outcome::NotApplied
+                            && Instant::now() < until => {}
+                    reply => return Written::from_reply(reply?).map(Applied::Eventual),
+                }
+                sleep(STALL_PAUSE).await;
+            }
         }
         put.value = digest.unwrap_or_default();
         let strong = Strong::new(self.backend, self.waiters, sealed.namespace())?;
@@ -167,6 +185,28 @@ fn check_announced(announced: Option<u64>, received: u64) -> Result<()> {
     };
     let detail = format!("{received} bytes have arrived of a value that was announced with {len}");
     Err(ServiceError::new(Code::BodyIncomplete, detail))
+}
+
+/// Waits for the memory of a chunk. The wait exceeds `patience` only while a write stall keeps other
+/// chunks from releasing theirs.
+async fn reserve_chunk(
+    steps: &Steps,
+    memory: ChunkMemory<'_>,
+    len: usize,
+    patience: Duration,
+) -> Result<ChunkReservation> {
+    let (backend, until) = (&steps.backend, Instant::now() + STALL_PATIENCE);
+    loop {
+        let stalls = backend.admission.upload_stalls.load(Relaxed);
+        if let Some(reserved) = memory.take(len, Instant::now() + patience).await {
+            return Ok(reserved);
+        }
+        let has_stalled = backend.admission.upload_stalls.load(Relaxed) != stalls
+            || backend.node.write_delay().is_some();
+        if !has_stalled || Instant::now() >= until {
+            return Err(memory_exhausted());
+        }
+    }
 }
 
 /// Cuts the bytes of a source into chunks.
@@ -195,8 +235,7 @@ impl<S: ValueSource> Cutter<'_, S> {
         // A new upload gives up sooner than one that has made progress.
         let mut patience = steps.timeout / 2;
         while self.has_more().await? {
-            let reserved = memory.take(chunk_len, Instant::now() + patience).await;
-            let reserved = reserved.ok_or_else(memory_exhausted)?;
+            let reserved = reserve_chunk(steps, memory, chunk_len, patience).await?;
             let chunk = self.cut(chunk_len).await?;
             check(self.received)?;
             while (writes.len() >= WINDOW || writes.front().is_some_and(JoinHandle::is_finished))
