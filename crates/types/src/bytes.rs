@@ -20,6 +20,8 @@
 
 use alloc::vec::Vec;
 
+use bytes::Bytes;
+
 /// The unread part of the input. Every method returns `None` if the input is too short.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a>(pub &'a [u8]);
@@ -71,23 +73,28 @@ impl<'a> Reader<'a> {
 
     /// Reads an unsigned LEB128 number: seven bits per byte, lowest first, with bit 7 set on all
     /// bytes but the last. Accepts only the shortest encoding.
+    #[inline]
     pub fn varint(&mut self) -> Option<u64> {
         if let [byte @ ..0x80, ref rest @ ..] = *self.0 {
             self.0 = rest;
             return Some(byte.into());
         }
-        let mut number = 0;
-        for shift in (0..u64::BITS).step_by(7) {
-            let byte = self.u8()?;
-            let bits = u64::from(byte & 0x7f);
-            if bits << shift >> shift != bits {
-                return None; // beyond 64 bits
-            }
-            number |= bits << shift;
-            if byte & 0x80 == 0 {
-                return (byte != 0 || shift == 0).then_some(number);
+        self.long_varint()
+    }
+
+    fn long_varint(&mut self) -> Option<u64> {
+        const LEN_MAX: usize = 10;
+        let (input, mut number) = (self.0, 0);
+        for index in 0..LEN_MAX {
+            let Some(&byte) = input.get(index) else { break };
+            number |= u64::from(byte & 0x7f) << (7 * index);
+            if byte < 0x80 {
+                self.0 = &input[index + 1..];
+                // The tenth byte has room for one bit.
+                return (byte != 0 && (index < LEN_MAX - 1 || byte == 1)).then_some(number);
             }
         }
+        self.0 = &input[input.len().min(LEN_MAX)..];
         None
     }
 
@@ -197,6 +204,9 @@ impl Writer {
 
     #[allow(clippy::cast_possible_truncation)] // seven bits of it
     fn long_varint(&mut self, mut number: u64) {
+        if number < 1 << 14 {
+            return self.put(&[number as u8 | 0x80, (number >> 7) as u8]);
+        }
         while number >= 0x80 {
             self.u8(number as u8 | 0x80);
             number >>= 7;
@@ -280,6 +290,21 @@ impl Writer {
     pub fn into_vec(self) -> Vec<u8> {
         self.0
     }
+}
+
+/// Copies `bytes`. A short copy shares one allocation with its reference count, whereas
+/// [`Bytes::copy_from_slice`] allocates again for the first clone.
+#[must_use]
+#[inline]
+pub fn shared_copy(bytes: &[u8]) -> Bytes {
+    let mut short = [0_u8; 48];
+    let Some(start) = short.get_mut(..bytes.len()) else {
+        return Bytes::copy_from_slice(bytes);
+    };
+    start.copy_from_slice(bytes);
+    let mut copy = Bytes::from_owner(short);
+    copy.truncate(bytes.len());
+    copy
 }
 
 /// Formats a number as sixteen hexadecimal digits. It avoids `core::fmt` because every response

@@ -311,6 +311,8 @@ impl Object {
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
         let mut writer = Writer::new();
+        // The metadata of a sibling with a short history takes less than 64 bytes.
+        writer.reserve(self.siblings.iter().map(|one| 64 + one.value.len()).sum());
         writer.put(&[record::FORMAT, record::KIND_OBJECT, 0]);
         writer.varint(self.siblings.len() as u64);
         self.siblings

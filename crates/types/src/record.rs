@@ -140,6 +140,9 @@ impl RecordHead {
         if head.is_tombstone && !(content_type.is_empty() && reader.is_empty()) {
             return Err(RecordError::Tombstone);
         }
+        if content_type.is_empty() {
+            return Ok(head);
+        }
         match core::str::from_utf8(content_type) {
             Ok(_) => Ok(head),
             Err(_) => Err(RecordError::ContentType),

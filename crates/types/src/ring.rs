@@ -96,6 +96,7 @@ impl Ring {
 
     /// The partition that `key` belongs to under `routing`.
     #[must_use]
+    #[inline]
     pub fn partition(&self, key: &[u8], routing: Routing) -> PartitionId {
         self.partition_of_group(routing.group(key))
     }

@@ -104,6 +104,9 @@ impl Head {
     }
 }
 
+/// The header of a frame, and its payload, which may still be in the read buffer.
+pub type FrameParts<'a> = (Head, Cow<'a, [u8]>);
+
 /// One message on the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
@@ -235,6 +238,21 @@ impl Decoder {
     /// # Errors
     /// [`FrameError`]. Every later call returns the same error.
     pub fn feed(&mut self, chunk: &mut &[u8]) -> Result<Option<Frame>, FrameError> {
+        let found = self.feed_in_place(chunk)?;
+        Ok(found.map(|(head, payload)| Frame {
+            head,
+            payload: payload.into_owned(),
+        }))
+    }
+
+    /// Like [`feed`](Self::feed), but borrows a payload that lies in `chunk` together with its trailer.
+    ///
+    /// # Errors
+    /// As [`feed`](Self::feed).
+    pub fn feed_in_place<'a>(
+        &mut self,
+        chunk: &mut &'a [u8],
+    ) -> Result<Option<FrameParts<'a>>, FrameError> {
         if let Some(error) = self.failed {
             return Err(error);
         }
@@ -252,7 +270,7 @@ impl Decoder {
         self.failed.is_none() && self.head.is_none() && self.held.is_empty()
     }
 
-    fn advance(&mut self, chunk: &mut &[u8]) -> Result<Option<Frame>, FrameError> {
+    fn advance<'a>(&mut self, chunk: &mut &'a [u8]) -> Result<Option<FrameParts<'a>>, FrameError> {
         let (head, check, payload_len) = match self.head {
             Some(known) => known,
             None => {
@@ -272,14 +290,14 @@ impl Decoder {
             return Err(FrameError::Checksum { kind: head.kind });
         }
         let payload = match bytes {
-            Cow::Borrowed(_) => payload.to_vec(),
+            Cow::Borrowed(bytes) => Cow::Borrowed(&bytes[..payload_len]),
             Cow::Owned(mut bytes) => {
                 bytes.truncate(payload_len);
-                bytes
+                Cow::Owned(bytes)
             }
         };
         self.head = None;
-        Ok(Some(Frame { head, payload }))
+        Ok(Some((head, payload)))
     }
 
     /// Returns the next `len` bytes once they have arrived, without copying if one chunk has them
