@@ -80,6 +80,7 @@ impl Client {
     }
 
     /// Like [`start`](Self::start), for a caller that knows the [home](Layout::home_of) of the request.
+    #[inline(always)]
     pub(crate) fn start_at(
         home: ShardId,
         now: Time,

@@ -36,7 +36,6 @@ mod detours;
 mod disk;
 mod dispatch;
 mod hosted;
-mod id_map;
 mod interface;
 mod lanes;
 mod latency;
@@ -82,7 +81,7 @@ use served::Served;
 use transfers::Transfers;
 use writer::{BatchWriter, Progress};
 
-pub use id_map::{IdHasher, IdMap};
+pub use crate::id_map::{IdHasher, IdMap};
 pub use interface::{
     ClientId, ClientRequest, Configuration, Demotion, Effect, Input, Job, JobResult,
     NamespaceOptions, Settings,
@@ -338,6 +337,7 @@ impl Driver {
     }
 
     /// Returns the next effect to perform.
+    #[inline]
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }

@@ -26,6 +26,7 @@ pub mod commit;
 pub mod driver;
 pub mod format;
 pub mod group;
+mod id_map;
 pub mod log;
 pub mod manifests;
 pub mod message;

@@ -31,10 +31,10 @@ use ringwood_protocol::topology::GroupId;
 use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::Writer;
 
-use super::id_map::IdMap;
 use super::interface::ClientId;
 use super::lock;
 use crate::group;
+use crate::id_map::IdMap;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::message::{Item, RequestHead};
 use crate::model::{Error, Idempotency, ShardId, limits};
@@ -100,7 +100,7 @@ pub(super) struct Call {
     /// Whether an attempt other than the current one may take effect.
     is_uncertain: bool,
     /// The error if the deadline passes: the reason for the latest retry or pause.
-    pub(super) obstacle: Error,
+    pub(super) obstacle: &'static Error,
 }
 
 /// The delivery of a call to one replica.
@@ -173,6 +173,7 @@ impl Calls {
         }
     }
 
+    #[inline(always)]
     pub(super) fn add(
         &mut self,
         key: CallKey,
@@ -191,7 +192,7 @@ impl Calls {
             failed_at: None,
             attempt: None,
             is_uncertain: false,
-            obstacle: Error::TimedOut,
+            obstacle: &Error::TimedOut,
         };
         self.calls.insert(key, call);
         self.ready.push(key);
@@ -278,7 +279,7 @@ impl Calls {
     }
 
     /// Makes a call wait, because no replica can take it now. `obstacle` is the reason.
-    pub(super) fn park(&mut self, now: Time, key: CallKey, obstacle: Error) {
+    pub(super) fn park(&mut self, now: Time, key: CallKey, obstacle: &'static Error) {
         if let Some(call) = self.calls.get_mut(&key) {
             call.obstacle = obstacle;
         }
@@ -301,6 +302,14 @@ impl Calls {
         result: Result<ShardResponse, Error>,
     ) -> Option<GroupId> {
         let key = self.by_attempt.remove(&id)?;
+        if result.is_ok() {
+            let call = self.calls.remove(&key)?;
+            if let Some(attempt) = call.attempt {
+                release(&self.forwarded, attempt);
+            }
+            self.results.push((key, result));
+            return call.request.needs_leader().then_some(call.group);
+        }
         let call = self.calls.get_mut(&key)?;
         release(&self.forwarded, call.attempt.take()?);
         match result {
@@ -317,11 +326,7 @@ impl Calls {
             {
                 self.retry(now, key, from);
             }
-            result => {
-                let led = (result.is_ok() && call.request.needs_leader()).then_some(call.group);
-                self.finish(key, result);
-                return led;
-            }
+            result => self.finish(key, result),
         }
         None
     }
@@ -399,10 +404,10 @@ impl Calls {
             return;
         };
         call.failures = call.failures.saturating_add(1);
-        (call.failed_at, call.obstacle) = (Some(failed_at), Error::NoLeader);
+        (call.failed_at, call.obstacle) = (Some(failed_at), &Error::NoLeader);
         match call.failures <= REDIRECTS_MAX {
             true => self.ready.push(key),
-            false => self.park(now, key, Error::NoLeader),
+            false => self.park(now, key, &Error::NoLeader),
         }
     }
 

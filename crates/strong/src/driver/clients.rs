@@ -16,11 +16,11 @@ use ringwood_protocol::topology::GroupId;
 use ringwood_types::NamespaceId;
 
 use super::calls::{CallKey, Calls};
-use super::id_map::IdMap;
 use super::interface::{ClientId, ClientRequest};
 use super::lanes::Lane;
 use super::mail::{ForeignCall, Mail};
 use crate::client::{self, Call, Client, Outcome, Request};
+use crate::id_map::IdMap;
 use crate::model::ShardId;
 
 use watches::{Caller, FIRST_SUBSCRIPTION, Watches};

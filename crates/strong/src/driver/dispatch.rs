@@ -203,7 +203,7 @@ impl Driver {
         let to =
             nearby.or_else(|| (self.routes).choose(group, followed, call.failed_at, is_usable));
         let Some(to) = to else {
-            return self.calls.park(self.now, key, Error::NoLeader);
+            return self.calls.park(self.now, key, &Error::NoLeader);
         };
         if to == me {
             let request = call.to_local(id, self.now);
@@ -220,7 +220,7 @@ impl Driver {
             }
             self.calls.begin(self.now, key, (id, to), true);
         } else {
-            self.calls.park(self.now, key, Error::Overloaded);
+            self.calls.park(self.now, key, &Error::Overloaded);
         }
     }
 

@@ -6,7 +6,7 @@ use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
 
 use super::budget::Budget;
-use super::id_map::IdMap;
+use crate::id_map::IdMap;
 use crate::shard::RequestId;
 
 /// The maximum number of unanswered requests from other nodes, in all lanes together.
@@ -50,7 +50,11 @@ impl Served {
         self.by_origin.insert(origin, id);
     }
 
+    #[inline]
     pub(super) fn remove(&mut self, id: RequestId) -> Option<(Origin, GroupId)> {
+        if self.by_local_id.is_empty() {
+            return None;
+        }
         let (origin, group) = self.by_local_id.remove(&id)?;
         self.by_origin.remove(&origin);
         Some((origin, group))

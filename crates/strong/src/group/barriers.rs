@@ -25,6 +25,7 @@ pub(super) enum Held {
 }
 
 impl Held {
+    #[inline(always)]
     pub(super) fn release(self, out: &mut Output) {
         match self {
             Self::Response(id, result) => out.responses.push((id, result)),
@@ -63,6 +64,7 @@ struct Waiting {
 
 impl Barriers {
     /// Holds an item until `index` is committed.
+    #[inline(always)]
     pub(super) fn after_commit(
         &mut self,
         index: Index,

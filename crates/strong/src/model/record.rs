@@ -88,6 +88,7 @@ impl Record {
     }
 
     /// Decodes everything but the value, which stays empty.
+    #[inline(always)]
     pub(crate) fn read_metadata(from: &mut Reader<'_>) -> Option<Self> {
         let mut record = Self {
             revision: Encoded::read(from)?,

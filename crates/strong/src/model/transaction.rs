@@ -4,6 +4,7 @@ use bytes::Bytes;
 use ringwood_wire::{Encoded, Writer, encoded_fields};
 use sha2::{Digest, Sha256};
 
+use super::Program;
 use super::condition::{Check, Condition};
 use super::error::{Error, Limit};
 use super::id::Sharding;
@@ -75,14 +76,26 @@ impl Transaction {
         self.then.iter().chain(&self.otherwise)
     }
 
+    /// Returns the program, if the transaction has no other operation and no condition.
+    #[must_use]
+    #[inline]
+    pub fn sole_program(&self) -> Option<&Program> {
+        match (&self.conditions[..], &self.then[..], &self.otherwise[..]) {
+            ([], [Operation::Run { program }], []) => Some(program),
+            _ => None,
+        }
+    }
+
     /// Returns whether no operation can change a key or a lease.
     #[must_use]
+    #[inline]
     pub fn is_read_only(&self) -> bool {
         self.operations().all(Operation::is_read_only)
     }
 
     /// Returns whether only a leader that supports programs understands the transaction.
     #[must_use]
+    #[inline]
     pub fn needs_programs(&self) -> bool {
         let is_new = |condition: &Condition| {
             matches!(
@@ -98,6 +111,7 @@ impl Transaction {
 
     /// Returns whether any operation runs a program.
     #[must_use]
+    #[inline]
     pub fn has_programs(&self) -> bool {
         (self.operations()).any(|operation| matches!(operation, Operation::Run { .. }))
     }

@@ -1,6 +1,7 @@
 //! [`Overlay`]: changed rows that the engine does not hold yet.
 
 mod key;
+mod unsorted;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,6 +15,7 @@ use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{CollectionId, KeyRange, Record, Revision};
 
 use key::RowKey;
+use unsorted::Unsorted;
 
 /// The memory that a row occupies in addition to its key and value, in bytes.
 const ROW_OVERHEAD: usize = 200;
@@ -25,6 +27,8 @@ const ROW_OVERHEAD: usize = 200;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Overlay {
     tables: [BTreeMap<RowKey, Version>; Table::ALL.len()],
+    /// Rows of [`Table::Keys`]. They are either all here or all in their tree.
+    unsorted: Unsorted,
     truncations: Vec<Truncation>,
     /// The collections whose elements are deleted, and the entry that did so. Reads need not hide
     /// these elements, because no head leads to them.
@@ -97,6 +101,9 @@ impl Overlay {
     }
 
     pub(super) fn get(&self, table: Table, key: &[u8]) -> Option<&Version> {
+        if self.is_unsorted(table) {
+            return self.unsorted.get(key);
+        }
         let rows = &self.tables[table.index()];
         (!rows.is_empty()).then(|| rows.get(&RowKey::new(key)))?
     }
@@ -107,7 +114,12 @@ impl Overlay {
         range: &KeyRange,
     ) -> impl DoubleEndedIterator<Item = (&'a [u8], &'a Version)> + use<'a> {
         let rows = self.tables[table.index()].range(bounds(range));
+        let unsorted = match self.is_unsorted(table) {
+            true => self.unsorted.range(range),
+            false => Vec::new(),
+        };
         rows.map(|(key, version)| (&key[..], version))
+            .chain(unsorted)
     }
 
     pub(super) fn truncations(&self) -> &[Truncation] {
@@ -143,8 +155,28 @@ impl Overlay {
         self.insert(table, &key, Version { revision, row });
     }
 
+    /// Like [`apply`](Self::apply), for an effect that will soon be [released](Self::release).
+    pub(super) fn propose(&mut self, effect: &Effect, revision: Revision) {
+        let (key, record) = match effect {
+            Effect::Put { key, record } if self.tables[Table::Keys.index()].is_empty() => {
+                (key, record)
+            }
+            _ => return self.apply(effect.clone(), revision),
+        };
+        let row = Row::Record(record.clone().written_at(revision));
+        let row = Box::new((key.clone(), Version { revision, row }));
+        let size = row.1.size(key.len());
+        match self.unsorted.insert(row) {
+            Ok(None) => self.size += size,
+            Ok(Some(replaced)) => self.size = self.size + size - replaced.1.size(key.len()),
+            Err(row) => self.insert(Table::Keys, key, row.1),
+        }
+    }
+
     /// Adds the changes of a later entry. In each table, this moves the smaller of the two sets of rows.
-    pub(super) fn merge(&mut self, newer: Self) {
+    pub(super) fn merge(&mut self, mut newer: Self) {
+        self.sort(Table::Keys);
+        newer.sort(Table::Keys);
         for truncation in newer.truncations {
             self.truncate(truncation);
         }
@@ -184,6 +216,7 @@ impl Overlay {
     }
 
     pub(super) fn insert(&mut self, table: Table, key: &[u8], version: Version) {
+        self.sort(table);
         let key_len = key.len();
         self.size += version.size(key_len);
         if let Some(replaced) = self.tables[table.index()].insert(RowKey::new(key), version) {
@@ -199,6 +232,12 @@ impl Overlay {
             }
             return self.truncations.retain(|one| one.revision > revision);
         };
+        if self.is_unsorted(table) {
+            if let Some(row) = self.unsorted.release(key, revision) {
+                self.size -= row.1.size(key.len());
+            }
+            return;
+        }
         let rows = &mut self.tables[table.index()];
         if !rows.is_empty()
             && let Entry::Occupied(row) = rows.entry(RowKey::new(key))
@@ -210,6 +249,7 @@ impl Overlay {
 
     /// Removes all rows that no entry after `revision` has changed.
     pub(super) fn clear_through(&mut self, revision: Revision) {
+        self.sort(Table::Keys);
         self.truncations.retain(|one| one.revision > revision);
         self.dropped.retain(|_, dropped| *dropped > revision);
         for rows in self.tables.iter_mut().filter(|rows| !rows.is_empty()) {
@@ -223,7 +263,24 @@ impl Overlay {
         }
     }
 
+    fn is_unsorted(&self, table: Table) -> bool {
+        table == Table::Keys && !self.unsorted.is_empty()
+    }
+
+    /// Moves the unsorted rows of `table` into its tree. Call this before any change of the tree.
+    #[inline]
+    fn sort(&mut self, table: Table) {
+        if self.is_unsorted(table) {
+            let rows = self
+                .unsorted
+                .take()
+                .map(|(key, version)| (RowKey::new(&key), version));
+            self.tables[table.index()].extend(rows);
+        }
+    }
+
     fn remove_range(&mut self, table: Table, range: &KeyRange) {
+        self.sort(table);
         let rows = &mut self.tables[table.index()];
         for (key, removed) in rows.extract_if(bounds(range), |_, _| true) {
             self.size -= removed.size(key.len());

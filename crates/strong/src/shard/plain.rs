@@ -99,6 +99,7 @@ fn put_of_program(turn: &Turn<'_>, program: &Program) -> Option<PlainPut> {
 }
 
 /// Returns the effects of a put, if it changes only the key's row and no limit or waiter is in its way.
+#[inline(always)]
 fn effects_of_put(
     turn: &Turn<'_>,
     key: Bytes,

@@ -174,7 +174,7 @@ impl State {
     /// Makes the entry that the leader has appended visible to its later evaluations.
     pub(super) fn propose(&mut self, revision: Revision, effects: Effects) {
         for effect in &effects.changes {
-            self.proposed.apply(effect.clone(), revision);
+            self.proposed.propose(effect, revision);
         }
         self.proposed_usage += effects.usage;
         self.proposals.push_back((revision, effects));

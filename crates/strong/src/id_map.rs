@@ -1,7 +1,8 @@
 //! [`IdMap`]: a hash map for the numbers that nodes give their requests.
 //!
-//! Clients cannot choose these numbers, so the hash needs no secret. Code that iterates over a map
-//! sorts the result, because a simulation must not depend on the layout of the table.
+//! Clients cannot choose these numbers, so the hash needs no secret. A map with other keys must limit
+//! its size. Code that iterates over a map sorts the result, because a simulation must not depend on
+//! the layout of the table.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
