@@ -18,6 +18,7 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadTier;
 use ringwood_protocol::quorum::Level;
 use ringwood_types::PartitionId;
+use ringwood_types::bytes::shared_copy;
 
 use crate::error::NodeError;
 use crate::eventual::coordinator::{PreparedBatch, PreparedKeyOp, PreparedScan, sole_replica};
@@ -87,7 +88,7 @@ impl Node {
                 reply => Execution::Reply(reply),
             },
             Path::Eventual => {
-                let (namespace, key) = (Arc::clone(namespace), Bytes::copy_from_slice(key));
+                let (namespace, key) = (Arc::clone(namespace), shared_copy(key));
                 Execution::prepared(self, prepare::get(self, namespace, key, consistency))
             }
         }

@@ -24,8 +24,8 @@ mod uploads;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -114,6 +114,8 @@ pub(crate) struct NodeInner {
     pub(crate) active_members: ArcSwap<(Epoch, Vec<NodeId>)>,
     /// The only peers that may reach this node's data, or `None` for all. See [`Node::admits_peer`].
     pub(crate) admitted_peers: ArcSwapOption<Vec<NodeId>>,
+    /// The peer protocol of `view`, or `u32::MAX` without a view. It is cheaper to load than the view.
+    view_protocol: AtomicU32,
     /// Serialises changes of `view`.
     view_lock: Mutex<()>,
     /// Whether this node is the sole replica of every partition. Requests then skip the view.
@@ -222,17 +224,18 @@ impl Node {
     ///
     /// # Errors
     /// The same as [`Node::namespace`]. `work` is then not called.
+    #[inline]
     pub fn in_namespace<T>(
         &self,
         name: &str,
         work: impl FnOnce(&Arc<Namespace>) -> T,
     ) -> Result<T, NodeError> {
-        match self.shared.catalog.with(name, work) {
-            Err(NodeError::NoSuchNamespace { .. }) if !self.placement().is_known() => {
-                Err(NodeError::NoView)
-            }
-            result => result,
-        }
+        self.shared
+            .catalog
+            .with(name, work, |missing| match self.placement().is_known() {
+                true => missing,
+                false => NodeError::NoView,
+            })
     }
 
     /// Returns the latest known topology, or `None` without a cluster or before the first view.

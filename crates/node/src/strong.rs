@@ -220,6 +220,7 @@ impl Strong {
     }
 
     /// Handles one input. Its effects appear after [`turn`](Self::turn).
+    #[inline]
     pub fn handle(&mut self, now: Now, input: Input) {
         match input {
             Input::Frame {
@@ -263,6 +264,7 @@ impl Strong {
     }
 
     /// Returns the next effect to perform.
+    #[inline]
     pub fn poll_effect(&mut self) -> Option<Effect> {
         if let Some(frame) = self.in_transit.pop_front() {
             return Some(Effect::Send(frame));

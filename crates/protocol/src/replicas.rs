@@ -164,6 +164,14 @@ impl ReplicaSet {
         self.of(self.readable())
     }
 
+    /// Returns whether `node` is one of the [readers](Self::readers).
+    #[must_use]
+    #[inline]
+    pub fn is_reader(&self, node: NodeId) -> bool {
+        self.index(node)
+            .is_some_and(|index| self.readable().contains(index))
+    }
+
     /// Returns the replicas that may mint versions: the in-sync owners (rules 1 and 15).
     #[must_use]
     pub fn minters(&self) -> Nodes {
@@ -425,6 +433,7 @@ impl Members {
 }
 
 impl FromIterator<usize> for Members {
+    #[inline]
     fn from_iter<I: IntoIterator<Item = usize>>(indexes: I) -> Self {
         let mut members = Self::default();
         indexes.into_iter().for_each(|index| members.insert(index));

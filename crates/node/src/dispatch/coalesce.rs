@@ -179,14 +179,19 @@ impl Coordinator for RoundCoordinator {
 
     #[inline]
     fn poll_effect(&mut self) -> Option<Effect<Self::Outcome>> {
-        let effect = self.inner.poll_effect()?;
-        if let Effect::Reply(outcome) = &effect
+        let effect = self.inner.poll_effect();
+        if let Some(Effect::Reply(outcome)) = &effect
             && let Some(leader) = self.leader.take()
             && let Ok(Reply::Key(result)) = outcome
         {
             leader.finish(result);
         }
-        Some(effect)
+        effect
+    }
+
+    #[inline]
+    fn may_have_effect(&self) -> bool {
+        self.inner.may_have_effect()
     }
 
     fn next_deadline(&self) -> Option<Time> {

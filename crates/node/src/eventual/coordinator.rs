@@ -59,6 +59,11 @@ pub trait Coordinator {
     /// Returns the next effect to perform. Effects must be performed in order.
     fn poll_effect(&mut self) -> Option<Effect<Self::Outcome>>;
 
+    /// Returns `false` only if [`Coordinator::poll_effect`] would return `None` and change nothing.
+    fn may_have_effect(&self) -> bool {
+        true
+    }
+
     /// Returns when to call [`Coordinator::wake`] if nothing else happens, or `None` once the
     /// coordinator has finished. Requests that it has already emitted must still be sent.
     fn next_deadline(&self) -> Option<Time>;
@@ -175,6 +180,7 @@ pub enum Effect<O> {
 
 impl<O> Effect<O> {
     /// Converts the outcome of a `Reply` effect and leaves other effects unchanged.
+    #[inline(always)]
     pub(crate) fn map<P>(self, convert: impl FnOnce(O) -> P) -> Effect<P> {
         match self {
             Self::Send { to, tag, request } => Effect::Send { to, tag, request },

@@ -5,6 +5,8 @@
 //! misread. A member does so when its cluster records a version, and a standalone node when it
 //! first needs the feature.
 
+use std::sync::atomic::Ordering::Acquire;
+
 use ringwood_protocol::topology::Feature;
 
 use super::{Node, NodeInner};
@@ -63,9 +65,9 @@ impl Node {
 impl NodeInner {
     /// See [`Node::supports`].
     pub(crate) fn supports(&self, feature: Feature) -> bool {
-        match self.view.load().as_deref() {
-            Some(view) => view.supports(feature),
-            None => self.is_standalone(),
+        match u16::try_from(self.view_protocol.load(Acquire)) {
+            Ok(protocol) => protocol >= feature.protocol(),
+            Err(_) => self.is_standalone(),
         }
     }
 

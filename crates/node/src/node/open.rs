@@ -5,7 +5,7 @@
 //! when the node first hosts a shard, and shipping adds one when the cluster first has two regions.
 
 use std::path::Path;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -135,6 +135,7 @@ impl Node {
                 disk_marks,
                 admitted_peers: Default::default(),
                 active_members: Default::default(),
+                view_protocol: AtomicU32::new(u32::MAX),
                 view_lock: Mutex::default(),
                 catalog,
                 tokens,

@@ -86,6 +86,10 @@ impl PlacementView<'_> {
             all_alone &= state.is_sole_replica;
         }
         store.persist_epoch(view.epoch())?;
+        // ORDER: a thread that sees the view also sees its protocol.
+        self.shared
+            .view_protocol
+            .store(view.protocol().into(), Release);
         current.store(Some(view));
         self.shared.is_standalone.store(all_alone, Release);
         Ok(())

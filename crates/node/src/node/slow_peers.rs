@@ -21,6 +21,8 @@ pub enum OpClass {
 #[derive(Debug, Default)]
 pub(crate) struct SlowPeers {
     marked: ArcSwap<BTreeSet<(NodeId, OpClass)>>,
+    /// At least the size of `marked`. While it is zero, readers do not load the set.
+    marks: AtomicU32,
     /// The recent round trip of reads from the fastest peer.
     fastest_read_millis: AtomicU32,
 }
@@ -41,13 +43,18 @@ impl SlowPeers {
     }
 
     pub(crate) fn contains(&self, node: NodeId, class: OpClass) -> bool {
-        self.marked.load().contains(&(node, class))
+        self.of(class)(node)
     }
 
     /// Like [`contains`](Self::contains), but loads the set only once for several nodes.
+    #[inline]
     pub(crate) fn of(&self, class: OpClass) -> impl Fn(NodeId) -> bool {
-        let marked = self.marked.load();
-        move |node| marked.contains(&(node, class))
+        let marked = (self.marks.load(Relaxed) > 0).then(|| self.marked.load());
+        move |node| {
+            marked
+                .as_ref()
+                .is_some_and(|set| set.contains(&(node, class)))
+        }
     }
 
     /// Returns whether the state changed.
@@ -55,7 +62,8 @@ impl SlowPeers {
         if self.contains(node, class) == is_slow {
             return false;
         }
-        self.marked.rcu(|known| {
+        self.marks.fetch_add(is_slow.into(), Relaxed);
+        let before = self.marked.rcu(|known| {
             let mut known = BTreeSet::clone(known);
             match is_slow {
                 true => known.insert((node, class)),
@@ -63,6 +71,10 @@ impl SlowPeers {
             };
             known
         });
+        // This call has either removed the mark, or found that another thread had added it.
+        if before.contains(&(node, class)) {
+            self.marks.fetch_sub(1, Relaxed);
+        }
         true
     }
 }

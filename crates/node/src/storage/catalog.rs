@@ -128,16 +128,22 @@ impl Catalog {
     }
 
     pub(crate) fn find(&self, name: &str) -> Result<Arc<Namespace>, NodeError> {
-        self.with(name, Arc::clone)
+        self.with(name, Arc::clone, |missing| missing)
     }
 
+    /// Calls `work` with a namespace. If there is none, `explain` may replace the error.
+    #[inline]
     pub(crate) fn with<T>(
         &self,
         name: &str,
         work: impl FnOnce(&Arc<Namespace>) -> T,
+        explain: impl FnOnce(NodeError) -> NodeError,
     ) -> Result<T, NodeError> {
         let names = self.names.load();
-        names.get(name).map(work).ok_or_else(|| no_such(name))
+        match names.get(name) {
+            Some(namespace) => Ok(work(namespace)),
+            None => Err(explain(no_such(name))),
+        }
     }
 
     /// Looks up a namespace or a chunk namespace.

@@ -28,6 +28,7 @@ pub struct Entry {
 
 impl Entry {
     /// Decodes a stored record. Returns `None` for a tombstone.
+    #[inline]
     pub(crate) fn decode(
         (namespace, partition): (NamespaceId, PartitionId),
         stored: Slice,
@@ -79,22 +80,25 @@ impl Entry {
 
     /// Returns the value.
     #[must_use]
+    #[inline]
     pub fn value(&self) -> &[u8] {
         &self.stored[self.head.value_start()..]
     }
 
     /// Returns the value without copying it.
     #[must_use]
+    #[inline]
     pub fn into_value(self) -> Slice {
         self.stored.skip(self.head.value_start())
     }
 
     /// Returns the content type that the writer supplied, if any.
     #[must_use]
+    #[inline]
     pub fn content_type(&self) -> Option<&str> {
         let bytes = &self.stored[self.head.content_type()];
-        let text = std::str::from_utf8(bytes).expect("checked when the head was read");
-        (!text.is_empty()).then_some(text)
+        (!bytes.is_empty())
+            .then(|| std::str::from_utf8(bytes).expect("checked when the head was read"))
     }
 
     /// Returns the version: the dot and timestamp of the write that stored the value.
@@ -117,6 +121,7 @@ impl Entry {
 
     /// Returns the causal context to send with a write that replaces this value.
     #[must_use]
+    #[inline]
     pub fn context(&self) -> ContextToken {
         let of_time = || ContextToken::new(self.namespace, self.partition, self.version().time);
         self.context.clone().unwrap_or_else(of_time)

@@ -29,10 +29,15 @@ impl StrongReceiver {
     /// Handles a frame from the authenticated peer `from`. Returns the frame if this node must pass it
     /// on, unchanged, between two peers whose link is cut.
     #[must_use]
-    pub fn receive(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Frame> {
+    pub fn receive(
+        &self,
+        from: NodeId,
+        kind: Kind,
+        payload: impl AsRef<[u8]> + Into<Vec<u8>>,
+    ) -> Option<Frame> {
         let me = self.node.shared.identity.node;
         let (origin, to) =
-            Envelope::open(&payload).map_or((from, me), |(one, _)| (one.from, one.to));
+            Envelope::open(payload.as_ref()).map_or((from, me), |(one, _)| (one.from, one.to));
         // INVARIANT sole-voter-1
         let is_admitted = |node| node == from || node == me || self.node.admits_peer(node);
         if !(self.node.admits_peer(from) && is_admitted(origin) && is_admitted(to)) {
@@ -41,9 +46,13 @@ impl StrongReceiver {
         if to != me {
             // INVARIANT strong-1
             let may_pass = origin == from && self.node.view().is_some();
-            return may_pass.then_some(Frame { to, kind, payload });
+            return may_pass.then(|| Frame {
+                to,
+                kind,
+                payload: payload.into(),
+            });
         }
-        let Some((frame, watermark)) = split_watermark(&payload) else {
+        let Some((frame, watermark)) = split_watermark(payload.as_ref()) else {
             tracing::warn!(%from, "dropping a truncated frame of strong namespaces");
             return None;
         };

@@ -22,6 +22,7 @@ use crate::validate::{Validator, check_content_type};
 impl Node {
     /// Returns the division of a strong namespace into shards.
     #[must_use]
+    #[inline]
     pub fn strong_layout(&self, namespace: &Namespace) -> Layout {
         Layout {
             namespace: namespace.id(),
@@ -245,6 +246,10 @@ impl Node {
         namespace: &Namespace,
         transaction: &Transaction,
     ) -> Result<(), NodeError> {
+        // The interpreter checks the keys and values of a program, and its caller counts them.
+        if transaction.sole_program().is_some() {
+            return Ok(());
+        }
         if transaction.needs_large_values() {
             self.require(Feature::LargeValues)?;
         }

@@ -177,6 +177,12 @@ impl<S: Joinable> Read<S> {
         self.effects.pop_front()
     }
 
+    /// Returns whether [`poll_effect`](Self::poll_effect) would return an effect.
+    #[must_use]
+    pub fn has_effect(&self) -> bool {
+        !self.effects.is_empty()
+    }
+
     /// Returns when to send [`Input::Wake`], or `None` once the request has finished.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
@@ -267,11 +273,13 @@ impl<S: Joinable> Read<S> {
             .answered
             .union(self.states_asked)
             .union(self.digests_asked);
-        let failed = (0..REPLICAS_MAX).filter(|&index| self.failures[index].is_some());
-        readable
-            .and(standing.reachable)
-            .without(contacted)
-            .without(failed.collect())
+        let mut candidates = readable.and(standing.reachable).without(contacted);
+        for index in candidates.iter() {
+            if self.failures[index].is_some() {
+                candidates.remove(index);
+            }
+        }
+        candidates
     }
 
     /// Returns the replicas with an outstanding request.

@@ -48,6 +48,7 @@ impl ReplicaTargets {
 
     /// Treats slow replicas as suspicious, so that they are contacted last.
     #[must_use]
+    #[inline]
     pub fn deprioritize_slow(mut self, is_slow: impl Fn(NodeId) -> bool) -> Self {
         let nodes = self.replicas.nodes();
         let slow = self.healthy.iter().filter(|&index| is_slow(nodes[index]));
@@ -58,6 +59,7 @@ impl ReplicaTargets {
     /// Narrows the targets to the replicas that a read at `level` may query. These are in the local
     /// region, or in every region if the level [spans regions](Level::spans_regions).
     #[must_use]
+    #[inline]
     pub fn for_read(self, level: Level) -> Self {
         match self.replicas.spans_regions() && level.spans_regions() {
             true => Self {

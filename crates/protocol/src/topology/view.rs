@@ -207,6 +207,7 @@ impl View {
 
     /// Returns the node `id`, unless it is unknown or removed.
     #[must_use]
+    #[inline]
     pub fn node(&self, id: NodeId) -> Option<&ViewNode> {
         let place = self.nodes.binary_search_by_key(&id, |node| node.id).ok()?;
         Some(&self.nodes[place])

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use ringwood_lsm::Iter;
 use ringwood_protocol::causality::scrub::is_scrubbed;
 use ringwood_types::{Kind, Object, PartitionId, Sibling};
+use twox_hash::XxHash3_64;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::message::Span;
@@ -148,7 +149,9 @@ pub(super) fn digest(object: &Object) -> Object {
 pub(super) fn digest_of(sibling: &Sibling) -> Sibling {
     let mut digest = sibling.clone();
     if sibling.kind == Kind::Live {
-        let hash = xxh3_64_with_seed(&sibling.value, xxh3_64(sibling.content_type.as_bytes()));
+        // This implementation of XXH3 selects vector instructions at run time.
+        let seed = xxh3_64(sibling.content_type.as_bytes());
+        let hash = XxHash3_64::oneshot_with_seed(seed, &sibling.value);
         digest.value = Bytes::copy_from_slice(&hash.to_le_bytes());
         digest.content_type.clear();
     }

@@ -160,7 +160,7 @@ impl PreparedKeyOp {
                 match next_write.change.reads_first(conflicts, is_strict) {
                     true => {
                         let key = next_write.key.clone();
-                        next = Some(next_write);
+                        next = Some(Box::new(next_write));
                         Phase::Read(cx.read(targets, key, now))
                     }
                     false => Phase::Write(cx.multi_value_write(targets, &next_write, None, now)),
@@ -197,7 +197,7 @@ pub struct KeyCoordinator {
     cx: Context,
     phase: Phase,
     /// The write to start when the preceding read completes.
-    next: Option<NextWrite>,
+    next: Option<Box<NextWrite>>,
     /// Set while a sloppy last-write-wins write may become an ownerless write.
     takeover: Option<Takeover>,
     /// The counter's state before an increment, used to compute the total for the reply.
@@ -435,6 +435,14 @@ impl Coordinator for KeyCoordinator {
                 }
                 Phase::Ownerless(write) => write.poll_effect(cx)?,
             });
+        }
+    }
+
+    #[inline]
+    fn may_have_effect(&self) -> bool {
+        match &self.phase {
+            Phase::Read(read) => read.may_have_effect(),
+            Phase::Write(_) | Phase::Ownerless(_) => true,
         }
     }
 

@@ -194,6 +194,11 @@ impl Coordinator for QuorumRead {
         })
     }
 
+    #[inline]
+    fn may_have_effect(&self) -> bool {
+        self.machine.has_effect()
+    }
+
     fn next_deadline(&self) -> Option<Time> {
         self.machine.next_deadline()
     }

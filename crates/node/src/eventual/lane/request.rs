@@ -21,7 +21,8 @@ pub struct LaneRequest<O> {
     /// Asks for a report if the request turns out to be slow.
     pub timing: LaneTiming,
     pub(super) is_answered: bool,
-    pub(super) first: Option<FirstStep<O>>,
+    /// The box keeps the request cheap to move through a queue.
+    pub(super) first: Option<Box<FirstStep<O>>>,
 }
 
 /// The step at which [`LaneRequest::read_locally`] has stopped.
@@ -71,11 +72,11 @@ impl<O> LaneRequest<O> {
                         ReplicaExecution::Reply(reply) => {
                             self.coordinator.on_reply(now, tag, reply);
                         }
-                        waiting => self.first = Some(FirstStep::Deferred(tag, waiting)),
+                        waiting => self.first = Some(Box::new(FirstStep::Deferred(tag, waiting))),
                     }
                 }
                 Effect::Reply(reply) => (outcome, self.is_answered) = (Some(reply), true),
-                effect => self.first = Some(FirstStep::Effect(effect)),
+                effect => self.first = Some(Box::new(FirstStep::Effect(effect))),
             }
         }
         outcome
@@ -129,6 +130,9 @@ impl<C: Coordinator, O, F: FnOnce(C::Outcome) -> O> Coordinator for Converted<C,
     }
 
     fn poll_effect(&mut self) -> Option<Effect<O>> {
+        if !self.inner.may_have_effect() {
+            return None;
+        }
         let convert = |outcome| self.convert.take().expect("a coordinator replies once")(outcome);
         Some(self.inner.poll_effect()?.map(convert))
     }

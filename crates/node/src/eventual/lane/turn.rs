@@ -77,7 +77,7 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
             slot.client = Client::Answered;
         }
         let key = slot.key;
-        let first = match request.first {
+        let first = match request.first.map(|step| *step) {
             Some(FirstStep::Effect(effect)) => Some(effect),
             Some(FirstStep::Deferred(tag, read)) => {
                 let call = slot.call(self.me, tag, true, true, self.now);

@@ -76,7 +76,7 @@ pub(super) fn fence(
         }
         // A coordinator in a later epoch may know that this node has become a replica.
         Role::Holder => is_early || replicas.contains(me),
-        Role::Reader => replicas.readers().as_slice().contains(&me),
+        Role::Reader => replicas.is_reader(me),
     };
     if has_role {
         Ok(())
@@ -105,6 +105,7 @@ fn is_filling(me: NodeId, replicas: &ReplicaSet) -> bool {
 ///
 /// The coordinator may have applied the creation of a namespace before this node. The epoch of the
 /// partition does not show that, so a request with an id that is new to the catalog counts as early.
+#[inline(always)]
 pub(super) fn find_namespace(
     shared: &NodeInner,
     id: NamespaceId,

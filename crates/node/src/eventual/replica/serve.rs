@@ -65,6 +65,7 @@ impl ReplicaHandler<'_> {
     }
 
     /// Converts the result of an attempt into the state of its request.
+    #[inline(always)]
     fn execution(
         self,
         request: PeerRequest,
