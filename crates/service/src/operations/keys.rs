@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_node::{DEFAULT_NAMESPACE, Execution, Namespace, PreparedKeyOp, Scan};
+use ringwood_types::bytes::shared_copy;
 
 use super::targets;
 use crate::admin::Namespaces;
@@ -109,11 +110,7 @@ impl<'a> Keys<'a> {
             Ok(StartedGet::Eventual(step)) => Unfinished::Disk(Box::new(step)),
             Ok(StartedGet::Strong(namespace)) => {
                 let (mode, level) = (None, consistency.read);
-                Unfinished::Strong(
-                    namespace,
-                    Bytes::copy_from_slice(key),
-                    ReadOptions { mode, level },
-                )
+                Unfinished::Strong(namespace, shared_copy(key), ReadOptions { mode, level })
             }
         };
         Ok(Read::Pending(GuardedRead(rest, pass)))

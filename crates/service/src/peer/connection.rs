@@ -1,5 +1,6 @@
 //! A connection between nodes: the handshake, reading frames, and writing with a stall timeout.
 
+use std::borrow::Cow;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::pin;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
 
-use ringwood_wire::frame::{Decoder, Frame, Head};
+use ringwood_wire::frame::{Decoder, Frame, FrameParts, Head};
 use ringwood_wire::handshake::{
     self, Failure, Handshake, Identity, Message, PAYLOAD_LEN_MAX, Peer, Progress, Refusal,
 };
@@ -44,12 +45,32 @@ impl Incoming {
     /// Returns the next frame, or `None` if the peer closed the connection between frames.
     /// Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Option<Frame>, ConnectionError> {
+        let found = self.next_in_place().await?;
+        Ok(found.map(|(head, payload)| Frame {
+            head,
+            payload: payload.into_owned(),
+        }))
+    }
+
+    /// Like [`next`](Self::next), but does not copy a payload that has arrived in one read.
+    pub(super) async fn next_in_place(
+        &mut self,
+    ) -> Result<Option<FrameParts<'_>>, ConnectionError> {
         loop {
             let mut rest = &self.chunk[self.left.clone()];
-            let found = self.decoder.feed(&mut rest);
+            let found = self.decoder.feed_in_place(&mut rest);
             self.left.start = self.left.end - rest.len();
-            if let Some(frame) = found? {
-                return Ok(Some(frame));
+            match found? {
+                Some((head, Cow::Owned(payload))) => return Ok(Some((head, Cow::Owned(payload)))),
+                Some((head, Cow::Borrowed(payload))) => {
+                    // Returning `payload` itself would keep `chunk` borrowed during the read below.
+                    let end = self.left.start - Frame::TRAILER_LEN;
+                    return Ok(Some((
+                        head,
+                        Cow::Borrowed(&self.chunk[end - payload.len()..end]),
+                    )));
+                }
+                None => {}
             }
             self.left = 0..self.read.read(&mut self.chunk).await?;
             self.received.fetch_add(self.left.len() as u64, Relaxed);

@@ -5,6 +5,7 @@
 //! connections and the memory per connection are bounded (`peers-3`). A request that exceeds the
 //! budget gets an `Overloaded` response.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::{Future, ready};
@@ -70,6 +71,11 @@ pub trait RpcHandler: Send + Sync + 'static {
     /// the connection reads nothing else meanwhile.
     fn handle_message(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
         let _ = (from, kind, payload);
+    }
+
+    /// Like [`handle_message`](Self::handle_message), for a payload that is still in the read buffer.
+    fn handle_borrowed_message(&self, from: NodeId, kind: Kind, payload: &[u8]) {
+        self.handle_message(from, kind, payload.to_vec());
     }
 
     /// Handles the end of a connection from the member `from`. Must not block.
@@ -313,7 +319,7 @@ async fn receive<O: RpcHandler>(
     let budget = Arc::new(Semaphore::new(BYTES_MAX));
     let mut last = 0;
     loop {
-        let Frame { head, payload } = match incoming.next().await {
+        let (head, payload) = match incoming.next_in_place().await {
             Ok(Some(frame)) => frame,
             Ok(None) => return ConnectionError::Closed,
             Err(why) => return why,
@@ -338,13 +344,17 @@ async fn receive<O: RpcHandler>(
                 return ConnectionError::Unexpected(kind);
             }
             Ok(kind) if number == 0 => {
-                handler.handle_message(node, kind, payload);
+                match payload {
+                    Cow::Borrowed(payload) => handler.handle_borrowed_message(node, kind, payload),
+                    Cow::Owned(payload) => handler.handle_message(node, kind, payload),
+                }
                 continue;
             }
-            Ok(Kind::Echo) => response(number, Kind::Echo, Some(payload)),
+            Ok(Kind::Echo) => response(number, Kind::Echo, Some(payload.into_owned())),
             Ok(kind) => match Arc::clone(&budget).try_acquire_many_owned(cost(payload.len())) {
                 Ok(permit) => {
                     let (handler, responses) = (Arc::clone(handler), responses.clone());
+                    let payload = payload.into_owned();
                     // The task continues if the connection breaks. The handler runs to completion,
                     // and the caller treats the outcome as unknown.
                     tokio::spawn(async move {

@@ -95,6 +95,13 @@ impl<H: RpcHandler> RpcHandler for Relay<H> {
         }
     }
 
+    fn handle_borrowed_message(&self, from: NodeId, kind: Kind, payload: &[u8]) {
+        match kind {
+            Kind::RelayMessage => self.handle_message(from, kind, payload.to_vec()),
+            _ => self.inner.handle_borrowed_message(from, kind, payload),
+        }
+    }
+
     fn handle_message(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
         if kind != Kind::RelayMessage {
             return self.inner.handle_message(from, kind, payload);

@@ -139,7 +139,7 @@ impl StrongRuntime {
         let (reply, replied) = oneshot::channel();
         let queue = self.queue_of(&request);
         let tag = deadline.tag();
-        if !queue.send(Message::Request(
+        if !queue.send(Message::request(
             Box::new(request),
             reply,
             Arrival { tag, at },
@@ -195,7 +195,7 @@ impl StrongRuntime {
         let until = Time::ZERO.after(self.started.elapsed() + DETACHED_TIMEOUT);
         if let Ok(request) = (self.node).prepare_strong(id, namespace, request, None, until) {
             let queue = self.queue_of(&request);
-            queue.send(Message::Request(
+            queue.send(Message::request(
                 Box::new(request),
                 oneshot::channel().0,
                 Arrival::UNTAGGED,
@@ -269,7 +269,7 @@ impl StrongRuntime {
     }
 
     /// Passes a peer's frame to the lanes of its items, or drops it if their mailboxes are full.
-    pub(super) fn receive(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
+    pub(super) fn receive(&self, from: NodeId, kind: Kind, payload: &[u8]) {
         if let Some(frame) = self.lanes().frames.load().receive(from, kind, payload)
             && let Some(cluster) = self.cluster.get()
         {

@@ -97,6 +97,9 @@ impl<'a> Database<'a> {
 
     /// Returns the first of `commands`, and those after it that can be in the same program.
     pub(super) fn first_program<'c>(&self, commands: &'c [Command]) -> &'c [Command] {
+        if commands.len() == 1 {
+            return commands;
+        }
         let (Some(strong), [first, rest @ ..]) = (self.as_strong(), commands) else {
             return &commands[..1];
         };

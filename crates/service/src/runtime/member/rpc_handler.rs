@@ -215,6 +215,13 @@ impl RpcHandler for MemberRpcHandler {
         }
     }
 
+    fn handle_borrowed_message(&self, from: NodeId, kind: Kind, payload: &[u8]) {
+        match kind {
+            Kind::Strong | Kind::StrongBulk => self.driver.strong.receive(from, kind, payload),
+            _ => self.handle_message(from, kind, payload.to_vec()),
+        }
+    }
+
     fn handle_message(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
         let message = match kind {
             Kind::Consensus | Kind::ConsensusSnapshot => {
@@ -222,7 +229,7 @@ impl RpcHandler for MemberRpcHandler {
             }
             Kind::Membership => Encoded::decode(&payload).map(ClusterMessage::Swim),
             Kind::Strong | Kind::StrongBulk => {
-                return self.driver.strong.receive(from, kind, payload);
+                return self.driver.strong.receive(from, kind, &payload);
             }
             Kind::Pressure => match Encoded::decode(&payload) {
                 Ok(pressure) => return self.driver.scheduler.on_pressure(from, pressure),

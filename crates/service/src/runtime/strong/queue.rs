@@ -21,7 +21,13 @@ const TURN_MESSAGES_MAX: usize = 1024;
 
 /// A message to the task. The boxes keep it cheap to move through the channels.
 pub(super) enum Message {
-    Request(Box<ClientRequest>, oneshot::Sender<Box<Outcome>>, Arrival),
+    /// The last field is the size of the request.
+    Request(
+        Box<ClientRequest>,
+        oneshot::Sender<Box<Outcome>>,
+        Arrival,
+        usize,
+    ),
     Cancel(ClientId),
     Drain,
     /// The result of a write or a job of the task itself.
@@ -32,10 +38,20 @@ pub(super) enum Message {
 }
 
 impl Message {
+    #[inline]
+    pub(super) fn request(
+        request: Box<ClientRequest>,
+        reply: oneshot::Sender<Box<Outcome>>,
+        arrival: Arrival,
+    ) -> Self {
+        let size = request.size();
+        Self::Request(request, reply, arrival, size)
+    }
+
     /// Returns the bytes that the message counts as. A message that must not be lost counts as none.
     fn size(&self) -> usize {
         match self {
-            Self::Request(request, ..) => MESSAGE_OVERHEAD + request.size(),
+            Self::Request(.., size) => MESSAGE_OVERHEAD + size,
             Self::Cancel(_) | Self::Drain => 0,
             _ => MESSAGE_OVERHEAD,
         }

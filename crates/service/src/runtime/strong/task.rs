@@ -190,7 +190,7 @@ impl Task {
         let now = strong.now(now);
         for message in self.received.drain(..) {
             match message {
-                Message::Request(request, reply, arrival) => {
+                Message::Request(request, reply, arrival, _) => {
                     self.sampler.add(now.monotonic, request.id, arrival);
                     self.replies.insert(request.id, reply);
                     strong.handle(now, Input::Request(*request));
@@ -238,6 +238,7 @@ impl Task {
         });
     }
 
+    #[inline(always)]
     fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Reply { id, outcome } => {
