@@ -169,7 +169,12 @@ impl RequestParser {
             self.arguments.push(argument);
         }
         let frame = input.split_to(self.parsed).freeze();
-        let request = self.arguments.drain(..).map(|at| frame.slice(at)).collect();
+        let request = self
+            .arguments
+            .iter()
+            .map(|at| frame.slice(at.clone()))
+            .collect();
+        self.arguments.clear();
         self.arguments.shrink_to(ARGUMENTS_KEPT);
         (self.parsed, self.count) = (0, 0);
         Ok(Some(request))
@@ -238,7 +243,27 @@ fn find_argument(
 }
 
 /// Parses a line such as `$12\r\n`, if it is complete. Returns its number and its size.
+#[inline]
 fn length_line(
+    input: &[u8],
+    invalid: ProtocolError,
+) -> Result<Option<(i64, usize)>, ProtocolError> {
+    // Nearly every line has a positive number of a few digits, which needs only one pass.
+    if let [_, first @ b'1'..=b'9', ..] = *input {
+        let mut number = i64::from(first - b'0');
+        for at in 2..7_usize {
+            match input.get(at..at + 2) {
+                Some(b"\r\n") => return Ok(Some((number, at + 2))),
+                Some(&[digit @ b'0'..=b'9', _]) => number = number * 10 + i64::from(digit - b'0'),
+                _ => break,
+            }
+        }
+    }
+    any_length_line(input, invalid)
+}
+
+#[inline(never)]
+fn any_length_line(
     input: &[u8],
     invalid: ProtocolError,
 ) -> Result<Option<(i64, usize)>, ProtocolError> {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use hyper::body::{Body, Incoming};
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::service::Service;
 use hyper::{Method, Request, StatusCode, Version};
@@ -29,6 +29,7 @@ use super::action::{Action, Route};
 use super::app::App;
 use super::console;
 use super::handlers::call::{Call, is_read};
+use super::handlers::raw::plain;
 use super::handlers::{self, ACTIONS, raw};
 use super::limits::Limits;
 use super::remote::Remote;
@@ -41,7 +42,7 @@ use super::request::preconditions::{self, Verdict};
 use super::request::query::Query;
 use super::request::request_id::{REQUEST_ID, RequestId};
 use super::request::tokens::Tokens;
-use super::response::headers::recycle;
+use super::response::headers::{NO_CACHE, NOSNIFF, recycle};
 use super::response::problem::{Problem, Result};
 use super::response::{FullResponse, empty};
 use super::routes::{self, NoRoute, RAW_GET, RAW_PUT};
@@ -49,12 +50,6 @@ use super::trace;
 use super::transport::connection::Application;
 use super::transport::response_body::ResponseBody;
 use super::transport::response_budget::ResponseBudget;
-
-/// Stops a browser from rendering a stored text value as a web page.
-const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
-/// Makes a cache ask the server before it reuses a response. Without this, a cache may guess a
-/// lifetime, and serve an overwritten or deleted value, or an old 404.
-const NO_CACHE: HeaderValue = HeaderValue::from_static("no-cache");
 
 /// Returns the request handler for a caller that accepts its own connections and passes them to
 /// [`connection::serve`](crate::connection::serve).
@@ -115,7 +110,10 @@ impl Service<Request<Incoming>> for Router {
             Ok(Some(Read::Ready(fetched))) => {
                 raw::respond(&parts.method, &headers, fetched, &mut chunks)
             }
-            Ok(Some(Read::Pending(read))) => return finish_read(remote, parts, exchange, read),
+            Ok(Some(Read::Pending(read))) => {
+                let is_plain = plain::is_requested(&parts.method, &headers);
+                return finish_read(remote, parts, exchange, read, is_plain);
+            }
             Ok(None) => return respond(remote, parts, body, Some(exchange)),
             Err(problem) => Err(problem),
         };
@@ -157,6 +155,7 @@ fn finish_read(
     mut parts: Parts,
     exchange: Exchange,
     read: GuardedRead,
+    is_plain: bool,
 ) -> ResponseFuture {
     let remote = Arc::clone(remote);
     ResponseFuture::boxed(async move {
@@ -168,6 +167,9 @@ fn finish_read(
         let mut chunks = None;
         let mut result = match app.service.keys().finish_get(&context, read).await {
             Ok(fetched) => {
+                if is_plain && let Some(headers) = plain::headers(&fetched, &exchange.id) {
+                    return exchange.finish_plain(app, &parts, headers, plain::body(fetched));
+                }
                 let headers = KnownHeaders::of(&parts.headers);
                 raw::respond(&parts.method, &headers, fetched, &mut chunks)
             }
@@ -388,8 +390,57 @@ impl Exchange {
             let is_write = self.action.is_some_and(Action::is_write);
             problem.into_response(self.id.as_str(), is_write)
         });
+        self.record(
+            app,
+            request,
+            code,
+            response.status(),
+            response.headers_mut(),
+        );
+        let headers = response.headers_mut();
+        headers.append(REQUEST_ID, self.id.to_header());
+        headers.insert(header::X_CONTENT_TYPE_OPTIONS, NOSNIFF);
+        if code != Some(Code::Unauthorized) {
+            self.add_epoch(app, headers);
+        }
+        if is_read(method) {
+            headers.insert(header::CACHE_CONTROL, NO_CACHE);
+        }
+        // On a 304, `Content-Length` would have to be the length of the value.
+        if *method == Method::HEAD && response.status() != StatusCode::NOT_MODIFIED {
+            strip_body(&mut response);
+        }
+        response
+    }
+
+    /// Like [`finish`](Self::finish), for the parts of a [`plain`] response.
+    #[inline]
+    fn finish_plain(
+        &self,
+        app: &App,
+        request: &Parts,
+        mut headers: HeaderMap,
+        body: ResponseBody,
+    ) -> FullResponse {
+        self.record(app, request, None, StatusCode::OK, &mut headers);
+        self.add_epoch(app, &mut headers);
+        let mut response = FullResponse::new(body);
+        *response.headers_mut() = headers;
+        response
+    }
+
+    /// Records a response in the metrics and the log, and adds a requested trace to its `headers`.
+    #[inline]
+    fn record(
+        &self,
+        app: &App,
+        request: &Parts,
+        code: Option<Code>,
+        status: StatusCode,
+        headers: &mut HeaderMap,
+    ) {
         let took = self.started_at.elapsed();
-        let status = response.status().as_u16();
+        let (method, path, status) = (&request.method, || request.uri.path(), status.as_u16());
         if let Some(action) = self.action {
             app.metrics.record_request(action, status, took);
             if action.is_data() {
@@ -407,32 +458,25 @@ impl Exchange {
                 took,
                 error: code,
             };
-            trace::finish(app, &self.trace, &request, response.headers_mut());
+            trace::finish(app, &self.trace, &request, headers);
         }
         let (code, id) = (code.map(Code::as_str), || self.id.as_str());
         if status < 500 {
-            tracing::debug!(%method, path, status, code, ?took, id = id(), "request");
+            tracing::debug!(%method, path = path(), status, code, ?took, id = id(), "request");
         } else if let Some(more) = app.failure_log.allow(self.started_at) {
-            tracing::warn!(%method, path, status, code, ?took, id = id(), more, "request failed");
+            tracing::warn!(%method, path = path(), status, code, ?took, id = id(), more, "request failed");
         }
-        let headers = response.headers_mut();
-        headers.append(REQUEST_ID, self.id.to_header());
-        headers.insert(header::X_CONTENT_TYPE_OPTIONS, NOSNIFF);
+    }
+
+    /// Adds the epoch of the ring, if the client has reported another one.
+    #[inline]
+    fn add_epoch(&self, app: &App, headers: &mut HeaderMap) {
         if let Some(known) = self.hints.epoch
             && let Some(epoch) = app.service.epoch()
             && epoch != known
-            && code != Some(Code::Unauthorized.as_str())
         {
             headers.insert(EPOCH, epoch.into());
         }
-        if is_read(method) {
-            headers.insert(header::CACHE_CONTROL, NO_CACHE);
-        }
-        // On a 304, `Content-Length` would have to be the length of the value.
-        if *method == Method::HEAD && response.status() != StatusCode::NOT_MODIFIED {
-            strip_body(&mut response);
-        }
-        response
     }
 
     /// Adds a request that has not reached its operation to the audit log.

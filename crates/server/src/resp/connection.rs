@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Buf;
+use futures_util::future::select;
 use ringwood_redis::command::Command;
 use ringwood_redis::resp::{Reply, RequestLimit, RequestParser};
 use ringwood_redis::session::Request;
@@ -70,11 +71,9 @@ pub(crate) async fn serve<T>(
         Arc::clone(handler.connection.control()),
         limits.request_timeout.min(TICK_MAX),
     );
-    tokio::select! {
-        biased;
-        () = handler.run() => {}
-        () = when_woken(supervise(stage, &control, tick, &ticks)) => {}
-    }
+    let requests = pin!(handler.run());
+    let signal = pin!(when_woken(supervise(stage, &control, tick, &ticks)));
+    select(requests, signal).await;
 }
 
 /// Wakes the task at every tick and at every change of the stage. Returns when the connection must

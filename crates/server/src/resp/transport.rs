@@ -321,7 +321,16 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
 
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<Result<(), End>> {
         while self.output.has_remaining() {
-            if ready!(pin!(self.stream.write_buf(&mut self.output)).poll(context))? == 0 {
+            let first = self.output.chunk();
+            // A vectored write costs more, both here and in the kernel.
+            let sent = if first.len() == self.output.remaining() {
+                let sent = ready!(Pin::new(&mut self.stream).poll_write(context, first))?;
+                self.output.advance(sent);
+                sent
+            } else {
+                ready!(pin!(self.stream.write_buf(&mut self.output)).poll(context))?
+            };
+            if sent == 0 {
                 return Poll::Ready(Err(End::Disconnected));
             }
         }

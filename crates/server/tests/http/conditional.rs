@@ -17,6 +17,42 @@ async fn started() -> (Running, Client, String) {
 }
 
 #[tokio::test]
+async fn plain_read_has_the_same_response_as_a_conditional_one() {
+    let (_server, mut client, _) = started().await;
+    // Reads of these namespaces take the replicated path, even on a standalone node.
+    client
+        .create_namespace(&json!({"name": "s", "policy": {"mode": "strong"}}))
+        .await;
+    client
+        .create_namespace(&json!({"name": "m", "policy": {"conflicts": "siblings"}}))
+        .await;
+    let (id, long) = (("X-Request-Id", "same"), vec![7; 20_000]);
+    for namespace in ["s", "m"] {
+        for (key, query, headers, value) in [
+            ("untyped", "", &[][..], VALUE),
+            ("typed", "", &[("Content-Type", "text/csv")][..], VALUE),
+            ("expiring", "?ttl=600", &[][..], VALUE),
+            ("empty", "", &[][..], &b""[..]),
+            ("long", "", &[][..], &long[..]),
+        ] {
+            let path = format!("/v1/namespaces/{namespace}/raw/{key}");
+            let stored = client
+                .call("PUT", &format!("{path}{query}"), headers, value)
+                .await;
+            assert_eq!(stored.status, 204, "{path}");
+            let mut plain = client.call("GET", &path, &[id], b"").await;
+            let mut other = client
+                .call("GET", &path, &[id, ("If-Match", "*")], b"")
+                .await;
+            plain.headers.remove("date");
+            other.headers.remove("date");
+            assert_eq!((plain.status, &plain.body[..]), (200, value), "{path}");
+            assert_eq!(plain.headers, other.headers, "{path}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn preconditions_of_a_read_apply_in_order() {
     let (_server, mut client, tag) = started().await;
     let (tag, old) = (tag.as_str(), "\"old\"");

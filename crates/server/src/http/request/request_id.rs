@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use bytes::Bytes;
 use hyper::header::{HeaderName, HeaderValue};
 use ringwood_env::UnixMillis;
 use ringwood_types::hexadecimal;
@@ -50,7 +51,8 @@ impl RequestId {
     pub(crate) fn to_header(&self) -> HeaderValue {
         match self {
             Self::Given(value) => value.clone(),
-            Self::Made(digits) => HeaderValue::from_bytes(digits).expect("digits fit a header"),
+            Self::Made(digits) => HeaderValue::from_maybe_shared(Bytes::from_owner(*digits))
+                .expect("digits fit a header"),
         }
     }
 }

@@ -10,13 +10,19 @@ use std::mem::swap;
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use ringwood_node::ReplicaAcks;
+use ringwood_types::bytes::shared_copy;
 
 /// The header that carries the causal context, in responses and in requests.
 pub(crate) const CONTEXT: HeaderName = HeaderName::from_static("ringwood-context");
 pub(crate) const EXPIRES_AT: HeaderName = HeaderName::from_static("ringwood-expires-at");
 pub(crate) const REPLICAS: HeaderName = HeaderName::from_static("ringwood-replicas");
 const HINTS: HeaderName = HeaderName::from_static("ringwood-hints");
-const NODES: HeaderName = HeaderName::from_static("ringwood-replica-nodes");
+pub(crate) const NODES: HeaderName = HeaderName::from_static("ringwood-replica-nodes");
+/// Stops a browser from rendering a stored text value as a web page.
+pub(crate) const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
+/// Makes a cache ask the server before it reuses a response. Without this, a cache may guess a
+/// lifetime, and serve an overwritten or deleted value, or an old 404.
+pub(crate) const NO_CACHE: HeaderValue = HeaderValue::from_static("no-cache");
 /// A larger map is not recycled, because idle connections would keep its memory.
 const SPARE_CAPACITY_MAX: usize = 24;
 
@@ -40,9 +46,16 @@ pub(super) fn reuse(headers: &mut HeaderMap) {
     SPARE.with_borrow_mut(|spare| swap(spare, headers));
 }
 
+/// Copies `text` into a header value, unless it has a byte that is invalid there.
+#[inline]
+pub(crate) fn text_header(text: &[u8]) -> Option<HeaderValue> {
+    HeaderValue::from_maybe_shared(shared_copy(text)).ok()
+}
+
 /// Formats a number. `HeaderValue::from` would allocate twice.
 pub(crate) fn decimal(number: u64) -> HeaderValue {
-    HeaderValue::from_str(itoa::Buffer::new().format(number)).expect("digits are valid in a header")
+    text_header(itoa::Buffer::new().format(number).as_bytes())
+        .expect("digits are valid in a header")
 }
 
 /// Formats a number in quotes.
@@ -50,7 +63,7 @@ pub(super) fn quoted(number: u64) -> HeaderValue {
     let (mut buffer, mut text) = (itoa::Buffer::new(), [b'"'; 22]);
     let digits = buffer.format(number).as_bytes();
     text[1..=digits.len()].copy_from_slice(digits);
-    HeaderValue::from_bytes(&text[..digits.len() + 2]).expect("digits are valid in a header")
+    text_header(&text[..digits.len() + 2]).expect("digits are valid in a header")
 }
 
 /// Formats the number of replicas that responded and the total, such as `2/3`.
@@ -64,6 +77,15 @@ pub(crate) fn replica_count(acks: &ReplicaAcks) -> Cow<'static, str> {
     }
 }
 
+/// Returns [`replica_count`] as a header value.
+#[inline]
+pub(crate) fn replica_count_header(acks: &ReplicaAcks) -> HeaderValue {
+    match replica_count(acks) {
+        Cow::Borrowed(text) => HeaderValue::from_static(text),
+        Cow::Owned(text) => HeaderValue::try_from(text).expect("digits are valid in a header"),
+    }
+}
+
 /// Returns the number of hints that counted towards a sloppy quorum, if there were any.
 pub(crate) fn hint_count(acks: &ReplicaAcks) -> Option<usize> {
     Some(acks.hints()).filter(|&hints| hints > 0)
@@ -71,11 +93,7 @@ pub(crate) fn hint_count(acks: &ReplicaAcks) -> Option<usize> {
 
 /// Adds the headers with the replica count, the replica names and the hint count.
 pub(crate) fn add_replicas(headers: &mut HeaderMap, acks: &ReplicaAcks) {
-    let count = match replica_count(acks) {
-        Cow::Borrowed(text) => HeaderValue::from_static(text),
-        Cow::Owned(text) => HeaderValue::try_from(text).expect("digits are valid in a header"),
-    };
-    headers.append(REPLICAS, count);
+    headers.append(REPLICAS, replica_count_header(acks));
     // Operators choose node names. The header is omitted if the names are not valid in one.
     if let Some(names) = acks.joined_names()
         && let Ok(names) = HeaderValue::from_str(names)

@@ -12,10 +12,10 @@ use crate::http::response::json::LazyText;
 use crate::http::response::problem::Problem;
 use crate::http::response::{FullResponse, entries};
 
-const REVISION: HeaderName = HeaderName::from_static("ringwood-revision");
+pub(crate) const REVISION: HeaderName = HeaderName::from_static("ringwood-revision");
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 /// Strong namespaces report the level that a request reached, and not a number of replicas.
-const QUORUM: &str = "quorum";
+pub(crate) const QUORUM: &str = "quorum";
 const ONE: &str = "one";
 
 /// Describes a key with its record. Instead of a value, a collection has its type and a large value

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper::{Request, Response};
@@ -133,6 +134,7 @@ where
                 }),
                 false => connection.poll(context, limits),
             };
+            monitor.time_head();
             match handle.poll_send(context) {
                 Poll::Ready(Err(_)) => Poll::Ready(End::Done),
                 _ => ended.map(|result| result.map_or(End::Refused, |()| End::Done)),
@@ -145,10 +147,9 @@ where
                 () = alarm.as_mut() => None,
             }
         });
-        let stage_change = tokio::select! {
-            biased;
-            end = exchange => return end,
-            change = signal => change,
+        let stage_change = match select(pin!(exchange), pin!(signal)).await {
+            Either::Left((end, _)) => return end,
+            Either::Right((change, _)) => change,
         };
         if let Some(changed) = stage_change {
             if changed.is_err() || *stage.borrow_and_update() == Stage::Closed {
@@ -229,9 +230,11 @@ where
         if self.monitor.must_wait(context.waker()) {
             return Poll::Pending;
         }
-        let mut answer = std::task::ready!(Pin::new(&mut self.answer).poll(context))?;
-        answer.body_mut().track(&self.monitor);
-        Poll::Ready(Ok(answer))
+        let mut polled = Pin::new(&mut self.answer).poll(context);
+        if let Poll::Ready(Ok(answer)) = &mut polled {
+            answer.body_mut().track(&self.monitor);
+        }
+        polled
     }
 }
 

@@ -56,6 +56,8 @@ pub(crate) struct ConnectionMonitor {
     pub(super) is_flushing: AtomicBool,
     /// When the unfinished request head began. On HTTP/2, any frame other than `DATA` counts.
     head_since: AtomicU64,
+    /// Whether the current poll has read bytes of an HTTP/1 head that is still incomplete.
+    has_untimed_head: AtomicBool,
     idle_since: AtomicU64,
     write_blocked_since: AtomicU64,
     /// The requests that wait until the socket accepts writes again.
@@ -101,6 +103,7 @@ impl ConnectionMonitor {
             has_cancellations: AtomicBool::new(false),
             is_flushing: AtomicBool::new(false),
             head_since: AtomicU64::new(0),
+            has_untimed_head: AtomicBool::new(false),
             idle_since: AtomicU64::new(1),
             write_blocked_since: AtomicU64::new(0),
             waiters: Mutex::default(),
@@ -127,8 +130,20 @@ impl ConnectionMonitor {
         };
         if self.is_multiplexed() {
             self.read_frames(bytes);
-        } else {
-            self.head_begins();
+        } else if self.in_flight.load(Relaxed) == 0 {
+            self.has_untimed_head.store(true, Relaxed);
+        }
+    }
+
+    /// Starts the time limit of an HTTP/1 head that a poll has left incomplete. Call it after every
+    /// poll of the connection. A head that arrives in one piece then needs no clock read.
+    #[inline]
+    pub(super) fn time_head(&self) {
+        if self.has_untimed_head.load(Relaxed) {
+            self.has_untimed_head.store(false, Relaxed);
+            if !self.is_multiplexed() {
+                self.head_begins();
+            }
         }
     }
 
@@ -228,7 +243,10 @@ impl ConnectionMonitor {
         match version {
             // Keep `head_since`: the head of another stream may already have begun.
             Version::HTTP_2 => self.multiplexed.store(true, Relaxed),
-            _ => self.head_since.store(0, Relaxed),
+            _ => {
+                self.has_untimed_head.store(false, Relaxed);
+                self.head_since.store(0, Relaxed);
+            }
         }
     }
 
@@ -449,8 +467,10 @@ mod tests {
         wait(40).await;
         assert!(continues(&monitor), "idle");
         monitor.read(b"GET ");
+        monitor.time_head();
         wait(15).await;
         monitor.read(b"/");
+        monitor.time_head();
         wait(15).await;
         assert_eq!(
             monitor.verdict(&limits),
@@ -495,6 +515,7 @@ mod tests {
         ] {
             let (monitor, _) = started();
             pieces.iter().for_each(|piece| monitor.read(piece));
+            monitor.time_head();
             wait(40).await;
             assert_eq!(continues(&monitor), verdict, "{pieces:?}");
         }

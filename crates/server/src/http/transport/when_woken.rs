@@ -7,7 +7,10 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::AcqRel};
+use std::sync::atomic::{
+    AtomicBool,
+    Ordering::{AcqRel, Acquire},
+};
 use std::task::{Context, Poll, Wake, Waker};
 
 /// A waker that sets a flag and then wakes the task.
@@ -25,7 +28,7 @@ pub(crate) async fn when_woken<F: Future>(future: F) -> F::Output {
             let (is_woken, task) = (AtomicBool::new(true), context.waker().clone());
             Arc::new(Flag { is_woken, task })
         });
-        if !flag.is_woken.swap(false, AcqRel) {
+        if !(flag.is_woken.load(Acquire) && flag.is_woken.swap(false, AcqRel)) {
             return Poll::Pending;
         }
         let waker = Waker::from(Arc::clone(flag));
