@@ -18,9 +18,12 @@ const WORD: usize = size_of::<usize>();
 // SAFETY: all blocks come from mimalloc, which can resize and free a block of either path.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller passes a valid layout, and either call meets its alignment.
+        // SAFETY: the caller passes a valid layout, and each call accepts its size and alignment.
         unsafe {
             match layout.align() <= WORD || layout.align() <= layout.size().min(2 * WORD) {
+                true if layout.size() <= libmimalloc_sys::MI_SMALL_SIZE_MAX => {
+                    libmimalloc_sys::mi_malloc_small(layout.size()).cast()
+                }
                 true => libmimalloc_sys::mi_malloc(layout.size()).cast(),
                 false => MiMalloc.alloc(layout),
             }

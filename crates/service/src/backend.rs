@@ -223,6 +223,23 @@ impl Backend {
         reply
     }
 
+    /// Runs [`Self::coordinate_key`] for a client's read, when the scheduler lets it start. Its future
+    /// is much smaller than that of [`Self::complete_read`].
+    pub(crate) async fn coordinate_scheduled_read(
+        &self,
+        context: &RequestContext<'_>,
+        op: Box<PreparedKeyOp>,
+    ) -> Result<Reply> {
+        let (namespace, deadline) = (op.namespace_id(), &context.deadline);
+        let permit = self.scheduler().admit(read_work(context), deadline).await?;
+        let reply = self.coordinate_key(op, deadline).await;
+        permit.charge(|| reply.as_ref().map_or(0, work::reply_len));
+        if let Some(len) = ValueReads::len_of(&reply) {
+            self.value_reads.record(namespace, len);
+        }
+        reply
+    }
+
     /// Completes a request of a background job when the scheduler lets it start. The timeout
     /// counts from then.
     pub(crate) async fn complete_in_background(

@@ -396,8 +396,15 @@ fn stored_status(record: &CopyRecord, state: CopyState) -> Status {
 }
 
 /// Returns the earliest of the deadlines that are set.
+#[inline]
 fn earliest(deadlines: impl IntoIterator<Item = Option<Time>>) -> Option<Time> {
-    deadlines.into_iter().flatten().min()
+    // Unlike `flatten().min()`, this compiles to a few comparisons for an array.
+    deadlines
+        .into_iter()
+        .fold(None, |first: Option<Time>, next| match (first, next) {
+            (Some(first), Some(next)) => Some(first.min(next)),
+            _ => first.or(next),
+        })
 }
 
 /// Derives an unrelated seed from `seed` and `number`.

@@ -23,7 +23,7 @@ const UNKNOWN: i64 = i64::MAX;
 ///
 /// The peer read its clock between request and response, so the offset is known only as an
 /// interval.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerClockOffset {
     pub(crate) earliest: i64,
     pub(crate) latest: i64,

@@ -126,11 +126,13 @@ impl<'a> Keys<'a> {
         let reply = match read.0 {
             Unfinished::Disk(step) => Box::pin(backend.complete_read(context, *step)).await,
             Unfinished::Replicas(op)
-                if backend.is_read_exempt(context)
-                    && !backend
-                        .value_reads
-                        .needs_turn(op.namespace_id(), &backend.admission) =>
+                if backend
+                    .value_reads
+                    .needs_turn(op.namespace_id(), &backend.admission) =>
             {
+                Box::pin(backend.complete_read(context, Execution::ReplicatedKey(op))).await
+            }
+            Unfinished::Replicas(op) if backend.is_read_exempt(context) => {
                 let namespace = op.namespace_id();
                 let reply = backend.coordinate_key(op, deadline).await;
                 if let Some(len) = ValueReads::len_of(&reply) {
@@ -139,7 +141,7 @@ impl<'a> Keys<'a> {
                 reply
             }
             Unfinished::Replicas(op) => {
-                Box::pin(backend.complete_read(context, Execution::ReplicatedKey(op))).await
+                Box::pin(backend.coordinate_scheduled_read(context, op)).await
             }
             Unfinished::Strong(namespace, key, options) => {
                 let strong = Strong::new(backend, self.waiters, &namespace)?;

@@ -52,7 +52,7 @@ pub(crate) struct MajorityClock {
 
 /// The ranges to which the peers confine each field of [`MajorityTime`]. Within a range, the local
 /// clock completes the majority.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 struct Limits {
     reached: PeerClockOffset,
     latest: PeerClockOffset,
@@ -96,7 +96,10 @@ impl MajorityClock {
                 latest: latest.get(needed).copied().unwrap_or(i64::MAX),
             },
         };
-        self.limits.store(Some(Arc::new(limits)));
+        // A store visits the state of every thread, and most calls bring no new sample.
+        if self.limits.load().as_deref() != Some(&limits) {
+            self.limits.store(Some(Arc::new(limits)));
+        }
         self.is_alone.store(false, Ordering::Release);
     }
 
