@@ -7,8 +7,9 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 /// The entry points of glibc and of mimalloc.
-const ALLOCATORS: [&str; 8] = [
+const ALLOCATORS: [&str; 9] = [
     "mi_malloc",
+    "mi_malloc_small",
     "mi_malloc_aligned",
     "mi_zalloc_aligned",
     "mi_realloc_aligned",
