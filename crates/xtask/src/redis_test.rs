@@ -13,6 +13,7 @@ mod generate;
 mod pubsub;
 pub(crate) mod round_trip;
 mod scripts;
+mod sentinel;
 mod sizes;
 mod streams;
 mod unspecified;
@@ -120,6 +121,9 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         diverged: Vec::new(),
     };
     comparison.play_fixed_cases()?;
+    if arguments.nodes == 1 {
+        comparison.compare_sentinel(arguments, directory.path())?;
+    }
     let seed = arguments.seed;
     let random = Generator::new(seed, arguments.shards > 1);
     (comparison.run(random, arguments.commands)).with_context(|| format!("seed {seed}"))?;
