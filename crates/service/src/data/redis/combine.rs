@@ -196,17 +196,16 @@ impl Drop for Place<'_> {
 /// Answers the members from the `output` of their batch, and returns the sender's own answer.
 fn distribute(output: Result<Vec<Bytes>>, members: Vec<Member>) -> Answer {
     let mut replies = output.map(Vec::into_iter);
-    let own = replies
-        .as_mut()
-        .map(Iterator::next)
-        .map_err(|error| error.clone());
+    let is_shared = !members.is_empty();
+    // INVARIANT combine-1: a pipeline that stops early has not run its other commands.
+    let mut next_answer = || match &mut replies {
+        Ok(replies) => Ok(replies.next()),
+        Err(error) if is_shared && errors::may_concern_one_command(error) => Ok(None),
+        Err(error) => Err(error.clone()),
+    };
+    let own = next_answer();
     for member in members {
-        // INVARIANT combine-1: a pipeline that stops early has not run its other commands.
-        let _ = member.answer.send(match &mut replies {
-            Ok(replies) => Ok(replies.next()),
-            Err(error) if errors::may_concern_one_command(error) => Ok(None),
-            Err(error) => Err(error.clone()),
-        });
+        let _ = member.answer.send(next_answer());
     }
     own
 }
@@ -240,7 +239,8 @@ mod tests {
             else {
                 panic!("the commands have not formed a batch");
             };
-            let _ = distribute(output, place.gather(members).await);
+            let own = distribute(output, place.gather(members).await);
+            assert_eq!(own.is_ok(), expected.is_ok());
             assert_eq!(
                 answer.await.unwrap().map_err(|error| error.outcome()),
                 expected
