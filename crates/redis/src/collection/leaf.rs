@@ -94,6 +94,14 @@ impl Leaf {
         }
     }
 
+    /// Returns whether the entry `at` has the key and the inline value of `entry`.
+    pub(super) fn has_inline(&self, at: usize, entry: &Entry) -> bool {
+        match (self.parse(self.start(at)), &entry.value) {
+            ((key, Value::Inline(old)), Value::Inline(new)) => *new == *old && entry.key == *key,
+            _ => false,
+        }
+    }
+
     /// Returns the rows that hold the values of the entries in `range`.
     pub(super) fn rows(&self, range: Range<usize>) -> impl Iterator<Item = RowId> {
         range.filter_map(|at| match self.parse(self.start(at)).1 {
@@ -205,7 +213,7 @@ pub(super) fn entry_size(key_len: usize, value: &Value<impl AsRef<[u8]>>) -> usi
 
 /// Reads a key after its length.
 #[inline]
-pub(super) fn read_key<'a>(from: &mut Reader<'a>) -> Option<&'a [u8]> {
+fn read_key<'a>(from: &mut Reader<'a>) -> Option<&'a [u8]> {
     let len = read_number(from)?;
     from.take(usize::try_from(len).ok()?)
 }
@@ -219,6 +227,18 @@ pub(super) fn read_number(from: &mut Reader<'_>) -> Option<u64> {
             .take(2)
             .map(|_| u64::from(low & 0x7f) + 0x80 * u64::from(high)),
         _ => from.varint(),
+    }
+}
+
+/// Writes a varint, without a call if it has one or two bytes.
+#[inline]
+pub(super) fn write_number(to: &mut Writer, number: u64) {
+    match number {
+        0x80..0x4000 => to.put(&[
+            number.to_le_bytes()[0] | 0x80,
+            (number >> 7).to_le_bytes()[0],
+        ]),
+        _ => to.varint(number),
     }
 }
 

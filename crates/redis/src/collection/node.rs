@@ -16,7 +16,7 @@ use bytes::Bytes;
 use ringwood_wire::{Reader, Writer};
 
 pub(super) use super::leaf::{Entry, RowId, Value};
-use super::leaf::{Leaf, read_key, read_number};
+use super::leaf::{Leaf, read_number, write_number};
 
 /// A node above this size, in bytes, is split. Every change of a node logs the whole node.
 pub(super) const SIZE_MAX: usize = 1024;
@@ -136,8 +136,8 @@ impl Node {
                 for child in children {
                     to.varint(child.key.len() as u64);
                     to.put(&child.key);
-                    to.varint(child.row);
-                    to.varint(child.len);
+                    write_number(to, child.row);
+                    write_number(to, child.len);
                 }
             }
         }
@@ -153,7 +153,7 @@ impl Node {
         let mut children = Vec::with_capacity(count + 1);
         for _ in 0..count {
             children.push(Child {
-                key: Separator::new(read_key(from)?),
+                key: Separator::read(from)?,
                 row: read_number(from)?,
                 len: read_number(from).filter(|len| (1..=LEN_MAX).contains(len))?,
                 node: None,
@@ -172,7 +172,18 @@ impl Separator {
         Self::new(&after[..after.len().min(shared + 1)])
     }
 
+    /// Reads a key after its length. A copy of fixed size needs no call, and its excess is ignored.
     #[inline]
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let len = usize::try_from(read_number(from)?).ok()?;
+        let rest = from.0;
+        let key = from.take(len)?;
+        Some(match (u8::try_from(len), rest.first_chunk::<SHORT_LEN>()) {
+            (Ok(short_len), Some(bytes)) if len <= SHORT_LEN => Self::Short(short_len, *bytes),
+            _ => Self::new(key),
+        })
+    }
+
     fn new(key: &[u8]) -> Self {
         match u8::try_from(key.len()) {
             Ok(0) => Self::default(),

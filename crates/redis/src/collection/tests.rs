@@ -265,3 +265,17 @@ fn damaged_rows_give_an_error_or_data_but_no_panic() {
     }
     assert!(errors > 100, "{errors}");
 }
+
+#[test]
+fn replacement_writes_only_a_leaf_that_differs() {
+    let field =
+        |n: usize, value: &'static str| Element::field(format!("{n:060}").into(), value.into());
+    let mut stored = Stored::new(Shape::Hash, (0..2000).map(|n| field(n, "a")));
+    // Both read a branch and a leaf.
+    for (value, accesses) in [("a", 2), ("b", 3)] {
+        stored.memory.accesses = 0;
+        assert!(!stored.with(|open| open.add(field(7, value))).unwrap());
+        assert_eq!(stored.memory.accesses, accesses);
+        assert!(stored.all().contains(&field(7, value)));
+    }
+}

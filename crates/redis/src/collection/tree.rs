@@ -131,22 +131,26 @@ fn visit<R: Rows>(
     Ok(ControlFlow::Continue(()))
 }
 
+/// Returns whether the row of `node` has changed. A replacement usually changes no branch.
 fn put<R: Rows>(
     node: &mut Node,
     pages: &mut Pages<R>,
     mut rank: u64,
     entry: Entry,
     replaces: bool,
-) -> Result<(), R::Error> {
+) -> Result<bool, R::Error> {
     let (height, children) = match node {
         Node::Branch(height, children) => (*height, children),
         Node::Leaf(entries) => {
             let replaced = indexes(&(rank..rank + u64::from(replaces)), entries.len());
+            if !replaced.is_empty() && entries.has_inline(replaced.start, &entry) {
+                return Ok(false);
+            }
             entries
                 .rows(replaced.clone())
                 .try_for_each(|row| pages.set(row, None))?;
             entries.splice(replaced, Some(&entry));
-            return Ok(());
+            return Ok(true);
         }
     };
     let mut at = 0;
@@ -160,13 +164,17 @@ fn put<R: Rows>(
     }
     let child = &mut children[at];
     let node = pages.load(child, height)?;
-    put(node, pages, rank, entry, replaces)?;
+    if !put(node, pages, rank, entry, replaces)? {
+        return Ok(false);
+    }
     let upper = node.split();
-    (child.len, child.is_dirty) = (node.len(), true);
+    let len = node.len();
+    let has_changed = upper.is_some() || len != child.len;
+    (child.len, child.is_dirty) = (len, true);
     if let Some((key, upper)) = upper {
         children.insert(at + 1, Child::new(key, pages.allocate(), upper));
     }
-    Ok(())
+    Ok(has_changed)
 }
 
 fn remove<R: Rows>(

@@ -4,7 +4,7 @@
 //! rows may grow. The space is therefore not checked for each element. It is checked for the whole
 //! command when that updates the header, and for the whole program at its end.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::mem;
 use std::ops::ControlFlow;
 
@@ -31,8 +31,8 @@ const SPENT_LEN: usize = 2 << 20;
 const ROW_OVERHEAD: usize = 32;
 /// The part of a log entry that is kept free for the program's idempotency record, in bytes.
 const RESERVED_LEN: usize = limits::RECORDED_OUTPUT_LEN_MAX + 1024;
-/// The number of elements that a program remembers. It covers the paths through two trees.
-const RECENT_MAX: usize = 8;
+/// The number of elements that a program remembers. It covers the nodes that a batch of commands changes.
+const RECENT_MAX: usize = 256;
 
 impl Draft<'_> {
     /// Runs `program`, and returns its output.
@@ -44,7 +44,7 @@ impl Draft<'_> {
             program,
             read_len: 0,
             keys_visited: 0,
-            recent: VecDeque::new(),
+            recent: BTreeMap::new(),
         };
         let output = interpreter.run(&program.code, &mut store)?;
         self.undo = UndoLog::default();
@@ -106,7 +106,7 @@ struct ShardStore<'r, 'a> {
     read_len: usize,
     keys_visited: usize,
     /// The stored elements that a writing program has read last. A write needs their sizes again.
-    recent: VecDeque<(Bytes, Option<Bytes>)>,
+    recent: BTreeMap<Bytes, Option<Bytes>>,
 }
 
 impl Store for ShardStore<'_, '_> {
@@ -367,12 +367,14 @@ impl ShardStore<'_, '_> {
             // This draft has created the collection.
             None if collection.id.revision > self.draft.environment.last => Ok(None),
             None => {
-                if let Some((_, value)) = self.recent.iter().find(|(key, _)| key == row_key) {
+                if let Some(value) = self.recent.get(row_key) {
                     return Ok(value.clone());
                 }
                 let value = self.draft.view.bytes(Table::Elements, row_key)?;
-                self.recent.truncate(RECENT_MAX - 1);
-                self.recent.push_front((row_key.clone(), value.clone()));
+                if self.recent.len() == RECENT_MAX {
+                    self.recent.clear();
+                }
+                self.recent.insert(row_key.clone(), value.clone());
                 Ok(value)
             }
         }
