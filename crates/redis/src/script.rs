@@ -114,9 +114,12 @@ pub fn bind(command: &mut Command, code: Code, caller: &Caller) {
 
 /// Shortens the `program` that was packed from `commands`, so that it has each source once. A job queue
 /// sends long pipelines that call one script of 40 KB.
-pub fn omit_repeated_sources(program: &mut Program, commands: &[Command]) {
+pub fn omit_repeated_sources<'a>(
+    program: &mut Program,
+    commands: impl IntoIterator<Item = &'a Command>,
+) {
     let (mut sources, mut at) = (Sources::default(), 1);
-    for args in commands.iter().map(Command::args) {
+    for args in commands.into_iter().map(Command::args) {
         if is_bound(args) && sources.earlier(args).is_some() {
             program.code[at + 1] = Bytes::new();
         }

@@ -7,7 +7,7 @@
 //! | `connection` | Takes the steps of a session: pipelines, transactions, `SELECT`, `FLUSHALL` |
 //! | `access` | The permission and the audit line of each command |
 //! | `database` | Runs commands in one namespace, usually as one program on the leader of a shard |
-//! | `combine` | Runs the concurrent additions to one collection as one program |
+//! | `combine` | Runs the concurrent additions to one collection, or calls of one script, as one program |
 //! | `eventual`, `sharded` | Commands in eventual namespaces, and commands that span shards |
 //! | `blocking`, `stream_wait` | Commands that wait for an element, or for an entry of a stream |
 //! | `notify` | The messages of scripts, and keyspace notifications |

@@ -161,3 +161,29 @@ async fn loaded_code_works_through_every_node_after_its_loader_has_died() {
         assert_eq!(settled(&mut redis, "FCALL f 0").await, "2");
     }
 }
+
+#[tokio::test]
+async fn concurrent_calls_of_one_script_run_once_and_get_their_own_replies() {
+    let (server, mut redis) = start(config()).await;
+    let source = "redis.call('incr','n')redis.call('publish','c','m')return(ARGV[1]:rep(ARGV[2]))";
+    let digest = redis.call(&format!("SCRIPT LOAD {source}")).await;
+    let mut clients = Vec::new();
+    for _ in 0..10 {
+        clients.push(Redis::connect(server.resp_address).await);
+    }
+    redis.call("SUBSCRIBE c").await;
+    // The long replies do not fit into a shared program.
+    for len in [1, 2, 3, 5000, 4] {
+        for (n, client) in clients.iter_mut().enumerate() {
+            client
+                .write(encode(&format!("EVALSHA {digest} 0 {n} {len}")))
+                .await;
+        }
+        for (n, client) in clients.iter_mut().enumerate() {
+            assert_eq!(client.reply().await, n.to_string().repeat(len));
+            assert_eq!(redis.reply().await, "[message c m]");
+        }
+    }
+    assert!(redis.call("PING").await.starts_with("[pong"));
+    assert_eq!(clients[0].call("GET n").await, "50");
+}

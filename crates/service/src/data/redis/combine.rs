@@ -5,6 +5,9 @@
 //! *sender*, which runs the batch as one pipeline and passes the replies on. Each connection has
 //! authorized its own command, and audits its own reply.
 //!
+//! The calls of one loaded script by callers with the same rights gather in the same way. A script that
+//! meets a limit fails its whole program, so its calls share one only until that has happened.
+//!
 //! # Invariants
 //! - `combine-1`: a command runs again on its own only if the sender knows that it had no effect.
 
@@ -15,10 +18,12 @@ use std::{iter, mem};
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
-use ringwood_redis::command::Command;
-use ringwood_redis::program::{Batch, pack};
+use ringwood_redis::command::{Command, Id};
+use ringwood_redis::program::{Batch, pack_within};
 use ringwood_redis::resp::Protocol;
+use ringwood_redis::script;
 use ringwood_strong::model::ShardId;
+use ringwood_strong::model::limits::{OUTPUT_LEN_MAX, RECORDED_OUTPUT_LEN_MAX};
 use ringwood_types::NamespaceId;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
@@ -38,16 +43,35 @@ const COMMAND_LEN_MAX: usize = 4 << 10;
 const GATHER_MAX: Duration = Duration::from_millis(2);
 /// A batch has the deadline of its sender. The deadline of a member may differ by this much.
 const DEADLINE_SLACK: Duration = Duration::from_millis(50);
+/// The combiner forgets all scripts when it knows this many.
+const SCRIPTS_MAX: usize = 1024;
 
-/// A namespace, a key, and whether the replies are in RESP3.
-type LineKey = (NamespaceId, Bytes, bool);
+type LineKey = (NamespaceId, Subject);
+
+/// The properties that all commands of a batch share.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Collection {
+        key: Bytes,
+        is_resp3: bool,
+    },
+    /// The binding has the protocol and the caller's rights. A scope also affects published messages.
+    Script {
+        binding: Bytes,
+        has_scope: bool,
+    },
+}
 
 /// An encoded reply, or `None` if the command has had no effect and must run on its own.
 type Answer = Result<Option<Bytes>>;
 
-/// The keys to which the connections of a node are adding.
+/// The collections and the scripts that the connections of a node are using.
 #[derive(Default)]
-pub(super) struct Combiner(Mutex<BTreeMap<LineKey, Line>>);
+pub(super) struct Combiner {
+    lines: Mutex<BTreeMap<LineKey, Line>>,
+    /// The scripts that have run, and whether their calls may share a program.
+    scripts: Mutex<BTreeMap<LineKey, bool>>,
+}
 
 #[derive(Default)]
 struct Line {
@@ -67,6 +91,8 @@ enum Role<'a> {
     /// A sender, with the receiver of its members unless it starts at once.
     Sender(Place<'a>, Option<oneshot::Receiver<Vec<Member>>>),
     Member(oneshot::Receiver<Answer>),
+    /// The first call of a script, which runs alone.
+    Trial,
 }
 
 /// Counts a sender in its line. Dropping it lets the next batch start.
@@ -78,9 +104,17 @@ struct Place<'a> {
 /// Returns whether `command` can be in a batch. A rate limit would refuse a batch as a whole.
 #[inline]
 pub(super) fn accepts(strong: Strong<'_>, command: &Command) -> bool {
-    command.spec().adds_elements()
-        && command.args().len() <= ARGUMENTS_MAX
-        && command.args().iter().map(Bytes::len).sum::<usize>() <= COMMAND_LEN_MAX
+    let args = command.args();
+    let operands = match command.spec().id {
+        // With several shards, a lock on the key of one call would delay the others.
+        Id::EvalSha | Id::FCall if script::is_bound(args) && strong.sharding().count() == 1 => {
+            &args[2..]
+        }
+        _ if command.spec().adds_elements() => args,
+        _ => return false,
+    };
+    operands.len() <= ARGUMENTS_MAX
+        && operands.iter().map(Bytes::len).sum::<usize>() <= COMMAND_LEN_MAX
         && strong.namespace().policy().requests_per_second.is_none()
         && !notify::reports_events(strong)
 }
@@ -97,14 +131,23 @@ impl Combiner {
     ) -> Answer {
         let key = (
             strong.namespace().id(),
-            command.args()[1].clone(),
-            protocol == Protocol::Resp3,
+            Subject::of(command, context, protocol),
         );
-        let (place, members) = match self.join(key, command, context.deadline.expires_at()) {
-            Role::Sender(place, None) => (place, Vec::new()),
+        let script_key = script::is_call(command).then(|| key.clone());
+        let may_share = script_key
+            .as_ref()
+            .map_or(Some(true), |key| self.scripts().get(key).copied());
+        let role = match may_share {
+            Some(true) => self.join(key, command, context.deadline.expires_at()),
+            Some(false) => return Ok(None),
+            None => Role::Trial,
+        };
+        let (place, members) = match role {
+            Role::Trial => (None, Vec::new()),
+            Role::Sender(place, None) => (Some(place), Vec::new()),
             Role::Sender(place, Some(members)) => {
                 let members = Box::pin(place.gather(members)).await;
-                (place, members)
+                (Some(place), members)
             }
             Role::Member(answer) => {
                 let _timer = context.deadline.tag().time(WaitKind::Leader);
@@ -113,13 +156,48 @@ impl Combiner {
         };
         let commands =
             Vec::from_iter(iter::once(command).chain(members.iter().map(|one| &one.command)));
-        let program = pack(shard, commands, protocol, Batch::Pipeline);
+        let room = if script_key.is_some() {
+            RECORDED_OUTPUT_LEN_MAX
+        } else {
+            OUTPUT_LEN_MAX
+        };
+        let mut program = pack_within(
+            shard,
+            commands.iter().copied(),
+            protocol,
+            Batch::Pipeline,
+            room,
+        );
+        script::omit_repeated_sources(&mut program, commands);
         let ran = strong.run(context, program, &[]).await;
         drop(place);
-        distribute(
-            ran.and_then(|ran| ran.output.ok_or_else(ServiceError::unexpected_write_reply)),
-            members,
-        )
+        let mut output =
+            ran.and_then(|ran| ran.output.ok_or_else(ServiceError::unexpected_write_reply));
+        if let Some(key) = script_key {
+            self.note_script(key, output.as_ref().err());
+        }
+        if let Ok(output) = &mut output {
+            notify::publish(strong, context, output);
+        }
+        distribute(output, members)
+    }
+
+    /// Records the outcome of a program that consisted of calls of one script.
+    fn note_script(&self, key: LineKey, error: Option<&ServiceError>) {
+        let may_share = match error {
+            None => true,
+            Some(error)
+                if error.needed_room.is_some() || errors::may_concern_one_command(error) =>
+            {
+                false
+            }
+            Some(_) => return,
+        };
+        let mut scripts = self.scripts();
+        if scripts.len() == SCRIPTS_MAX {
+            scripts.clear();
+        }
+        *scripts.entry(key).or_insert(true) &= may_share;
     }
 
     fn join(&self, key: LineKey, command: &Command, due: Instant) -> Role<'_> {
@@ -151,7 +229,26 @@ impl Combiner {
     }
 
     fn lines(&self) -> MutexGuard<'_, BTreeMap<LineKey, Line>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn scripts(&self) -> MutexGuard<'_, BTreeMap<LineKey, bool>> {
+        self.scripts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Subject {
+    fn of(command: &Command, context: &RequestContext<'_>, protocol: Protocol) -> Self {
+        match script::is_call(command) {
+            true => Self::Script {
+                binding: command.args()[0].clone(),
+                has_scope: context.principal().scope().is_some(),
+            },
+            false => Self::Collection {
+                key: command.args()[1].clone(),
+                is_resp3: protocol == Protocol::Resp3,
+            },
+        }
     }
 }
 
@@ -200,6 +297,7 @@ fn distribute(output: Result<Vec<Bytes>>, members: Vec<Member>) -> Answer {
     // INVARIANT combine-1: a pipeline that stops early has not run its other commands.
     let mut next_answer = || match &mut replies {
         Ok(replies) => Ok(replies.next()),
+        Err(error) if error.needed_room.is_some() => Ok(None),
         Err(error) if is_shared && errors::may_concern_one_command(error) => Ok(None),
         Err(error) => Err(error.clone()),
     };
@@ -223,7 +321,11 @@ mod tests {
     async fn combine_1_member_runs_again_only_if_it_had_no_effect() {
         let (combiner, due) = (Combiner::default(), Instant::now());
         let command = Command::parse(["lpush", "k", "v"].map(Bytes::from).into()).unwrap();
-        let join = || combiner.join((NamespaceId::new(1), "k".into(), false), &command, due);
+        let subject = Subject::Collection {
+            key: "k".into(),
+            is_resp3: false,
+        };
+        let join = || combiner.join((NamespaceId::new(1), subject.clone()), &command, due);
         let refused = ServiceError::new(Code::QuotaExceeded, "full");
         for (output, expected) in [
             (Ok(vec!["1".into(), "2".into()]), Ok(Some(Bytes::from("2")))),
