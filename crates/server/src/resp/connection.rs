@@ -1,6 +1,6 @@
 //! Serves one connection: parses requests, has the service run them, and sends the replies.
 //!
-//! All complete requests in the input buffer run before their replies go out, usually in one
+//! All complete requests in the input buffer usually run before their replies go out in one
 //! write. The next requests run only after those replies are sent, so a client that does not read
 //! holds the replies of one batch at most. A subscriber gets its messages whenever the connection
 //! waits for a request or in a blocking command.
@@ -19,6 +19,7 @@ use bytes::Buf;
 use futures_util::future::select;
 use ringwood_redis::command::Command;
 use ringwood_redis::resp::{Reply, RequestLimit, RequestParser};
+use ringwood_redis::script;
 use ringwood_redis::session::Request;
 use ringwood_service::Stage;
 use ringwood_service::admission::Deadline;
@@ -137,6 +138,11 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
             let is_drained = matches!(parsed, Ok(true));
             while !self.requests.is_empty() {
                 self.execute().await?;
+                if matches!(self.requests.front(), Some(Ok(next)) if script::is_bound(next.args()))
+                {
+                    // Scripts have filled a program. The client can use their replies while the rest runs.
+                    self.transport.flush().await?;
+                }
             }
             parsed?;
             if is_drained {
