@@ -225,7 +225,7 @@ impl LinkTask {
                 if self.wanted_at.elapsed() > IDLE_TIMEOUT {
                     break;
                 }
-                dialled = self.reconnect(pause).await;
+                dialled = self.reconnect(pause, &mut first).await;
                 pause = (pause * 2).min(BACKOFF_MAX);
             }
             self.reachability.set_unknown();
@@ -237,7 +237,14 @@ impl LinkTask {
     }
 
     /// Reconnects after a pause. Requests that are queued in the meantime fail immediately.
-    async fn reconnect(&mut self, pause: Duration) -> Result<Connection, ConnectionError> {
+    ///
+    /// The latest snapshot of the topology waits in `first`. The other links to a restarted peer may
+    /// already work, and Raft would repeat a lost snapshot only after several seconds.
+    async fn reconnect(
+        &mut self,
+        pause: Duration,
+        first: &mut Option<Outgoing>,
+    ) -> Result<Connection, ConnectionError> {
         // Randomize half of the pause, so that nodes that were disconnected together do not
         // reconnect together.
         let half = pause / 2;
@@ -251,6 +258,9 @@ impl LinkTask {
             while let Some(outgoing) = self.outgoing.recv().await {
                 self.wanted_at = Instant::now();
                 self.calls.fail_unsent(outgoing.head.request);
+                if outgoing.head == Kind::ConsensusSnapshot.head(0, false) {
+                    *first = Some(outgoing);
+                }
             }
         };
         tokio::select! {

@@ -332,3 +332,21 @@ async fn peers_3_unsolicited_responses_are_rejected() {
     let told = peers.call(SERVER, &read("k"), within(30)).await;
     assert_eq!(told, Err(Failure::NoResponse), "what cannot be read");
 }
+
+#[tokio::test]
+async fn snapshot_waits_for_a_link_that_is_reconnecting() {
+    let (kind, (ear, mut heard)) = (Kind::ConsensusSnapshot, Ear::new());
+    let (address, _serving) = listen("127.0.0.1:0", &ear).await;
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let peers = peers_of(config(1, 7, None), proxy.local_addr().unwrap());
+    peers.send(SERVER, kind, vec![1]);
+    drop(proxy.accept().await.unwrap());
+    let (mut second_attempt, _) = proxy.accept().await.unwrap();
+    peers.send(SERVER, kind, vec![2]);
+    let mut server = tokio::net::TcpStream::connect(address).await.unwrap();
+    tokio::spawn(
+        async move { tokio::io::copy_bidirectional(&mut second_attempt, &mut server).await },
+    );
+    let message = timeout(Duration::from_secs(20), heard.recv()).await;
+    assert_eq!(message.unwrap().unwrap().2, [2]);
+}
