@@ -26,6 +26,8 @@ const AVOID_FOR: Duration = Duration::from_secs(10);
 pub(super) struct BulkLink {
     in_flight: BTreeMap<Member, InFlight>,
     avoided_until: BTreeMap<Member, Time>,
+    /// Whether any message of this term has taken the bulk link.
+    pub(super) was_used: bool,
 }
 
 #[derive(Debug)]
@@ -87,6 +89,7 @@ impl BulkLink {
         let Some(sent) = self.in_flight.get_mut(&to) else {
             return Link::Requests;
         };
+        self.was_used = true;
         match entries.last() {
             Some(last) => {
                 if prev < sent.base.index {

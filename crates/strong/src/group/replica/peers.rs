@@ -77,12 +77,18 @@ impl Replica {
                 ok: true, index, ..
             } => {
                 if let Some(leadership) = &mut self.leadership
-                    && leadership.bulk_link.is_in_use()
+                    && leadership.bulk_link.was_used
                 {
                     let term = self.raft.term_at(index);
                     leadership
                         .bulk_link
                         .on_confirmed(turn.time(), from, index, term);
+                    // A late heartbeat on the bulk link has woken the follower, which would start an election.
+                    if self.clock.is_resting() {
+                        let hard = self.hard_state();
+                        let (term, commit) = (hard.term, hard.commit);
+                        self.send(from, Body::Rest { term, commit }, turn);
+                    }
                 }
             }
             _ if is_of_leader => drop(self.clock.wake(turn.time())),
