@@ -1,11 +1,11 @@
 //! A SeaweedFS process on loopback, with one bucket and one set of credentials.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
 use std::{env, thread};
 
+use ringwood_testkit::ports::free_ports;
 use ringwood_testkit::{Process, http, log_tail};
 use serde_json::json;
 use tempfile::TempDir;
@@ -48,12 +48,10 @@ pub(super) struct Store {
 impl Store {
     pub(super) fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let bind = || TcpListener::bind("127.0.0.1:0").unwrap();
-        let listeners = SERVERS.map(|_| [bind(), bind()]);
-        let port = |listener: &TcpListener| listener.local_addr().unwrap().port();
-        let ports = listeners.each_ref().map(|pair| pair.each_ref().map(port));
+        // SeaweedFS binds its ports seconds later, when an ephemeral port could be taken.
+        let port = || free_ports(1).unwrap();
+        let ports = SERVERS.map(|_| [port(), port()]);
         let proxy = Proxy::start(ports[3][0]);
-        drop(listeners);
         let store = Self {
             process: spawn(&directory, ports),
             proxy,
