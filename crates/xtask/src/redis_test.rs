@@ -76,6 +76,8 @@ struct Comparison {
     ours: Connection,
     theirs: Connection,
     is_valkey: bool,
+    /// The number of followers that store a write before Ringwood acknowledges it.
+    followers: u16,
     history: Vec<Vec<String>>,
     differences: Differences,
     /// The keys of the commands that have differed. Their contents may differ too.
@@ -114,6 +116,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             .call(&["info", "server"])?
             .text()
             .contains("valkey_version"),
+        followers: arguments.nodes.min(3) / 2,
         ours,
         theirs,
         history: Vec::new(),
@@ -185,6 +188,7 @@ impl Comparison {
                 &mut random,
                 &mut self.ours,
                 &mut self.theirs,
+                self.followers,
                 &mut self.differences,
             )?;
             self.reset_after(before)?;

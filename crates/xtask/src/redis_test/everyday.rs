@@ -16,6 +16,7 @@ pub(super) fn check(
     random: &mut Generator,
     ours: &mut Connection,
     theirs: &mut Connection,
+    followers: u16,
     differences: &mut Differences,
 ) -> Result<()> {
     let templates = Vec::from_iter(TEMPLATES.lines().filter(|line| !line.starts_with('#')));
@@ -24,7 +25,11 @@ pub(super) fn check(
         .pipeline(&batch)?
         .into_iter()
         .zip(theirs.pipeline(&batch)?);
-    for (command, (ours, theirs)) in batch.iter().zip(replies) {
+    for (command, (ours, mut theirs)) in batch.iter().zip(replies) {
+        // The reference server has no replicas.
+        if command[0] == "wait" && !theirs.is_error() {
+            theirs = Value::Line(b':', followers.to_string());
+        }
         let is_geo = command[0].starts_with("geo") || command[0] == "zrange";
         if ours != theirs && !(is_geo && is_close(&ours, &theirs)) {
             differences.add(
