@@ -78,7 +78,8 @@ pub use metadata::{
     Effect as MetadataEffect, Input as MetadataInput, Metadata, MetadataLog, ProposalResult,
 };
 pub use namespace::{
-    ConflictPolicy, Creator, DefaultLevel, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX,
+    ConflictPolicy, Creator, DefaultLevel, Mode, Namespace, Partitioning, Policy, PolicyChange,
+    TTL_SECONDS_MAX,
 };
 pub use node::Node;
 pub use node::hot_cache::CacheMiss;

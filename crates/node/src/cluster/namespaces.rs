@@ -78,8 +78,7 @@ impl Cluster {
             field: "of a newer version",
             why: "this node cannot read it; ask a node that runs that version",
         })?;
-        let policy = policy.changed(change);
-        policy.check()?;
+        let policy = policy.updated(change)?;
         Ok(Command::UpdateNamespace {
             id: known.id,
             revision: known.revision,

@@ -2,8 +2,9 @@
 //!
 //! The JSON form of these types is both the HTTP representation and the stored format. Releases
 //! before 0.5.0 reject a policy with the fields for default consistency levels, releases before 0.6.0
-//! reject those for strong namespaces, releases before 0.7.0 reject `created_by`, and releases before
-//! 0.14.0 reject `evict`. These fields are therefore omitted while they are unset.
+//! reject those for strong namespaces, releases before 0.7.0 reject `created_by`, releases before
+//! 0.14.0 reject `evict`, and releases before 0.15.0 reject the fields for splits.
+//! These fields are therefore omitted while they are unset.
 
 use std::time::Duration;
 
@@ -25,6 +26,12 @@ const HISTORY_SECONDS_DEFAULT: u64 = 300;
 /// The maximum of [`Policy::history_seconds`]: 30 days.
 const HISTORY_SECONDS_MAX: u64 = 2_592_000;
 
+/// The default of [`Policy::shards_max`]. It keeps the cursor of a watch near 3 KB.
+const SHARDS_MAX_DEFAULT: u32 = 256;
+/// The default and the minimum of [`Policy::split_bytes`].
+const SPLIT_BYTES_DEFAULT: u64 = 4 << 30;
+const SPLIT_BYTES_MIN: u64 = 1 << 10;
+
 /// The least number of bytes by which a cache may exceed its quota while eviction catches up.
 const CACHE_SLACK_MIN: u64 = 64 << 20;
 /// The letters of [`Policy::keyspace_events`].
@@ -44,6 +51,23 @@ pub enum Mode {
     Eventual,
     /// Each shard has a leader that orders its writes, and operations are strictly serializable.
     Strong,
+}
+
+/// How a strong namespace divides its keys among shards.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Partitioning {
+    /// Each shard has an interval of hash positions.
+    #[default]
+    Hash,
+    /// Each shard has a range of keys.
+    Range,
+}
+
+impl Partitioning {
+    fn is_hash(&self) -> bool {
+        *self == Self::Hash
+    }
 }
 
 /// How concurrent writes to one key are resolved.
@@ -135,10 +159,23 @@ pub enum Creator {
 pub struct Policy {
     /// The consistency mode. Fixed when the namespace is created.
     pub mode: Mode,
-    /// The number of shards of a strong namespace: a power of two, up to the number of partitions.
-    /// Fixed when the namespace is created. Default: 1.
+    /// The number of shards with which a strong namespace starts: a power of two, up to the number
+    /// of partitions. Fixed when the namespace is created. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
+    /// Whether the shards of a strong namespace split. It cannot be turned off.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub auto_split: bool,
+    /// How keys are divided among the shards. Ranges imply `auto_split`. Fixed when the namespace is
+    /// created.
+    #[serde(skip_serializing_if = "Partitioning::is_hash")]
+    pub partitioning: Partitioning,
+    /// The number of shards at which splits stop. Default: 256. Maximum: 4,096.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards_max: Option<u32>,
+    /// The size in bytes above which a shard splits. Default: 4 GiB. Minimum: 1 KiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub split_bytes: Option<u64>,
     /// How long a strong namespace keeps its changes for watches, in seconds. Default: 300.
     /// Maximum: 30 days.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -188,6 +225,10 @@ impl Default for Policy {
         Self {
             mode: Mode::Eventual,
             shards: None,
+            auto_split: false,
+            partitioning: Partitioning::Hash,
+            shards_max: None,
+            split_bytes: None,
             history_seconds: None,
             replicas: 1,
             conflicts: ConflictPolicy::Lww,
@@ -241,6 +282,12 @@ pub struct PolicyChange {
     pub bytes_max: Option<Option<u64>>,
     /// See [`Policy::evict`].
     pub evict: Option<bool>,
+    /// See [`Policy::auto_split`].
+    pub auto_split: Option<bool>,
+    /// See [`Policy::shards_max`].
+    pub shards_max: Option<u32>,
+    /// See [`Policy::split_bytes`].
+    pub split_bytes: Option<u64>,
 }
 
 impl Policy {
@@ -251,10 +298,22 @@ impl Policy {
         matches!(self.mode, Mode::Strong)
     }
 
-    /// Returns the number of shards of a strong namespace.
+    /// Returns the number of shards with which a strong namespace has started.
     #[must_use]
     pub fn shard_count(&self) -> u16 {
         u16::try_from(self.shards.unwrap_or(1)).unwrap_or(u16::MAX)
+    }
+
+    /// Returns the number of shards at which splits stop.
+    #[must_use]
+    pub fn shard_limit(&self) -> usize {
+        self.shards_max.unwrap_or(SHARDS_MAX_DEFAULT) as usize
+    }
+
+    /// Returns the size in bytes above which a shard is too large.
+    #[must_use]
+    pub fn split_threshold(&self) -> u64 {
+        self.split_bytes.unwrap_or(SPLIT_BYTES_DEFAULT)
     }
 
     /// Returns how long a strong namespace keeps its changes for watches.
@@ -280,7 +339,10 @@ impl Policy {
     /// Rejects a policy that is invalid or that this version cannot honour.
     pub(crate) fn check(&self) -> Result<(), NodeError> {
         let refuse = |field, why| Err(NodeError::UnsupportedPolicy { field, why });
-        if let Some((field, why)) = self.conflict_with_mode() {
+        if let Some((field, why)) = self
+            .conflict_with_mode()
+            .or_else(|| self.conflict_with_splits())
+        {
             return refuse(field, why);
         }
         if self.replicas != 1 {
@@ -351,6 +413,8 @@ impl Policy {
         let checks: &[_] = match self.mode {
             Mode::Eventual => &[
                 (self.shards.is_some(), "shards", ONLY_STRONG),
+                (!self.partitioning.is_hash(), "partitioning", ONLY_STRONG),
+                (self.auto_split, "auto_split", ONLY_STRONG),
                 (self.evict, "evict", ONLY_STRONG),
                 (
                     self.keyspace_events.is_some(),
@@ -396,12 +460,54 @@ impl Policy {
         failed.map(|&(_, field, why)| (field, why))
     }
 
+    /// Returns the first invalid field that concerns splits, with the reason.
+    fn conflict_with_splits(&self) -> Option<(&'static str, &'static str)> {
+        const ONLY_AUTO: &str =
+            "applies only to a namespace whose shards split (auto_split, or --shards auto)";
+        let has_ranges = !self.partitioning.is_hash();
+        let checks = [
+            (
+                !self.auto_split && self.shards_max.is_some(),
+                "shards_max",
+                ONLY_AUTO,
+            ),
+            (
+                !self.auto_split && self.split_bytes.is_some(),
+                "split_bytes",
+                ONLY_AUTO,
+            ),
+            (
+                !(1..=GROUPS_MAX).contains(&self.shard_limit()),
+                "shards_max",
+                "must be from 1 to 4096",
+            ),
+            (
+                self.split_threshold() < SPLIT_BYTES_MIN,
+                "split_bytes",
+                "must be at least 1024",
+            ),
+            (
+                has_ranges && self.shard_count() != 1,
+                "shards",
+                "a namespace of key ranges starts with one shard and splits; omit this field",
+            ),
+            (
+                has_ranges && self.evict,
+                "evict",
+                "needs hash partitioning, because key ranges have no fixed share of the quota",
+            ),
+        ];
+        let failed = checks.into_iter().find(|(is_invalid, ..)| *is_invalid);
+        failed.map(|(_, field, why)| (field, why))
+    }
+
     /// Fills in the fields that follow from others: a namespace of sets gets the routing that sets
     /// need, and a strong namespace gets the defaults of its own fields.
     #[must_use]
     pub fn normalized(mut self) -> Self {
         if self.is_strong() {
             self.shards.get_or_insert(1);
+            self.auto_split |= !self.partitioning.is_hash();
             self.history_seconds.get_or_insert(HISTORY_SECONDS_DEFAULT);
         }
         if self.conflicts.has_sets() && self.routing == Routing::default() {
@@ -410,10 +516,26 @@ impl Policy {
         self
     }
 
+    /// Applies a change, and checks that the result is valid and may follow this policy.
+    pub(crate) fn updated(&self, change: &PolicyChange) -> Result<Self, NodeError> {
+        if self.auto_split && change.auto_split == Some(false) {
+            return Err(NodeError::UnsupportedPolicy {
+                field: "auto_split",
+                why: "cannot be turned off; set shards_max to 1 to stop further splits",
+            });
+        }
+        let policy = self.changed(change);
+        policy.check()?;
+        Ok(policy)
+    }
+
     pub(crate) fn changed(&self, change: &PolicyChange) -> Self {
         let mut policy = self.clone();
         policy.history_seconds = change.history_seconds.or(self.history_seconds);
         policy.evict = change.evict.unwrap_or(self.evict);
+        policy.auto_split |= change.auto_split == Some(true);
+        policy.shards_max = change.shards_max.or(self.shards_max);
+        policy.split_bytes = change.split_bytes.or(self.split_bytes);
         if let Some(default_ttl) = change.default_ttl {
             policy.default_ttl = default_ttl;
         }
@@ -531,6 +653,21 @@ mod tests {
         for (json, field) in [
             (r#"{"shards":2}"#, "shards"),
             (r#"{"evict":true}"#, "evict"),
+            (r#"{"auto_split":true}"#, "auto_split"),
+            (r#"{"partitioning":"range"}"#, "partitioning"),
+            (r#"{"mode":"strong","shards_max":4}"#, "shards_max"),
+            (
+                r#"{"mode":"strong","auto_split":true,"shards_max":0}"#,
+                "shards_max",
+            ),
+            (
+                r#"{"mode":"strong","auto_split":true,"split_bytes":9}"#,
+                "split_bytes",
+            ),
+            (
+                r#"{"mode":"strong","partitioning":"range","shards":2}"#,
+                "shards",
+            ),
             (r#"{"history_seconds":2}"#, "history_seconds"),
             (r#"{"mode":"strong","shards":0}"#, "shards"),
             (r#"{"mode":"strong","shards":3}"#, "shards"),

@@ -195,8 +195,7 @@ impl NamespaceAdmin<'_> {
     /// [`NodeError::NoSuchNamespace`], [`NodeError::UnsupportedPolicy`], or the errors of a write.
     pub fn update(self, name: &str, change: &PolicyChange) -> Result<Arc<Namespace>, NodeError> {
         let NodeInner { catalog, store, .. } = self.shared;
-        let policy = catalog.find(name)?.policy().changed(change);
-        policy.check()?;
+        let policy = catalog.find(name)?.policy().updated(change)?;
         self.upgrade_format_for(&policy)?;
         catalog.update(store, name, change)
     }

@@ -305,6 +305,9 @@ impl<'a> RestoredNamespaces<'a> {
             requests_per_second: Some(policy.requests_per_second),
             bytes_max: Some(policy.bytes_max),
             evict: Some(policy.evict),
+            auto_split: policy.auto_split.then_some(true),
+            shards_max: policy.shards_max,
+            split_bytes: policy.split_bytes,
         };
         let admin = Namespaces::new(self.backend);
         admin

@@ -121,6 +121,9 @@ fn changed_limit(change: &PolicyChange) -> Option<&'static str> {
         requests_per_second,
         bytes_max,
         evict,
+        auto_split,
+        shards_max,
+        split_bytes,
         default_ttl: _,
         durability: _,
         read_consistency: _,
@@ -134,6 +137,9 @@ fn changed_limit(change: &PolicyChange) -> Option<&'static str> {
         ("requests_per_second", requests_per_second.is_some()),
         ("bytes_max", bytes_max.is_some()),
         ("evict", evict.is_some()),
+        ("auto_split", auto_split.is_some()),
+        ("shards_max", shards_max.is_some()),
+        ("split_bytes", split_bytes.is_some()),
     ];
     (limits.into_iter()).find_map(|(field, is_changed)| is_changed.then_some(field))
 }
