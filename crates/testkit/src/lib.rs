@@ -1,4 +1,5 @@
-//! The process harness of the CLI tests, the system tests and the benchmarks.
+//! The process harness of the CLI tests, the system tests and the benchmarks, and the checker of
+//! histories that the system tests share with the simulator.
 //!
 //! It shares no code with the binary under test, so it also runs other releases and other stores.
 // The harness uses real files and real time. Callers only report its errors.
@@ -7,6 +8,7 @@
 pub mod http;
 pub mod ports;
 mod process;
+pub mod serializability;
 pub mod usage;
 pub mod wait;
 

@@ -85,6 +85,8 @@ enum Chore {
     RingTest(system::ring_test::Arguments),
     /// Inject the faults of the ring test while clients transfer, compare-and-set and watch.
     StrongTest(system::ring_test::strong::Arguments),
+    /// Split a namespace into 16 shards, by hash and by range, while nodes join and are killed.
+    GrowthTest(system::ring_test::strong::growth::Arguments),
     /// Add a second region to a serving cluster, cut the link under load, and check all replicas.
     RegionTest(system::region_test::Arguments),
     /// Measure the put latency, the lag and the WAN traffic of two regions against one.
@@ -158,6 +160,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::KillTest(arguments) => system::kill_test::run(&root(), &arguments),
         Chore::RingTest(arguments) => system::ring_test::run(&root(), &arguments),
         Chore::StrongTest(arguments) => system::ring_test::strong::run(&root(), &arguments),
+        Chore::GrowthTest(arguments) => system::ring_test::strong::growth::run(&root(), &arguments),
         Chore::RegionTest(arguments) => system::region_test::run(&root(), &arguments),
         Chore::RegionBench(arguments) => system::region_test::bench::run(&root(), &arguments),
         Chore::RedisTest(arguments) => redis_test::run(&root(), &arguments),

@@ -100,9 +100,11 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-env",
         ],
     ),
+    ("ringwood-testkit", &[]),
     (
         "ringwood-sim",
         &[
+            "ringwood-testkit",
             "ringwood-backup",
             "ringwood-node",
             "ringwood-strong",
@@ -113,7 +115,6 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-types",
         ],
     ),
-    ("ringwood-testkit", &[]),
     ("xtask", &["ringwood-testkit"]),
 ];
 

@@ -38,7 +38,8 @@ impl Nodes {
         options: &[&str],
     ) -> Result<Self> {
         let has_resp = options.contains(&"--resp");
-        let base_port = ports::free_ports(PORTS + if has_resp { count + 1 } else { 0 })?;
+        // The cluster may double in size.
+        let base_port = ports::free_ports(PORTS + if has_resp { 2 * count + 1 } else { 0 })?;
         let mut command = Command::new(binary);
         command.args(["demo", "--nodes", &count.to_string()]);
         command.args(["--base-port", &base_port.to_string()]);

@@ -8,7 +8,8 @@ use std::fmt;
 use std::thread;
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use ringwood_testkit::wait;
 use serde_json::{Value, json};
 
 use super::super::cluster::{PATIENCE, POLL};
@@ -16,6 +17,8 @@ use super::super::requests::{Outcome, Reply, Requests, Told};
 use super::NAMESPACE;
 use crate::draw::Draw;
 
+/// The prefix of the keys of all accounts.
+pub(super) const PREFIX: &str = "account-";
 /// The balance with which every account is opened.
 pub(super) const OPENING_BALANCE: i64 = 1000;
 
@@ -84,27 +87,38 @@ pub(super) fn open_all(
     Ok(())
 }
 
-/// Reads all keys from one snapshot. Also returns the cursor from which a watch continues.
-pub(super) fn scan(requests: &mut Requests) -> Result<(Accounts, String)> {
-    let path = format!("{NAMESPACE}/kv?encoding=utf8&snapshot=true");
-    let began = Instant::now();
-    let page: Value = loop {
-        if let Reply::Done(told) = requests.get(&path) {
-            break serde_json::from_str(&told.body)?;
+/// Reads all accounts of the namespace at the path `namespace` from one snapshot. Also returns the
+/// cursor from which a watch continues.
+pub(super) fn scan(requests: &mut Requests, namespace: &str) -> Result<(Accounts, String)> {
+    let first = format!("{namespace}/kv?encoding=utf8&snapshot=true&limit=500&prefix={PREFIX}");
+    let (mut path, mut accounts, began) = (first.clone(), Accounts::new(), Instant::now());
+    loop {
+        let Reply::Done(told) = requests.get(&path) else {
+            requests.check_understood()?;
+            ensure!(began.elapsed() < PATIENCE, "the scan keeps failing");
+            thread::sleep(POLL);
+            // The snapshot may be lost.
+            (path, accounts) = (first.clone(), Accounts::new());
+            continue;
+        };
+        let page: Value = serde_json::from_str(&told.body)?;
+        for entry in page["items"].as_array().context("a page has items")? {
+            let (key, account) = Account::of_entry(entry)?;
+            ensure!(
+                accounts.keys().next_back() < Some(&key),
+                "the scan returns {key} out of order"
+            );
+            accounts.insert(key, account);
         }
-        requests.check_understood()?;
-        ensure!(began.elapsed() < PATIENCE, "the scan keeps failing");
-        thread::sleep(POLL);
-    };
-    let entries = page["items"].as_array().context("a page has items")?;
-    let accounts = entries
-        .iter()
-        .map(Account::of_entry)
-        .collect::<Result<_>>()?;
-    let cursor = page["watch_cursor"]
-        .as_str()
-        .context("a page has a watch cursor")?;
-    Ok((accounts, cursor.to_owned()))
+        let Some(next) = page["cursor"].as_str() else {
+            let cursor = page["watch_cursor"].as_str();
+            return Ok((
+                accounts,
+                cursor.context("a page has a watch cursor")?.to_owned(),
+            ));
+        };
+        path = format!("{first}&cursor={next}");
+    }
 }
 
 /// Runs a transaction that writes, and returns whether it was committed.
@@ -139,4 +153,12 @@ pub(super) fn until_known(
         );
         thread::sleep(POLL);
     }
+}
+
+/// Repeats a request that is safe to repeat until it succeeds.
+pub(super) fn until_done(mut send: impl FnMut() -> Reply) -> Result<Told> {
+    wait::retry(PATIENCE, POLL / 10, || match send() {
+        Reply::Done(told) => Ok(told),
+        _ => bail!("a request keeps failing"),
+    })
 }

@@ -1,45 +1,49 @@
 //! Transfers between accounts, which mostly belong to different shards, and audits of their total.
 
+use std::time::Instant;
+
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::super::requests::{Reply, Requests};
 use super::NAMESPACE;
-use super::account::{self, Account, Accounts, OPENING_BALANCE};
+use super::account::{self, Account, Accounts, OPENING_BALANCE, PREFIX};
+use super::history::History;
 use crate::draw::Draw;
 
 const ACCOUNTS: u32 = 12;
 
 pub(super) fn keys() -> impl Iterator<Item = String> {
-    (0..ACCOUNTS).map(|number| format!("account-{number}"))
+    (0..ACCOUNTS).map(|number| format!("{PREFIX}{number}"))
 }
 
 /// Audits all accounts or makes a transfer. Returns whether a transfer was committed.
-pub(super) fn act(requests: &mut Requests, draw: &mut Draw) -> Result<bool> {
+pub(super) fn act(requests: &mut Requests, draw: &mut Draw, history: &mut History) -> Result<bool> {
     let mut keys: Vec<_> = keys().collect();
     if draw.below(5) == 0 {
-        if let Some(entries) = read(requests, &keys)? {
-            check_total(
-                &entries
-                    .iter()
-                    .map(Account::of_entry)
-                    .collect::<Result<_>>()?,
-            )?;
+        if let Some(entries) = read(requests, &keys, history)? {
+            check_total(&parse(&entries)?)?;
         }
         return Ok(false);
     }
     let pair = [(); 2].map(|()| keys.swap_remove(draw.index(keys.len())));
-    let Some(entries) = read(requests, &pair)? else {
+    let Some(entries) = read(requests, &pair, history)? else {
         return Ok(false);
     };
     let amount = 1 + draw.below(100).cast_signed();
-    let (mut conditions, mut puts) = (Vec::new(), Vec::new());
+    let (mut conditions, mut written) = (Vec::new(), Accounts::new());
     for (entry, amount) in entries.iter().zip([-amount, amount]) {
         let (key, account) = Account::of_entry(entry)?;
         conditions.push(json!({ "key": key, "revision": entry["revision"] }));
-        puts.push(account.plus(amount).put(&key));
+        written.insert(key, account.plus(amount));
     }
-    account::transact(requests, draw, &json!({ "if": conditions, "then": puts }))
+    let puts = Vec::from_iter(written.iter().map(|(key, account)| account.put(key)));
+    let (began, body) = (Instant::now(), json!({ "if": conditions, "then": puts }));
+    let is_committed = account::transact(requests, draw, &body)?;
+    if is_committed {
+        history.add_write(began..Instant::now(), written);
+    }
+    Ok(is_committed)
 }
 
 /// Checks the final state: the total is unchanged, and each transfer wrote two accounts.
@@ -53,7 +57,7 @@ pub(super) fn check(accounts: &Accounts, transfers: u64) -> Result<()> {
     Ok(())
 }
 
-fn check_total(accounts: &Accounts) -> Result<()> {
+pub(super) fn check_total(accounts: &Accounts) -> Result<()> {
     let total: i64 = own(accounts).map(|account| account.balance).sum();
     ensure!(
         total == i64::from(ACCOUNTS) * OPENING_BALANCE,
@@ -67,9 +71,14 @@ fn own(accounts: &Accounts) -> impl Iterator<Item = &Account> {
 }
 
 /// Reads keys in one transaction. Returns `None` if the request fails.
-fn read(requests: &mut Requests, keys: &[String]) -> Result<Option<Vec<Value>>> {
+fn read(
+    requests: &mut Requests,
+    keys: &[String],
+    history: &mut History,
+) -> Result<Option<Vec<Value>>> {
     let gets: Vec<_> = (keys.iter().map(|key| json!({ "op": "get", "key": key }))).collect();
     let path = format!("{NAMESPACE}/txn?encoding=utf8");
+    let began = Instant::now();
     let Reply::Done(told) = requests.post(&path, &json!({ "then": gets })) else {
         return Ok(None);
     };
@@ -77,5 +86,10 @@ fn read(requests: &mut Requests, keys: &[String]) -> Result<Option<Vec<Value>>> 
     let results = reply["results"]
         .as_array()
         .context("a transaction has results")?;
+    history.add_read(began..Instant::now(), parse(results)?);
     Ok(Some(results.clone()))
+}
+
+fn parse(entries: &[Value]) -> Result<Accounts> {
+    entries.iter().map(Account::of_entry).collect()
 }

@@ -1,28 +1,43 @@
 //! A counter that all its clients increment with a get and a put with `If-Match`.
 
+use std::time::Instant;
+
 use anyhow::{Context, Result, bail, ensure};
 
 use super::super::requests::{Reply, Requests};
 use super::NAMESPACE;
 use super::account::{self, Account, Accounts};
+use super::history::History;
 use crate::draw::Draw;
 
-pub(super) const KEY: &str = "counter";
+pub(super) const KEY: &str = "account-counter";
 
 /// Tries to increment the counter, and returns whether that succeeded.
-pub(super) fn increment(requests: &mut Requests, draw: &mut Draw) -> Result<bool> {
+pub(super) fn increment(
+    requests: &mut Requests,
+    draw: &mut Draw,
+    history: &mut History,
+) -> Result<bool> {
     let path = format!("{NAMESPACE}/raw/{KEY}");
     let replica = ["leader", "follower"][draw.index(2)];
+    let began = Instant::now();
     let told = match requests.get(&format!("{path}?read={replica}")) {
         Reply::Done(told) => told,
         Reply::Missing(_) => bail!("the counter is gone"),
         Reply::ConditionFailed | Reply::Failed(_) => return Ok(false),
     };
     let revision = told.etag.context("a value has an ETag")?;
-    let next = Account::parse(&told.body)?.plus(0).to_string();
+    let read = Account::parse(&told.body)?;
+    history.add_read(began..Instant::now(), [(KEY.to_owned(), read)].into());
+    let (began, written) = (Instant::now(), read.plus(0));
+    let next = written.to_string();
     let send =
         |key: (&str, &str)| requests.send("PUT", &path, &[key, ("if-match", &revision)], &next);
-    Ok(account::until_known(draw, send)?.is_some())
+    let is_committed = account::until_known(draw, send)?.is_some();
+    if is_committed {
+        history.add_write(began..Instant::now(), [(KEY.to_owned(), written)].into());
+    }
+    Ok(is_committed)
 }
 
 /// Checks that the final value equals the number of successful increments.

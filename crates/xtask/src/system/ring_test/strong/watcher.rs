@@ -1,4 +1,4 @@
-//! A client that watches all keys, and resumes its watch on another node every few seconds.
+//! A client that watches all accounts, and resumes its watch on another node every few seconds.
 
 use std::io::{BufRead, BufReader};
 use std::thread;
@@ -29,7 +29,7 @@ pub(super) struct Watcher {
 impl Watcher {
     /// Reads the state from which the watch starts.
     pub(super) fn start(requests: &mut Requests, urls: Urls, draw: Draw) -> Result<Self> {
-        let (accounts, cursor) = account::scan(requests)?;
+        let (accounts, cursor) = account::scan(requests, NAMESPACE)?;
         Ok(Self {
             urls,
             draw,
@@ -45,7 +45,9 @@ impl Watcher {
             let urls = self.urls.get();
             let url = &urls[self.draw.index(urls.len())];
             let request = http::agent().get(format!("{url}{NAMESPACE}/watch?encoding=utf8"));
-            let request = request.query("cursor", &self.cursor);
+            let request = request
+                .query("prefix", account::PREFIX)
+                .query("cursor", &self.cursor);
             let request = request
                 .config()
                 .timeout_global(Some(CONNECTION_TIME))
