@@ -54,6 +54,8 @@ pub(crate) enum NodeFormat {
     Batches = 8,
     /// The store may have streams, stored scripts or other Redis data that needs release 0.14.0.
     ExtendedRedis = 9,
+    /// The store may have shards that split, or other data that needs release 0.15.0.
+    Splits = 10,
 }
 
 /// Raises the format of an open store.
@@ -92,7 +94,7 @@ impl FormatUpgrades {
 }
 
 const FIRST_FORMAT: u32 = NodeFormat::Baseline as u32;
-const FORMAT: u32 = NodeFormat::ExtendedRedis as u32;
+const FORMAT: u32 = NodeFormat::Splits as u32;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

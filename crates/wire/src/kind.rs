@@ -118,6 +118,8 @@ kinds! {
     121 PubSubResponse, Background, since 12: "The changes of the receiver's subscriptions, with a lease on them.";
     132 RedisRequest => RedisResponse, Requests, since 12: "A request for the address of a Redis listener, or for the position of a `SCAN` cursor.";
     133 RedisResponse, Requests, since 12: "That address or position, if the node has it.";
+    140 LoadRequest => LoadReport, Background, since 13: "A request for the load of the shards that a node leads.";
+    141 LoadReport, Background, since 13: "The size and the load of those shards, and the free space of the node.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -382,6 +384,8 @@ mod tests {
         121 PubSubResponse Background 12
         132 RedisRequest Requests 12
         133 RedisResponse Requests 12
+        140 LoadRequest Background 13
+        141 LoadReport Background 13
     ";
 
     #[test]

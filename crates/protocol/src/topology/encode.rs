@@ -61,6 +61,7 @@ const FORMAT_WITH_REGIONS: u8 = 7;
 const FORMAT_WITH_WAIT_QUEUES: u8 = 8;
 const FORMAT_WITH_BATCHES: u8 = 9;
 const FORMAT_WITH_STREAMS: u8 = 10;
+const FORMAT_WITH_SPLITS: u8 = 11;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,7 +69,7 @@ const FORMAT_WITH_STREAMS: u8 = 10;
 pub enum Unreadable {
     /// Another version wrote this format. The caller must stop applying the log here.
     #[error(
-        "the cluster metadata has format {0}, but this version reads formats up to {FORMAT_WITH_STREAMS}"
+        "the cluster metadata has format {0}, but this version reads formats up to {FORMAT_WITH_SPLITS}"
     )]
     Format(u8),
     /// The bytes are truncated, corrupt or inconsistent.
@@ -113,6 +114,9 @@ impl Command {
             | Self::CreateHomedNamespace { .. }
             | Self::SetHome { .. } => FORMAT_WITH_REGIONS,
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
+            Self::RaiseProtocol { version } if *version >= Feature::Splits.protocol() => {
+                FORMAT_WITH_SPLITS
+            }
             Self::RaiseProtocol { version } if *version >= Feature::ExtendedRedis.protocol() => {
                 FORMAT_WITH_STREAMS
             }
@@ -216,7 +220,9 @@ impl Topology {
     }
 
     fn format(&self) -> u8 {
-        if self.supports(Feature::ExtendedRedis) {
+        if self.supports(Feature::Splits) {
+            FORMAT_WITH_SPLITS
+        } else if self.supports(Feature::ExtendedRedis) {
             FORMAT_WITH_STREAMS
         } else if self.supports(Feature::BatchedLog) {
             FORMAT_WITH_BATCHES
@@ -304,7 +310,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT..=FORMAT_WITH_STREAMS), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=FORMAT_WITH_SPLITS), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -507,6 +513,10 @@ encoded_variants!(Feature {
     14 => BatchedLog {},
     15 => Scheduling {},
     16 => ExtendedRedis {},
+    17 => Splits {},
+    18 => OwnerlessSiblings {},
+    19 => ParallelBackups {},
+    20 => Expire {},
 });
 
 encoded_variants!(AutoRebalance {
@@ -631,11 +641,11 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[11, 0]), Err(Unreadable::Format(11)));
+        assert_eq!(Request::from_bytes(&[12, 0]), Err(Unreadable::Format(12)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
-            Topology::from_snapshot(&[11]).err(),
-            Some(Unreadable::Format(11))
+            Topology::from_snapshot(&[12]).err(),
+            Some(Unreadable::Format(12))
         );
         assert_eq!(Request::from_bytes(&[1; 3]), Err(Unreadable::Malformed));
     }

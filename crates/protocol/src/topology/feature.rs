@@ -52,6 +52,14 @@ pub enum Feature {
     /// Redis clients use scripts, streams, publish and subscribe, and the other commands, messages
     /// and stored kinds that were added with them.
     ExtendedRedis,
+    /// The shards of a strong namespace split, and may own ranges of keys.
+    Splits,
+    /// Ownerless writes include siblings, set additions and counter increments.
+    OwnerlessSiblings,
+    /// Several nodes copy the shards of a strong namespace into one backup.
+    ParallelBackups,
+    /// A request changes the expiry of a key and keeps its value.
+    Expire,
 }
 
 impl Feature {
@@ -71,6 +79,7 @@ impl Feature {
             Self::ConditionalReads | Self::BatchedLog => 10,
             Self::Scheduling => 11,
             Self::ExtendedRedis => 12,
+            Self::Splits | Self::OwnerlessSiblings | Self::ParallelBackups | Self::Expire => 13,
         }
     }
 
@@ -90,6 +99,9 @@ impl Feature {
             Self::ConditionalReads | Self::BatchedLog => "0.11.0",
             Self::Scheduling => "0.13.0",
             Self::ExtendedRedis => "0.14.0",
+            Self::Splits | Self::OwnerlessSiblings | Self::ParallelBackups | Self::Expire => {
+                "0.15.0"
+            }
         }
     }
 }
@@ -113,6 +125,10 @@ impl fmt::Display for Feature {
             Self::ConditionalReads => "a conditional read of a replica",
             Self::Scheduling => "scheduling across nodes",
             Self::ExtendedRedis => "this Redis command or data type",
+            Self::Splits => "a namespace whose shards split",
+            Self::OwnerlessSiblings => "a write of siblings without a live replica",
+            Self::ParallelBackups => "a parallel backup of shards",
+            Self::Expire => "changing the expiry of a key",
         })
     }
 }
