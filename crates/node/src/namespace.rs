@@ -214,12 +214,18 @@ impl Namespace {
         &self.policy
     }
 
-    /// Returns the division of a strong namespace into shards, in a cluster with this `ring`.
+    /// Returns the division of a strong namespace into shards before any split. See
+    /// [`Node::strong_layout`](crate::Node::strong_layout) for the present one.
     #[must_use]
+    #[inline]
     pub fn sharding(&self, ring: Ring) -> Sharding {
         let shards = PartitionCount::new(self.policy.shard_count().into());
         let shards = shards.expect("a policy has a power of two as its number of shards");
-        Sharding::new(shards, ring.seed(), self.policy.routing)
+        let sharding = Sharding::new(shards, ring.seed(), self.policy.routing);
+        match self.policy.auto_split {
+            true => sharding.splittable(self.policy.partitioning == Partitioning::Range),
+            false => sharding,
+        }
     }
 
     /// Adds a write of `len` bytes to the size estimate, if the namespace has a storage quota.

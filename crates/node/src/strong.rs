@@ -191,7 +191,9 @@ impl Strong {
                 *is_reached && one.id() == namespace.id()
             };
             let options = NamespaceOptions {
-                sharding: self.node.strong_layout(namespace).sharding,
+                sharding: namespace
+                    .sharding(shared.identity.ring)
+                    .with_table(view.groups.table(namespace.id()).cloned()),
                 history: namespace.policy().history(),
                 is_quota_reached: self.quotas.iter().any(is_full),
             };

@@ -5,6 +5,7 @@
 //! [Raft](crate::raft) log is a [`Command`]. [`placement`] assigns partitions to nodes, [`Plan`]
 //! describes the moves of a rebalance, and [`View`] is the read-only form used to route requests.
 //! Each shard of a strong namespace is a [`Group`], which follows the replicas of one partition.
+//! A namespace whose shards split has a [`ShardTable`].
 //! Each node is in one [`Region`], and each region that stores data has its own replicas.
 //! A [`Feature`] that earlier releases cannot handle waits until every member supports it.
 //!
@@ -50,6 +51,8 @@ pub mod placement;
 mod plan;
 mod refusal;
 mod region;
+mod shard_table;
+mod span;
 mod state;
 mod token;
 mod view;
@@ -76,6 +79,10 @@ pub use plan::{Load, Move, MoveReason, Plan};
 pub use region::{
     DEFAULT_REGION, REGIONS_MAX, Region, RegionRefusal, RegionState, Regions, is_region_name,
 };
+pub use shard_table::{
+    AbortReason, HASH_DEPTH_MAX, RANGE_DEPTH_MAX, ShardEntry, ShardState, ShardTable, SplitRefusal,
+};
+pub use span::{BOUNDARY_LEN_MAX, Boundary, Span};
 pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation, Witnesses};
 pub use token::{
     Role, TOKEN_PREFIX_LEN_MAX, TOKENS_MAX, Token, TokenHash, TokenRefusal, TokenScope, Tokens,

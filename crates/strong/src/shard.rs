@@ -351,7 +351,7 @@ impl Shard {
             store: self.state.store().clone(),
             slot: self.state.slot(),
             shard: self.id,
-            sharding: self.sharding,
+            sharding: self.sharding.clone(),
             interpreter,
         }
     }
@@ -359,7 +359,7 @@ impl Shard {
     /// Rebuilds the memory of a leader from the applied state.
     fn restore(&mut self, now: Now) -> Result<Committer<RequestId>, Halt> {
         // The applied entry is of this leader's term, so no other leader starts at this revision.
-        let mut committer = Committer::new(self.id, self.sharding, self.state.applied());
+        let mut committer = Committer::new(self.id, self.sharding.clone(), self.state.applied());
         self.tenure.began = self.state.applied();
         self.state.deletions = Deletions::new(self.tenure.began, &self.sharding);
         let view = self.state.view(Through::Applied, ReadTier::Disk);

@@ -10,7 +10,7 @@ use ringwood_protocol::topology::{Feature, GroupId, Home};
 use ringwood_strong::client::{Layout, Request};
 use ringwood_strong::driver::{ClientId, ClientRequest};
 use ringwood_strong::manifests::StoredCopies;
-use ringwood_strong::model::{Error, Operation, Transaction, limits};
+use ringwood_strong::model::{Error, Operation, Sharding, Transaction, limits};
 
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -24,10 +24,23 @@ impl Node {
     #[must_use]
     #[inline]
     pub fn strong_layout(&self, namespace: &Namespace) -> Layout {
+        let sharding = namespace.sharding(self.identity().ring);
         Layout {
             namespace: namespace.id(),
-            sharding: namespace.sharding(self.identity().ring),
+            sharding: match sharding.is_splittable() {
+                true => self.with_splits(namespace, sharding),
+                false => sharding,
+            },
         }
+    }
+
+    #[inline(never)]
+    fn with_splits(&self, namespace: &Namespace, sharding: Sharding) -> Sharding {
+        let view = self.shared.view.load();
+        let table = view
+            .as_ref()
+            .and_then(|view| view.shard_table(namespace.id()));
+        sharding.with_table(table.cloned())
     }
 
     /// Returns the group of the shard that stores `key`.
@@ -157,8 +170,8 @@ impl Node {
         let layout = self.strong_layout(namespace);
         Ok(ClientRequest {
             id,
-            layout,
             home: layout.home_of(&request),
+            layout,
             request,
             durability: durability.unwrap_or(namespace.policy().durability),
             deadline,

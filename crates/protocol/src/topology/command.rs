@@ -10,6 +10,8 @@ use super::group::{Generation, Group, GroupId, GroupMember, Survivor};
 use super::home::Home;
 use super::model::Settings;
 pub use super::refusal::Refused;
+use super::shard_table::AbortReason;
+use super::span::Boundary;
 use super::token::Token;
 use crate::region::RegionId;
 
@@ -403,7 +405,7 @@ pub enum Command {
         voters: Vec<GroupMember>,
     },
     /// Starts the next generation of a group that has lost its majority. Committed entries that the
-    /// survivor lacks are lost.
+    /// survivor lacks are lost. This aborts an unfinished split of the group, and drops a retired group.
     ForceGroup {
         /// The group.
         group: GroupId,
@@ -411,6 +413,51 @@ pub enum Command {
         generation: Generation,
         /// The node that becomes the only voter.
         survivor: NodeId,
+    },
+    /// Gives a serving shard two filling children in its next generation.
+    BeginSplit {
+        /// The parent.
+        group: GroupId,
+        /// The first key of the upper child of a range shard. A hash shard has none.
+        boundary: Option<Boundary>,
+        /// The home partitions of the children. The topology chooses those that are missing.
+        homes: Vec<PartitionId>,
+    },
+    /// Raises the parent's [`confirmations`](super::ShardEntry::confirmations). Its leader thus learns,
+    /// just before it seals the shard, that the metadata group can finish the split.
+    ConfirmSplit {
+        /// Either child. It tells this split from a later one of the same parent.
+        child: GroupId,
+    },
+    /// Lets the children of a split serve, and retires their sealed parent.
+    FinishSplit {
+        /// Either child.
+        child: GroupId,
+        /// The index of the parent's seal.
+        sealed: u64,
+        /// The committed indexes at which the lower and the upper child had all data.
+        filled: (u64, u64),
+    },
+    /// Drops both children of an unfinished split.
+    AbortSplit {
+        /// Either child.
+        child: GroupId,
+        /// The reason.
+        reason: AbortReason,
+    },
+    /// Drops the group of a retired shard.
+    RemoveShard {
+        /// The group.
+        group: GroupId,
+    },
+    /// Moves a group or its leadership.
+    PlaceGroup {
+        /// The group.
+        group: GroupId,
+        /// See [`Group::home`].
+        home: PartitionId,
+        /// See [`Group::preferred_leader`].
+        leader: Option<NodeId>,
     },
     /// Adds an issued token. See [`Tokens::insert`](super::Tokens::insert).
     CreateToken {

@@ -14,7 +14,8 @@
 //! that records protocol 5, which a release with an earlier protocol must not be able to apply.
 //! Format 5 has the fields of format 4, and only does the same for protocol 6. Format 6 begins with
 //! protocol 7. It adds the commands for tokens, and appends `tokens` to a snapshot. Format 7 begins
-//! with protocol 8. It adds the commands for regions, and appends `regions | homes`. Each command and
+//! with protocol 8. It adds the commands for regions, and appends `regions | homes`. Format 11 begins
+//! with protocol 13. It adds the commands for splits, and appends `leaders | tables`. Each command and
 //! snapshot is written in the lowest format that can hold it, so that earlier releases can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
@@ -26,6 +27,7 @@
 
 mod groups;
 mod regions;
+mod splits;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -114,6 +116,12 @@ impl Command {
             | Self::CreateHomedNamespace { .. }
             | Self::SetHome { .. } => FORMAT_WITH_REGIONS,
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
+            Self::BeginSplit { .. }
+            | Self::ConfirmSplit { .. }
+            | Self::FinishSplit { .. }
+            | Self::AbortSplit { .. }
+            | Self::RemoveShard { .. }
+            | Self::PlaceGroup { .. } => FORMAT_WITH_SPLITS,
             Self::RaiseProtocol { version } if *version >= Feature::Splits.protocol() => {
                 FORMAT_WITH_SPLITS
             }
@@ -202,6 +210,9 @@ impl Topology {
             self.write_regions(&mut to);
             self.write_homes(&mut to);
         }
+        if format >= FORMAT_WITH_SPLITS {
+            self.write_splits(&mut to);
+        }
         to.into_vec()
     }
 
@@ -287,6 +298,7 @@ impl Topology {
                 FORMAT_WITH_GROUPS.. => Groups {
                     by_id: read_by_id(from, |group: &Group| group.id)?,
                     highest_generation: Encoded::read(from)?,
+                    tables: BTreeMap::new(),
                 },
                 _ => Groups::default(),
             }),
@@ -302,6 +314,9 @@ impl Topology {
                 topology.read_homes(from)?;
             }
             _ => topology.regions = Regions::first("", topology.settings.replicas),
+        }
+        if format >= FORMAT_WITH_SPLITS {
+            topology.read_splits(from)?;
         }
         Some(topology)
     }
@@ -402,6 +417,12 @@ encoded_variants!(Command {
     74 => SetMaxLag { seconds },
     80 => CreateHomedNamespace { name, policy, shards, generation, home },
     81 => SetHome { namespace, home, survivors },
+    90 => BeginSplit { group, boundary, homes },
+    91 => FinishSplit { child, sealed, filled },
+    92 => AbortSplit { child, reason },
+    93 => RemoveShard { group },
+    94 => PlaceGroup { group, home, leader },
+    95 => ConfirmSplit { child },
 });
 
 encoded_variants!(Refused {
@@ -452,6 +473,7 @@ encoded_variants!(Refused {
     60 => Token { why },
     70 => Region { why },
     80 => Home { why },
+    90 => Split { why },
 });
 
 encoded_variants!(TokenRefusal {

@@ -20,6 +20,7 @@ use core::fmt;
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
 use super::home::Home;
+use super::shard_table::{ShardState, ShardTable};
 
 /// The maximum number of groups in a cluster.
 pub const GROUPS_MAX: usize = 4096;
@@ -131,6 +132,8 @@ pub struct Group {
     pub id: GroupId,
     /// The partition whose replicas are the target.
     pub home: PartitionId,
+    /// The node that comes first in `target` while it is among those voters.
+    pub preferred_leader: Option<NodeId>,
     /// The region or regions whose replicas vote. All groups of a namespace have the same value.
     pub region: Home,
     /// The current generation. Members of earlier generations are ignored.
@@ -211,10 +214,12 @@ pub(super) fn same_members(one: &[GroupMember], other: &[GroupMember]) -> bool {
 pub struct Groups {
     pub(super) by_id: BTreeMap<GroupId, Group>,
     pub(super) highest_generation: Generation,
+    /// The tables of the namespaces that have begun a split.
+    pub(super) tables: BTreeMap<NamespaceId, Arc<ShardTable>>,
 }
 
 impl Groups {
-    /// Returns a group, or `None` if its namespace does not exist.
+    /// Returns a group, or `None` if it does not exist.
     #[must_use]
     pub fn get(&self, id: GroupId) -> Option<&Group> {
         self.by_id.get(&id)
@@ -225,10 +230,37 @@ impl Groups {
         self.by_id.values()
     }
 
-    /// Returns the groups of a namespace in shard order. An eventual namespace has none.
+    /// Returns the groups of a namespace in shard order, including filling and retired ones.
     pub fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Group> {
         let id = |shard| GroupId { namespace, shard };
         (self.by_id.range(id(0)..=id(u16::MAX))).map(|(_, group)| group)
+    }
+
+    /// Returns the groups that own the keys of a namespace, in shard order.
+    pub fn serving(&self, namespace: NamespaceId) -> impl Iterator<Item = &Group> {
+        self.of(namespace)
+            .filter(|one| self.state(one.id).is_some_and(ShardState::serves))
+    }
+
+    /// Returns the table of a namespace, or `None` if it has never begun a split.
+    #[must_use]
+    pub fn table(&self, namespace: NamespaceId) -> Option<&Arc<ShardTable>> {
+        self.tables.get(&namespace)
+    }
+
+    /// Returns the stage of a shard, or `None` if it is unknown or the child of an aborted split.
+    #[must_use]
+    pub fn state(&self, id: GroupId) -> Option<ShardState> {
+        match self.table(id.namespace) {
+            Some(table) => table.get(id.shard).map(|one| one.state),
+            None => self.get(id).map(|_| ShardState::Serving),
+        }
+    }
+
+    /// Returns whether a shard has handed its keys to its children.
+    #[must_use]
+    pub fn has_moved(&self, id: GroupId) -> bool {
+        self.state(id).and_then(ShardState::successors).is_some()
     }
 
     /// Returns the home of a strong namespace.

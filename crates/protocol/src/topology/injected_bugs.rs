@@ -42,6 +42,10 @@ pub enum Plant {
     RegionReadmittedWithData,
     /// A recovered cluster continues with the next incarnation that the survivor knows.
     IncarnationsReissued,
+    /// The children of a split have the generation of their parent.
+    ChildKeepsGeneration,
+    /// A split continues after one of its groups has accepted a loss.
+    ForceKeepsSplit,
 }
 
 /// The bug injected into one instance, if any.

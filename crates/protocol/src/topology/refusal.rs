@@ -7,6 +7,7 @@ use super::group::{GROUPS_MAX, GroupId};
 use super::home::HomeRefusal;
 use super::model::{REPLICAS_MAX, Settings};
 use super::region::RegionRefusal;
+use super::shard_table::SplitRefusal;
 use super::token::TokenRefusal;
 
 /// The reason why a command was rejected. Nothing was changed.
@@ -319,6 +320,18 @@ pub enum Refused {
         /// The reason.
         why: HomeRefusal,
     },
+    /// A step of a split is not possible.
+    #[error("{why}")]
+    Split {
+        /// The reason.
+        why: SplitRefusal,
+    },
+}
+
+impl From<SplitRefusal> for Refused {
+    fn from(why: SplitRefusal) -> Self {
+        Self::Split { why }
+    }
 }
 
 impl From<HomeRefusal> for Refused {

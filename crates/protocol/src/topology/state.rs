@@ -39,6 +39,7 @@ mod regions;
 mod registers;
 mod restarts;
 mod sources;
+mod splits;
 mod tokens;
 
 pub use check::Violation;
@@ -332,6 +333,24 @@ impl Topology {
                 generation,
                 survivor,
             } => self.force_group(*group, *generation, *survivor),
+            Command::BeginSplit {
+                group,
+                boundary,
+                homes,
+            } => self.begin_split(*group, boundary.as_ref(), homes),
+            Command::ConfirmSplit { child } => self.confirm_split(*child),
+            Command::FinishSplit {
+                child,
+                sealed,
+                filled,
+            } => self.finish_split(*child, *sealed, *filled),
+            Command::AbortSplit { child, reason } => self.abort_split(*child, *reason),
+            Command::RemoveShard { group } => self.remove_shard(*group),
+            Command::PlaceGroup {
+                group,
+                home,
+                leader,
+            } => self.place_group(*group, *home, *leader),
             Command::CreateToken { token } => self.create_token(token),
             Command::RevokeToken { name } => self.revoke_token(name),
             Command::NameRegion { node, name } => self.name_region(*node, name),

@@ -9,12 +9,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem::size_of;
 
-use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId, Ring, Routing};
+use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId, Ring, Routing};
 
 use super::feature::Feature;
 use super::group::{GroupMember, GroupView, Groups};
 use super::model::{self, NodeRole, NodeState, Partition, RetiredIncarnation, RetirementStage};
 use super::region::Regions;
+use super::shard_table::ShardTable;
 use super::state::Topology;
 use crate::region::RegionId;
 use crate::replicas::{Part, REPLICAS_MAX, Replica, ReplicaSet, Stage};
@@ -203,6 +204,12 @@ impl View {
             epoch: self.epoch,
             groups: Arc::clone(&self.groups),
         })
+    }
+
+    /// See [`Groups::table`].
+    #[must_use]
+    pub fn shard_table(&self, namespace: NamespaceId) -> Option<&Arc<ShardTable>> {
+        self.groups.table(namespace)
     }
 
     /// Returns the node `id`, unless it is unknown or removed.

@@ -16,7 +16,7 @@ use super::parts::{Part, PartRange};
 use super::request::{Request, Write};
 
 /// The properties of a namespace and a run that do not depend on stored data.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Setting {
     /// The division of the keys into shards.
     pub sharding: Sharding,

@@ -68,7 +68,7 @@ impl Shards {
 
     const fn setting(&self) -> Setting {
         Setting {
-            sharding: self.sharding,
+            sharding: self.sharding.clone(),
             now: NOW,
             ttl_start: NOW,
             seed: 0,

@@ -59,7 +59,7 @@ pub(super) const fn code_of(error: &Error) -> Code {
         Error::PinLost => Code::SnapshotExpired,
         Error::QuotaExceeded => Code::QuotaExceeded,
         Error::DiskFull => Code::DiskFull,
-        Error::NoLeader | Error::NotLeader => Code::NoLeader,
+        Error::NoLeader | Error::NotLeader | Error::Moved => Code::NoLeader,
         Error::Contended => Code::Contended,
         Error::Overloaded => Code::Overloaded,
         Error::TimedOut => Code::DeadlineExceeded,

@@ -5,7 +5,7 @@ use ringwood_types::NamespaceId;
 use crate::model::{KeyRange, ShardId, Sharding};
 
 /// A strong namespace and its division into shards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// The namespace.
     pub namespace: NamespaceId,

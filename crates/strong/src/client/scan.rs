@@ -55,7 +55,7 @@ impl MergedScan {
             return Err(Error::invalid("the limit of a scan must be at least 1"));
         }
         let mut merged = Self {
-            layout: *layout,
+            layout: layout.clone(),
             rest: scan.range.clone(),
             shards: layout.shards_of(&scan.range),
             scan,

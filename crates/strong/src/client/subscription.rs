@@ -113,7 +113,7 @@ impl Subscription {
             prefix.truncate(common);
         }
         Self {
-            layout: *layout,
+            layout: layout.clone(),
             range: KeyRange::prefix(prefix),
             // A whole poll then lies within the wait of each step (`subscription-2`).
             poll_wait: (request.wait / 3).clamp(POLL_WAIT_MIN, POLL_WAIT_MAX),
@@ -125,8 +125,8 @@ impl Subscription {
         }
     }
 
-    pub(crate) const fn layout(&self) -> Layout {
-        self.layout
+    pub(crate) const fn layout(&self) -> &Layout {
+        &self.layout
     }
 
     pub(crate) fn covers(&self, range: &KeyRange) -> bool {

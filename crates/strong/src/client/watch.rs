@@ -61,7 +61,7 @@ impl Watch {
         };
         let count = u32::try_from(shards.len()).unwrap_or(u32::MAX);
         let mut watch = Self {
-            layout: *layout,
+            layout: layout.clone(),
             range: request.range,
             len_max: request.len_max,
             share: request.len_max.div_ceil(count),

@@ -9,10 +9,22 @@ use crate::model::{
 /// Returns the shard that receives `transaction`: that of its first condition or operation.
 ///
 /// The result depends only on the transaction, so a retry finds the record of its idempotency key.
+/// After a split, the result is a child of the earlier one, and has inherited the record.
 #[must_use]
 pub fn home_shard(transaction: &Transaction, sharding: &Sharding) -> ShardId {
-    let first = shards(transaction, sharding).flatten().next();
-    first.unwrap_or_default()
+    if let Some(condition) = transaction.conditions.first() {
+        return condition.shard(sharding);
+    }
+    let home = |operation: &Operation| match operation {
+        Operation::DeleteRange { range } if sharding.is_ranged() => {
+            Some(sharding.of_key(&range.start))
+        }
+        _ => operation.shard(sharding),
+    };
+    transaction
+        .operations()
+        .find_map(home)
+        .unwrap_or_else(|| sharding.first())
 }
 
 /// Returns whether `transaction` involves more than its [home shard](home_shard).
@@ -24,7 +36,7 @@ pub fn spans_shards(transaction: &Transaction, sharding: &Sharding) -> bool {
     }
 }
 
-/// Returns the shard of each condition and operation. `None` stands for all shards.
+/// Returns the shard of each condition and operation. `None` stands for several shards.
 fn shards(transaction: &Transaction, sharding: &Sharding) -> impl Iterator<Item = Option<ShardId>> {
     let conditions = transaction.conditions.iter();
     let conditions = conditions.map(|condition| Some(condition.shard(sharding)));
@@ -49,7 +61,7 @@ struct Part {
 }
 
 impl Plan {
-    /// Splits `transaction`. An operation without a shard of its own goes to every shard, and each
+    /// Splits `transaction`. An operation without a shard of its own goes to several, and each
     /// copy counts towards the limits.
     pub(crate) fn new(transaction: Transaction, sharding: &Sharding) -> Result<Self, Error> {
         if !transaction.otherwise.is_empty() {
@@ -84,8 +96,9 @@ impl Plan {
         for (position, operation) in transaction.then.into_iter().enumerate() {
             match operation.shard(sharding) {
                 Some(shard) => assign(shard, position, operation)?,
-                None => sharding
-                    .shards()
+                None => operation
+                    .shards(sharding)
+                    .into_iter()
                     .try_for_each(|shard| assign(shard, position, operation.clone()))?,
             }
         }

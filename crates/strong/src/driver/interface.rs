@@ -209,7 +209,7 @@ pub struct Configuration {
 }
 
 /// The options that the groups of one namespace share.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamespaceOptions {
     /// The mapping from keys to shards.
     pub sharding: Sharding,

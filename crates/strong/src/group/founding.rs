@@ -71,7 +71,7 @@ impl Start {
         record: &CopyRecord,
         before: Before,
     ) -> Result<Option<Self>, Error> {
-        let replay = Replay::start(store, config.sharding, record, before)?;
+        let replay = Replay::start(store, config.sharding.clone(), record, before)?;
         Ok(replay.map(|replay| Self {
             replay: Some(replay),
             ..Self::activate(record.clone(), None)
@@ -115,7 +115,12 @@ impl Start {
             return Ok(replay);
         }
         let jump = Jump {
-            shard: open_shard(store, config.sharding, &old, old.applied.position.index)?,
+            shard: open_shard(
+                store,
+                config.sharding.clone(),
+                &old,
+                old.applied.position.index,
+            )?,
             entries: store.unapplied(&old)?.into(),
             old,
         };

@@ -132,7 +132,7 @@ impl Replica {
         {
             clock.advance(election.since(time).saturating_sub(FIRST_ELECTION_DELAY));
         }
-        let shard = open_shard(&host.store, config.sharding, &record, applied.index)?;
+        let shard = open_shard(&host.store, config.sharding.clone(), &record, applied.index)?;
         Ok(Self {
             storage: Storage::open(host, record, rows, shard, now)?,
             host: Arc::clone(host),

@@ -7,10 +7,11 @@ use ringwood_env::UnixMillis;
 use ringwood_wire::encoded_variants;
 
 use super::error::Error;
-use super::id::{LeaseId, Revision, ShardId, Sharding};
+use super::id::{LeaseId, Revision, ShardId};
 use super::queue::WaiterId;
 use super::range::{KeyRange, RangeState};
 use super::record::Record;
+use super::sharding::Sharding;
 use super::validate::{validate_key, validate_range};
 
 /// A requirement on the state before a transaction.
@@ -45,7 +46,8 @@ impl Condition {
     pub fn shard(&self, sharding: &Sharding) -> ShardId {
         match self {
             Self::Key { key, .. } => sharding.of_key(key),
-            Self::Range { shard, .. } => *shard,
+            // The condition of a shard that has split fails in its first heir.
+            Self::Range { shard, .. } => sharding.heirs(*shard).next().unwrap_or(*shard),
         }
     }
 
@@ -63,11 +65,9 @@ impl Condition {
     pub(super) fn validate(&self, sharding: &Sharding) -> Result<(), Error> {
         match self {
             Self::Key { key, .. } => validate_key(key),
-            Self::Range { shard, .. } if u32::from(shard.get()) >= sharding.count() => {
-                Err(Error::invalid(format!(
-                    "the namespace has no shard {shard}; use the token of a scan of this namespace"
-                )))
-            }
+            Self::Range { shard, .. } if !sharding.knows(*shard) => Err(Error::invalid(format!(
+                "the namespace has no shard {shard}; use the token of a scan of this namespace"
+            ))),
             Self::Range { range, .. } => validate_range(range),
         }
     }

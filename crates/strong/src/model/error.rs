@@ -115,6 +115,10 @@ pub enum Error {
         "the key holds another type of data than the operation needs; use another key, or delete this one first"
     )]
     WrongKind,
+    /// A shard that the request needs has split. No attempt of the request on that shard has taken
+    /// effect, and none will. The driver plans the request again, unless the request names the shard.
+    #[error("the shard has split, and the request had no effect; retry")]
+    Moved,
 }
 
 encoded_variants!(Error {
@@ -140,6 +144,7 @@ encoded_variants!(Error {
     20 => PinLost {},
     21 => BadCursor { why },
     22 => WrongKind {},
+    23 => Moved {},
 });
 
 impl Error {

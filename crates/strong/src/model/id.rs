@@ -1,10 +1,9 @@
-//! Revisions, the ids of shards and leases, and the mapping from keys and leases to shards.
+//! Revisions, and the ids of shards and leases.
 
 use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
-use ringwood_types::{PartitionCount, Ring, Routing};
 use ringwood_wire::{Encoded, Reader, Writer};
 
 /// The index of an entry in the Raft log of a shard.
@@ -118,79 +117,6 @@ impl LeaseId {
     }
 }
 
-/// Maps the keys and leases of one namespace to its shards.
-///
-/// The shard is the top bits of a 16-bit position on the hash ring. Doubling the number of shards
-/// would therefore split each shard in two, and keep every lease with the key it was granted for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sharding {
-    shards: PartitionCount,
-    positions: Ring,
-    routing: Routing,
-}
-
-impl Sharding {
-    /// Creates the mapping for `shards` shards, with the hash seed of the cluster's ring.
-    #[must_use]
-    pub fn new(shards: PartitionCount, seed: u64, routing: Routing) -> Self {
-        let positions = PartitionCount::new(1 << u16::BITS).expect("a ring may have 2^16 slices");
-        Self {
-            shards,
-            positions: Ring::new(positions, seed),
-            routing,
-        }
-    }
-
-    /// Returns the number of shards.
-    #[must_use]
-    pub const fn count(&self) -> u32 {
-        self.shards.get()
-    }
-
-    /// Returns all shards in order.
-    pub fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
-        self.shards.iter().map(|slice| ShardId(slice.get()))
-    }
-
-    /// Returns the position of `key` on the hash ring.
-    #[must_use]
-    pub fn position(&self, key: &[u8]) -> u16 {
-        self.positions.partition(key, self.routing).get()
-    }
-
-    /// Returns the shard that contains `position`.
-    #[must_use]
-    pub fn at(&self, position: u16) -> ShardId {
-        let shift = u16::BITS - self.count().ilog2();
-        ShardId(position.checked_shr(shift).unwrap_or(0))
-    }
-
-    /// Returns the shard of `key`.
-    #[must_use]
-    pub fn of_key(&self, key: &[u8]) -> ShardId {
-        match self.count() {
-            1 => ShardId(0),
-            _ => self.at(self.position(key)),
-        }
-    }
-
-    /// Returns the shard of `lease`.
-    #[must_use]
-    pub fn of_lease(&self, lease: LeaseId) -> ShardId {
-        self.at(lease.position())
-    }
-
-    /// Returns the shard of all keys that start with `prefix`, if they share one.
-    #[must_use]
-    pub fn of_prefix(&self, prefix: &[u8]) -> Option<ShardId> {
-        if self.count() == 1 {
-            return Some(ShardId(0));
-        }
-        let group = self.routing.group_of_prefix(prefix)?;
-        Some(self.at(self.positions.partition_of_group(group).get()))
-    }
-}
-
 /// Implements the decimal text form and the binary encoding of types that wrap one number.
 macro_rules! numbers {
     ($($name:ident: $width:ident;)*) => {$(
@@ -229,23 +155,6 @@ numbers! {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn shard_is_the_top_bits_of_the_routing_hash() {
-        for count in [1, 2, 16, 1 << 16] {
-            let shards = PartitionCount::new(count).unwrap();
-            let sharding = Sharding::new(shards, 7, Routing::Before(b'/'));
-            for n in 0..50 {
-                let key = format!("user{n}/name").into_bytes();
-                let shard = sharding.of_key(&key);
-                let slice = Ring::new(shards, 7).partition(&key, Routing::Before(b'/'));
-                assert_eq!(shard.get(), slice.get());
-                assert_eq!(sharding.of_prefix(&key[..key.len() - 4]), Some(shard));
-                let lease = LeaseId::at(sharding.position(&key), u64::MAX - n);
-                assert_eq!(sharding.of_lease(lease), shard);
-            }
-        }
-    }
 
     #[test]
     fn later_generation_has_greater_revisions() {

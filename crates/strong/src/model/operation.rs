@@ -5,11 +5,12 @@ use ringwood_env::UnixMillis;
 use ringwood_wire::{encoded_fields, encoded_variants};
 
 use super::error::Error;
-use super::id::{LeaseId, ShardId, Sharding};
+use super::id::{LeaseId, ShardId};
 use super::limits;
 use super::program::{Program, parts_len};
 use super::range::KeyRange;
 use super::record::MANIFEST_CONTENT_TYPE;
+use super::sharding::Sharding;
 use super::validate::{validate_key, validate_range};
 
 /// One step of a transaction.
@@ -121,10 +122,16 @@ impl Operation {
         }
     }
 
-    /// Returns the shard that runs the operation, or `None` if every shard runs it.
+    /// Returns the shard that runs the operation, or `None` if [several](Self::shards) run it.
     #[must_use]
     pub fn shard(&self, sharding: &Sharding) -> Option<ShardId> {
         match self {
+            Self::DeleteRange { range } if sharding.is_ranged() => {
+                match sharding.of_range(range)[..] {
+                    [only] => Some(only),
+                    _ => None,
+                }
+            }
             Self::DeleteRange { range } => sharding.of_prefix(&range.start).filter(|_| {
                 sharding.count() == 1 || *range == KeyRange::prefix(range.start.clone())
             }),
@@ -132,6 +139,16 @@ impl Operation {
             Self::Revoke { lease } => Some(sharding.of_lease(*lease)),
             Self::Run { program } => Some(program.shard),
             _ => self.key().map(|key| sharding.of_key(key)),
+        }
+    }
+
+    /// Returns all shards that run the operation, in id order.
+    #[must_use]
+    pub fn shards(&self, sharding: &Sharding) -> Vec<ShardId> {
+        match (self, self.shard(sharding)) {
+            (_, Some(only)) => vec![only],
+            (Self::DeleteRange { range }, _) if sharding.is_ranged() => sharding.of_range(range),
+            _ => sharding.shards().collect(),
         }
     }
 
@@ -157,7 +174,7 @@ impl Operation {
         }
         match self {
             Self::DeleteRange { range } => validate_range(range),
-            Self::Run { program } if u32::from(program.shard.get()) >= sharding.count() => {
+            Self::Run { program } if !sharding.knows(program.shard) => {
                 let why = format!("the namespace has no shard {}", program.shard);
                 Err(Error::invalid(why))
             }

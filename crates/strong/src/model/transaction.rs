@@ -7,10 +7,10 @@ use sha2::{Digest, Sha256};
 use super::Program;
 use super::condition::{Check, Condition};
 use super::error::{Error, Limit};
-use super::id::Sharding;
 use super::limits;
 use super::operation::Operation;
 use super::queue::WaiterId;
+use super::sharding::Sharding;
 
 /// One atomic request: if all conditions hold, run `then`, and otherwise run `otherwise`.
 ///

@@ -44,7 +44,7 @@ impl DirectReader {
             may_be_large: false,
             needs_locks: false,
             shard: self.shard,
-            sharding: self.sharding,
+            sharding: self.sharding.clone(),
             interpreter: self.interpreter,
             seed,
             is_direct: true,

@@ -37,7 +37,7 @@ use writes::{Footprint, KeyChange, Writes, usage_change};
 const LEASE_EFFECT_LEN: usize = 48;
 
 /// Everything besides the rows that an evaluation depends on.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Environment {
     /// Deadlines up to this time have passed.
     pub(super) now: UnixMillis,

@@ -171,7 +171,7 @@ fn read_pinned(
         }
         PinnedRead::Transact { transaction } if transaction.is_read_only() => {
             let body = |draft: &mut Draft<'_>| evaluate::transact(draft, transaction);
-            let evaluated = Draft::evaluate(view, environment, body);
+            let evaluated = Draft::evaluate(view, environment.clone(), body);
             let verdict = evaluated.map_err(|_| Halt::WouldBlock)?.result?;
             Ok(ShardResponse::Verdict { verdict })
         }

@@ -86,7 +86,7 @@ impl LongEvaluation {
         let mut view = state.view();
         (view.usage, view.deletions) = (self.usage, self.deletions.as_ref());
         (view.queues, view.meter) = (Some(&self.queues), Some(&self.meter));
-        let evaluated = Draft::evaluate(&view, self.environment, |draft| {
+        let evaluated = Draft::evaluate(&view, self.environment.clone(), |draft| {
             draft.use_upper_collection_ids();
             match &self.body {
                 Body::Transact(one) | Body::Part(one) => evaluate::transact(draft, one),

@@ -63,7 +63,15 @@ impl Replicas {
         let store = StateStore { db, keyspace };
         let id = ShardId::new(id);
         let sharding = Sharding::new(PartitionCount::new(shards).unwrap(), 0, Routing::WholeKey);
-        let open = |slot| Shard::open(store.clone(), Slot::new(slot), id, sharding, Revision::NONE);
+        let open = |slot| {
+            Shard::open(
+                store.clone(),
+                Slot::new(slot),
+                id,
+                sharding.clone(),
+                Revision::NONE,
+            )
+        };
         let mut replicas = Self {
             leader: open(1).unwrap(),
             follower: open(2).unwrap(),
@@ -215,7 +223,8 @@ impl Replicas {
         self.commit();
         self.write(self.last());
         let (store, slot) = (self.store.clone(), self.leader.state.slot());
-        self.leader = Shard::open(store, slot, self.id, self.sharding, self.last()).unwrap();
+        self.leader =
+            Shard::open(store, slot, self.id, self.sharding.clone(), self.last()).unwrap();
         self.elect();
     }
 

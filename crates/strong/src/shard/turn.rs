@@ -86,7 +86,7 @@ impl Turn<'_> {
             may_be_large: false,
             needs_locks,
             shard: self.shard,
-            sharding: *self.sharding,
+            sharding: self.sharding.clone(),
             interpreter: self.context.interpreter,
             seed: self.tenure.began.get().rotate_left(u32::BITS),
             is_direct: false,

@@ -49,7 +49,7 @@ encoded_fields!(Group {
     reported_index,
     reported_epoch,
     hosts,
-} without { region: Home::default(), learners: Vec::new() });
+} without { region: Home::default(), learners: Vec::new(), preferred_leader: None });
 
 impl Encoded for Generation {
     fn write(&self, to: &mut Writer) {

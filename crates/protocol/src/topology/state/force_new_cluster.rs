@@ -85,6 +85,7 @@ impl Topology {
     }
 
     fn assign_groups_to(&mut self, survivor: NodeId, margin: u16) -> Result<(), Refused> {
+        self.abort_splits();
         let groups: Vec<_> = self.groups.iter().map(|one| (one.id, one.home)).collect();
         let generation = self.groups.highest_generation.after(margin);
         for (id, home) in groups {

@@ -13,7 +13,9 @@ use super::super::group::{
     GROUPS_MAX, Generation, Group, GroupId, GroupMember, Groups, StandaloneShards, same_members,
 };
 use super::super::home::Home;
+use super::super::injected_bugs::Plant;
 use super::super::model::{NodeRole, majority};
+use super::super::shard_table::{AbortReason, ShardState, SplitRefusal};
 use super::homes::Roles;
 use super::{Change, Changed, Topology, distinct};
 use crate::region::RegionId;
@@ -80,10 +82,7 @@ impl Topology {
         if !shards.is_power_of_two() || u32::from(shards) > partitions {
             return Err(Refused::InvalidShards { partitions });
         }
-        if self.groups.len() + usize::from(shards) > GROUPS_MAX {
-            let existing = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
-            return Err(Refused::TooManyGroups { existing });
-        }
+        self.check_room_for_groups(shards)?;
         let generation = generation.for_new_namespace(self.groups.highest_generation);
         let generation = generation.ok_or(Refused::GenerationsExhausted)?;
         let changed = self.create_namespace(name, policy)?;
@@ -91,6 +90,14 @@ impl Topology {
             self.insert_groups(id, shards, generation, home, self.next_epoch());
         }
         Ok(changed)
+    }
+
+    pub(super) fn check_room_for_groups(&self, shards: u16) -> Result<(), Refused> {
+        if self.groups.len() + usize::from(shards) > GROUPS_MAX {
+            let existing = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
+            return Err(Refused::TooManyGroups { existing });
+        }
+        Ok(())
     }
 
     fn insert_groups(
@@ -103,19 +110,30 @@ impl Topology {
     ) {
         for (shard, home) in (0..).zip(self.choose_homes(shards, region)) {
             let id = GroupId { namespace, shard };
-            let replicas = &self.partitions[home.index()].replicas;
-            let mut founders = self.roles(region, home, replicas.iter()).voters;
-            if founders.iter().any(|one| self.lives(one.node)) {
-                founders.retain(|one| self.lives(one.node));
-            }
-            let mut group = self.new_generation(id, home, generation, founders, since);
-            (group.region, group.hosts) = (region, Vec::new());
-            self.retarget(group, since);
+            self.insert_group(id, home, generation, region, since);
         }
     }
 
+    pub(super) fn insert_group(
+        &mut self,
+        id: GroupId,
+        home: PartitionId,
+        generation: Generation,
+        region: Home,
+        since: Epoch,
+    ) {
+        let replicas = &self.partitions[home.index()].replicas;
+        let mut founders = self.roles(region, home, replicas.iter()).voters;
+        if founders.iter().any(|one| self.lives(one.node)) {
+            founders.retain(|one| self.lives(one.node));
+        }
+        let mut group = self.new_generation(id, home, generation, founders, since);
+        (group.region, group.hosts) = (region, Vec::new());
+        self.retarget(group, since);
+    }
+
     /// Chooses home partitions so that each node is the preferred leader of its share of the groups.
-    fn choose_homes(&self, shards: u16, region: Home) -> Vec<PartitionId> {
+    pub(super) fn choose_homes(&self, shards: u16, region: Home) -> Vec<PartitionId> {
         let primary = |id: PartitionId, region: Home| {
             let nodes = self.partitions[id.index()].intended();
             let votes = |node: &&NodeId| region == Home::Region(self.region_of(**node));
@@ -126,7 +144,17 @@ impl Topology {
         for id in self.partition_ids() {
             loads.entry(primary(id, region)).or_default().0.push(id);
         }
-        for group in self.groups.iter().filter(|one| one.region == region) {
+        let stays = |id| {
+            self.groups
+                .state(id)
+                .and_then(ShardState::children)
+                .is_none()
+        };
+        for group in self
+            .groups
+            .iter()
+            .filter(|one| one.region == region && stays(one.id))
+        {
             loads.entry(primary(group.home, region)).or_default().1 += 1;
         }
         let mut choose = || {
@@ -163,6 +191,7 @@ impl Topology {
         let mut group = Group {
             id,
             home,
+            preferred_leader: None,
             region,
             generation,
             voters: founders.clone(),
@@ -187,12 +216,21 @@ impl Topology {
     }
 
     pub(super) fn drop_groups(&mut self, namespace: NamespaceId) {
-        let groups = self.groups.of(namespace);
-        let hosts: Vec<NodeId> = groups.flat_map(|one| one.hosts.clone()).collect();
-        if !hosts.is_empty() {
-            let groups = Arc::make_mut(&mut self.groups);
-            groups.by_id.retain(|id, _| id.namespace != namespace);
-            hosts.into_iter().for_each(|id| self.finish_removal(id));
+        for id in self
+            .groups
+            .of(namespace)
+            .map(|one| one.id)
+            .collect::<Vec<_>>()
+        {
+            self.remove_group(id);
+        }
+        Arc::make_mut(&mut self.groups).tables.remove(&namespace);
+    }
+
+    pub(super) fn remove_group(&mut self, id: GroupId) {
+        let removed = Arc::make_mut(&mut self.groups).by_id.remove(&id);
+        for node in removed.into_iter().flat_map(|group| group.hosts) {
+            self.finish_removal(node);
         }
     }
 
@@ -240,6 +278,11 @@ impl Topology {
         survivor: NodeId,
     ) -> Change {
         let (old, next) = self.check_survivor(id, generation, survivor)?;
+        // The survivor may lack the seal and the last events. After a recovery, the group has lost its
+        // history anyway, and stays for its decisions.
+        if self.groups.has_moved(id) && !old.founders.is_empty() {
+            return self.remove_shard(id);
+        }
         let founders = alloc::vec![self.group_member(survivor)];
         let mut group = self.new_generation(id, old.home, next, founders, self.next_epoch());
         // The other copies stay until the new generation has reported, in case the survivor fails.
@@ -248,6 +291,10 @@ impl Topology {
         group.add_hosts();
         group.reported_epoch = Epoch::default();
         self.store_group(group);
+        // The parent may have lost its seal, and a child its imports.
+        if !self.planted.has(Plant::ForceKeepsSplit) {
+            self.abort_split_of(id, AbortReason::LossAccepted);
+        }
         released.into_iter().for_each(|id| self.finish_removal(id));
         Ok(Changed::Something)
     }
@@ -327,12 +374,20 @@ impl Topology {
                 return Err("a generation above the highest one");
             }
         }
-        Ok(())
+        self.check_tables()
+    }
+
+    pub(super) fn existing_group(&self, id: GroupId) -> Result<&Group, Refused> {
+        self.groups
+            .get(id)
+            .ok_or_else(|| match self.groups.table(id.namespace) {
+                Some(_) => SplitRefusal::AnotherStage.into(),
+                None => Refused::UnknownNamespace { id: id.namespace },
+            })
     }
 
     fn find_group(&self, id: GroupId, generation: Generation) -> Result<&Group, Refused> {
-        let unknown = Refused::UnknownNamespace { id: id.namespace };
-        let group = self.groups.get(id).ok_or(unknown)?;
+        let group = self.existing_group(id)?;
         match group.generation == generation {
             true => Ok(group),
             false => Err(Refused::AnotherGeneration { group: id }),

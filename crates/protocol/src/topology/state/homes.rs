@@ -90,7 +90,10 @@ impl Topology {
             self.retarget(group, self.next_epoch());
         }
         for one in survivors {
-            self.force_group(id(one.shard), one.generation, one.node)?;
+            // An earlier survivor may have aborted the split that created this group.
+            if self.groups.get(id(one.shard)).is_some() {
+                self.force_group(id(one.shard), one.generation, one.node)?;
+            }
         }
         Ok(Changed::Something)
     }
@@ -100,6 +103,7 @@ impl Topology {
     ///
     /// `margin` is an upper bound on the generations that the lost cluster has used (`groups-3`).
     pub(super) fn strand_groups(&mut self, margin: u16) -> Result<(), Refused> {
+        self.abort_splits();
         let generation = self.groups.highest_generation.after(margin);
         for old in self.groups.iter().cloned().collect::<Vec<_>>() {
             let generation = generation.ok_or(Refused::GenerationsExhausted)?;
@@ -118,7 +122,15 @@ impl Topology {
     /// Returns the members that `group` is meant to have once its partition's move has finished.
     pub(super) fn wanted_roles(&self, group: &Group) -> Roles {
         let replicas = self.partitions[group.home.index()].new_set();
-        self.roles(group.region, group.home, replicas)
+        let mut roles = self.roles(group.region, group.home, replicas);
+        if let Some(at) = roles
+            .voters
+            .iter()
+            .position(|one| Some(one.node) == group.preferred_leader)
+        {
+            roles.voters[..=at].rotate_right(1);
+        }
+        roles
     }
 
     /// Divides the `replicas` of `partition` into voters and learners, and keeps their order.

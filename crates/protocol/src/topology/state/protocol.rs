@@ -89,6 +89,12 @@ impl Command {
             | Self::GroupMembers { .. }
             | Self::ForceGroup { .. } => Some(Feature::StrongNamespaces),
             Self::CreateToken { .. } | Self::RevokeToken { .. } => Some(Feature::Tokens),
+            Self::BeginSplit { .. }
+            | Self::ConfirmSplit { .. }
+            | Self::FinishSplit { .. }
+            | Self::AbortSplit { .. }
+            | Self::RemoveShard { .. }
+            | Self::PlaceGroup { .. } => Some(Feature::Splits),
             _ => None,
         }
     }

@@ -35,7 +35,7 @@ pub(super) struct Watches {
 }
 
 /// The request to which a step belongs.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Caller {
     pub(super) id: ClientId,
     pub(super) layout: Layout,
@@ -53,19 +53,19 @@ impl Clients {
     ) {
         let Caller {
             id,
-            layout,
+            ref layout,
             deadline,
         } = caller;
         let pause = self.watches.paused_until.get(&layout.namespace);
         let may_share =
-            Subscription::suits(&layout, &request) && pause.is_none_or(|&end| end <= now);
+            Subscription::suits(layout, &request) && pause.is_none_or(|&end| end <= now);
         let next = match self.watches.subscriptions.get_mut(&layout.namespace) {
             _ if !may_share => Next::Leave(request),
             Some((_, shared)) if shared.covers(&request.range) => {
                 shared.join(now, id, request, deadline)
             }
             _ => {
-                self.subscribe(now, &layout, &request, calls);
+                self.subscribe(now, layout, &request, calls);
                 Next::Leave(request)
             }
         };
@@ -145,7 +145,7 @@ impl Clients {
     fn continue_watch(&mut self, now: Time, caller: Caller, next: Next, calls: &mut Calls) {
         let Caller {
             id,
-            layout,
+            ref layout,
             deadline,
         } = caller;
         let request = match next {
@@ -159,7 +159,7 @@ impl Clients {
         };
         match Client::start(
             now,
-            &layout,
+            layout,
             request,
             deadline,
             self.has_queues,
@@ -211,7 +211,7 @@ impl Clients {
         let Some((id, shared)) = self.watches.subscriptions.get(&namespace) else {
             return;
         };
-        let (id, sharding) = (*id, shared.layout().sharding);
+        let (id, sharding) = (*id, shared.layout().sharding.clone());
         for step in shared.waiting() {
             self.end_shared_wait(now, step, calls);
         }

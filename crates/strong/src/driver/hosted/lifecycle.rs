@@ -128,7 +128,7 @@ impl Hosted {
         let config = Config {
             me: configuration.view.me,
             group: described.clone(),
-            sharding: options.sharding,
+            sharding: options.sharding.clone(),
             history: options.history,
         };
         self.with(described.id, |group, now, out| {

@@ -1,0 +1,124 @@
+//! The encoding of shard tables and of preferred leaders.
+//!
+//! # Format
+//! ```text
+//! leaders  for each group, in the order of the groups: preferred leader?
+//! tables   list of: namespace | list of shards | next id u16
+//! shard    id u16 | span | parent? | state | filled | sealed | confirmations | abort reason?
+//! state    1 filling, 2 serving, or (3 splitting, 4 retired, 5 removed) | lower child | upper child
+//! ```
+
+use alloc::sync::Arc;
+
+use ringwood_types::NamespaceId;
+use ringwood_types::bytes::{Reader, Writer};
+use ringwood_wire::{Encoded, encoded_fields, encoded_variants};
+
+use super::super::shard_table::{AbortReason, ShardEntry, ShardState, ShardTable, SplitRefusal};
+use super::super::span::{Boundary, Span};
+use super::super::state::Topology;
+use super::read_by_id;
+
+impl Topology {
+    pub(super) fn write_splits(&self, to: &mut Writer) {
+        for group in self.groups.iter() {
+            group.preferred_leader.write(to);
+        }
+        to.count(self.groups.tables.len());
+        for (namespace, table) in &self.groups.tables {
+            namespace.write(to);
+            table.write(to);
+        }
+    }
+
+    pub(super) fn read_splits(&mut self, from: &mut Reader<'_>) -> Option<()> {
+        let groups = Arc::make_mut(&mut self.groups);
+        for group in groups.by_id.values_mut() {
+            group.preferred_leader = Encoded::read(from)?;
+        }
+        let tables = read_by_id(from, |(id, _): &(NamespaceId, ShardTable)| *id)?;
+        groups.tables = tables
+            .into_values()
+            .map(|(id, table)| (id, Arc::new(table)))
+            .collect();
+        Some(())
+    }
+}
+
+impl Encoded for ShardTable {
+    fn write(&self, to: &mut Writer) {
+        to.count(self.iter().len());
+        self.iter().for_each(|entry| entry.write(to));
+        to.u16(self.next_id());
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let entries = read_by_id(from, |entry: &ShardEntry| entry.id)?;
+        Some(Self::from_entries(
+            entries.into_values().collect(),
+            from.u16()?,
+        ))
+    }
+}
+
+impl Encoded for ShardState {
+    fn write(&self, to: &mut Writer) {
+        to.u8(match self {
+            Self::Filling => 1,
+            Self::Serving => 2,
+            Self::Splitting { .. } => 3,
+            Self::Retired { .. } => 4,
+            Self::Removed { .. } => 5,
+        });
+        self.children()
+            .into_iter()
+            .flatten()
+            .for_each(|id| to.u16(id));
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let tag = from.u8()?;
+        let mut pair = || Some([from.u16()?, from.u16()?]);
+        Some(match tag {
+            1 => Self::Filling,
+            2 => Self::Serving,
+            3 => Self::Splitting { children: pair()? },
+            4 => Self::Retired { children: pair()? },
+            5 => Self::Removed { children: pair()? },
+            _ => return None,
+        })
+    }
+}
+
+encoded_fields!(ShardEntry {
+    id,
+    span,
+    parent,
+    state,
+    filled,
+    sealed,
+    confirmations,
+    aborted
+});
+
+encoded_fields!(Boundary { key });
+
+encoded_variants!(Span {
+    1 => Hash { first, last },
+    2 => Range { start, end },
+});
+
+encoded_variants!(SplitRefusal {
+    1 => AnotherStage {},
+    2 => Indivisible {},
+    3 => Exhausted {},
+});
+
+encoded_variants!(AbortReason {
+    1 => DiskFull {},
+    2 => Stalled {},
+    3 => TooBusy {},
+    4 => LeaseSpansBoth {},
+    5 => LeaderChanged {},
+    6 => LossAccepted {},
+});

@@ -1,0 +1,184 @@
+//! The commands that split a shard, remove a retired one, and place a group.
+//!
+//! The groups copy the data themselves. The topology only decides whether a split has finished or is
+//! aborted, because a decision in the log of the parent could be erased by an accepted loss.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use ringwood_types::{NamespaceId, NodeId, PartitionId};
+
+use super::super::command::Refused;
+use super::super::feature::Feature;
+use super::super::group::{Group, GroupId};
+use super::super::injected_bugs::Plant;
+use super::super::shard_table::{AbortReason, ShardState, ShardTable, SplitRefusal};
+use super::super::span::Boundary;
+use super::{Change, Changed, Topology};
+
+impl Topology {
+    /// Finishes the unfinished split of `parent`, if it has one.
+    /// A recovery calls this when a stored copy proves that the lost cluster had finished the split.
+    #[must_use]
+    pub fn with_finished_split(mut self, parent: GroupId) -> Self {
+        if let Some(table) = self.table_mut(parent.namespace) {
+            // The indexes are unknown. With these, no watch continues across the recovery.
+            table.finish(parent.shard, u64::MAX, [1, 1]);
+        }
+        self
+    }
+
+    pub(super) fn begin_split(
+        &mut self,
+        id: GroupId,
+        boundary: Option<&Boundary>,
+        homes: &[PartitionId],
+    ) -> Change {
+        let parent = self.group_for_split(id)?;
+        let generation = match self.planted.has(Plant::ChildKeepsGeneration) {
+            true => parent.generation,
+            false => parent
+                .generation
+                .after(0)
+                .ok_or(Refused::GenerationsExhausted)?,
+        };
+        let (namespace, region) = (id.namespace, parent.region);
+        self.check_room_for_groups(2)?;
+        for &home in homes {
+            self.find_partition(home)?;
+        }
+        // The policy is opaque here, so the first split shows how the namespace is partitioned.
+        let mut table = match (
+            self.groups.table(namespace),
+            self.groups.of(namespace).count(),
+        ) {
+            (Some(table), _) => ShardTable::clone(table),
+            (None, 1) if boundary.is_some() => ShardTable::ranged(),
+            (None, count) => {
+                ShardTable::hashed(count.try_into().map_err(|_| SplitRefusal::Exhausted)?)
+            }
+        };
+        let children = table.begin(id.shard, boundary)?;
+        Arc::make_mut(&mut self.groups)
+            .tables
+            .insert(namespace, Arc::new(table));
+        let homes = homes.iter().copied().chain(self.choose_homes(2, region));
+        for (shard, home) in children.into_iter().zip(homes) {
+            self.insert_group(
+                GroupId { namespace, shard },
+                home,
+                generation,
+                region,
+                self.next_epoch(),
+            );
+        }
+        Ok(Changed::Something)
+    }
+
+    pub(super) fn confirm_split(&mut self, child: GroupId) -> Change {
+        let table = self.table_of_filling(child)?;
+        if let Some((parent, _)) = table.unfinished(child.shard) {
+            table.update(parent, |one| {
+                one.confirmations = one.confirmations.wrapping_add(1)
+            });
+        }
+        Ok(Changed::Something)
+    }
+
+    pub(super) fn finish_split(
+        &mut self,
+        child: GroupId,
+        sealed: u64,
+        filled: (u64, u64),
+    ) -> Change {
+        self.table_of_filling(child)?
+            .finish(child.shard, sealed, filled.into());
+        Ok(Changed::Something)
+    }
+
+    pub(super) fn abort_split(&mut self, child: GroupId, reason: AbortReason) -> Change {
+        self.table_of_filling(child)?;
+        self.abort_split_of(child, reason);
+        Ok(Changed::Something)
+    }
+
+    pub(super) fn remove_shard(&mut self, id: GroupId) -> Change {
+        self.group_for_split(id)?;
+        let (Some(ShardState::Retired { children }), Some(table)) =
+            (self.groups.state(id), self.table_mut(id.namespace))
+        else {
+            return Err(SplitRefusal::AnotherStage.into());
+        };
+        table.update(id.shard, |one| one.state = ShardState::Removed { children });
+        self.remove_group(id);
+        Ok(Changed::Something)
+    }
+
+    pub(super) fn place_group(
+        &mut self,
+        id: GroupId,
+        home: PartitionId,
+        leader: Option<NodeId>,
+    ) -> Change {
+        let mut group = self.group_for_split(id)?.clone();
+        self.find_partition(home)?;
+        if (group.home, group.preferred_leader) == (home, leader) {
+            return Ok(Changed::Nothing);
+        }
+        (group.home, group.preferred_leader) = (home, leader);
+        self.retarget(group, self.next_epoch());
+        Ok(Changed::Something)
+    }
+
+    /// Aborts the unfinished split, if any, of which `id` is the parent or a child.
+    pub(super) fn abort_split_of(&mut self, id: GroupId, reason: AbortReason) {
+        let children = self
+            .table_mut(id.namespace)
+            .and_then(|table| table.abort(id.shard, reason));
+        for shard in children.into_iter().flatten() {
+            self.remove_group(GroupId { shard, ..id });
+        }
+    }
+
+    /// Aborts every unfinished split, before a recovery starts new generations.
+    pub(super) fn abort_splits(&mut self) {
+        for id in self.groups.iter().map(|one| one.id).collect::<Vec<_>>() {
+            self.abort_split_of(id, AbortReason::LossAccepted);
+        }
+    }
+
+    /// Checks that each table is valid, and that it lists the groups of its namespace.
+    pub(super) fn check_tables(&self) -> Result<(), &'static str> {
+        for (&namespace, table) in &self.groups.tables {
+            let present = table
+                .iter()
+                .filter(|one| !matches!(one.state, ShardState::Removed { .. }));
+            let groups = self.groups.of(namespace).map(|one| one.id.shard);
+            if !table.is_valid() || !present.map(|one| one.id).eq(groups) {
+                return Err("the shards of a namespace do not cover it, or differ from its groups");
+            }
+        }
+        Ok(())
+    }
+
+    fn group_for_split(&self, id: GroupId) -> Result<&Group, Refused> {
+        let feature = Feature::Splits;
+        if !self.supports(feature) {
+            return Err(Refused::NotUpgraded { feature });
+        }
+        self.existing_group(id)
+    }
+
+    /// INVARIANT spans-2: a late command affects neither a later split of the parent nor one of the child.
+    fn table_of_filling(&mut self, child: GroupId) -> Result<&mut ShardTable, Refused> {
+        self.group_for_split(child)?;
+        let is_filling = self.groups.state(child) == Some(ShardState::Filling);
+        let table = self.table_mut(child.namespace).filter(|_| is_filling);
+        Ok(table.ok_or(SplitRefusal::AnotherStage)?)
+    }
+
+    fn table_mut(&mut self, namespace: NamespaceId) -> Option<&mut ShardTable> {
+        let tables = &mut Arc::make_mut(&mut self.groups).tables;
+        tables.get_mut(&namespace).map(Arc::make_mut)
+    }
+}
