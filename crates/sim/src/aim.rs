@@ -79,6 +79,9 @@ impl Plant {
             Self::Coordinator(CoordinatorPlant::EachQuorumIgnoresFillingRegion) => {
                 mix = with_two_regions(mix, true);
             }
+            Self::Node(NodePlant::Topology(
+                bug @ (TopologyPlant::ChildKeepsGeneration | TopologyPlant::ForceKeepsSplit),
+            )) => mix = strong::splits::aimed_at_topology(bug, seed),
             Self::Node(NodePlant::Topology(bug)) => {
                 mix = with_two_regions(mix, false);
                 let loss = match bug {

@@ -5,7 +5,8 @@
 //! renames or recreates the collection, so version n of a list has n elements.
 
 use bytes::Bytes;
-use ringwood_strong::model::{Error, Kind};
+use ringwood_strong::client::Request;
+use ringwood_strong::model::{Error, Kind, Operation, Sharding};
 use ringwood_strong::program::{Halt, Head, Interpreter, Store};
 use ringwood_wire::{Encoded, encoded_fields};
 
@@ -106,6 +107,20 @@ impl Interpreter for ListInterpreter {
             _ => write(store, (name, other), before, &command)?,
         }
         Ok(vec![Output { before, elements }.to_vec().into()])
+    }
+}
+
+/// Gives each program of `request` the shard of its list, as the accepting node's service does.
+pub(crate) fn route_programs(request: &mut Request, sharding: &Sharding) {
+    let Request::Transact(transaction) = request else {
+        return;
+    };
+    for operation in &mut transaction.then {
+        if let Operation::Run { program } = operation
+            && let Ok(command) = decode::<Command>(&program.code)
+        {
+            program.shard = sharding.of_key(&command.names.0);
+        }
     }
 }
 

@@ -48,7 +48,10 @@ mod strong;
 mod world;
 
 pub use checks::Violation;
-pub use mix::{Aim, LeaderFault, Mix, PartialFault, ProgressMix, RegionLoss, RegionMix, StrongMix};
+pub use mix::{
+    Aim, LeaderFault, Mix, PartialFault, ProgressMix, RegionLoss, RegionMix, SealFault, SplitMix,
+    StrongMix,
+};
 pub use queue::SECOND;
 pub use report::Report;
 pub use strong::Counts as StrongCounts;

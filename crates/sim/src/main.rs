@@ -34,6 +34,9 @@ struct Arguments {
     /// nodes and 15 seconds.
     #[arg(long, conflicts_with_all = ["backups", "hot_key"])]
     strong: bool,
+    /// Also split the shards: by hash with an even seed, and by range with an odd one.
+    #[arg(long, requires = "strong")]
+    splits: bool,
     /// Check the progress of a strong namespace under partial faults, of all kinds or of this one.
     /// This changes the defaults to at most five nodes and 30 seconds.
     #[arg(long, value_name = "FAULT", conflicts_with_all = ["backups", "hot_key", "strong", "large", "regions", "tokens"])]
@@ -69,6 +72,9 @@ impl Arguments {
         if self.strong {
             mix = mix.with_strong();
         }
+        if self.splits {
+            mix = mix.with_splits();
+        }
         if let Some(fault) = self.progress {
             mix = mix.with_partial_faults(fault.map_or(PartialFault::all(), PartialFault::only));
         }
@@ -99,6 +105,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let Arguments { seed, count, .. } = arguments;
     let (mut failed, mut lived) = (Vec::new(), 0);
+    let (mut splits, mut aborted) = (0, 0);
     let mut reached = [0; CoverageProbe::ALL.len()];
     for seed in seed..seed + count {
         let lived_through = catch_unwind(|| arguments.world(seed).live());
@@ -111,6 +118,8 @@ fn main() -> ExitCode {
                     println!("seed {seed}: {report:?}");
                 }
                 lived += report.lived;
+                splits += report.splits;
+                aborted += report.splits_aborted;
             }
             Ok(Err(violation)) => println!("{violation}"),
             Err(_) => println!("seed {seed}: a panic"),
@@ -121,6 +130,9 @@ fn main() -> ExitCode {
     }
     for (rare, worlds) in CoverageProbe::ALL.iter().zip(reached) {
         println!("{worlds:6} reached {rare:?}");
+    }
+    if arguments.splits {
+        println!("{splits} splits finished, {aborted} aborted");
     }
     if !failed.is_empty() {
         println!("seeds that fail: {failed:?}");

@@ -52,6 +52,8 @@ pub(crate) struct Member {
     /// Incremented at each start, so that events for an earlier process are dropped.
     pub(crate) life: u64,
     pub(crate) paused_until: Moment,
+    /// The node applies no committed change of the topology before this time.
+    pub(crate) keeps_view_until: Moment,
     pub(crate) disk_is_slow: bool,
     /// The disk completes no write before this time.
     pub(crate) disk_stalled_until: Moment,
@@ -184,6 +186,7 @@ impl Member {
             newcomer: None,
             life: 0,
             paused_until: 0,
+            keeps_view_until: 0,
             disk_is_slow,
             disk_stalled_until: 0,
             slow_syncs: SlowSyncs::default(),

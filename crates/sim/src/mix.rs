@@ -13,7 +13,7 @@ use crate::queue::{MILLI, Moment, SECOND};
 
 pub(crate) use regions::{REPLICAS_PER_REGION, SITES};
 pub use regions::{RegionLoss, RegionMix};
-pub use strong::{LeaderFault, PartialFault, ProgressMix, StrongMix};
+pub use strong::{LeaderFault, PartialFault, ProgressMix, SealFault, SplitMix, StrongMix};
 
 /// The maximum number of data nodes in a run, including spares.
 const NODES_MAX: usize = 9;

@@ -105,6 +105,12 @@ pub struct Report {
     pub switchovers: u64,
     /// Emergency failovers of the strong namespace that have finished.
     pub failovers: u64,
+    /// Splits of shards that have finished.
+    pub splits: u64,
+    /// Splits that were aborted.
+    pub splits_aborted: u64,
+    /// Whether a full disk has aborted a split.
+    pub split_lacked_space: bool,
     /// The results of the clients of the strong namespace.
     pub strong: Counts,
 }

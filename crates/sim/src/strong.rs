@@ -32,6 +32,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use ringwood_env::SeededRandom;
+use ringwood_protocol::topology::Groups;
 use ringwood_strong::client::{Layout, Outcome};
 
 use crate::mix::StrongMix;
@@ -78,7 +79,7 @@ impl Workload {
     pub(crate) fn new(seed: u64, mix: StrongMix, layout: Layout) -> Self {
         let shared = Shared {
             mix,
-            layout,
+            layout: RefCell::new(layout),
             random: SeededRandom::new(seed),
             now: Cell::new(0),
             clock_doubt: Cell::new(0),
@@ -135,6 +136,13 @@ impl Workload {
     /// From now on, checks only that no key expires early.
     pub(crate) fn allow_late_expiry(&self) {
         self.shared.may_expire_late.set(true);
+    }
+
+    /// Gives the clients the latest shards, so that they know every shard that a response names.
+    pub(crate) fn follow_splits(&self, groups: &Groups) {
+        let mut layout = self.shared.layout.borrow_mut();
+        let table = groups.table(layout.namespace).cloned();
+        layout.sharding = layout.sharding.clone().with_table(table);
     }
 
     pub(crate) fn enter(&self, phase: Phase) {

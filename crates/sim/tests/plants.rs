@@ -204,6 +204,39 @@ fn bugs_in_strong_lanes_are_detected() {
 }
 
 #[test]
+fn bugs_in_splits_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Strong::FinishWithoutSeal, ANY, 100, 0),
+        (Strong::FinishBeforeTail, ANY, 100, 0),
+        (Strong::SealedParentReads, ANY, 100, 0),
+        (Strong::SealedParentRenewsLease, ANY, 100, 0),
+        (Strong::ChildServesBeforeFinish, ANY, 100, 0),
+        (Strong::UnfilledReplicaReads, ANY, 100, 0),
+        (Strong::FillingChildExpires, ANY, 100, 0),
+        (Strong::UnsealOnTimeout, ANY, 100, 0),
+        (Strong::UnsealOnOldView, ANY, 100, 0),
+        (Strong::NoUnseal, ANY, 100, 0),
+        (Strong::SealIgnoresPrepared, ANY, 100, 0),
+        (Strong::DecideAfterSeal, ANY, 100, 0),
+        (Strong::RetireWithDecisions, ANY, 100, 0),
+        (Strong::UnknownShardMeansAbort, ANY, 100, 0),
+        (Strong::RecordsFollowFirstKey, ANY, 100, 0),
+        (Strong::TokenFailsBeforeReplay, ANY, 100, 0),
+        (Strong::ImportUncommitted, ANY, 100, 0),
+        (Strong::ImportRestampsRevision, ANY, 100, 0),
+        (Strong::ImportEmitsEvents, ANY, 100, 0),
+        (Strong::RenameLeavesElements, ANY, 100, 0),
+        (Strong::WatchSkipsParentTail, ANY, 100, 0),
+    ];
+    assert_detected(Plant::Strong, cases);
+    let in_topology: &[Case<_>] = &[
+        (Topology::ChildKeepsGeneration, ANY, 30, 0),
+        (Topology::ForceKeepsSplit, ANY, 100, 0),
+    ];
+    assert_detected(|bug| Plant::Node(Node::Topology(bug)), in_topology);
+}
+
+#[test]
 fn bugs_under_partial_faults_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::LaggingFollowerKeepsWatches, &[37], 30, 0),

@@ -29,6 +29,31 @@ fn histories_are_strictly_serializable_under_all_faults() {
     }
 }
 
+#[test]
+fn splits_by_hash_and_by_range_keep_histories_strictly_serializable() {
+    let mut finished = [0; 2];
+    for seed in 0..budget::seeds("SPLIT") {
+        let lived = World::new(Mix::draw(seed).with_strong().with_splits()).live();
+        let report = lived.unwrap_or_else(|violation| panic!("{violation}"));
+        finished[usize::from(seed % 2 == 1)] += report.splits;
+    }
+    assert!(!finished.contains(&0), "{finished:?}");
+}
+
+#[test]
+fn split_that_lacks_disk_space_aborts_and_loses_nothing() {
+    let aborts_and_later_finishes = |seed| {
+        let mut mix = Mix::draw(seed).without_faults().with_strong().with_splits();
+        (mix.members, mix.faults_for) = (3, 5 * SECOND);
+        let strong = mix.strong.as_mut().unwrap();
+        (strong.leader_fault_every, strong.starts_alone) = (0, false);
+        strong.splits.as_mut().unwrap().full_disk = 1.0;
+        let report = World::new(mix).live().unwrap();
+        report.split_lacked_space && report.splits > 0
+    };
+    assert!((0..50).any(aborts_and_later_finishes));
+}
+
 /// Checks invariants 19 and 37 under each of `faults`.
 fn assert_progress(faults: &[PartialFault]) {
     for &fault in faults {

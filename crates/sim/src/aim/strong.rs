@@ -2,6 +2,8 @@
 //!
 //! Each is a short run on few nodes that has only the clients and the fault that its bug needs.
 
+pub(super) mod splits;
+
 use ringwood_strong::injected_bugs::Plant as Bug;
 
 use crate::mix::{LeaderFault, Mix, PartialFault, RegionMix, StrongMix};
@@ -9,36 +11,7 @@ use crate::queue::{MILLI, SECOND};
 
 /// Returns the configuration for `seed`, biased towards the conditions that expose `bug`.
 pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
-    let mut mix = Mix {
-        members: 3,
-        spares: 1,
-        faults_for: 6 * SECOND,
-        drop: 0.0,
-        straggle: 0.0,
-        slow_disk: 0.0,
-        ..Mix::draw(seed).without_faults().with_strong()
-    };
-    let mut strong = StrongMix {
-        shards: 1,
-        history_seconds: 300,
-        starts_alone: false,
-        keys: 2,
-        transactors: 4,
-        expirers: 0,
-        lockers: 0,
-        watchers: 0,
-        pause_max: 30 * MILLI,
-        idempotent: 0.5,
-        programs: 0.0,
-        leader_fault_every: 0,
-        leader_fault: None,
-        has_stubborn_node: false,
-        tiny_limits: false,
-        compares_every_turn: false,
-        forces_generation: false,
-        rolls_back_founder: false,
-        progress: None,
-    };
+    let (mut mix, mut strong) = quiet_run(seed);
     match bug {
         Bug::FailureWithoutReadIndex => {
             (strong.transactors, strong.keys, strong.idempotent) = (16, 8, 0.0);
@@ -97,10 +70,46 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
         Bug::CutLinkNotBypassed => return checking_progress(seed, &[PartialFault::CutLink], 0),
         Bug::ExpiryByOwnClock => return checking_progress(seed, &[PartialFault::RestartAhead], 0),
         Bug::NewestWaiterFirst => return checking_progress(seed, &[], 6),
-        _ => return Mix::draw(seed).with_strong(),
+        _ => return splits::aimed_at(bug, seed).unwrap_or_else(|| Mix::draw(seed).with_strong()),
     }
     mix.strong = Some(strong);
     mix
+}
+
+/// Returns a run on three nodes without faults, whose only clients run transactions.
+fn quiet_run(seed: u64) -> (Mix, StrongMix) {
+    let mix = Mix {
+        members: 3,
+        spares: 1,
+        faults_for: 6 * SECOND,
+        drop: 0.0,
+        straggle: 0.0,
+        slow_disk: 0.0,
+        ..Mix::draw(seed).without_faults().with_strong()
+    };
+    let strong = StrongMix {
+        shards: 1,
+        history_seconds: 300,
+        starts_alone: false,
+        keys: 2,
+        transactors: 4,
+        expirers: 0,
+        lockers: 0,
+        watchers: 0,
+        pause_max: 30 * MILLI,
+        idempotent: 0.5,
+        programs: 0.0,
+        leader_fault_every: 0,
+        leader_fault: None,
+        has_stubborn_node: false,
+        tiny_limits: false,
+        compares_every_turn: false,
+        forces_generation: false,
+        rolls_back_founder: false,
+        progress: None,
+        splits: None,
+    };
+    (mix, strong)
 }
 
 fn checking_progress(seed: u64, faults: &'static [PartialFault], contenders: usize) -> Mix {

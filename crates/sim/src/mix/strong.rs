@@ -4,6 +4,7 @@
 //! elections and leases take a second or two.
 
 mod progress;
+mod splits;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use crate::interpreter::ListInterpreter;
 use crate::queue::{MILLI, Moment, SECOND};
 
 pub use progress::{PartialFault, ProgressMix};
+pub use splits::{SealFault, SplitMix};
 
 /// The strong namespace of a run, its clients, and the faults that concern only its shards.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +61,8 @@ pub struct StrongMix {
     pub rolls_back_founder: bool,
     /// Set if the run checks progress during its faults; see [`Mix::with_partial_faults`].
     pub progress: Option<ProgressMix>,
+    /// Set if the shards split; see [`Mix::with_splits`].
+    pub splits: Option<SplitMix>,
 }
 
 /// A fault that strikes the current leader of a shard.
@@ -128,6 +132,7 @@ impl Mix {
             rolls_back_founder: members >= 3 && random.chance(0.3),
             programs: *random.pick(&[0.0, 0.3, 0.6]),
             progress: None,
+            splits: None,
         };
         Self {
             strong: Some(strong),
@@ -156,6 +161,9 @@ impl StrongMix {
         settings.group.interpreter = &ListInterpreter;
         if self.has_stubborn_node && member == 0 {
             settings.group.election *= 5;
+        }
+        if let Some(splits) = self.splits {
+            settings.group.retire_after = splits.retire_after;
         }
         if self.tiny_limits {
             settings.jobs_max = 2;

@@ -137,6 +137,9 @@ fn names(session: &Session, list: u32) -> (ShardId, [Key; 2]) {
     let mut keys = (list * NAMES_PER_LIST..).map(Key::Head);
     let first = keys.next().expect("the range is endless");
     let shard = shard_of(&first);
-    let second = keys.find(|key| shard_of(key) == shard);
+    let second = match session.mix().splits {
+        Some(_) => Some(Key::Alias(list * NAMES_PER_LIST)),
+        None => keys.find(|key| shard_of(key) == shard),
+    };
     (shard, [first, second.expect("every shard has keys")])
 }

@@ -18,6 +18,8 @@ pub(crate) enum Key {
     Collection(u32),
     /// The head of a collection.
     Head(u32),
+    /// The second name of a collection, in the routing group of the head with this number.
+    Alias(u32),
     /// A key that is written once with a TTL. Its expiry or deletion counts as version 2.
     Expiring(u32),
     /// A key that is put and deleted at random, so that a condition on it can fail and later hold.
@@ -30,6 +32,8 @@ pub(crate) enum Key {
     Lock(u32),
     /// A key that is attached to a lease.
     Leased(u32),
+    /// A leased key in the routing group of the lock with this number.
+    Guarded(u32),
 }
 
 impl Key {
@@ -41,7 +45,10 @@ impl Key {
     pub(super) fn named(name: &[u8]) -> Self {
         let parse = || {
             let (kind, number) = str::from_utf8(name).ok()?.split_once('-')?;
+            let (number, member) = number.split_once('/').unwrap_or((number, ""));
             let kind = match kind {
+                "head" if member == "alias" => Self::Alias,
+                "lock" if member == "guarded" => Self::Guarded,
                 "list" => Self::List,
                 "counter" => Self::Counter,
                 "expiring" => Self::Expiring,
@@ -66,6 +73,8 @@ impl fmt::Display for Key {
             Self::Counter(number) => write!(f, "counter-{number}"),
             Self::Collection(number) => write!(f, "collection-{number}"),
             Self::Head(number) => write!(f, "head-{number}"),
+            Self::Alias(number) => write!(f, "head-{number}/alias"),
+            Self::Guarded(number) => write!(f, "lock-{number}/guarded"),
             Self::Expiring(number) => write!(f, "expiring-{number}"),
             Self::Gate(number) => write!(f, "gate-{number}"),
             Self::Lasting(number) => write!(f, "lasting-{number}"),

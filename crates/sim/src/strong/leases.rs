@@ -156,7 +156,10 @@ impl<'a> Holder<'a> {
     fn leased_put(&self) -> Put {
         let sharding = &self.session.layout().sharding;
         let mut names = (0..).map(|number| Key::Leased(number).name());
-        let key = names.find(|key| sharding.of_key(key) == sharding.of_lease(self.lease));
+        let key = match sharding.is_splittable() {
+            true => Some(Key::Guarded(0).name()),
+            false => names.find(|key| sharding.of_key(key) == sharding.of_lease(self.lease)),
+        };
         Put {
             key: key.expect("every shard has keys"),
             lease: Some(self.lease),

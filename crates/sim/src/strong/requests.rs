@@ -333,7 +333,7 @@ pub(super) async fn scan(
     };
     // Without a cut, only the keys of one shard are from one moment. A stale read without a bound
     // ignores locks, so it can miss a committed transaction across shards and still see later writes.
-    let skips_prepared = began == 0 && session.mix().shards > 1;
+    let skips_prepared = began == 0 && session.layout().sharding.count() > 1;
     let mut reads = BTreeMap::<_, Vec<Access>>::new();
     let mut history = session.history();
     for key in versioned_keys(session).filter(|key| range.contains(&key.name())) {
@@ -379,7 +379,7 @@ pub(super) async fn read_final_state(session: Session) -> Result<(), Broken> {
     let are_clocks_right = session.expiry_delay_max() < Moment::MAX;
     for item in &page.items {
         match Key::named(&item.key) {
-            Key::Lock(_) | Key::Leased(_) => {
+            Key::Lock(_) | Key::Leased(_) | Key::Guarded(_) => {
                 return Err((LEASES, format!("{item:?} outlives its lease")));
             }
             Key::Expiring(_) if are_clocks_right => {

@@ -34,7 +34,7 @@ pub(crate) enum Command {
 /// The state that all clients share.
 pub(super) struct Shared {
     pub(super) mix: StrongMix,
-    pub(super) layout: Layout,
+    pub(super) layout: RefCell<Layout>,
     pub(super) random: SeededRandom,
     pub(super) now: Cell<Moment>,
     pub(super) clock_doubt: Cell<Moment>,
@@ -123,8 +123,8 @@ impl Session {
         &self.shared.mix
     }
 
-    pub(super) fn layout(&self) -> &Layout {
-        &self.shared.layout
+    pub(super) fn layout(&self) -> Layout {
+        self.shared.layout.borrow().clone()
     }
 
     pub(super) fn random(&self) -> &SeededRandom {

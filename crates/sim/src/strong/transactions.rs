@@ -10,10 +10,12 @@ use ringwood_strong::client::{Request, Response};
 use ringwood_strong::model::{Check, KeyRange, OpResult, Operation, ReadMode, Transaction};
 
 use super::history::{Fate, Write};
+use super::invariant::IDEMPOTENCY;
 use super::keys::{Key, LISTS};
 use super::requests::{self, Draft, access_of, draw_mode, mismatched};
 use super::session::Session;
 use super::{Broken, collections};
+use crate::queue::SECOND;
 
 const GATE: Key = Key::Gate(0);
 
@@ -72,7 +74,7 @@ async fn append_to_range(session: &Session) -> Result<(), Broken> {
     let Some(page) = requests::scan(session, range, draw_mode(session), false).await? else {
         return Ok(());
     };
-    let conditions = page.token.conditions(session.layout());
+    let conditions = page.token.conditions(&session.layout());
     let conditions = conditions.map_err(|error| mismatched(&error))?;
     let read = |key| (key, requests::find(&page, key).cloned().unwrap_or_default());
     let lists: Vec<_> = (0..session.mix().keys).map(Key::List).map(read).collect();
@@ -137,11 +139,14 @@ async fn toggle_gate(session: &Session) -> Result<(), Broken> {
 async fn batch(session: &Session) -> Result<(), Broken> {
     let (id, began) = (session.history().next_id(), session.now());
     let keys = draw_keys(session, Key::Counter);
-    let batch = Transaction {
+    let mut batch = Transaction {
         then: keys.iter().copied().map(requests::increment).collect(),
         independent: true,
         ..Transaction::default()
     };
+    if session.mix().splits.is_some() && session.random().chance(session.mix().idempotent) {
+        batch = batch.with_idempotency_key(id.to_string().into());
+    }
     let results = match session.send(Request::Transact(batch.clone())).await {
         Ok(Response::Verdict(verdict)) if verdict.results.len() == keys.len() => verdict.results,
         Ok(response) => return Err(mismatched(&response)),
@@ -168,7 +173,36 @@ async fn batch(session: &Session) -> Result<(), Broken> {
             fate,
         });
     }
+    if batch.idempotency.is_some() && !results.iter().any(has_failed) {
+        check_batch_replay(session, batch, &results).await?;
+    }
     Ok(())
+}
+
+/// Repeats a batch whose items may have moved to several shards. Each must keep its result.
+async fn check_batch_replay(
+    session: &Session,
+    batch: Transaction,
+    first: &[OpResult],
+) -> Result<(), Broken> {
+    session.pause(SECOND).await;
+    let Ok(Response::Verdict(second)) = session.send(Request::Transact(batch)).await else {
+        return Ok(());
+    };
+    let mut pairs = first.iter().zip(&second.results);
+    match first.len() == second.results.len()
+        && pairs.all(|(old, new)| old == new || has_failed(new))
+    {
+        true => Ok(()),
+        false => Err((
+            IDEMPOTENCY,
+            format!("the retry of {first:?} got {second:?}"),
+        )),
+    }
+}
+
+const fn has_failed(result: &OpResult) -> bool {
+    matches!(result, OpResult::Failed { .. })
 }
 
 fn get(key: Key) -> Operation {

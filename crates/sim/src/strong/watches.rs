@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_strong::client::{Request, Response, WatchCursor, WatchPage, WatchRequest};
-use ringwood_strong::model::{Change, Error, Event, KeyRange, ReadMode, Record, Revision, ShardId};
+use ringwood_strong::model::{
+    Change, Error, Event, KeyRange, ReadMode, Record, Revision, ShardId, Sharding,
+};
 
 use super::Broken;
 use super::invariant::WATCHES;
@@ -29,6 +31,9 @@ pub(super) async fn run(session: Session) -> Result<(), Broken> {
     let mut mirror = Mirror::read(&session).await?;
     loop {
         let is_final = session.phase() == Phase::Verifying;
+        // A page that only passes from a parent to its children may be empty.
+        let has_arrived =
+            mirror.cursor.revisions().len() == session.layout().sharding.shards().count();
         let request = WatchRequest {
             range: KeyRange::ALL,
             cursor: Some(mirror.cursor.clone()),
@@ -40,7 +45,9 @@ pub(super) async fn run(session: Session) -> Result<(), Broken> {
             wait: Duration::from_millis(*random.pick(&[0, 100, 400])),
         };
         match session.send(Request::Watch(request)).await {
-            Ok(Response::Events(page)) if is_final && page.events.is_empty() => break,
+            Ok(Response::Events(page)) if is_final && has_arrived && page.events.is_empty() => {
+                break;
+            }
             Ok(Response::Events(page)) => mirror.follow(&session, page)?,
             Ok(response) => return Err(mismatched(&response)),
             Err(Error::HistoryCompacted { .. }) => {
@@ -88,7 +95,8 @@ impl Mirror {
 
     /// Applies a page. Its events must lie between the old and the new cursor, in order.
     fn follow(&mut self, session: &Session, page: WatchPage) -> Result<(), Broken> {
-        let (old, new) = (positions(&self.cursor), positions(&page.cursor));
+        let sharding = session.layout().sharding;
+        let [old, new] = [&self.cursor, &page.cursor].map(|one| positions(one, &sharding));
         if old.iter().any(|(shard, old)| new.get(shard) < Some(old)) {
             return Err((
                 WATCHES,
@@ -97,7 +105,7 @@ impl Mirror {
         }
         let mut reached = old.clone();
         for event in page.events {
-            let shard = session.layout().sharding.of_key(&event.key);
+            let shard = sharding.of_key(&event.key);
             let previous = reached.insert(shard, event.revision);
             let is_between = old[&shard] < event.revision && event.revision <= new[&shard];
             if !is_between || Some(event.revision) < previous {
@@ -133,6 +141,9 @@ impl Mirror {
     }
 }
 
-fn positions(cursor: &WatchCursor) -> BTreeMap<ShardId, Revision> {
-    cursor.revisions().iter().copied().collect()
+/// Returns the position of each serving shard. It may still be in the history of an ancestor, whose
+/// revisions are lower.
+fn positions(cursor: &WatchCursor, sharding: &Sharding) -> BTreeMap<ShardId, Revision> {
+    let inherit = |&(shard, revision)| sharding.heirs(shard).map(move |heir| (heir, revision));
+    cursor.revisions().iter().flat_map(inherit).collect()
 }

@@ -672,6 +672,10 @@ fn schedule_input(sim: &mut Sim, member: usize, input: Input) {
 }
 
 pub(super) fn apply_view(sim: &mut Sim, at: usize, life: u64) {
+    let until = sim.nodes[at].keeps_view_until;
+    if until > sim.now {
+        return sim.queue.push(until, Event::ApplyView { member: at, life });
+    }
     if sim.nodes[at].life == life
         && let Some(up) = &mut sim.nodes[at].up
     {

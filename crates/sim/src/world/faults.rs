@@ -208,7 +208,7 @@ pub(super) fn copy_or_restore_disk(sim: &mut Sim, control: &mut ControlPlane, me
     }
 }
 
-fn fill_disk(sim: &mut Sim, member: usize, lasts: Moment) {
+pub(super) fn fill_disk(sim: &mut Sim, member: usize, lasts: Moment) {
     if sim.nodes[member].is_up() {
         sim.report.filled += 1;
         sim.log(|| format!("n{member} has a full disk, for {lasts} µs"));

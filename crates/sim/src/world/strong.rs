@@ -8,6 +8,7 @@
 //! - `faults` strikes the leaders of shards, and forces new generations.
 //! - `partial` makes disks slow, cuts single links and sets clocks wrong.
 //! - `homes` moves the home of the namespace between regions.
+//! - `splits` splits shards, and strikes them when they are sealed.
 //! - `replicas` inspects the copies of the shards, and `rows` their stored rows.
 
 mod clients;
@@ -17,12 +18,14 @@ mod homes;
 mod partial;
 mod replicas;
 mod rows;
+mod splits;
 
 use std::time::Duration;
 
-use ringwood_node::{Mode, Policy};
+use ringwood_node::{Mode, Partitioning, Policy};
 use ringwood_strong::client::Outcome;
 use ringwood_strong::driver::{ClientId, JobResult};
+use ringwood_types::Routing;
 
 use super::control::CHANGES_WITHIN;
 use super::health::{health_problem, pending_change};
@@ -55,6 +58,7 @@ const PATIENCE: Moment = 20 * SECOND;
 pub(crate) struct Strong {
     clients: Clients,
     observations: Observations,
+    seals: splits::Seals,
 }
 
 /// A scheduled event of the strong namespace.
@@ -78,6 +82,8 @@ enum Step {
     StrikeLeader,
     /// The operator asks for another home.
     SwitchHome,
+    /// The operator splits or moves a shard.
+    Split,
     /// The founder's disk is rolled back to the time when it was the only voter.
     RollBackFounder,
     /// All copies are inspected, and the operator continues the groups that have lost their majority.
@@ -87,10 +93,11 @@ enum Step {
 impl Workload for Strong {
     type Event = StrongEvent;
 
-    /// Starts the leader faults and the switchovers. The clients start with their namespace.
+    /// Starts the leader faults, switchovers and splits. The clients start with their namespace.
     fn start(&mut self, sim: &mut Sim) {
         schedule_leader_fault(sim);
         schedule_switchover(sim);
+        splits::schedule_action(sim);
     }
 
     fn on_event(
@@ -106,9 +113,11 @@ impl Workload for Strong {
             Step::GiveUp { id } => self.abandon_request(sim, id),
             Step::StrikeLeader => strike_leader(sim),
             Step::SwitchHome => switch_home(sim, control),
+            Step::Split => splits::on_action_due(sim, control),
             Step::RollBackFounder => roll_back_founder(sim, control),
             Step::Inspect => {
                 self.inspect(sim);
+                splits::count_splits(sim);
                 accept_loss(sim, control);
                 schedule_strong(sim, SECOND / 2, Step::Inspect);
             }
@@ -142,8 +151,10 @@ impl World {
         self.strong.slow_down_clients();
         self.run_for(CHANGES_WITHIN)?;
         self.until_healed()?;
+        self.until(|world| splits::unfinished_split(&world.sim))?;
         self.run_for(WELL_AFTER)?;
         self.strong.expect_success(true);
+        self.split_without_faults()?;
         self.run_for(WELL_FOR)?;
 
         self.strong.enter(&self.sim, Phase::Stopping);
@@ -182,12 +193,18 @@ impl World {
     /// Creates the namespace through the first node, and starts its clients.
     pub(super) fn create_strong_namespace(&mut self) -> Result<(), Broken> {
         let strong = strong_mix(&self.sim);
-        let policy = Policy {
+        let mut policy = Policy {
             mode: Mode::Strong,
             shards: Some(strong.shards),
             history_seconds: Some(strong.history_seconds),
             ..Policy::default()
         };
+        if let Some(splits) = strong.splits {
+            (policy.auto_split, policy.routing) = (true, Routing::Before(b'/'));
+            if splits.is_ranged {
+                policy.partitioning = Partitioning::Range;
+            }
+        }
         let founder = |world: &Self| world.sim.nodes[0].serving().cloned();
         let layout = |world: &Self| {
             let node = founder(world)?;

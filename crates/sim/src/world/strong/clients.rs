@@ -10,10 +10,11 @@ use std::time::Duration;
 use ringwood_env::Random;
 use ringwood_strong::client::{Layout, Outcome, Request};
 use ringwood_strong::driver::{ClientId, Input};
-use ringwood_strong::model::Error;
+use ringwood_strong::model::{Error, Operation};
 
 use super::homes::is_safe_at_home;
 use super::{NAMESPACE, Step, Strong, StrongEvent, schedule_strong, strong_mix};
+use crate::interpreter::route_programs;
 use crate::queue::{MILLI, Moment, SECOND};
 use crate::strong::invariant::{LIVENESS, TRUE_OUTCOMES};
 use crate::strong::{Broken, Command, Counts, Phase, Workload, requested_wait};
@@ -97,6 +98,9 @@ impl Strong {
             .workload
             .as_mut()
             .expect("the clients have started");
+        if let Some(topology) = strong_mix(sim).splits.and_then(|_| sim.nodes.topology()) {
+            workload.follow_splits(topology.groups());
+        }
         match workload.resume(client, time, outcome) {
             Ok(Some(Command::Send(request))) => self.send_request(sim, client, request),
             Ok(Some(Command::Sleep(duration))) => {
@@ -119,7 +123,7 @@ impl Strong {
             must_succeed,
             ..
         } = &self.clients.requests[&id];
-        let (client, request) = (*client, Request::clone(request));
+        let (client, mut request) = (*client, Request::clone(request));
         let timeout = if *must_succeed {
             TIMEOUTS[3]
         } else {
@@ -138,6 +142,7 @@ impl Strong {
         let is_outgrown = sim.nodes[member].is_outgrown;
         let prepared = sim.node(member).filter(|_| !is_outgrown).and_then(|node| {
             let namespace = node.namespace(NAMESPACE).ok()?;
+            route_programs(&mut request, &node.strong_layout(&namespace).sharding);
             node.prepare_strong(id, &namespace, request, None, deadline)
                 .ok()
         });
@@ -160,7 +165,7 @@ impl Strong {
     pub(crate) fn respond(&mut self, sim: &mut Sim, id: ClientId, outcome: Outcome) {
         let in_flight = self.clients.requests.get(&id);
         if let Some((in_flight, error)) = in_flight.zip(outcome.as_ref().err())
-            && let Some(invariant) = violated_by(sim, error, in_flight.must_succeed)
+            && let Some(invariant) = violated_by(sim, error, in_flight)
         {
             let what = format!("#{id} {:?} fails with {error:?}", in_flight.request);
             sim.violate(invariant, what);
@@ -269,9 +274,13 @@ impl Strong {
 }
 
 /// Returns the invariant that this error violates, if the faults of the run cannot explain it.
-fn violated_by(sim: &Sim, error: &Error, must_succeed: bool) -> Option<u8> {
+fn violated_by(sim: &Sim, error: &Error, in_flight: &InFlight) -> Option<u8> {
     let has_disk_faults = sim.nodes.iter().any(|member| member.may_fail);
+    let is_program = |one: &Operation| matches!(one, Operation::Run { .. });
+    let names_shard =
+        matches!(&*in_flight.request, Request::Transact(one) if one.then.iter().any(is_program));
     match error {
+        Error::Moved if names_shard && strong_mix(sim).splits.is_some() => None,
         Error::LeaseNotFound { .. } | Error::HistoryCompacted { .. } | Error::PinLost => None,
         Error::DiskFull | Error::Storage { .. } if !has_disk_faults => Some(TRUE_OUTCOMES),
         Error::DiskFull
@@ -280,7 +289,7 @@ fn violated_by(sim: &Sim, error: &Error, must_succeed: bool) -> Option<u8> {
         | Error::Contended
         | Error::Overloaded
         | Error::TimedOut
-        | Error::OutcomeUnknown => must_succeed.then_some(LIVENESS),
+        | Error::OutcomeUnknown => in_flight.must_succeed.then_some(LIVENESS),
         _ => Some(TRUE_OUTCOMES),
     }
 }

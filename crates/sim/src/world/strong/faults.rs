@@ -82,10 +82,13 @@ pub(super) fn strike_leader(sim: &mut Sim) {
         .copies()
         .filter(|copy| copy.status.role == Some(Role::Leader));
     let leaders: Vec<usize> = leaders.map(|copy| copy.member).collect();
-    if leaders.is_empty() {
-        return;
+    if !leaders.is_empty() {
+        strike(sim, *sim.random.pick(&leaders));
     }
-    let member = *sim.random.pick(&leaders);
+}
+
+/// Injects a [`LeaderFault`] into a node.
+pub(super) fn strike(sim: &mut Sim, member: usize) {
     let drawn = *sim.random.pick(&LeaderFault::ALL);
     let fault = strong_mix(sim).leader_fault.unwrap_or(drawn);
     // Events that a pause or a stall has postponed cannot be brought forward.
@@ -131,7 +134,7 @@ pub(super) fn roll_back_founder(sim: &mut Sim, control: &mut ControlPlane) {
     copy_or_restore_disk(sim, control, 0);
 }
 
-fn isolate(sim: &mut Sim, member: usize, lasts: Moment) {
+pub(super) fn isolate(sim: &mut Sim, member: usize, lasts: Moment) {
     let others = (0..sim.nodes.len()).filter(|&other| other != member);
     let cut = others.flat_map(|other| [(member, other), (other, member)]);
     let cut = cut.collect();

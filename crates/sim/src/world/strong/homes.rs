@@ -147,5 +147,6 @@ fn has_home(sim: &Sim, name: &str) -> bool {
 }
 
 fn shard_groups(sim: &Sim) -> impl Iterator<Item = &Group> {
-    (sim.nodes.topology().into_iter()).flat_map(|topology| topology.groups().iter())
+    let groups = sim.nodes.topology().into_iter().map(|one| one.groups());
+    groups.flat_map(|all| all.iter().filter(|one| !all.has_moved(one.id)))
 }

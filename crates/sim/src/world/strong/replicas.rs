@@ -34,7 +34,7 @@ pub(super) struct Observations {
 /// One node's copy of a shard.
 pub(super) struct Replica<'a> {
     pub(super) member: usize,
-    id: GroupId,
+    pub(super) id: GroupId,
     group: &'a Group,
     pub(super) status: Status,
 }
@@ -84,7 +84,7 @@ impl Nodes {
         Some(self.describe_group(self.topology()?.groups().get(copy.id)?, "does not rest"))
     }
 
-    fn copies_on(&self, member: usize) -> impl Iterator<Item = Replica<'_>> {
+    pub(super) fn copies_on(&self, member: usize) -> impl Iterator<Item = Replica<'_>> {
         let hosts = self[member].in_cluster().and_then(|up| up.strong.as_ref());
         let groups = hosts.into_iter().flat_map(|host| host.groups());
         let copies = groups.map(move |group| Replica {
@@ -126,9 +126,13 @@ impl Nodes {
         } = status;
         let (voters, learners) = (self.names(&status.voters), self.names(&status.learners));
         let rests = if status.is_resting { ", resting" } else { "" };
+        let split = match (status.split.seal, status.split.stage()) {
+            (Some(seal), _) => format!(", sealed at {}", seal.revision),
+            (None, stage) => stage.map(|one| format!(", {one:?}")).unwrap_or_default(),
+        };
         format!(
             "{state:?} {role:?} in term {generation}/{term}, log {floor}..{last}, applied {applied}, \
-             {prepared} prepared, voters {voters}, learners {learners}{rests}"
+             {prepared} prepared, voters {voters}, learners {learners}{split}{rests}"
         )
     }
 

@@ -1,0 +1,65 @@
+//! The configuration of a run in which the shards of the strong namespace split.
+
+use std::time::Duration;
+
+use super::{Mix, StrongMix};
+use crate::queue::{MILLI, Moment};
+
+/// The splits of a run, and the faults that target them.
+#[derive(Clone, Copy, Debug)]
+pub struct SplitMix {
+    /// Whether the namespace is partitioned by range, and not by hash.
+    pub is_ranged: bool,
+    /// Mean time between two actions of the operator.
+    pub act_every: Moment,
+    /// The least time for which a retired parent remains.
+    pub retire_after: Duration,
+    /// Probability that a node's disk becomes full when a split begins.
+    pub full_disk: f64,
+    /// Each of these faults strikes a third of the seals, so several may strike the same one.
+    pub seal_faults: &'static [SealFault],
+}
+
+/// A fault that strikes as soon as a parent is sealed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SealFault {
+    /// An abort competes with the finish.
+    Abort,
+    /// Some nodes keep their present view for a while.
+    LateViews,
+    /// The parent's leader or another node has a [`LeaderFault`](super::LeaderFault).
+    Strike,
+    /// A child continues from a copy that lags. This loses data unless it precedes the finish, so the
+    /// run must have no other faults.
+    ForceChild,
+}
+
+impl Mix {
+    /// Returns this configuration with splits. Call [`with_strong`](Self::with_strong) first.
+    #[must_use]
+    pub fn with_splits(self) -> Self {
+        use SealFault::{Abort, LateViews, Strike};
+        let random = self.random_stream("splits");
+        let faults: [&[_]; 3] = [&[], &[Abort, LateViews], &[Abort, LateViews, Strike]];
+        let splits = SplitMix {
+            is_ranged: self.seed % 2 == 1,
+            act_every: *random.pick(&[500, 1000, 2000]) * MILLI,
+            retire_after: Duration::from_secs(*random.pick(&[0, 2, 600])),
+            full_disk: *random.pick(&[0.0, 0.0, 0.3]),
+            seal_faults: faults[random.index(faults.len())],
+        };
+        let strong = self.strong.map(|strong| strong.with_splits(splits));
+        Self { strong, ..self }
+    }
+}
+
+impl StrongMix {
+    /// Adds `splits`. A range namespace starts with one shard, and has no leases.
+    pub(crate) const fn with_splits(mut self, splits: SplitMix) -> Self {
+        self.splits = Some(splits);
+        if splits.is_ranged {
+            (self.shards, self.lockers) = (1, 0);
+        }
+        self
+    }
+}

@@ -1,0 +1,218 @@
+//! The operator who splits and moves shards, and the faults that target a split.
+//!
+//! The operator decides from the view of a random node, which may be outdated. A parent stays sealed
+//! for milliseconds, so faults at random times would seldom hit that period.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ringwood_env::Random;
+use ringwood_protocol::raft::Role;
+use ringwood_protocol::topology::{AbortReason, Command, GroupId, ShardState, ShardTable};
+use ringwood_strong::boundary;
+use ringwood_strong::model::ShardId;
+
+use super::faults::{isolate, strike};
+use super::{NAMESPACE, Step, schedule_strong, strong_mix};
+use crate::member::Member;
+use crate::mix::{SealFault, SplitMix};
+use crate::queue::{MILLI, SECOND};
+use crate::strong::Broken;
+use crate::world::World;
+use crate::world::control::ControlPlane;
+use crate::world::faults::fill_disk;
+use crate::world::state::Sim;
+
+/// The number of serving shards at which the operator stops splitting.
+const SHARDS_MAX: u32 = 10;
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The splits whose seal has been seen, by their lower child.
+#[derive(Default)]
+pub(super) struct Seals(BTreeSet<GroupId>);
+
+impl World {
+    /// Begins a split in the healed cluster, which must serve every request meanwhile.
+    pub(super) fn split_without_faults(&mut self) -> Result<(), Broken> {
+        if strong_mix(&self.sim).splits.is_some() {
+            act(&mut self.sim, &mut self.control);
+            self.run_for(SECOND)?;
+            self.until(|world| unfinished_split(&world.sim))?;
+        }
+        Ok(())
+    }
+}
+
+impl Seals {
+    /// Injects faults if a copy on `member` is the first to show a seal.
+    pub(super) fn after_turn(&mut self, sim: &mut Sim, control: &mut ControlPlane, member: usize) {
+        let Some(mix) = faulty_mix(sim) else { return };
+        let sealed = sim.nodes.copies_on(member).find_map(|copy| {
+            let shard = copy.status.split.seal?.children.0.get();
+            Some(GroupId { shard, ..copy.id }).filter(|&child| self.0.insert(child))
+        });
+        let Some(child) = sealed else { return };
+        for &fault in mix.seal_faults {
+            if sim.random.below(3) == 0 {
+                sim.log(|| format!("the seal for {child} on n{member} suffers {fault:?}"));
+                inject(sim, control, fault, member, child);
+            }
+        }
+    }
+}
+
+pub(super) fn schedule_action(sim: &mut Sim) {
+    if let Some(mix) = strong_mix(sim).splits {
+        schedule_strong(sim, sim.random.below(2 * mix.act_every), Step::Split);
+    }
+}
+
+pub(super) fn on_action_due(sim: &mut Sim, control: &mut ControlPlane) {
+    if !sim.healing {
+        schedule_action(sim);
+        act(sim, control);
+    }
+}
+
+/// Describes a split that has neither finished nor been aborted.
+pub(super) fn unfinished_split(sim: &Sim) -> Option<String> {
+    let is_splitting = |state| matches!(state, ShardState::Splitting { .. });
+    let parent = table(sim)?.iter().find(|one| is_splitting(one.state))?;
+    Some(format!("a split does not end: {parent:?}"))
+}
+
+/// Updates the counts of splits in the report.
+pub(super) fn count_splits(sim: &mut Sim) {
+    let Some(table) = table(sim) else { return };
+    let finished = table
+        .iter()
+        .filter_map(|one| one.state.successors())
+        .count();
+    let aborted = (0..table.next_id())
+        .filter(|&id| table.is_aborted(id))
+        .count()
+        / 2;
+    let lacked_space = table
+        .iter()
+        .any(|one| one.aborted == Some(AbortReason::DiskFull));
+    (sim.report.splits, sim.report.splits_aborted) = (finished as u64, aborted as u64);
+    sim.report.split_lacked_space |= lacked_space;
+}
+
+fn act(sim: &mut Sim, control: &mut ControlPlane) {
+    let serving = (0..sim.nodes.len()).filter(|&at| sim.nodes[at].serving().is_some());
+    let mut serving = Vec::from_iter(serving);
+    sim.random.shuffle(&mut serving);
+    let drawn = serving
+        .iter()
+        .find_map(|&at| Some((at, draw_command(sim, &sim.nodes[at])?)));
+    let Some((at, command)) = drawn else { return };
+    sim.log(|| format!("the operator proposes {command:?} at n{at}"));
+    control.propose_at(sim, at, command, PROPOSAL_TIMEOUT);
+    if faulty_mix(sim).is_some_and(|mix| sim.random.chance(mix.full_disk)) {
+        fill_disk(
+            sim,
+            *sim.random.pick(&serving),
+            sim.random.below(3 * SECOND),
+        );
+    }
+}
+
+/// Returns a command that splits a random shard, or sometimes one that moves it.
+fn draw_command(sim: &Sim, member: &Member) -> Option<Command> {
+    let node = member.serving()?;
+    let namespace = node.namespace(NAMESPACE).ok()?;
+    let sharding = node.strong_layout(&namespace).sharding;
+    let shard: ShardId = *sim.random.pick(&Vec::from_iter(sharding.shards()));
+    let group = GroupId {
+        namespace: namespace.id(),
+        shard: shard.get(),
+    };
+    if !sim.healing && sim.random.chance(0.1) {
+        let home = *sim
+            .random
+            .pick(&Vec::from_iter(node.view()?.ring().partitions().iter()));
+        let leader = Some(node.identity().node);
+        return Some(Command::PlaceGroup {
+            group,
+            home,
+            leader,
+        });
+    }
+    let mut boundary = None;
+    if sharding.is_ranged() {
+        let found = boundary::of_group(node.engine(), group, sharding.routing());
+        boundary = Some(sharding.boundary_at(shard, &member.unless_faulty(found)??.median)?);
+    }
+    let homes = Vec::new();
+    (sharding.count() < SHARDS_MAX).then_some(Command::BeginSplit {
+        group,
+        boundary,
+        homes,
+    })
+}
+
+fn inject(
+    sim: &mut Sim,
+    control: &mut ControlPlane,
+    fault: SealFault,
+    sealer: usize,
+    child: GroupId,
+) {
+    match fault {
+        SealFault::Abort => {
+            let reason = AbortReason::Stalled;
+            control.propose(sim, Command::AbortSplit { child, reason });
+        }
+        SealFault::LateViews => {
+            for at in 0..sim.nodes.len() {
+                if sim.random.chance(0.4) {
+                    sim.nodes[at].keeps_view_until = sim.now + sim.random.below(2 * SECOND);
+                }
+            }
+        }
+        SealFault::Strike => {
+            let victims = [sealer, sim.random.index(sim.nodes.len())];
+            strike(sim, *sim.random.pick(&victims));
+        }
+        SealFault::ForceChild => {
+            force_child(sim, control, child);
+        }
+    }
+}
+
+/// Cuts off a copy of `child`, and makes it the survivor while the other copies complete the import.
+fn force_child(sim: &mut Sim, control: &mut ControlPlane, child: GroupId) -> Option<()> {
+    let leads = |one: &Member| {
+        one.in_cluster()
+            .is_some_and(|up| up.cluster.status().role == Role::Leader)
+    };
+    let proposer = sim.nodes.iter().position(leads)?;
+    let copy = sim.nodes.copies().find(|copy| {
+        copy.id == child && copy.member != proposer && copy.status.role != Some(Role::Leader)
+    })?;
+    let (lagging, generation) = (copy.member, copy.status.generation);
+    let survivor = sim.nodes[lagging].in_cluster()?.cluster.id();
+    isolate(sim, lagging, 300 * MILLI);
+    for at in 0..sim.nodes.len() {
+        sim.nodes[at].keeps_view_until = sim.now + 300 * MILLI;
+    }
+    let command = Command::ForceGroup {
+        group: child,
+        generation,
+        survivor,
+    };
+    control.propose_at(sim, proposer, command, PROPOSAL_TIMEOUT);
+    Some(())
+}
+
+/// Returns the configuration of the splits while faults may strike them.
+fn faulty_mix(sim: &Sim) -> Option<SplitMix> {
+    let is_spared = sim.healing || sim.mix.regions.is_some_and(|one| one.only_wan_faults);
+    strong_mix(sim).splits.filter(|_| !is_spared)
+}
+
+fn table(sim: &Sim) -> Option<&ShardTable> {
+    let groups = sim.nodes.topology()?.groups();
+    Some(groups.table(groups.iter().next()?.id.namespace)?)
+}
