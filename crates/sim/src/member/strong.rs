@@ -6,6 +6,7 @@
 use std::num::NonZeroUsize;
 
 use ringwood_env::SeededRandom;
+use ringwood_node::cluster::growth::LaneLoad;
 use ringwood_node::{Node, ShardsReport, Strong};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::GroupId;
@@ -124,6 +125,10 @@ impl StrongHost {
 
     pub(crate) fn groups(&self) -> impl Iterator<Item = &Group> {
         (self.lanes.iter()).flat_map(|lane| lane.strong.driver().groups())
+    }
+
+    pub(crate) fn loads(&self) -> Vec<LaneLoad> {
+        self.lanes.iter().map(|lane| lane.strong.load()).collect()
     }
 
     pub(crate) fn report(&self) -> Option<ShardsReport> {

@@ -22,10 +22,9 @@ mod splits;
 
 use std::time::Duration;
 
-use ringwood_node::{Mode, Partitioning, Policy};
+use ringwood_node::{Mode, Policy};
 use ringwood_strong::client::Outcome;
 use ringwood_strong::driver::{ClientId, JobResult};
-use ringwood_types::Routing;
 
 use super::control::CHANGES_WITHIN;
 use super::health::{health_problem, pending_change};
@@ -58,7 +57,7 @@ const PATIENCE: Moment = 20 * SECOND;
 pub(crate) struct Strong {
     clients: Clients,
     observations: Observations,
-    seals: splits::Seals,
+    splits: splits::Splits,
 }
 
 /// A scheduled event of the strong namespace.
@@ -118,6 +117,7 @@ impl Workload for Strong {
             Step::Inspect => {
                 self.inspect(sim);
                 splits::count_splits(sim);
+                self.splits.plan(sim, control);
                 accept_loss(sim, control);
                 schedule_strong(sim, SECOND / 2, Step::Inspect);
             }
@@ -200,10 +200,7 @@ impl World {
             ..Policy::default()
         };
         if let Some(splits) = strong.splits {
-            (policy.auto_split, policy.routing) = (true, Routing::Before(b'/'));
-            if splits.is_ranged {
-                policy.partitioning = Partitioning::Range;
-            }
+            splits::allow(&mut policy, splits);
         }
         let founder = |world: &Self| world.sim.nodes[0].serving().cloned();
         let layout = |world: &Self| {

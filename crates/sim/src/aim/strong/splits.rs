@@ -13,6 +13,7 @@ use crate::queue::{MILLI, SECOND};
 /// Frequent splits by hash without faults.
 const SPLITS: SplitMix = SplitMix {
     is_ranged: false,
+    has_planner: false,
     act_every: 250 * MILLI,
     retire_after: Duration::ZERO,
     full_disk: 0.0,

@@ -10,6 +10,8 @@ use crate::queue::{MILLI, Moment};
 pub struct SplitMix {
     /// Whether the namespace is partitioned by range, and not by hash.
     pub is_ranged: bool,
+    /// Whether the metadata leader also splits by size, and balances the nodes.
+    pub has_planner: bool,
     /// Mean time between two actions of the operator.
     pub act_every: Moment,
     /// The least time for which a retired parent remains.
@@ -43,6 +45,7 @@ impl Mix {
         let faults: [&[_]; 3] = [&[], &[Abort, LateViews], &[Abort, LateViews, Strike]];
         let splits = SplitMix {
             is_ranged: self.seed % 2 == 1,
+            has_planner: random.chance(0.5),
             act_every: *random.pick(&[500, 1000, 2000]) * MILLI,
             retire_after: Duration::from_secs(*random.pick(&[0, 2, 600])),
             full_disk: *random.pick(&[0.0, 0.0, 0.3]),

@@ -74,7 +74,7 @@ impl World {
             }
         }
         self.strong.after_turn(&self.sim, member);
-        (self.strong.seals).after_turn(&mut self.sim, &mut self.control, member);
+        (self.strong.splits).after_turn(&mut self.sim, &mut self.control, member);
         schedule_timer(&mut self.sim, member);
     }
 

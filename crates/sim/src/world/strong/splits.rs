@@ -3,14 +3,16 @@
 //! The operator decides from the view of a random node, which may be outdated. A parent stays sealed
 //! for milliseconds, so faults at random times would seldom hit that period.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringwood_env::Random;
+use ringwood_node::cluster::growth::{PlannerSettings, ShardPlanner};
+use ringwood_node::{Partitioning, Policy};
 use ringwood_protocol::raft::Role;
 use ringwood_protocol::topology::{AbortReason, Command, GroupId, ShardState, ShardTable};
 use ringwood_strong::boundary;
 use ringwood_strong::model::ShardId;
+use ringwood_types::Routing;
 
 use super::faults::{isolate, strike};
 use super::{NAMESPACE, Step, schedule_strong, strong_mix};
@@ -27,9 +29,19 @@ use crate::world::state::Sim;
 const SHARDS_MAX: u32 = 10;
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The splits whose seal has been seen, by their lower child.
+const PLANNER: PlannerSettings = PlannerSettings {
+    hot_after: Duration::from_secs(300),
+    cooldown: Duration::from_secs(5),
+    retry_after: Duration::from_secs(1),
+};
+
 #[derive(Default)]
-pub(super) struct Seals(BTreeSet<GroupId>);
+pub(super) struct Splits {
+    /// The splits whose seal has been seen, by their lower child.
+    sealed: BTreeSet<GroupId>,
+    /// The planner of each node that has led the metadata group.
+    planners: BTreeMap<usize, ShardPlanner>,
+}
 
 impl World {
     /// Begins a split in the healed cluster, which must serve every request meanwhile.
@@ -43,13 +55,40 @@ impl World {
     }
 }
 
-impl Seals {
+impl Splits {
+    /// Runs the planner of the metadata leader, with the reports of the nodes that it can reach.
+    pub(super) fn plan(&mut self, sim: &mut Sim, control: &mut ControlPlane) -> Option<()> {
+        faulty_mix(sim).filter(|mix| mix.has_planner)?;
+        let leader = metadata_leader(sim)?;
+        let planner = self
+            .planners
+            .entry(leader)
+            .or_insert_with(|| ShardPlanner::new(PLANNER));
+        let report = |at: usize| {
+            let up = sim.nodes[at]
+                .in_cluster()
+                .filter(|_| sim.network.connects(leader, at))?;
+            Some((
+                up.cluster.id(),
+                up.node
+                    .load_report(planner.request(), up.strong.as_ref()?.loads()),
+            ))
+        };
+        let reports = (0..sim.nodes.len()).filter_map(report).collect();
+        let topology = sim.nodes[leader].in_cluster()?.cluster.topology()?;
+        for command in planner.plan(sim.time(), topology, &reports) {
+            sim.log(|| format!("the planner proposes {command:?} at n{leader}"));
+            control.propose_at(sim, leader, command, PROPOSAL_TIMEOUT);
+        }
+        Some(())
+    }
+
     /// Injects faults if a copy on `member` is the first to show a seal.
     pub(super) fn after_turn(&mut self, sim: &mut Sim, control: &mut ControlPlane, member: usize) {
         let Some(mix) = faulty_mix(sim) else { return };
         let sealed = sim.nodes.copies_on(member).find_map(|copy| {
             let shard = copy.status.split.seal?.children.0.get();
-            Some(GroupId { shard, ..copy.id }).filter(|&child| self.0.insert(child))
+            Some(GroupId { shard, ..copy.id }).filter(|&child| self.sealed.insert(child))
         });
         let Some(child) = sealed else { return };
         for &fault in mix.seal_faults {
@@ -58,6 +97,15 @@ impl Seals {
                 inject(sim, control, fault, member, child);
             }
         }
+    }
+}
+
+/// Lets the shards of a namespace split, also by size.
+pub(super) fn allow(policy: &mut Policy, mix: SplitMix) {
+    (policy.auto_split, policy.routing) = (true, Routing::Before(b'/'));
+    (policy.split_bytes, policy.shards_max) = (Some(1024), Some(SHARDS_MAX));
+    if mix.is_ranged {
+        policy.partitioning = Partitioning::Range;
     }
 }
 
@@ -183,11 +231,7 @@ fn inject(
 
 /// Cuts off a copy of `child`, and makes it the survivor while the other copies complete the import.
 fn force_child(sim: &mut Sim, control: &mut ControlPlane, child: GroupId) -> Option<()> {
-    let leads = |one: &Member| {
-        one.in_cluster()
-            .is_some_and(|up| up.cluster.status().role == Role::Leader)
-    };
-    let proposer = sim.nodes.iter().position(leads)?;
+    let proposer = metadata_leader(sim)?;
     let copy = sim.nodes.copies().find(|copy| {
         copy.id == child && copy.member != proposer && copy.status.role != Some(Role::Leader)
     })?;
@@ -204,6 +248,14 @@ fn force_child(sim: &mut Sim, control: &mut ControlPlane, child: GroupId) -> Opt
     };
     control.propose_at(sim, proposer, command, PROPOSAL_TIMEOUT);
     Some(())
+}
+
+fn metadata_leader(sim: &Sim) -> Option<usize> {
+    let leads = |one: &Member| {
+        one.in_cluster()
+            .is_some_and(|up| up.cluster.status().role == Role::Leader)
+    };
+    sim.nodes.iter().position(leads)
 }
 
 /// Returns the configuration of the splits while faults may strike them.
