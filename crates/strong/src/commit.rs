@@ -49,7 +49,7 @@ use participant::Participant;
 
 pub use host::{Evaluation, Host, Release};
 pub use lock_set::{LockMode, LockSet};
-pub use message::{AttemptId, Decision, Message, Vote};
+pub use message::{AttemptId, Decision, Message, Receipt, Vote};
 pub(crate) use plan::Plan;
 pub use plan::{home_shard, spans_shards};
 
@@ -196,6 +196,7 @@ impl<C> Committer<C> {
             Message::Resolved { attempt, from } => {
                 self.coordinator.on_resolved(now, attempt, from);
             }
+            Message::Import { .. } | Message::Imported { .. } => {}
         }
     }
 
@@ -229,6 +230,22 @@ impl<C> Committer<C> {
                 Waiter::Attempt(attempt) => self.resume(now, host, attempt),
             }
         }
+    }
+
+    /// Sets the mapping with which new transactions are planned.
+    pub(crate) fn set_sharding(&mut self, sharding: Sharding) {
+        self.coordinator.sharding = sharding;
+    }
+
+    /// Returns whether some participant may not know the outcome of a committed transaction.
+    pub(crate) fn has_decisions(&self) -> bool {
+        self.coordinator.has_decisions()
+    }
+
+    /// Ends all attempts that have logged nothing in this shard. Their callers can try again.
+    pub(crate) fn abort_undecided(&mut self, host: &mut impl Host<Caller = C>) {
+        self.coordinator.fail_all(host, &mut self.locks);
+        self.participant.refuse_queued(host, &mut self.locks);
     }
 
     /// Handles the timers that are due.

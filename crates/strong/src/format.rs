@@ -14,6 +14,7 @@
 mod command;
 mod effects;
 mod rows;
+mod split;
 mod staged;
 mod table;
 
@@ -24,5 +25,6 @@ pub(crate) use rows::{
     lease_member_key, lease_of_key, record_header,
 };
 pub use rows::{decode_record, is_valid_row};
+pub use split::{Origin, Seal, SplitRows, Stage};
 pub(crate) use staged::{Progress, piece_key};
 pub use table::{STATE_KEYSPACE, Slot, Table};

@@ -142,7 +142,7 @@ impl Group {
         if self.config.as_ref() != Some(&config) {
             (self.config, self.is_destroyed) = (Some(config), false);
             self.reconcile(now, out);
-            self.with_replica(now, out, Replica::wake);
+            self.with_replica(now, out, Replica::configure);
         }
     }
 

@@ -150,6 +150,54 @@ pub enum Plant {
     DeletionUnnoticed,
     /// Clearing a shard does not wait for the locks of prepared transactions.
     ClearIgnoresLocks,
+
+    // Splits
+    /// A parent keeps serving after it has sent its last import.
+    FinishWithoutSeal,
+    /// The last import omits the changes since the previous one.
+    FinishBeforeTail,
+    /// A sealed parent serves gets.
+    SealedParentReads,
+    /// A sealed parent confirms keep-alives.
+    SealedParentRenewsLease,
+    /// A child serves gets although its view does not show the finish.
+    ChildServesBeforeFinish,
+    /// A child's replica serves before it has applied all imports.
+    UnfilledReplicaReads,
+    /// A parent seals before the children's replicas in other regions have the copy.
+    UnfilledSurvivor,
+    /// A filling child expires keys and leases.
+    FillingChildExpires,
+    /// A parent serves again 100 ms after its seal.
+    UnsealOnTimeout,
+    /// A parent ignores its seal if the view does not know the split yet.
+    UnsealOnOldView,
+    /// A parent stays sealed after an abort.
+    NoUnseal,
+    /// A parent seals although a transaction is prepared.
+    SealIgnoresPrepared,
+    /// A sealed parent still decides the transactions that it coordinates.
+    DecideAfterSeal,
+    /// A retired parent is removed although it has decisions.
+    RetireWithDecisions,
+    /// A participant treats a home shard that its view does not know as removed.
+    UnknownShardMeansAbort,
+    /// Only the lower child gets the idempotency records.
+    RecordsFollowFirstKey,
+    /// A transaction with the range token of a split shard ignores its idempotency record.
+    TokenFailsBeforeReplay,
+    /// An import leaves before the parent has committed its rows.
+    ImportUncommitted,
+    /// An imported key gets a revision of the child.
+    ImportRestampsRevision,
+    /// A watch that reaches a child starts before the last imports.
+    ImportEmitsEvents,
+    /// The elements of a collection that appears behind the copier's position are not copied.
+    RenameLeavesElements,
+    /// The children do not inherit the fence.
+    FenceNotCopied,
+    /// A watch moves to the children before it has read the parent up to its seal.
+    WatchSkipsParentTail,
 }
 
 #[cfg(feature = "plant")]

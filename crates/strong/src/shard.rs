@@ -15,6 +15,7 @@
 //! | `serve`, `tasks`, `job` | Running requests, and waiting for locks and for the disk |
 //! | `meter`, `pacing`, `long` | The budgets of work on the lane, and the evaluations that exceed them |
 //! | `staging` | Writes that exceed one log entry |
+//! | `split` | The handover of the shard to two new ones |
 //! | `plain` | The short path for a get or a put of one key |
 //! | `queues` | The order of the clients that wait for a lock, an element or a claim |
 //! | `direct` | Reads on other threads |
@@ -51,6 +52,7 @@ mod plain;
 mod queues;
 mod request;
 mod serve;
+mod split;
 mod staging;
 mod state;
 mod tasks;
@@ -64,6 +66,7 @@ pub(crate) use direct::DirectReader;
 pub use interface::{Barrier, Context, Output, StateStore};
 pub use job::{Job, JobResult};
 pub use request::{RequestId, ShardRequest, ShardResponse};
+pub(crate) use split::{Report, Role, SplitSettings, Standing};
 pub(crate) use state::DecodedEntry;
 
 use std::sync::Arc;
@@ -73,7 +76,7 @@ use ringwood_lsm::{Batch, ReadTier};
 use ringwood_protocol::Time;
 
 use crate::commit::{Committer, Message};
-use crate::format::{DecisionRow, LeaseRow, PreparedRow, Slot, Table, lease_of_key};
+use crate::format::{DecisionRow, LeaseRow, PreparedRow, Slot, SplitRows, Table, lease_of_key};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Now, Revision, ShardId, Sharding, Usage};
 use crate::program::{Halt, Interpreter};
@@ -91,6 +94,7 @@ use view::{Extent, View, malformed};
 pub struct Shard {
     id: ShardId,
     sharding: Sharding,
+    standing: Standing,
     state: State,
     tasks: Tasks,
     tenure: Tenure,
@@ -113,6 +117,7 @@ impl Shard {
     ) -> Result<Self, Error> {
         Ok(Self {
             id,
+            standing: Standing::new(id, &sharding, applied.generation()),
             sharding,
             state: State::open(store, slot, applied).map_err(Halt::into_error)?,
             tasks: Tasks::default(),
@@ -275,11 +280,7 @@ impl Shard {
 
     /// Handles the message of an [`Output::Send`] of another shard. Only a leader acts on it.
     pub fn deliver(&mut self, context: Context, message: Message, out: &mut Vec<Output>) {
-        self.serve(context, out, |server| {
-            if let Some(committer) = &mut server.committer {
-                committer.receive(context.now, &mut server.turn, message);
-            }
-        });
+        self.serve(context, out, |server| server.deliver(message));
     }
 
     /// Continues the work that waited for a job. It ignores the job of a shard that was replaced.
@@ -294,10 +295,18 @@ impl Shard {
             let Tenure { timers, pins, .. } = &self.tenure;
             [
                 committer.next_deadline(),
-                timers.next_deadline(),
+                self.tenure.split.review_at,
+                timers
+                    .next_deadline()
+                    .filter(|_| !self.tenure.split.stops_timers()),
                 pins.next_deadline(),
                 self.tenure.queues.next_deadline(),
-                match &self.tenure.staging {
+                match self
+                    .tenure
+                    .staging
+                    .as_ref()
+                    .filter(|_| !self.tenure.split.is_closed)
+                {
                     None => self.tenure.pacing.next_deadline(),
                     Some(staging) => (staging.next_deadline(self.applied()).into_iter())
                         .chain(self.tenure.pacing.next_deadline())
@@ -356,11 +365,94 @@ impl Shard {
         }
     }
 
+    /// Adopts the shards of a new view. A leader must then [review](Self::review_split) its split.
+    pub(crate) fn configure(&mut self, sharding: &Sharding) {
+        self.standing = Standing::new(self.id, sharding, self.applied().generation());
+        self.sharding = sharding.clone();
+        if let Some(committer) = &mut self.committer {
+            committer.set_sharding(sharding.clone());
+        }
+    }
+
+    pub(crate) const fn standing(&self) -> &Standing {
+        &self.standing
+    }
+
+    /// Returns the rows of the split table at the applied revision.
+    pub(crate) const fn split_rows(&self) -> &SplitRows {
+        &self.state.split
+    }
+
+    /// Returns whether the shard serves its keys. Otherwise [`Standing::refusal`] applies to each request.
+    #[inline]
+    pub(crate) fn is_open(&self) -> bool {
+        match self.committer {
+            Some(_) => !self.tenure.split.is_closed,
+            None => self
+                .standing
+                .is_open(self.state.split.seal.as_ref(), self.applied()),
+        }
+    }
+
+    /// Returns whether the leader must review its split at the end of each turn.
+    #[inline]
+    pub(crate) const fn is_in_split(&self) -> bool {
+        self.tenure.split.review_at.is_some()
+    }
+
+    /// Returns whether new writes must wait until the children of a split have caught up.
+    #[inline]
+    pub(crate) fn delays_writes(&self, now: Time) -> bool {
+        self.tenure
+            .split
+            .handover
+            .as_ref()
+            .is_some_and(|one| one.delays_writes(now))
+    }
+
+    /// Returns whether the state must be written before the next entry is applied.
+    #[inline]
+    pub(crate) fn must_be_written(&self) -> bool {
+        self.state.has_unwritten_drops()
+    }
+
+    /// Lets the leader continue its part in a split. The group also calls this after [`lead`](Self::lead).
+    pub(crate) fn review_split(
+        &mut self,
+        context: Context,
+        settings: SplitSettings,
+        out: &mut Vec<Output>,
+    ) -> Option<Report> {
+        let mut report = None;
+        self.serve(context, out, |server| {
+            report = server.review_split(settings)
+        });
+        // INVARIANT split-6
+        report.filter(|&one| one != Report::Remove || !self.has_pins())
+    }
+
+    /// Handles a [`Message::Import`] on the leader. The group's other members have reached `replicated`.
+    pub(crate) fn import(
+        &mut self,
+        context: Context,
+        origin: &[u8],
+        effects: &[u8],
+        replicated: Revision,
+        out: &mut Vec<Output>,
+    ) {
+        if matches!(self.standing.role, Role::Filling) {
+            self.serve(context, out, |server| {
+                server.import(origin, effects, replicated)
+            });
+        }
+    }
+
     /// Rebuilds the memory of a leader from the applied state.
     fn restore(&mut self, now: Now) -> Result<Committer<RequestId>, Halt> {
         // The applied entry is of this leader's term, so no other leader starts at this revision.
         let mut committer = Committer::new(self.id, self.sharding.clone(), self.state.applied());
         self.tenure.began = self.state.applied();
+        self.tenure.split.rows = self.state.split.clone();
         self.state.deletions = Deletions::new(self.tenure.began, &self.sharding);
         let view = self.state.view(Through::Applied, ReadTier::Disk);
         for (key, row) in view.rows::<PreparedRow>(Table::Prepared)? {
@@ -402,6 +494,7 @@ impl Shard {
                 loaded: None,
             },
             tasks: &mut self.tasks,
+            standing: &self.standing,
             committer: self.committer.as_mut(),
         };
         call(&mut server);

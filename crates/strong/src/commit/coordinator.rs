@@ -32,7 +32,7 @@ const RUNS_LEN_MAX: usize = 4 * limits::TRANSACTION_LEN_MAX;
 #[derive(Debug)]
 pub(super) struct Coordinator<C> {
     shard: ShardId,
-    sharding: Sharding,
+    pub(super) sharding: Sharding,
     tenure: Revision,
     next_sequence: u64,
     /// The undecided transactions, by the id of their latest attempt.
@@ -218,6 +218,16 @@ impl<C> Coordinator<C> {
         if let Some(run) = self.abandon(host, locks, attempt) {
             run.answer(host, Err(error), Release::Now);
         }
+    }
+
+    pub(super) fn fail_all(&mut self, host: &mut impl Host<Caller = C>, locks: &mut LockTable) {
+        while let Some(&attempt) = self.runs.keys().next() {
+            self.fail(host, locks, attempt, Error::NotLeader);
+        }
+    }
+
+    pub(super) fn has_decisions(&self) -> bool {
+        self.decisions.next_deadline().is_some()
     }
 
     /// Aborts an attempt, and schedules the next one.

@@ -1,5 +1,6 @@
 //! The messages between shard leaders, and the records that the commit protocol stores.
 
+use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_wire::{encoded_fields, encoded_variants};
 
@@ -40,7 +41,8 @@ pub struct Decision {
 
 encoded_fields!(Decision { attempt, prepares });
 
-/// A one-way message between the coordinator of an attempt and a participant.
+/// A one-way message between the coordinator of an attempt and a participant, or between a shard that
+/// splits and one of its children.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)] // Each variant describes its fields.
 pub enum Message {
@@ -73,6 +75,14 @@ pub enum Message {
         from: ShardId,
         index: Revision,
     },
+    /// Asks a child to log the encoded `effects` together with its new, encoded
+    /// [`origin`](crate::format::Origin). It needs peer protocol 13.
+    Import { origin: Bytes, effects: Bytes },
+    /// The response of the child `from` to an import. It has no `receipt` if the child's disk is full.
+    Imported {
+        from: ShardId,
+        receipt: Option<Receipt>,
+    },
 }
 
 encoded_variants!(Message {
@@ -82,6 +92,50 @@ encoded_variants!(Message {
     4 => Abort { attempt, index },
     5 => Resolved { attempt, from },
     6 => Inquire { attempt, from, index },
+    7 => Import { origin, effects },
+    8 => Imported { from, receipt },
+});
+
+impl Message {
+    /// Returns the response of the shard `to` if a split has removed it. It was sealed without prepared
+    /// transactions, and was removed without decisions.
+    pub(crate) const fn response_of_removed(&self, to: ShardId) -> Option<Self> {
+        match *self {
+            Self::Commit { attempt, .. } => Some(Self::Resolved { attempt, from: to }),
+            Self::Inquire { attempt, index, .. } => Some(Self::Abort {
+                attempt,
+                index: Some(index),
+            }),
+            Self::Prepare { attempt, .. } => Some(Self::Vote {
+                attempt,
+                from: to,
+                vote: Vote::Refused {
+                    error: Error::NotLeader,
+                },
+            }),
+            _ => None,
+        }
+    }
+}
+
+/// A child's confirmation that it has committed an import.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// The pass of the import.
+    pub pass: Revision,
+    /// Its number within the pass.
+    pub number: u64,
+    /// A committed revision of the child that includes the import.
+    pub revision: Revision,
+    /// The revision that the child's responsive members and its replicas in other regions have.
+    pub replicated: Revision,
+}
+
+encoded_fields!(Receipt {
+    pass,
+    number,
+    revision,
+    replicated
 });
 
 /// A participant's answer to a prepare.

@@ -161,6 +161,12 @@ impl Participant {
         }
     }
 
+    pub(super) fn refuse_queued(&mut self, host: &mut impl Host, locks: &mut LockTable) {
+        for attempt in Vec::from_iter(self.attempts.keys().copied()) {
+            self.refuse(host, locks, attempt, Vote::Conflict);
+        }
+    }
+
     pub(super) fn on_commit(
         &mut self,
         host: &mut impl Host,

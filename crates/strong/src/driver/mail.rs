@@ -83,6 +83,7 @@ impl Mail {
             Self::Items { len, .. } => MAIL_OVERHEAD + len,
             Self::Call(call) => MAIL_OVERHEAD + call.request.size(),
             Self::Commit(_, message) => match &**message {
+                commit::Message::Import { effects, .. } => MAIL_OVERHEAD + effects.len(),
                 commit::Message::Prepare { part, .. } => MAIL_OVERHEAD + part.size(),
                 _ => MAIL_OVERHEAD,
             },

@@ -8,6 +8,7 @@ use ringwood_env::UnixMillis;
 use ringwood_wire::{Encoded, Reader, Writer};
 
 use super::effects::Effects;
+use super::split::SplitRows;
 use super::staged::Progress;
 use super::table::{Slot, Table};
 use crate::commit::{AttemptId, Decision, LockSet};
@@ -43,6 +44,7 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
         Table::Usage => key.is_empty() && Usage::decode(value).is_ok(),
         Table::Elements => CollectionId::of_row_key(key).is_some(),
         Table::Fence => key.is_empty() && UnixMillis::decode(value).is_ok(),
+        Table::Split => SplitRows::default().set(key, Some(value)).is_some(),
         Table::Staged if key.is_empty() => Progress::decode(value).is_ok(),
         Table::Staged => key.len() == size_of::<u64>() && Effects::decode(value).is_ok(),
     }

@@ -123,11 +123,13 @@ pub enum Table {
     Fence = 11,
     /// The pieces and the progress of a write that exceeds one log entry.
     Staged = 12,
+    /// The origin of a shard that a split has created, and the seal of one that is being split.
+    Split = 13,
 }
 
 impl Table {
     /// All tables, in the order of their keys.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Keys,
         Self::Deadlines,
         Self::Leases,
@@ -139,6 +141,7 @@ impl Table {
         Self::Elements,
         Self::Fence,
         Self::Staged,
+        Self::Split,
     ];
 
     /// The number of bytes that precede the row key in an engine key.
@@ -147,7 +150,7 @@ impl Table {
     /// Returns the table's position in [`ALL`](Self::ALL).
     pub(crate) const fn index(self) -> usize {
         match self {
-            Self::Fence | Self::Staged => self as usize - 2,
+            Self::Fence | Self::Staged | Self::Split => self as usize - 2,
             _ => self as usize - 1,
         }
     }

@@ -15,6 +15,7 @@ use super::direct::DirectReads;
 use super::job::Job;
 use super::message::GroupMessage;
 use crate::commit;
+use crate::format::SplitRows;
 use crate::log::Store;
 use crate::model::{Error, Revision, ShardId, Sharding, Usage, limits};
 use crate::program::{Interpreter, NoInterpreter, STEP_WORK};
@@ -92,6 +93,8 @@ pub struct Settings {
     /// The shortest time for which a logged entry is kept, so that a follower that falls behind
     /// briefly needs no snapshot. Default: 2 s.
     pub history_min: Duration,
+    /// The shortest time for which a shard stays after a split has retired it. Default: 10 minutes.
+    pub retire_after: Duration,
     /// The size of one shard's history above which entries are dropped early. Default: 256 MiB.
     pub history_len_max: u64,
     /// The number of snapshots that a node sends at once, and that it receives at once. Default: 4.
@@ -116,6 +119,7 @@ impl Default for Settings {
             backlog_len_max: 8 << 20,
             write_delay: Duration::from_millis(250),
             history_min: Duration::from_secs(2),
+            retire_after: limits::IDEMPOTENCY_WINDOW,
             history_len_max: 256 << 20,
             snapshots_max: 4,
             step_work: STEP_WORK,
@@ -247,6 +251,10 @@ pub struct Status {
     pub is_receiving_snapshot: bool,
     /// The number of elections that this copy has won since it was opened.
     pub elections_won: u64,
+    /// The number of reads and writes that this copy has served since it was opened.
+    pub requests: u64,
+    /// The origin and the seal of a running copy.
+    pub split: SplitRows,
     /// On the leader, the other members.
     pub followers: Vec<FollowerStatus>,
 }

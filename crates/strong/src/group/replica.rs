@@ -2,13 +2,15 @@
 //!
 //! `storage` holds the log and the shard, and decides what each batch contains. `serve` routes
 //! requests, `peers` handles the messages of other members, `leadership` has the duties of a leader,
-//! `bulk_link` chooses the link for its appends, and `inspect` describes the copy.
+//! `bulk_link` chooses the link for its appends, `split` connects a split to the view, and `inspect`
+//! describes the copy.
 
 mod bulk_link;
 mod inspect;
 mod leadership;
 mod peers;
 mod serve;
+mod split;
 mod storage;
 
 use std::collections::BTreeSet;
@@ -92,6 +94,7 @@ pub(super) struct Replica {
     outputs: Vec<shard::Output>,
 
     elections_won: u64,
+    requests: u64,
     snapshots_started: u64,
     /// The error that ends this opening of the copy.
     failure: Option<Error>,
@@ -151,6 +154,7 @@ impl Replica {
             offer: None,
             outputs: Vec::new(),
             elections_won: 0,
+            requests: 0,
             snapshots_started: 0,
             failure: None,
         })
@@ -200,6 +204,9 @@ impl Replica {
         self.lead(turn);
         if self.raft_deadline().is_some_and(|due| due <= now) {
             self.handle(Input::Wake, turn);
+        }
+        if self.storage.shard.is_in_split() {
+            self.review_split(turn);
         }
         self.serve_waiting(turn);
         self.barriers.expire(now, turn.out);

@@ -31,7 +31,9 @@ use crate::model::{
 use crate::program::{Halt, Interpreter, ROW_WORK};
 
 use undo::{Undo, UndoLog};
-use writes::{Footprint, KeyChange, Writes, usage_change};
+use writes::{Footprint, KeyChange, Writes};
+
+pub(super) use writes::usage_change;
 
 /// An upper bound on the size of the effect that changes the row of a lease, in bytes.
 const LEASE_EFFECT_LEN: usize = 48;

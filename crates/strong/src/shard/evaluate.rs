@@ -125,6 +125,8 @@ fn holds(draft: &mut Draft<'_>, condition: &Condition) -> Result<bool, Halt> {
                 _ => Ok(passes(record.as_ref(), check)),
             }
         }
+        // The token describes a shard that has split.
+        Condition::Range { shard, .. } if *shard != draft.environment.shard => Ok(false),
         Condition::Range { range, state, .. } => {
             let mut found = RangeState::default();
             for (_, footprint) in draft.list(range)? {

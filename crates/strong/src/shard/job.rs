@@ -18,6 +18,7 @@ use super::draft::{Draft, Environment};
 use super::evaluate;
 use super::long::{LongEvaluation, LongResult};
 use super::request::ShardResponse;
+use super::split::Step;
 use super::view::{Found, Frozen, View};
 use crate::format::{Slot, Table};
 use crate::model::{Error, Item, Page, PinnedRead, Record, Revision, RowPage, Scan, limits};
@@ -37,6 +38,7 @@ enum Read {
     Load(Box<dyn FnOnce(&Frozen) + Send>),
     Long(Box<LongEvaluation>),
     Scan(Scan),
+    Copy(Box<Step>),
     Pinned(Box<(PinnedRead, Environment)>),
 }
 
@@ -52,6 +54,7 @@ pub struct JobResult {
 #[derive(Debug)]
 pub(super) enum Done {
     Loaded,
+    Copied(Box<Step>),
     Long(Option<Box<LongResult>>),
     Page(Result<Page, Error>),
     /// The response to a read of the pinned snapshot with this revision.
@@ -100,6 +103,14 @@ impl Job {
         }
     }
 
+    pub(super) fn copy(ticket: u64, state: Frozen, step: Step) -> Self {
+        Self {
+            ticket,
+            state: Arc::new(state),
+            read: Read::Copy(Box::new(step)),
+        }
+    }
+
     /// Returns whether the job may take seconds even on a healthy disk.
     pub(crate) const fn is_long(&self) -> bool {
         matches!(self.read, Read::Long(_))
@@ -108,7 +119,7 @@ impl Job {
     /// Returns whether the job belongs to a request of the bulk class.
     pub(crate) const fn is_bulk(&self) -> bool {
         match &self.read {
-            Read::Load(_) => false,
+            Read::Load(_) | Read::Copy(_) => false,
             Read::Scan(scan) => scan.limit as usize > Class::SHORT_KEYS_MAX,
             Read::Long(_) | Read::Pinned(_) => true,
         }
@@ -127,6 +138,10 @@ impl Job {
             Read::Load(evaluate) => {
                 evaluate(&self.state);
                 Done::Loaded
+            }
+            Read::Copy(mut step) => {
+                step.run(&self.state);
+                Done::Copied(step)
             }
             Read::Long(evaluation) => Done::Long(evaluation.run(&self.state)),
             Read::Scan(scan) => Done::Page(read_page(&view, &scan).map_err(Halt::into_error)),

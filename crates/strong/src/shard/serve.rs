@@ -7,6 +7,7 @@
 
 mod offload;
 mod reads;
+mod split;
 mod staged;
 mod upkeep;
 mod waiters;
@@ -22,6 +23,7 @@ use super::interface::{Barrier, Output};
 use super::job::{Done, Job, JobResult};
 use super::meter::Meter;
 use super::request::{RequestId, ShardRequest, ShardResponse};
+use super::split::Standing;
 use super::state::Through;
 use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
 use super::turn::Turn;
@@ -40,6 +42,7 @@ const EXPIRY_ROUNDS_MAX: usize = 16;
 pub(super) struct Server<'a> {
     pub(super) turn: Turn<'a>,
     pub(super) tasks: &'a mut Tasks,
+    pub(super) standing: &'a Standing,
     /// `None` unless this replica leads.
     pub(super) committer: Option<&'a mut Committer<RequestId>>,
 }
@@ -113,6 +116,11 @@ impl Server<'_> {
                 }
             }
             (Some((task, _)), Done::Long(result)) => self.long_done(task, result),
+            (_, Done::Copied(step)) => {
+                if let Some(handover) = &mut self.turn.tenure.split.handover {
+                    handover.on_step(self.turn.context.now.monotonic, result.ticket, *step);
+                }
+            }
             (None, _) => {}
         }
     }
@@ -210,6 +218,17 @@ impl Server<'_> {
         if self.replay(run, transaction)? {
             return Ok(());
         }
+        if self.turn.sharding.is_splittable()
+            && let Some(error) = self.misrouted(transaction)
+        {
+            // A deposed leader may lack the record of an earlier attempt.
+            self.respond(
+                run,
+                Err(error),
+                Barrier::Confirmed(self.turn.context.last_index),
+            );
+            return Ok(());
+        }
         let now = self.turn.context.now;
         if commit::spans_shards(transaction, self.turn.sharding)
             && let (Some(committer), Some((id, deadline))) = (&mut self.committer, run.caller)
@@ -273,6 +292,12 @@ impl Server<'_> {
         let Some(request) = &transaction.idempotency else {
             return Ok(false);
         };
+        if is_planted(Plant::TokenFailsBeforeReplay)
+            && split::token_shards(transaction)
+                .any(|shard| self.turn.sharding.successors(shard).is_some())
+        {
+            return Ok(false);
+        }
         let record = self.evaluate(run, |draft| idempotency::replay(draft.view, request))?;
         let (result, barrier) = match record.result {
             Ok(None) => return Ok(false),

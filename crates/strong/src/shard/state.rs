@@ -21,9 +21,12 @@ use xxhash_rust::xxh3::Xxh3;
 use super::deletions::Deletions;
 use super::interface::StateStore;
 use super::overlay::{EntryRows, Overlay, Row, Truncation};
-use super::view::{Extent, Frozen, View, malformed};
+use super::view::{Extent, Found, Frozen, View, malformed};
 use crate::commit::LockSet;
-use crate::format::{Command, Effect, Effects, PreparedRow, Progress, Slot, Table, record_header};
+use crate::format::{
+    Command, Effect, Effects, Origin, PreparedRow, Progress, Seal, Slot, SplitRows, Stage, Table,
+    record_header,
+};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{CollectionId, Error, KeyRange, Revision, Usage};
 use crate::program::Halt;
@@ -50,6 +53,8 @@ pub(super) struct State {
     /// The locks of the transactions that are prepared at `applied`, by the key of their row. A
     /// committed staged write has the empty key.
     locks: BTreeMap<Bytes, LockSet>,
+    /// The rows of the split table at `applied`.
+    pub(super) split: SplitRows,
     /// Empty unless this replica leads.
     pub(super) deletions: Deletions,
 }
@@ -72,21 +77,29 @@ struct RowBatch<'a> {
 pub(crate) struct DecodedEntry {
     rows: EntryRows,
     usage: Usage,
-    locks: Vec<LockChange>,
+    cached: Vec<CachedChange>,
 }
 
-/// The key of a prepared row, and its locks unless the row is deleted.
-type LockChange = (Bytes, Option<LockSet>);
+/// The change of a row that the state keeps in decoded form. `None` deletes the row with this key.
+#[derive(Debug)]
+enum CachedChange {
+    Locks(Bytes, Option<LockSet>),
+    Split(Bytes, Option<Bytes>),
+}
 
 impl DecodedEntry {
     pub(crate) fn new(revision: Revision, entry: &Arc<[u8]>) -> Result<Self, Error> {
         let Effects { changes, usage } = decode(revision, entry)?;
-        let locks = changes
+        let cached = changes
             .iter()
-            .filter_map(lock_change)
+            .filter_map(cached_change)
             .collect::<Result<_, _>>()?;
         let rows = EntryRows::new(revision, changes.into_iter());
-        Ok(Self { rows, usage, locks })
+        Ok(Self {
+            rows,
+            usage,
+            cached,
+        })
     }
 }
 
@@ -98,8 +111,17 @@ impl State {
         let mut locks = BTreeMap::from_iter(prepared.map(|(key, row)| (key, row.locks)));
         let staged = view.row(Table::Staged, &[])?.and_then(locks_of_staged);
         locks.extend(staged.map(|all| (Bytes::new(), all)));
+        let mut split = SplitRows::default();
+        for key in [Origin::KEY, Seal::KEY] {
+            if let Some(row) = view.bytes(Table::Split, key)? {
+                split
+                    .set(key, Some(&row))
+                    .ok_or_else(|| malformed(Table::Split))?;
+            }
+        }
         Ok(Self {
             locks,
+            split,
             store,
             slot,
             proposals: VecDeque::new(),
@@ -214,8 +236,8 @@ impl State {
             (None, None) => Effects::default(),
         };
         for effect in &effects.changes {
-            if let Some(change) = lock_change(effect) {
-                self.change_locks(change?);
+            if let Some(change) = cached_change(effect) {
+                self.change_cached(change?);
             }
         }
         for effect in effects.changes {
@@ -239,8 +261,8 @@ impl State {
             self.proposed_usage -= entry.usage;
             self.proposed.clear_through(revision);
         }
-        for change in entry.locks {
-            self.change_locks(change);
+        for change in entry.cached {
+            self.change_cached(change);
         }
         if revision > self.written {
             self.unwritten.merge(entry.rows.overlay);
@@ -249,11 +271,23 @@ impl State {
         self.applied = revision;
     }
 
-    fn change_locks(&mut self, (key, locks): LockChange) {
-        match locks {
-            Some(locks) => self.locks.insert(key, locks),
-            None => self.locks.remove(&key),
-        };
+    fn change_cached(&mut self, change: CachedChange) {
+        match change {
+            CachedChange::Locks(key, Some(locks)) => drop(self.locks.insert(key, locks)),
+            CachedChange::Locks(key, None) => drop(self.locks.remove(&key)),
+            CachedChange::Split(key, row) => drop(self.split.set(&key, row.as_deref())),
+        }
+    }
+
+    /// Returns whether an import has deleted elements that the engine still has. A later import may bring
+    /// their collection back under another key, and reads would then see them.
+    #[inline]
+    pub(super) fn has_unwritten_drops(&self) -> bool {
+        !self.unwritten.dropped().is_empty()
+            && self
+                .split
+                .stage()
+                .is_some_and(|stage| stage != Stage::Active)
     }
 
     pub(super) fn write(&mut self, batch: &mut Batch, up_to: Revision) -> ringwood_lsm::Result<()> {
@@ -367,7 +401,11 @@ impl State {
                     Table::Keys => found
                         .record(Bytes::copy_from_slice)?
                         .map(|row| row.to_vec()),
-                    Table::Elements if self.is_dropped(key) => None,
+                    Table::Elements
+                        if self.is_dropped(key) && matches!(found, Found::Stored(_)) =>
+                    {
+                        None
+                    }
                     _ => found.encoded().map(<[u8]>::to_vec),
                 };
                 if let Some(row) = row {
@@ -399,26 +437,35 @@ fn decode(revision: Revision, entry: &Arc<[u8]>) -> Result<Effects, Error> {
 }
 
 #[inline]
-fn lock_change(effect: &Effect) -> Option<Result<LockChange, Error>> {
+fn cached_change(effect: &Effect) -> Option<Result<CachedChange, Error>> {
     let Effect::Row {
-        table: table @ (Table::Prepared | Table::Staged),
+        table: table @ (Table::Prepared | Table::Staged | Table::Split),
         key,
         value,
     } = effect
     else {
         return None;
     };
+    if *table == Table::Split {
+        let checked = SplitRows::default()
+            .set(key, value.as_deref())
+            .ok_or_else(|| malformed(Table::Split));
+        return Some(checked.map(|()| CachedChange::Split(key.clone(), value.clone())));
+    }
     if *table == Table::Staged {
         return key.is_empty().then(
             || match value.as_deref().map(Progress::decode).transpose() {
-                Ok(progress) => Ok((Bytes::new(), progress.and_then(locks_of_staged))),
+                Ok(progress) => Ok(CachedChange::Locks(
+                    Bytes::new(),
+                    progress.and_then(locks_of_staged),
+                )),
                 Err(_) => Err(malformed(Table::Staged)),
             },
         );
     }
     Some(match value.as_deref().map(PreparedRow::locks_of) {
         Some(None) => Err(malformed(Table::Prepared)),
-        locks => Ok((key.clone(), locks.flatten())),
+        locks => Ok(CachedChange::Locks(key.clone(), locks.flatten())),
     })
 }
 

@@ -140,13 +140,17 @@ pub(super) struct Tasks {
 
 impl Tasks {
     pub(super) const fn create(&mut self, caller: Option<(RequestId, Time)>, work: Work) -> Task {
-        self.next_ticket += 1;
         Task {
-            ticket: self.next_ticket,
+            ticket: self.new_ticket(),
             caller,
             work,
             long: None,
         }
+    }
+
+    pub(super) const fn new_ticket(&mut self) -> u64 {
+        self.next_ticket += 1;
+        self.next_ticket
     }
 
     pub(super) fn is_full(&self) -> bool {

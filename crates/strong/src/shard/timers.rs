@@ -28,6 +28,8 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Timers {
     /// The time at which each lease ends.
     leases: BTreeMap<LeaseId, Time>,
+    /// The time to live of each lease.
+    ttls: BTreeMap<LeaseId, Duration>,
     /// The leases in the order of their ends, except those that are being ended.
     ends: BTreeSet<(Time, LeaseId)>,
     /// No row of the deadline index precedes this key. `None` if the index is empty.
@@ -87,19 +89,31 @@ impl Timers {
 
     /// Starts the timer of `lease`, unless it has one.
     pub(super) fn start_lease(&mut self, now: Now, lease: LeaseId, ttl_seconds: u32) {
-        if !self.leases.contains_key(&lease) {
-            self.end_lease_in(now, lease, Duration::from_secs(ttl_seconds.into()));
+        let ttl = Duration::from_secs(ttl_seconds.into());
+        if self.ttls.insert(lease, ttl).is_none() {
+            self.end_lease_in(now, lease, ttl);
         }
     }
 
+    /// Restarts every lease in full and sweeps from the start, after a split has kept the shard closed.
+    pub(super) fn restart(&mut self, now: Now) {
+        for (lease, ttl) in self.ttls.clone() {
+            self.end_lease_in(now, lease, ttl);
+        }
+        self.stop_sweeping();
+        self.sweep_by(now, &Bytes::new());
+    }
+
     pub(super) fn end_lease_in(&mut self, now: Now, lease: LeaseId, wait: Duration) {
-        self.stop_lease(lease);
         let end = now.monotonic.after(wait);
-        self.leases.insert(lease, end);
+        if let Some(old) = self.leases.insert(lease, end) {
+            self.ends.remove(&(old, lease));
+        }
         self.ends.insert((end, lease));
     }
 
     pub(super) fn stop_lease(&mut self, lease: LeaseId) {
+        self.ttls.remove(&lease);
         if let Some(end) = self.leases.remove(&lease) {
             self.ends.remove(&(end, lease));
         }

@@ -13,6 +13,7 @@ use super::pacing::Pacing;
 use super::pins::Pins;
 use super::queues::Queues;
 use super::request::{RequestId, ShardResponse};
+use super::split::SplitState;
 use super::staging::{self, Staging};
 use super::state::{State, Through};
 use super::tasks::Work;
@@ -36,6 +37,7 @@ pub(super) struct Tenure {
     pub(super) queues: Queues,
     pub(super) pacing: Pacing,
     pub(super) staging: Option<Staging>,
+    pub(super) split: SplitState,
     /// The effects of the prepared transactions, by the revision of their prepare entry.
     pub(super) prepared: BTreeMap<Revision, Effects>,
     /// The memory in which entries are encoded.
@@ -156,6 +158,9 @@ impl Turn<'_> {
         });
         self.tenure.timers.observe(self.context.now, effects);
         self.tenure.queues.observe(revision, effects);
+        if let Some(handover) = &mut self.tenure.split.handover {
+            handover.observe(effects);
+        }
         revision
     }
 

@@ -63,6 +63,8 @@ impl Replica {
             is_resting: self.raft_deadline().is_none(),
             is_receiving_snapshot: false,
             elections_won: self.elections_won,
+            requests: self.requests,
+            split: self.storage.shard.split_rows().clone(),
             followers: followers.collect(),
         }
     }

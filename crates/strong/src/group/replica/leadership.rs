@@ -184,6 +184,7 @@ impl Replica {
             if self.check(led).is_none() {
                 return self.resign(now, turn.out);
             }
+            self.review_split(turn);
         }
         if steers {
             self.steer(turn);
@@ -212,6 +213,7 @@ impl Replica {
                 && leadership.unapplied_len + self.storage.shard.held_len()
                     < self.host.settings.backlog_len_max
                 && leadership.drains_until <= now
+                && !self.storage.shard.delays_writes(now)
         })
     }
 

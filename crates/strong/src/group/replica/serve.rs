@@ -12,7 +12,7 @@ use super::super::barriers::Held;
 use super::super::interface::{Output, Request};
 use super::super::job::{Done, Job};
 use super::super::watchers::Collector;
-use super::{Replica, Turn};
+use super::{Replica, Turn, split};
 use crate::commit;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log;
@@ -61,7 +61,9 @@ impl Replica {
 
     pub(in super::super) fn deliver(&mut self, message: commit::Message, turn: &mut Turn<'_>) {
         self.stay_awake(turn);
-        if self.is_serving() {
+        if let commit::Message::Import { origin, effects } = &message {
+            self.import(origin, effects, turn);
+        } else if self.is_serving() {
             self.call_shard(turn, None, |shard, context, out| {
                 shard.deliver(context, message, out);
             });
@@ -129,7 +131,8 @@ impl Replica {
             && self.is_alone()
             && self.storage.stored() >= commit
             && shard.applied() >= log::revision(commit)
-            && shard.prepared() == 0;
+            && shard.prepared() == 0
+            && shard.is_open();
         if !is_current {
             self.offer = None;
         } else if let Some(offer) = &self.offer {
@@ -185,6 +188,13 @@ impl Replica {
 
     fn serve(&mut self, request: Request, turn: &mut Turn<'_>) {
         let Request { id, deadline, .. } = request;
+        let shard = &self.storage.shard;
+        // INVARIANT split-3, split-5
+        if !shard.is_open()
+            && let Some(error) = shard.standing().refusal(&request.body, shard.applied())
+        {
+            return turn.out.responses.push((id, Err(error)));
+        }
         // A sole member can have acknowledged entries that it has not applied.
         let current = log::revision(self.hard_state().commit);
         let named = match (&*request.body, request.body.read_mode()) {
@@ -211,11 +221,14 @@ impl Replica {
                 len_max,
                 wait_ms,
             } => {
+                let (after, may_wait) = self.bounds_of_poll(after);
+                let wait_ms = if may_wait { wait_ms } else { 0 };
                 let until = turn.time().after(Duration::from_millis(wait_ms.into()));
                 let events = Collector::new(range.clone(), after, len_max as usize);
                 self.watch(id, events, until.min(deadline), turn);
             }
             _ => {
+                self.requests += 1;
                 let is_buffered = request.durability == Durability::Buffered && self.is_alone();
                 self.call_shard(turn, is_buffered.then_some(id), |shard, context, out| {
                     shard.request(context, id, request.body, deadline, out);
@@ -287,7 +300,7 @@ impl Replica {
                     to,
                     message,
                     barrier,
-                } => self.hold(Held::Message(to, message), barrier, turn.out),
+                } => self.hold(split::address(to, message, turn), barrier, turn.out),
                 shard::Output::Run(job) => turn.out.jobs.push(Job::of_shard(self.token, job)),
             }
         }

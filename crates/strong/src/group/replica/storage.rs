@@ -208,7 +208,9 @@ impl Storage {
         let has_unwritten = self.state != StateWrite::Unneeded || self.writing.is_some();
         let room = (settings.batch_len_max).saturating_sub(self.shard.unwritten_len());
         let fits = |entry: &mut Entry| {
-            entry.index <= stored || !has_unwritten || 2 * log::entry_len(entry) <= room
+            entry.index <= stored
+                || !has_unwritten
+                || 2 * log::entry_len(entry) <= room && !self.shard.must_be_written()
         };
         let Some(entry) = self.committed.pop_front_if(fits) else {
             if !self.committed.is_empty() && self.state != StateWrite::Unneeded {

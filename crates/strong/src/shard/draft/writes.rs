@@ -122,7 +122,7 @@ impl Writes {
     }
 }
 
-pub(super) fn usage_change(
+pub(in crate::shard) fn usage_change(
     key: &[u8],
     before: Option<Footprint>,
     after: Option<Footprint>,

@@ -34,9 +34,13 @@ impl Server<'_> {
             return;
         };
         committer.wake(now, &mut self.turn);
-        self.advance_staging();
+
         self.turn.tenure.queues.wake(now.monotonic);
         self.turn.tenure.pins.release_idle(now.monotonic);
+        if self.turn.tenure.split.stops_timers() {
+            return;
+        }
+        self.advance_staging();
         for _ in 0..LEASES_PER_CALL_MAX {
             let Some(lease) = self.turn.tenure.timers.pop_due_lease(now) else {
                 break;

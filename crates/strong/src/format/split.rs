@@ -1,0 +1,126 @@
+//! The rows of [`Table::Split`](super::Table::Split), which record a shard's part in splits.
+//!
+//! ```text
+//! 1  ->  format (1) | Origin    in every shard that a split has created
+//! 2  ->  format (1) | Seal      in a parent that has stopped serving
+//! ```
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_protocol::topology::Span;
+use ringwood_wire::{Encoded, encoded_fields, encoded_variants};
+
+use crate::model::{Revision, ShardId};
+
+const FORMAT: u8 = 1;
+
+/// The decoded rows of the table.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SplitRows {
+    /// Set in a child, from its first import on.
+    pub origin: Option<Origin>,
+    /// Set in a sealed or retired parent.
+    pub seal: Option<Seal>,
+}
+
+/// The source of a child's rows, and the progress of their import.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The shard that was split.
+    pub parent: ShardId,
+    /// The child's own span.
+    pub span: Span,
+    /// How complete the child is.
+    pub stage: Stage,
+    /// The parent's revision at which the latest import was read.
+    pub through: Revision,
+    /// The parent's revision at the start of the copy. A later pass replaces all rows.
+    pub pass: Revision,
+    /// The number of the latest import within the pass, from 0.
+    pub number: u64,
+}
+
+encoded_fields!(Origin {
+    parent,
+    span,
+    stage,
+    through,
+    pass,
+    number
+});
+
+/// How complete a child is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    /// Some rows of the span are missing.
+    Copying,
+    /// The child lacks only the parent's recent changes.
+    Copied,
+    /// The child has the parent's state at its seal.
+    Filled,
+    /// The split is finished, and the child may have accepted writes.
+    Active,
+}
+
+encoded_variants!(Stage {
+    1 => Copying {},
+    2 => Copied {},
+    3 => Filled {},
+    4 => Active {},
+});
+
+/// The mark of a parent that has stopped serving.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seal {
+    /// The lower and the upper child. They identify the split.
+    pub children: (ShardId, ShardId),
+    /// The entry that stored this row.
+    pub revision: Revision,
+    /// The time of that entry.
+    pub time: UnixMillis,
+}
+
+encoded_fields!(Seal {
+    children,
+    revision,
+    time
+});
+
+impl SplitRows {
+    /// Sets or deletes the row `key`. Returns `None` and changes nothing if the row is malformed.
+    pub fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Option<()> {
+        match (key, value) {
+            (Origin::KEY, Some([FORMAT, row @ ..])) => {
+                self.origin = Some(Origin::decode(row).ok()?)
+            }
+            (Seal::KEY, Some([FORMAT, row @ ..])) => self.seal = Some(Seal::decode(row).ok()?),
+            (Seal::KEY, None) => self.seal = None,
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Returns the stage of a child.
+    #[must_use]
+    pub fn stage(&self) -> Option<Stage> {
+        self.origin.as_ref().map(|origin| origin.stage)
+    }
+}
+
+impl Origin {
+    /// The key of the row.
+    pub const KEY: &[u8] = &[1];
+
+    pub(crate) fn to_row(&self) -> Bytes {
+        (FORMAT, self.clone()).to_vec().into()
+    }
+}
+
+impl Seal {
+    /// The key of the row.
+    pub const KEY: &[u8] = &[2];
+
+    pub(crate) fn to_row(self) -> Bytes {
+        (FORMAT, self).to_vec().into()
+    }
+}

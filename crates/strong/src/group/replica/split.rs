@@ -1,0 +1,98 @@
+//! Connects the shard's part in a split to the view, to Raft and to the metadata group.
+
+use ringwood_protocol::topology::ShardState;
+
+use super::super::barriers::Held;
+use super::{Replica, Turn};
+use crate::commit::Message;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::log;
+use crate::model::{Revision, ShardId};
+use crate::shard::{Role, SplitSettings};
+
+impl Replica {
+    /// Adopts a new description of the group.
+    pub(in super::super) fn configure(&mut self, turn: &mut Turn<'_>) {
+        self.wake(turn);
+        let (shard, config) = (&mut self.storage.shard, turn.config);
+        shard.configure(&config.sharding);
+        // The direct reader has the old table of shards.
+        self.offer = None;
+        if matches!(shard.standing().role, Role::Retired { .. }) {
+            self.watchers.redirect(true, &mut turn.out.responses);
+        }
+        self.review_split(turn);
+    }
+
+    /// Lets the leader's shard continue its split, and proposes its report.
+    #[cold]
+    pub(super) fn review_split(&mut self, turn: &mut Turn<'_>) {
+        if !self.is_serving() {
+            return;
+        }
+        // A sole member must log its first entries for the watches that arrive from its parent.
+        if !self.storage.shard.is_open() {
+            self.watched_at = Some(turn.time());
+        }
+        let settings = &self.host.settings;
+        let settings = SplitSettings {
+            chunk_len: settings
+                .message_len_max
+                .min(settings.entry_len_max)
+                .div_ceil(2),
+            retention: settings.retire_after.max(turn.config.history),
+        };
+        let report = self.call_shard(turn, None, |shard, context, out| {
+            shard.review_split(context, settings, out)
+        });
+        turn.out
+            .reports
+            .extend(report.map(|one| one.into_command(turn.config.group.id)));
+    }
+
+    /// Passes an import to the shard. The parent repeats one that a busy leader drops.
+    #[cold]
+    pub(super) fn import(&mut self, origin: &[u8], effects: &[u8], turn: &mut Turn<'_>) {
+        if self.accepts_writes(turn.time()) {
+            let replicated = self.replicated(turn);
+            self.call_shard(turn, None, |shard, context, out| {
+                shard.import(context, origin, effects, replicated, out)
+            });
+        }
+    }
+
+    /// Returns the revision at which a poll for the events after `after` starts, and whether it may wait.
+    pub(super) fn bounds_of_poll(&self, after: Revision) -> (Revision, bool) {
+        let standing = self.storage.shard.standing();
+        let start = match after <= standing.filled && is_planted(Plant::ImportEmitsEvents) {
+            true => after.min(log::revision(self.record().floor.index)),
+            // INVARIANT split-5
+            false => after.max(standing.filled),
+        };
+        (start, !matches!(standing.role, Role::Retired { .. }))
+    }
+
+    /// Returns the last entry that all responsive members and all replicas in other regions have.
+    fn replicated(&self, turn: &Turn<'_>) -> Revision {
+        let remote = turn.config.group.learners.iter().map(|&learner| {
+            let follower = self.raft.followers().find(|one| one.id.host() == learner);
+            follower.map_or(Revision::NONE, |one| log::revision(one.matched))
+        });
+        let responsive = self.slowest_follower().unwrap_or(self.hard_state().commit);
+        remote.fold(log::revision(responsive), Revision::min)
+    }
+}
+
+/// Addresses `message` to the shard `to`. If that shard is removed, returns its response instead.
+pub(super) fn address(to: ShardId, message: Message, turn: &Turn<'_>) -> Held {
+    let sharding = &turn.config.sharding;
+    let is_removed = matches!(sharding.state(to), Some(ShardState::Removed { .. }))
+        || is_planted(Plant::UnknownShardMeansAbort) && !sharding.knows(to);
+    match is_removed
+        .then(|| message.response_of_removed(to))
+        .flatten()
+    {
+        Some(response) => Held::Message(ShardId::new(turn.config.group.id.shard), response),
+        None => Held::Message(to, message),
+    }
+}

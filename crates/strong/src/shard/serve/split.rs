@@ -1,0 +1,325 @@
+//! The leader's actions in a [split](crate::shard::split): it imports, seals, closes and opens the shard.
+
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_lsm::ReadTier;
+use ringwood_protocol::topology::AbortReason;
+use ringwood_wire::Encoded;
+
+use super::Server;
+use crate::commit::{Host, Message, Receipt, Release, Vote};
+use crate::format::{Effects, Origin, Seal, Stage, Table};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{Condition, Error, Operation, Revision, ShardId, Transaction};
+use crate::shard::deletions::Deletions;
+use crate::shard::interface::{Barrier, Output};
+use crate::shard::job::Job;
+use crate::shard::pacing::Pacing;
+use crate::shard::split::{self, Division, Handover, Report, Role, SplitSettings};
+use crate::shard::state::Through;
+use crate::shard::timers::Timers;
+
+/// The resolution of the timers of a running handover.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(20);
+/// A report is repeated at this interval until the view shows its result.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Server<'_> {
+    /// Performs the actions that are due, and returns a report for the metadata group.
+    pub(in crate::shard) fn review_split(&mut self, settings: SplitSettings) -> Option<Report> {
+        let (now, standing) = (self.turn.context.now.monotonic, self.standing);
+        self.follow_view();
+        let report = match &standing.role {
+            Role::Splitting(division) => self.hand_over(division, settings),
+            // A deposed leader may lack the seal, and the decisions before it.
+            Role::Retired { sealed } if self.turn.state.applied() < *sealed => None,
+            Role::Retired { .. } => self.may_be_removed(settings).then_some(Report::Remove),
+            Role::Serving | Role::Filling => None,
+        };
+        let split = &mut self.turn.tenure.split;
+        let is_running = matches!(standing.role, Role::Splitting(_))
+            && report.is_none_or(|one| one.ends().is_none());
+        split.handover.take_if(|_| !is_running);
+        split.review_at = match is_running {
+            true => Some(now.after(REVIEW_INTERVAL)),
+            false => (split.is_closed || report.is_some()).then(|| now.after(REPORT_INTERVAL)),
+        };
+        let report =
+            report.filter(|&new| split.report.is_none_or(|(old, at)| old != new || at <= now))?;
+        split.report = Some((report, now.after(REPORT_INTERVAL)));
+        Some(report)
+    }
+
+    /// Handles a message from the leader of another shard.
+    pub(in crate::shard) fn deliver(&mut self, message: Message) {
+        let (now, split) = (self.turn.context.now, &mut self.turn.tenure.split);
+        let refuses_prepares =
+            split.is_closed || split.handover.as_ref().is_some_and(|one| one.is_draining());
+        match (message, &mut split.handover, &mut self.committer) {
+            (Message::Imported { from, receipt }, Some(handover), _) => {
+                handover.on_imported(now.monotonic, from, receipt);
+            }
+            (Message::Prepare { attempt, .. }, ..) if refuses_prepares => {
+                let vote = match self.standing.role {
+                    // The caller repeats the request, and the coordinator plans it again.
+                    Role::Retired { .. } => Vote::Refused {
+                        error: Error::NotLeader,
+                    },
+                    _ => Vote::Conflict,
+                };
+                let from = self.turn.shard;
+                self.turn.send(
+                    attempt.home,
+                    Message::Vote {
+                        attempt,
+                        from,
+                        vote,
+                    },
+                    Release::Now,
+                );
+            }
+            (message, _, Some(committer)) => committer.receive(now, &mut self.turn, message),
+            (_, _, None) => {}
+        }
+    }
+
+    /// Logs an import if it is the next one, and confirms it. A malformed import is ignored.
+    pub(in crate::shard) fn import(&mut self, origin: &[u8], effects: &[u8], replicated: Revision) {
+        let (Ok(new), Ok(effects)) = (Origin::decode(origin), Effects::decode(effects)) else {
+            return;
+        };
+        let (from, parent, pass, number) = (self.turn.shard, new.parent, new.pass, new.number);
+        let old = self.turn.tenure.split.rows.origin.as_ref();
+        if old != Some(&new) {
+            let is_next = match old {
+                None => number == 0,
+                Some(old) if old.stage >= Stage::Filled => false,
+                Some(old) if old.pass == pass => number == old.number + 1,
+                Some(old) => number == 0 && old.pass < pass,
+            };
+            if !is_next {
+                return;
+            }
+            if self.turn.context.is_disk_full {
+                return self.turn.send(
+                    parent,
+                    Message::Imported {
+                        from,
+                        receipt: None,
+                    },
+                    Release::Now,
+                );
+            }
+            self.append_import(new, effects);
+        }
+        let revision = self.turn.context.last_index;
+        let receipt = Some(Receipt {
+            pass,
+            number,
+            revision,
+            replicated,
+        });
+        self.turn.send(
+            parent,
+            Message::Imported { from, receipt },
+            Release::Committed,
+        );
+    }
+
+    /// Returns the error for a transaction that was planned with other shards than this leader knows.
+    pub(super) fn misrouted(&self, transaction: &Transaction) -> Option<Error> {
+        let sharding = self.turn.sharding;
+        let programs = || {
+            transaction
+                .operations()
+                .filter_map(|one| match one {
+                    Operation::Run { program } => Some(program.shard),
+                    _ => None,
+                })
+                .filter(|&shard| shard != self.turn.shard)
+        };
+        // Of the closed shards, only a retired one accepts transactions.
+        if self.turn.tenure.split.is_closed
+            || programs().any(|shard| sharding.successors(shard).is_some())
+        {
+            return Some(Error::Moved);
+        }
+        programs()
+            .chain(token_shards(transaction))
+            .any(|shard| !sharding.knows(shard))
+            .then_some(Error::NotLeader)
+    }
+
+    fn append_import(&mut self, origin: Origin, mut effects: Effects) {
+        if origin.number == 0 && self.turn.tenure.split.rows.origin.is_some() {
+            let usage = self
+                .turn
+                .state
+                .view(Through::Proposed, ReadTier::Memory)
+                .usage;
+            (effects, self.turn.tenure.timers) = (split::discard_imports(usage), Timers::default());
+        }
+        self.append_origin(origin, effects);
+        // A replica applies this entry only after it has stored the range deletes of all imports.
+        if self.turn.tenure.split.rows.stage() == Some(Stage::Filled) {
+            self.turn.append(Effects::default(), false);
+        }
+    }
+
+    fn append_origin(&mut self, origin: Origin, mut effects: Effects) {
+        let grows = !effects.is_empty();
+        effects.put_row(Table::Split, Origin::KEY.into(), origin.to_row());
+        self.turn.append(effects, grows);
+        self.turn.tenure.split.rows.origin = Some(origin);
+    }
+
+    /// Opens or closes the shard, and logs the outcome of a split before any write that depends on it.
+    fn follow_view(&mut self) {
+        let (now, applied) = (self.turn.context.now, self.turn.state.applied());
+        let rows = &mut self.turn.tenure.split.rows;
+        let is_late =
+            |seal: &Seal| is_planted(Plant::UnsealOnTimeout) && now.wall > seal.time + 100;
+        if !self
+            .standing
+            .is_open(rows.seal.as_ref().filter(|seal| !is_late(seal)), applied)
+        {
+            return self.close();
+        }
+        let (seal, origin) = (
+            rows.seal.take(),
+            rows.origin.take_if(|one| one.stage != Stage::Active),
+        );
+        if seal.is_some() {
+            let mut effects = Effects::default();
+            effects.delete_row(Table::Split, Seal::KEY.into());
+            self.turn.append(effects, false);
+        }
+        if let Some(origin) = origin {
+            // The child does not know which keys its parent has deleted.
+            self.turn.state.deletions = Deletions::new(applied, self.turn.sharding);
+            self.append_origin(
+                Origin {
+                    stage: Stage::Active,
+                    ..origin
+                },
+                Effects::default(),
+            );
+        }
+        if mem::take(&mut self.turn.tenure.split.is_closed) {
+            self.turn.tenure.timers.restart(now);
+        }
+    }
+
+    /// Refuses all work that has not taken effect. Its callers try again, as after a change of the leader.
+    fn close(&mut self) {
+        let tenure = &mut *self.turn.tenure;
+        if mem::replace(&mut tenure.split.is_closed, true) {
+            return;
+        }
+        if tenure.staging.is_none() {
+            tenure.pacing = Pacing::default();
+        }
+        let queues = mem::take(&mut tenure.queues);
+        for id in self.tasks.clear().chain(queues.requests()) {
+            self.turn.respond(id, Err(Error::NotLeader), Barrier::None);
+        }
+        if let Some(committer) = &mut self.committer
+            && !is_planted(Plant::DecideAfterSeal)
+        {
+            committer.abort_undecided(&mut self.turn);
+        }
+    }
+
+    /// Starts or continues the handover, unless its result is known.
+    fn hand_over(&mut self, division: &Division, settings: SplitSettings) -> Option<Report> {
+        let (now, children) = (self.turn.context.now.monotonic, division.children);
+        let split = &mut self.turn.tenure.split;
+        if let Some((report, _)) = split.report.filter(|(one, _)| one.ends() == Some(children)) {
+            return Some(report);
+        }
+        let mut handover = match split.handover.take() {
+            Some(one) if one.children == children && !one.needs_new_pass() => one,
+            // A new pass would keep the shard sealed for the whole copy.
+            _ if split.rows.seal.is_some() => {
+                return Some(Report::Abort {
+                    children,
+                    reason: AbortReason::LeaderChanged,
+                });
+            }
+            _ if split.is_closed => return None,
+            _ => Box::new(Handover::new(
+                now,
+                self.turn.shard,
+                division,
+                self.turn.context.last_index,
+                settings.chunk_len,
+            )),
+        };
+        if self.turn.context.is_disk_full {
+            handover.fail(AbortReason::DiskFull);
+        }
+        // INVARIANT split-3
+        if handover.prepare_seal(now, division.confirmations)
+            && self.turn.tenure.staging.is_none()
+            && (self.is_unlocked() || is_planted(Plant::SealIgnoresPrepared))
+        {
+            if !is_planted(Plant::FinishWithoutSeal) {
+                self.seal(children);
+            }
+            handover.on_sealed(now, self.turn.context.last_index);
+        }
+        // A partly published write can have elements without their head.
+        let ticket = self.tasks.new_ticket();
+        if !self.turn.tenure.is_publishing()
+            && let Some(step) = handover.next_step(now, ticket, self.turn.context.last_index)
+        {
+            let view = self.turn.state.view(Through::Proposed, ReadTier::Disk);
+            let state = view.freeze_whole(self.turn.state.store().db.snapshot());
+            self.turn
+                .out
+                .push(Output::Run(Job::copy(ticket, state, step)));
+        }
+        handover.send(now, self.turn.out);
+        self.turn.tenure.split.handover.insert(handover).report(now)
+    }
+
+    fn seal(&mut self, children: (ShardId, ShardId)) {
+        self.close();
+        let context = &self.turn.context;
+        let seal = Seal {
+            children,
+            revision: context.last_index.next(),
+            time: context.now.wall,
+        };
+        let mut effects = Effects::default();
+        effects.put_row(Table::Split, Bytes::from_static(Seal::KEY), seal.to_row());
+        self.turn.append(effects, false);
+        self.turn.tenure.split.rows.seal = Some(seal);
+    }
+
+    /// INVARIANT split-6
+    fn may_be_removed(&self, settings: SplitSettings) -> bool {
+        let (tenure, now) = (&self.turn.tenure, self.turn.context.now.wall);
+        let age = |seal: Seal| Duration::from_millis(now.saturating_sub(seal.time));
+        let has_decisions = self
+            .committer
+            .as_ref()
+            .is_none_or(|one| one.has_decisions());
+        tenure
+            .split
+            .rows
+            .seal
+            .is_none_or(|seal| age(seal) >= settings.retention)
+            && (!has_decisions || is_planted(Plant::RetireWithDecisions))
+    }
+}
+
+/// Returns the shards that the range tokens of `transaction` describe.
+pub(super) fn token_shards(transaction: &Transaction) -> impl Iterator<Item = ShardId> {
+    transaction.conditions.iter().filter_map(|one| match one {
+        Condition::Range { shard, .. } => Some(*shard),
+        Condition::Key { .. } => None,
+    })
+}

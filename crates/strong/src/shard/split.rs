@@ -1,0 +1,68 @@
+//! The handover of a shard's span to two new shards, its *children*.
+//!
+//! The parent's leader copies its rows into the children's logs while it serves. It then *seals* the
+//! shard, sends the last changes, and asks the metadata group to finish the split. That group alone
+//! decides between a finish and an abort. `docs/internals/strong-splits.md` describes the steps.
+//!
+//! `standing` has the shard's role in the view. `handover` runs a split, with `copier` for the rows and
+//! `feed` for their delivery. `serve::split` appends the entries.
+//!
+//! # Invariants
+//! - `split-1`: after the imports of a step, a child has exactly its part of that step's state, up to
+//!   the copier's position.
+//! - `split-2`: an import leaves the parent only when the state that it was read from is committed.
+//! - `split-3`: a parent seals only without prepared transactions and staged writes. After the seal,
+//!   it changes no copied row and serves no read of its keys.
+//! - `split-4`: a sealed parent serves again only if a view shows that this split was aborted.
+//! - `split-5`: a child's replica serves and expires nothing until a view shows the finish and the
+//!   replica has applied all imports. Imports yield no events.
+//! - `split-6`: a retired parent is removed only without decisions and pins.
+
+mod copier;
+mod feed;
+mod handover;
+mod standing;
+
+use bytes::Bytes;
+use ringwood_protocol::Time;
+
+use crate::format::{Effect, Effects, SplitRows, Table};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::Usage;
+
+pub(super) use copier::Step;
+pub(super) use handover::Handover;
+pub(crate) use standing::{Division, Report, Role, SplitSettings, Standing};
+
+/// A leader's state of the splits that involve its shard.
+#[derive(Debug, Default)]
+pub(super) struct SplitState {
+    /// Whether the shard is filling, sealed or retired. It then runs no requests and no expiry.
+    pub(super) is_closed: bool,
+    /// The rows after the leader's last entry.
+    pub(super) rows: SplitRows,
+    pub(super) handover: Option<Box<Handover>>,
+    /// The latest report, and when to repeat it.
+    pub(super) report: Option<(Report, Time)>,
+    /// The latest time for the next review. `None` if the shard takes part in no split.
+    pub(super) review_at: Option<Time>,
+}
+
+impl SplitState {
+    /// Returns whether the timers that change rows stand still.
+    #[inline]
+    pub(super) fn stops_timers(&self) -> bool {
+        self.is_closed && !(self.rows.seal.is_none() && is_planted(Plant::FillingChildExpires))
+    }
+}
+
+/// Returns the entry that deletes the imported rows of a child, which amount to `usage`.
+pub(super) fn discard_imports(usage: Usage) -> Effects {
+    let mut effects = Effects::default();
+    effects.usage -= usage;
+    for table in copier::TABLES.into_iter().chain([Table::Elements]) {
+        let from = Bytes::new();
+        effects.changes.push(Effect::Truncate { table, from });
+    }
+    effects
+}

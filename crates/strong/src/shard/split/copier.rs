@@ -1,0 +1,331 @@
+//! [`Copier`]: divides the rows of a parent between its children, while the parent accepts writes.
+//!
+//! A cursor passes once over the parent's tables. Each *step* runs as a job on a new frozen state. It
+//! first sends the rows before the cursor that have changed since the previous step, and then moves the
+//! cursor. The copy therefore needs neither a long-lived snapshot nor the parent's log.
+//!
+//! Only the head of a collection shows which child owns its elements. They are copied when the head
+//! first appears in a child, by the cursor or by a rename.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringwood_protocol::topology::AbortReason;
+use ringwood_wire::Encoded;
+
+use super::standing::Division;
+use crate::format::{Deadline, Effect, Effects, Expiring, Table, lease_of_key};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{CollectionId, DeleteCause, KeyRange, LeaseId, Record, Revision, Usage};
+use crate::program::Halt;
+use crate::shard::draft::usage_change;
+use crate::shard::view::{Found, Frozen, View, malformed};
+
+/// The tables that the cursor passes over, in order. Prepares and decisions stay in the parent.
+pub(super) const TABLES: [Table; 6] = [
+    Table::Keys,
+    Table::Deadlines,
+    Table::Leases,
+    Table::LeaseKeys,
+    Table::Requests,
+    Table::Fence,
+];
+/// The bytes that a row counts in addition to its data. This bounds the number of rows in a chunk.
+const ROW_OVERHEAD: usize = 128;
+
+/// The position of a child in the split: 0 for the lower span, 1 for the upper.
+type Side = usize;
+
+/// The rows that the leader has changed since the latest step.
+#[derive(Debug, Default)]
+pub(super) struct Changed {
+    rows: BTreeSet<(Table, Bytes)>,
+    /// The size of the changes, in bytes.
+    pub(super) len: usize,
+    /// Whether an entry has deleted all keys. The copy must then start again.
+    pub(super) is_cleared: bool,
+}
+
+/// The progress of one pass over the parent.
+#[derive(Debug)]
+pub(super) struct Copier {
+    division: Division,
+    /// The first row that has not been copied, or `None` after the last table.
+    cursor: Option<(Table, Bytes)>,
+    /// The collections whose heads have been sent, with the range of their unsent elements.
+    unfinished: BTreeMap<(CollectionId, Side), KeyRange>,
+    /// The state of the previous step.
+    previous: Option<Arc<Frozen>>,
+}
+
+/// One step of a copy, and afterwards its result.
+#[derive(Debug)]
+pub(in crate::shard) struct Step {
+    pub(super) copier: Copier,
+    changed: Changed,
+    chunk_len: usize,
+    /// The bytes that the step may still read beyond the cursor.
+    budget: usize,
+    /// Each child's last chunk, and its size.
+    open: [(Effects, usize); 2],
+    /// The encoded [`Effects`] for each child, in order. A step yields at least one for each.
+    pub(super) chunks: [Vec<Bytes>; 2],
+    /// Set if the split cannot continue.
+    pub(super) failure: Option<AbortReason>,
+}
+
+impl Changed {
+    pub(super) fn add(&mut self, effects: &Effects) {
+        for effect in &effects.changes {
+            self.is_cleared |= matches!(
+                effect,
+                Effect::Truncate {
+                    table: Table::Keys,
+                    ..
+                }
+            );
+            if let Some((table, key)) = effect.row()
+                && (table == Table::Elements || TABLES.contains(&table))
+            {
+                // The key may share the memory of a large request.
+                self.rows.insert((table, Bytes::copy_from_slice(key)));
+                self.len += ROW_OVERHEAD + effect.size();
+            }
+        }
+    }
+}
+
+impl Copier {
+    pub(super) const fn new(division: Division) -> Self {
+        Self {
+            division,
+            cursor: Some((Table::Keys, Bytes::new())),
+            unfinished: BTreeMap::new(),
+            previous: None,
+        }
+    }
+
+    /// Returns whether the steps so far contain all rows of the latest step's state.
+    pub(super) fn is_complete(&self) -> bool {
+        self.cursor.is_none() && self.unfinished.is_empty()
+    }
+
+    /// Prepares a step whose chunks have about `chunk_len` bytes.
+    pub(super) fn step(self, changed: Changed, chunk_len: usize) -> Step {
+        Step {
+            copier: self,
+            // The cursor must be faster than a client that writes ascending keys.
+            budget: chunk_len + changed.len,
+            changed,
+            chunk_len,
+            open: Default::default(),
+            chunks: Default::default(),
+            failure: None,
+        }
+    }
+
+    fn has_passed(&self, row: &(Table, Bytes)) -> bool {
+        self.cursor.as_ref().is_none_or(|cursor| row < cursor)
+    }
+}
+
+impl Step {
+    /// INVARIANT split-1: brings the children from the previous step's state to `state`.
+    pub(in crate::shard) fn run(&mut self, state: &Arc<Frozen>) {
+        let (view, previous) = (
+            state.view(),
+            self.copier.previous.replace(Arc::clone(state)),
+        );
+        let budget = self.budget;
+        let updated = previous.map_or(Ok(()), |old| self.update(&old.view(), &view));
+        // The changed rows do not count, so the cursor moves in every step.
+        self.budget = budget;
+        if let Err(halt) = updated.and_then(|()| self.advance(&view)) {
+            tracing::warn!(error = %halt.into_error(), "cannot read a shard; aborting its split");
+            self.failure = Some(AbortReason::Stalled);
+        }
+        self.close_chunk(0);
+        self.close_chunk(1);
+    }
+
+    /// Sends the changed rows that the children already have, or that the cursor would miss.
+    fn update(&mut self, old: &View<'_>, new: &View<'_>) -> Result<(), Halt> {
+        let (mut before, mut after) = (BTreeSet::new(), BTreeSet::new());
+        // ORDER: keys sort before elements, and every change of an element also changes its head.
+        for row in std::mem::take(&mut self.changed.rows) {
+            let has_passed = self.copier.has_passed(&row);
+            match row {
+                (table @ Table::Elements, key) => {
+                    let (id, _) = CollectionId::of_row_key(&key).ok_or_else(|| malformed(table))?;
+                    let stays =
+                        |&side: &Side| before.contains(&(id, side)) && after.contains(&(id, side));
+                    if let Some(side) = (0..2).find(stays) {
+                        let value = new.bytes(table, &key)?;
+                        self.push(side, Effect::Row { table, key, value }, Usage::default());
+                    }
+                }
+                _ if !has_passed => {}
+                (Table::Keys, key) => {
+                    let side = self.copier.division.side_of_key(&key);
+                    let (old, new) = (old.record(&key)?, new.record(&key)?);
+                    before.extend(old.as_ref().and_then(elements_of).map(|id| (id, side)));
+                    after.extend(new.as_ref().and_then(elements_of).map(|id| (id, side)));
+                    self.push_key(side, key, old.as_ref(), new);
+                }
+                (table, key) => self.push_row(table, &key, new.bytes(table, &key)?.as_ref())?,
+            }
+        }
+        for &(id, side) in before.difference(&after) {
+            self.copier.unfinished.remove(&(id, side));
+            self.push(side, Effect::DropElements { id }, Usage::default());
+        }
+        if !is_planted(Plant::RenameLeavesElements) {
+            let arrived = after
+                .difference(&before)
+                .map(|&(id, side)| ((id, side), id.rows()));
+            self.copier.unfinished.extend(arrived);
+        }
+        Ok(())
+    }
+
+    /// Copies further rows until the budget is spent.
+    fn advance(&mut self, view: &View<'_>) -> Result<(), Halt> {
+        while self.budget > 0 {
+            if let Some(((id, side), range)) = self.copier.unfinished.pop_first() {
+                let table = Table::Elements;
+                let rest = self.scan(view, table, &range, |step, key, found| {
+                    let value = found.encoded().map(Bytes::copy_from_slice);
+                    step.push(side, Effect::Row { table, key, value }, Usage::default());
+                    Ok(())
+                })?;
+                let rest = rest.map(|start| ((id, side), KeyRange { start, ..range }));
+                self.copier.unfinished.extend(rest);
+            } else if let Some((table, start)) = self.copier.cursor.take() {
+                let range = KeyRange { start, end: None };
+                let rest = self.scan(view, table, &range, |step, key, found| {
+                    step.copy(table, key, found)
+                })?;
+                self.copier.cursor = match rest {
+                    Some(start) => Some((table, start)),
+                    None => TABLES
+                        .into_iter()
+                        .find(|&next| next > table)
+                        .zip(Some(Bytes::new())),
+                };
+            } else {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the rows in `range` to `copy`. Returns the first key that the budget did not cover.
+    fn scan(
+        &mut self,
+        view: &View<'_>,
+        table: Table,
+        range: &KeyRange,
+        copy: impl Fn(&mut Self, Bytes, Found<'_>) -> Result<(), Halt>,
+    ) -> Result<Option<Bytes>, Halt> {
+        let mut rest = None;
+        view.visit(table, range, false, |key, found| {
+            let key = Bytes::copy_from_slice(key);
+            if self.budget == 0 {
+                rest = Some(key);
+                return Ok(ControlFlow::Break(()));
+            }
+            match found.is_deleted() {
+                true => self.budget = self.budget.saturating_sub(ROW_OVERHEAD),
+                false => copy(self, key, found)?,
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(rest)
+    }
+
+    /// Sends a row that the cursor has reached.
+    fn copy(&mut self, table: Table, key: Bytes, found: Found<'_>) -> Result<(), Halt> {
+        if table != Table::Keys {
+            return self.push_row(
+                table,
+                &key,
+                found.encoded().map(Bytes::copy_from_slice).as_ref(),
+            );
+        }
+        let side = self.copier.division.side_of_key(&key);
+        let record = found.record(Bytes::copy_from_slice)?;
+        if let Some(id) = record.as_ref().and_then(elements_of) {
+            self.copier.unfinished.insert((id, side), id.rows());
+        }
+        self.push_key(side, key, None, record);
+        Ok(())
+    }
+
+    /// Replaces the record `old` in a child. The new record keeps the parent's revisions.
+    fn push_key(&mut self, side: Side, key: Bytes, old: Option<&Record>, new: Option<Record>) {
+        let usage = usage_change(&key, old.map(Into::into), new.as_ref().map(Into::into));
+        if let Some(mut record) = new {
+            if is_planted(Plant::ImportRestampsRevision) {
+                record.revision = Revision::NONE;
+            }
+            self.push(side, Effect::Put { key, record }, usage);
+        } else if old.is_some() {
+            let cause = DeleteCause::Requested;
+            self.push(side, Effect::Delete { key, cause }, usage);
+        }
+    }
+
+    /// Sends a row that is neither a key nor an element to its owner, or else to both children.
+    fn push_row(&mut self, table: Table, key: &Bytes, value: Option<&Bytes>) -> Result<(), Halt> {
+        let division = &self.copier.division;
+        let owner = match table {
+            Table::Deadlines => {
+                let deadline = Deadline::of_row_key(key).ok_or_else(|| malformed(table))?;
+                (deadline.kind == Expiring::Key).then(|| division.side_of_key(&deadline.key))
+            }
+            Table::Leases | Table::LeaseKeys => {
+                let (lease, member) = key.split_at(size_of::<LeaseId>().min(key.len()));
+                let side =
+                    division.side_of_lease(lease_of_key(lease).ok_or_else(|| malformed(table))?);
+                // Only a lease from before the conversion of its namespace can have such a key.
+                if value.is_some() && !member.is_empty() && division.side_of_key(member) != side {
+                    self.failure = Some(AbortReason::LeaseSpansBoth);
+                }
+                Some(side)
+            }
+            Table::Requests if is_planted(Plant::RecordsFollowFirstKey) => Some(0),
+            Table::Fence if is_planted(Plant::FenceNotCopied) => return Ok(()),
+            _ => None,
+        };
+        for side in owner.map_or(0..2, |side| side..side + 1) {
+            let (key, value) = (key.clone(), value.cloned());
+            self.push(side, Effect::Row { table, key, value }, Usage::default());
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, side: Side, effect: Effect, usage: Usage) {
+        let (len, open_len) = (ROW_OVERHEAD + effect.size(), self.open[side].1);
+        if open_len > 0 && open_len + len > self.chunk_len {
+            self.close_chunk(side);
+        }
+        self.budget = self.budget.saturating_sub(len);
+        let (chunk, chunk_len) = &mut self.open[side];
+        chunk.changes.push(effect);
+        chunk.usage += usage;
+        *chunk_len += len;
+    }
+
+    fn close_chunk(&mut self, side: Side) {
+        let (chunk, _) = std::mem::take(&mut self.open[side]);
+        self.chunks[side].push(chunk.to_vec().into());
+    }
+}
+
+/// Returns the id of the collection that `record` is the head of, unless it has no elements.
+fn elements_of(record: &Record) -> Option<CollectionId> {
+    let collection = record.collection.filter(|one| one.elements_len > 0);
+    collection.map(|one| one.id)
+}

@@ -1,0 +1,111 @@
+//! [`Feed`]: the imports on their way from the parent's leader to one child.
+//!
+//! One import is in flight at a time, and it is repeated until the child has committed it.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_protocol::Time;
+use ringwood_wire::Encoded;
+
+use crate::commit::{Message, Receipt};
+use crate::format::{Effects, Origin, Stage};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{Revision, ShardId};
+use crate::shard::interface::{Barrier, Output};
+
+/// The bounds of the pause before an import is sent again.
+const RESEND_PAUSE_MIN: Duration = Duration::from_millis(100);
+const RESEND_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Feed {
+    pub(super) child: ShardId,
+    /// The unconfirmed imports: the child's row after each one, and its effects.
+    queue: VecDeque<(Origin, Bytes)>,
+    /// The row of the newest import.
+    last: Origin,
+    send_at: Time,
+    /// The time of the latest receipt, or of the start.
+    pub(super) confirmed_at: Time,
+    /// A revision at which the child has reached [`Stage::Copied`].
+    copied: Option<Revision>,
+    /// Whether the child's other replicas have that revision too.
+    pub(super) is_replicated: bool,
+    /// A revision at which the child has reached [`Stage::Filled`].
+    pub(super) filled: Option<Revision>,
+}
+
+impl Feed {
+    /// Starts a pass with an empty import, which clears the child.
+    pub(super) fn new(now: Time, child: ShardId, first: Origin) -> Self {
+        Self {
+            child,
+            queue: [(first.clone(), Effects::default().to_vec().into())].into(),
+            last: first,
+            send_at: now,
+            confirmed_at: now,
+            copied: None,
+            is_replicated: false,
+            filled: None,
+        }
+    }
+
+    /// Returns the number of unconfirmed imports.
+    pub(super) fn backlog(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Queues the chunks of a step at the revision `through`. The last one takes the child to `stage`.
+    pub(super) fn extend(&mut self, chunks: Vec<Bytes>, through: Revision, stage: Stage) {
+        let last_number = self.last.number + chunks.len() as u64;
+        self.last.through = through;
+        for chunk in chunks {
+            self.last.number += 1;
+            if self.last.number == last_number {
+                self.last.stage = self.last.stage.max(stage);
+            }
+            self.queue.push_back((self.last.clone(), chunk));
+        }
+    }
+
+    /// Sends the oldest import, if it is new or its receipt is overdue.
+    pub(super) fn send(&mut self, now: Time, out: &mut Vec<Output>) {
+        let Some((origin, effects)) = self.queue.front().filter(|_| self.send_at <= now) else {
+            return;
+        };
+        let pause = (now.since(self.confirmed_at) / 2).clamp(RESEND_PAUSE_MIN, RESEND_PAUSE_MAX);
+        self.send_at = now.after(pause);
+        out.push(Output::Send {
+            to: self.child,
+            message: Message::Import {
+                origin: origin.to_vec().into(),
+                effects: effects.clone(),
+            },
+            // INVARIANT split-2
+            barrier: match is_planted(Plant::ImportUncommitted) {
+                true => Barrier::None,
+                false => Barrier::Observed(origin.through),
+            },
+        });
+    }
+
+    /// Returns whether `receipt` confirms the import in flight.
+    pub(super) fn confirm(&mut self, now: Time, receipt: &Receipt) -> bool {
+        let is_named = |(sent, _): &mut (Origin, Bytes)| {
+            (sent.pass, sent.number) == (receipt.pass, receipt.number)
+        };
+        let Some((origin, _)) = self.queue.pop_front_if(is_named) else {
+            return false;
+        };
+        (self.send_at, self.confirmed_at) = (now, now);
+        if origin.stage >= Stage::Copied {
+            let copied = *self.copied.get_or_insert(receipt.revision);
+            self.is_replicated =
+                receipt.replicated >= copied || is_planted(Plant::UnfilledSurvivor);
+        }
+        self.filled = (origin.stage == Stage::Filled).then_some(receipt.revision);
+        true
+    }
+}

@@ -1,0 +1,264 @@
+//! [`Handover`]: the state of one split on the parent's leader, from the first row to the report.
+//!
+//! It paces the steps of the copy and the parent's writes, and decides when to seal and when to give up.
+
+use std::mem;
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::topology::AbortReason;
+
+use super::copier::{Changed, Copier, Step};
+use super::feed::Feed;
+use super::standing::{Division, Report};
+use crate::commit::Receipt;
+use crate::format::{Effects, Origin, Stage};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{Revision, ShardId};
+use crate::shard::interface::Output;
+
+/// A complete copy takes a step at least this often, which shows that the children still respond.
+const IDLE_STEP: Duration = Duration::from_millis(100);
+/// The split is aborted if a child confirms nothing, or a complete copy is not sealed, for this long.
+const STALL_MAX: Duration = Duration::from_secs(60);
+/// The split is aborted if the children are not filled this long after the seal.
+const SEALED_MAX: Duration = Duration::from_secs(3);
+/// The parent seals only this soon after responses of the metadata group and of both children.
+const CONTACT_AGE_MAX: Duration = Duration::from_secs(1);
+/// The pause after a failed attempt to seal. Transactions across shards proceed meanwhile.
+const SEAL_RETRY: Duration = Duration::from_secs(2);
+/// Beyond this many chunks of backlog, the parent slows its writes and does not seal.
+const BACKLOG_MAX: usize = 4;
+/// Each receipt then admits writes of a chunk's size divided by this.
+const WRITE_SHARE: usize = 8;
+/// Writes wait at most this long for a receipt, so a failed child does not stop its parent.
+const THROTTLE_MAX: Duration = Duration::from_millis(100);
+/// The split is aborted if the changes since the latest step exceed this many bytes.
+const CHANGED_LEN_MAX: usize = 128 << 20;
+
+#[derive(Debug)]
+pub(in crate::shard) struct Handover {
+    pub(in crate::shard) children: (ShardId, ShardId),
+    chunk_len: usize,
+    feeds: [Feed; 2],
+    changed: Changed,
+    /// The size of the changes since the latest receipt, in bytes.
+    admitted_len: usize,
+    /// `None` while a step runs, and after the last one.
+    copier: Option<Copier>,
+    /// The ticket and the revision of the running step.
+    running: Option<(u64, Revision)>,
+    stepped_at: Time,
+    /// When the copy first became complete.
+    copied_at: Option<Time>,
+    phase: Phase,
+    failure: Option<AbortReason>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    /// No attempt to seal starts before this time.
+    Copying(Time),
+    /// The leader waits for the split's count of confirmations to exceed this one.
+    Confirming(u64),
+    /// Until this time, the leader refuses prepares and waits for the prepared transactions.
+    Draining(Time),
+    Sealed {
+        revision: Revision,
+        at: Time,
+    },
+}
+
+impl Handover {
+    /// Starts a pass at the leader's last entry, `pass`. A committed `pass` exceeds all earlier ones.
+    pub(in crate::shard) fn new(
+        now: Time,
+        parent: ShardId,
+        division: &Division,
+        pass: Revision,
+        chunk_len: usize,
+    ) -> Self {
+        let (lower, upper) = division.children;
+        let feed = |child, side: usize| {
+            let span = division.spans[side].clone();
+            Feed::new(
+                now,
+                child,
+                Origin {
+                    parent,
+                    span,
+                    stage: Stage::Copying,
+                    through: pass,
+                    pass,
+                    number: 0,
+                },
+            )
+        };
+        Self {
+            children: division.children,
+            chunk_len,
+            feeds: [feed(lower, 0), feed(upper, 1)],
+            changed: Changed::default(),
+            admitted_len: 0,
+            copier: Some(Copier::new(division.clone())),
+            running: None,
+            stepped_at: now,
+            copied_at: None,
+            phase: Phase::Copying(now),
+            failure: None,
+        }
+    }
+
+    /// Notes an entry that the leader appends.
+    #[cold]
+    pub(in crate::shard) fn observe(&mut self, effects: &Effects) {
+        let before = self.changed.len;
+        self.changed.add(effects);
+        self.admitted_len += self.changed.len - before;
+    }
+
+    pub(in crate::shard) const fn needs_new_pass(&self) -> bool {
+        self.changed.is_cleared
+    }
+
+    pub(in crate::shard) const fn is_draining(&self) -> bool {
+        matches!(self.phase, Phase::Draining(_))
+    }
+
+    /// Returns whether new writes must wait, so that the children can catch up.
+    #[cold]
+    pub(in crate::shard) fn delays_writes(&self, now: Time) -> bool {
+        let is_working =
+            |feed: &Feed| feed.backlog() == 0 || now.since(feed.confirmed_at) < THROTTLE_MAX;
+        self.backlog() > BACKLOG_MAX
+            && self.admitted_len > self.chunk_len / WRITE_SHARE
+            && self.feeds.iter().all(is_working)
+            && self.silence(now) < CONTACT_AGE_MAX
+    }
+
+    /// Advances the preparations for the seal. Returns whether the leader should seal as soon as it has
+    /// no unfinished writes. `confirmations` is the count in the current view.
+    pub(in crate::shard) fn prepare_seal(&mut self, now: Time, confirmations: u64) -> bool {
+        let is_ready =
+            self.feeds.iter().all(|feed| feed.is_replicated) && self.silence(now) < CONTACT_AGE_MAX;
+        self.phase = match self.phase {
+            Phase::Copying(from) if is_ready && from <= now => Phase::Confirming(confirmations),
+            Phase::Confirming(seen) if seen < confirmations => {
+                Phase::Draining(now.after(CONTACT_AGE_MAX))
+            }
+            Phase::Draining(until) if until <= now => Phase::Copying(now.after(SEAL_RETRY)),
+            unchanged => unchanged,
+        };
+        is_ready
+            && self.is_draining()
+            && self.backlog() <= BACKLOG_MAX
+            && self.copier.as_ref().is_some_and(Copier::is_complete)
+    }
+
+    pub(in crate::shard) fn on_sealed(&mut self, at: Time, revision: Revision) {
+        self.phase = Phase::Sealed { revision, at };
+        if is_planted(Plant::FinishBeforeTail) {
+            self.changed = Changed::default();
+        }
+    }
+
+    /// Returns the next step, if one is due. It must run on the leader's state at `revision`.
+    pub(in crate::shard) fn next_step(
+        &mut self,
+        now: Time,
+        ticket: u64,
+        revision: Revision,
+    ) -> Option<Step> {
+        let backlog = self.feeds[0].backlog().max(self.feeds[1].backlog());
+        let is_due = match self.copier.as_ref()?.is_complete() {
+            // The next chunk is read while the previous one is in flight.
+            false => backlog <= 1,
+            true if matches!(self.phase, Phase::Sealed { .. }) => true,
+            true => {
+                backlog == 0
+                    && (self.changed.len >= self.chunk_len / WRITE_SHARE
+                        || now.since(self.stepped_at) >= IDLE_STEP)
+            }
+        };
+        let copier = self.copier.take_if(|_| is_due)?;
+        (self.running, self.stepped_at) = (Some((ticket, revision)), now);
+        Some(copier.step(mem::take(&mut self.changed), self.chunk_len))
+    }
+
+    pub(in crate::shard) fn on_step(&mut self, now: Time, ticket: u64, step: Step) {
+        let Some((_, through)) = self.running.take_if(|(running, _)| *running == ticket) else {
+            return;
+        };
+        if let Some(reason) = step.failure {
+            return self.fail(reason);
+        }
+        let stage = match self.phase {
+            _ if !step.copier.is_complete() => Stage::Copying,
+            Phase::Sealed { revision, .. } if revision <= through => Stage::Filled,
+            _ => Stage::Copied,
+        };
+        if stage == Stage::Copied {
+            self.copied_at.get_or_insert(now);
+        }
+        for (feed, chunks) in self.feeds.iter_mut().zip(step.chunks) {
+            feed.extend(chunks, through, stage);
+        }
+        self.copier = (stage != Stage::Filled).then_some(step.copier);
+    }
+
+    /// Handles the response of the child `from`. A child without disk space sends no receipt.
+    pub(in crate::shard) fn on_imported(
+        &mut self,
+        now: Time,
+        from: ShardId,
+        receipt: Option<Receipt>,
+    ) {
+        let Some(feed) = self.feeds.iter_mut().find(|feed| feed.child == from) else {
+            return;
+        };
+        match receipt.map(|receipt| feed.confirm(now, &receipt)) {
+            Some(true) => self.admitted_len = 0,
+            Some(false) => {}
+            None => self.fail(AbortReason::DiskFull),
+        }
+    }
+
+    pub(in crate::shard) fn fail(&mut self, reason: AbortReason) {
+        self.failure.get_or_insert(reason);
+    }
+
+    pub(in crate::shard) fn send(&mut self, now: Time, out: &mut Vec<Output>) {
+        self.feeds.iter_mut().for_each(|feed| feed.send(now, out));
+    }
+
+    /// Returns the report that the metadata group should get now.
+    pub(in crate::shard) fn report(&self, now: Time) -> Option<Report> {
+        let children = self.children;
+        let abort = |reason| Some(Report::Abort { children, reason });
+        let unsealed_for = self.copied_at.map_or(Duration::ZERO, |at| now.since(at));
+        match (self.phase, self.feeds[0].filled.zip(self.feeds[1].filled)) {
+            (Phase::Sealed { revision, .. }, Some(filled)) => Some(Report::Finish {
+                children,
+                sealed: revision,
+                filled: filled.into(),
+            }),
+            _ if self.failure.is_some() => self.failure.and_then(abort),
+            (Phase::Sealed { at, .. }, None) if now.since(at) < SEALED_MAX => None,
+            (Phase::Sealed { .. }, None) => abort(AbortReason::Stalled),
+            _ if self.silence(now).max(unsealed_for) >= STALL_MAX => abort(AbortReason::Stalled),
+            _ if self.changed.len > CHANGED_LEN_MAX => abort(AbortReason::TooBusy),
+            (Phase::Confirming(seen), _) => Some(Report::Confirm { children, seen }),
+            (Phase::Copying(_) | Phase::Draining(_), _) => None,
+        }
+    }
+
+    /// Returns the number of chunks by which the slower child is behind.
+    fn backlog(&self) -> usize {
+        self.feeds[0].backlog().max(self.feeds[1].backlog()) + self.changed.len / self.chunk_len
+    }
+
+    /// Returns the longest time for which a child has confirmed nothing.
+    fn silence(&self, now: Time) -> Duration {
+        now.since(self.feeds[0].confirmed_at.min(self.feeds[1].confirmed_at))
+    }
+}
