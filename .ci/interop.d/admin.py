@@ -37,6 +37,7 @@ from ringwood_client.api.default import (
     namespace_home_post_v_1_namespaces_ns_home,
     namespace_list_get_v_1_namespaces,
     namespace_set_put_v_1_namespaces_ns,
+    namespace_split_post_v_1_namespaces_ns_split,
     node_checkpoint_post_v_1_cluster_nodes_self_checkpoint,
     node_config_get_v_1_cluster_nodes_self_config,
     node_get_get_v_1_cluster_nodes_self,
@@ -68,6 +69,9 @@ def use_namespaces(client: Client) -> None:
     home = models.HomeBody("us")
     moved = namespace_home_post_v_1_namespaces_ns_home.sync("pets", client=client, body=home)
     expect_problem("OTHER_KIND", moved)
+    step = models.SplitBody()
+    split = namespace_split_post_v_1_namespaces_ns_split.sync("pets", client=client, body=step)
+    expect_problem("OTHER_KIND", split)
     expect(models.DropReply, namespace_drop_delete_v_1_namespaces_ns.sync("pets", client=client))
 
 

@@ -33,6 +33,10 @@ export interface Policy {
   conflicts?: "lww" | "siblings" | "pn-counter" | "g-counter" | "or-set" | "g-set";
   shards?: number;
   routing?: string;
+  /** Lets the shards of a strong namespace split as they grow. */
+  auto_split?: true;
+  /** Makes the shards key ranges, which split as they grow. */
+  partitioning?: "range";
 }
 
 /** A client, which connects at its first request. While idle, it does not keep the process running. */
@@ -87,7 +91,7 @@ export class Client implements AsyncDisposable {
    * existing namespace differs in one of the given fields.
    */
   async ensureNamespace(name: string, policy: Policy = {}): Promise<Namespace> {
-    only(policy, "mode", "conflicts", "shards", "routing");
+    only(policy, "mode", "conflicts", "shards", "routing", "auto_split", "partitioning");
     const describe = (...accepted: string[]) =>
       this.#executor.send<NamespaceJson>(
         new Call(namespacePath(name), this.#timeoutMs).accept(...accepted),

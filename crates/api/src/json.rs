@@ -47,7 +47,7 @@ pub use cluster_change::{
     ApplyBody, ChangeReply, LoadRow, NodeBody, PlanReply, PlannedMove, RepairReply, ReplaceBody,
     Seconds, SettingsBody, SettingsReply,
 };
-pub use cluster_shards::{ShardRow, ShardsReply, ShardsSummary};
+pub use cluster_shards::{OutgrownNamespace, ShardRow, ShardsReply, ShardsSummary};
 pub use collection::{
     CollectionBody, CollectionReply, CollectionType, Element, ElementEditBody, StreamRecord,
     StreamRecordType,
@@ -65,7 +65,8 @@ pub use hot_keys::{HotKeyRow, HotKeysReply};
 pub use kv::{EntryEncoding, EntryReply, PageReply, PutBody, WriteReply, WriteStatus};
 pub use lease::{LeaseBody, LeaseReply, LockBody, LockReply, RevokeReply};
 pub use namespace::{
-    CreateBody, DropReply, HomeBody, HomeReply, NamespaceList, NamespaceReply, Policy, PolicyChange,
+    CreateBody, DropReply, HomeBody, HomeReply, NamespaceList, NamespaceReply, Policy,
+    PolicyChange, SplitBody, SplitReply, UnsplitShard,
 };
 pub use node::{
     CheckpointBody, CheckpointReply, CheckpointState, ConfigReply, ConfigRow, Damage, LimitsReply,

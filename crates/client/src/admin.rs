@@ -51,6 +51,28 @@ impl PolicySpec {
         self.with("shards", shards)
     }
 
+    /// Lets the shards of a strong namespace split as they grow. This cannot be undone. Leases, scripts
+    /// and the `else` of a transaction then need keys of one routing group.
+    pub fn auto_split(self) -> Self {
+        self.with("auto_split", true)
+    }
+
+    /// Makes the shards of a new strong namespace key ranges, which split as they grow. A scan then
+    /// reads only the shards of its range. The namespace has no leases or locks.
+    pub fn key_ranges(self) -> Self {
+        self.with("partitioning", "range")
+    }
+
+    /// Sets the number of shards at which splits stop. The default is 256.
+    pub fn shards_max(self, shards: u32) -> Self {
+        self.with("shards_max", shards)
+    }
+
+    /// Sets the size above which a shard splits, in bytes. The default is 4 GiB.
+    pub fn split_bytes(self, bytes: u64) -> Self {
+        self.with("split_bytes", bytes)
+    }
+
     /// Sets the home of a new strong namespace: the region whose replicas vote, or `all`. The default
     /// is the region of the node that gets the request.
     pub fn home(self, region: &str) -> Self {
@@ -128,6 +150,18 @@ pub struct NamespaceInfo {
     pub policy: Policy,
     /// The home of a strong namespace: a region, or `all`. A cluster without regions reports none.
     pub home: Option<String>,
+    /// The present number of shards, if they split.
+    pub shards: Option<u32>,
+}
+
+/// The result of [`Client::split_namespace`](crate::Client::split_namespace).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SplitOutcome {
+    /// The number of shards after the splits.
+    pub shards: u32,
+    /// The shards that were not split, each with the reason.
+    pub skipped: BTreeMap<u16, String>,
 }
 
 /// The policy of a namespace. [`PolicySpec`] describes the values.
@@ -137,7 +171,7 @@ pub struct NamespaceInfo {
 pub struct Policy {
     /// `eventual` or `strong`.
     pub mode: String,
-    /// The number of shards of a strong namespace.
+    /// The number of shards with which a strong namespace has started.
     pub shards: Option<u32>,
     /// How long a strong namespace keeps its changes for watches, in seconds.
     pub history_seconds: Option<u64>,
@@ -166,6 +200,14 @@ pub struct Policy {
     pub bytes_max: Option<u64>,
     /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
     pub evict: bool,
+    /// Whether the shards split.
+    pub auto_split: bool,
+    /// `range` if the shards are key ranges.
+    pub partitioning: Option<String>,
+    /// The number of shards at which splits stop, unless it is the default.
+    pub shards_max: Option<u32>,
+    /// The size in bytes above which a shard splits, unless it is the default.
+    pub split_bytes: Option<u64>,
 }
 
 /// A summary of the cluster, as one node sees it.
@@ -213,6 +255,8 @@ pub struct ShardCounts {
     pub leaderless: usize,
     /// The shards that are changing their voters.
     pub moving: usize,
+    /// The shards that are being copied into two new ones.
+    pub splitting: usize,
 }
 
 /// A member of the cluster.

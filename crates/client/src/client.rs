@@ -2,6 +2,7 @@
 
 mod builder;
 mod regions;
+mod splits;
 mod tokens;
 
 use std::sync::{Arc, OnceLock};

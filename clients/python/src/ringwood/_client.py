@@ -76,12 +76,15 @@ class BaseClient:
         conflicts: Conflicts | None = None,
         shards: int | None = None,
         routing: str | None = None,
+        auto_split: Literal[True] | None = None,
+        partitioning: Literal["range"] | None = None,
     ) -> AsyncNamespace:
         """Returns a handle, after creating the namespace if it is missing.
 
         Raises `NAMESPACE_EXISTS` if an existing namespace differs in one of the given fields.
         """
         policy = present(mode=mode, conflicts=conflicts, shards=shards, routing=routing)
+        policy |= present(auto_split=auto_split, partitioning=partitioning)
         send, timeout = self._executor.send, self._executor.config.timeout
         # Reading first lets a token without the right to create use an existing namespace.
         reply = await send(

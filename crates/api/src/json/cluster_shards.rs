@@ -22,6 +22,21 @@ pub struct ShardsSummary {
     pub lag_max: u64,
     /// The number of shards that each node leads, by node name.
     pub leaders: BTreeMap<String, usize>,
+    /// Shards that are being copied into two new ones.
+    pub splitting: usize,
+    /// The namespaces with a shard that is too large, and that their policy keeps from splitting.
+    pub outgrown: Vec<OutgrownNamespace>,
+}
+
+/// A namespace that needs more shards than its policy allows.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct OutgrownNamespace {
+    /// The name.
+    pub name: String,
+    /// The size of its largest shard, in bytes.
+    pub bytes: u64,
+    /// The limit that it has reached, or `null` if its shards are fixed.
+    pub shards_max: Option<usize>,
 }
 
 /// The shards of all strong namespaces.
@@ -42,6 +57,11 @@ pub struct ShardRow {
     pub shard: u16,
     /// `ready`, `moving`, `leaderless` or `stuck`.
     pub state: String,
+    /// `serving`; `splitting` while it serves and is copied into two new shards; `filling` for those
+    /// shards; or `retired` after its split.
+    pub role: String,
+    /// The shard from which this one is being filled.
+    pub parent: Option<u16>,
     /// The home partition, whose replicas become the voters and the learners.
     pub partition: u16,
     /// The generation. It increases with a restore, a recovery or an accepted loss.

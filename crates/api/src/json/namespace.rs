@@ -41,6 +41,44 @@ pub struct NamespaceReply<P = Policy> {
     /// The home of a strong namespace: a region, or `all`. It is absent in a cluster without regions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,
+    /// The present number of shards, if they split.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u32>,
+}
+
+/// One step in a round that splits each shard of a namespace once.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SplitBody {
+    /// Only shards with a lower number are split. By default, all present shards are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub below: Option<u32>,
+}
+
+/// The progress of a round of splits. Repeat the request with `below` until the round is `done`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SplitReply {
+    /// The value of `below` that continues this round.
+    pub below: u32,
+    /// The present number of shards.
+    pub shards: u32,
+    /// The shards that are splitting.
+    pub running: Vec<u16>,
+    /// The shards that a later request may split.
+    pub waiting: Vec<UnsplitShard>,
+    /// The shards that cannot split.
+    pub skipped: Vec<UnsplitShard>,
+    /// Whether no shard is running or waiting.
+    pub done: bool,
+}
+
+/// A shard whose split has not started.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct UnsplitShard {
+    /// The number of the shard.
+    pub shard: u16,
+    /// The reason, in words.
+    pub reason: String,
 }
 
 /// A new home for a strong namespace.
@@ -93,10 +131,23 @@ pub struct DropReply {
 pub struct Policy {
     /// The consistency mode: `eventual` or `strong`. Fixed at creation.
     pub mode: String,
-    /// The number of shards of a strong namespace: a power of two, up to the number of partitions.
+    /// The initial shards of a strong namespace: a power of two, up to the number of partitions.
     /// The default is 1. Fixed at creation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
+    /// How a strong namespace divides its keys: `hash` (the default) or `range`, which implies
+    /// `auto_split`. Fixed at creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partitioning: Option<String>,
+    /// Whether the shards of a strong namespace split. It cannot be turned off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_split: Option<bool>,
+    /// The number of shards at which splits stop. The default is 256.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards_max: Option<u32>,
+    /// The size in bytes above which a shard splits. The default is 4 GiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub split_bytes: Option<u64>,
     /// How long a strong namespace keeps its changes for watches, in seconds. The default is 300.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_seconds: Option<u64>,
@@ -187,6 +238,15 @@ pub struct PolicyChange {
     /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evict: Option<bool>,
+    /// Whether the shards of a strong namespace split. It cannot be turned off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_split: Option<bool>,
+    /// The number of shards at which splits stop. The default is 256.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards_max: Option<u32>,
+    /// The size in bytes above which a shard splits. The default is 4 GiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub split_bytes: Option<u64>,
 }
 
 /// Distinguishes a field that is `null` from a field that is omitted.

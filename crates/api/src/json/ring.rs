@@ -46,9 +46,10 @@ pub struct RingNode {
 pub struct RingNamespace {
     /// The name.
     pub name: String,
-    /// The part of a key that is hashed, as in the policy.
+    /// The part of a key that is hashed, as in the policy. It is empty if the shards are key ranges.
     pub routing: String,
     /// The voters of each shard, the preferred leader first. Empty for an eventual namespace.
+    /// After splits, larger shards are repeated, so that the entries cover equal parts of the hash.
     pub shards: Vec<Vec<usize>>,
 }
 
@@ -56,6 +57,6 @@ pub struct RingNamespace {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct LeadershipReply {
-    /// The numbers of the shards in ascending order, by the name of their namespace.
+    /// The positions of the shards in the ring's table, in ascending order, by the name of their namespace.
     pub shards: BTreeMap<String, Vec<u16>>,
 }

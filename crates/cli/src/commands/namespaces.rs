@@ -1,5 +1,7 @@
 //! The `namespace` commands, which manage namespaces and their policies and quotas.
 
+mod splits;
+
 use std::fmt::Display;
 use std::io;
 use std::str::FromStr;
@@ -17,6 +19,7 @@ use crate::outcome::Outcome;
 use crate::ui::confirm;
 use crate::ui::human;
 use crate::ui::output::{self, Format};
+use splits::{Partitioning, Shards};
 
 /// List, create, change and drop namespaces.
 #[derive(Subcommand, Debug)]
@@ -27,7 +30,15 @@ pub(crate) enum Namespace {
     /// Create a namespace.
     Create(New),
     /// Change the policy of a namespace. Omitted options keep their values.
-    Set(Named),
+    Set(Change),
+    /// Split each shard of a namespace with --shards auto once, and wait.
+    ///
+    /// The shards keep serving. If the command is interrupted, running splits finish and no others
+    /// start. It fails if a shard was not split.
+    Split {
+        /// Name of the namespace.
+        name: String,
+    },
     /// Move the home of a strong namespace to another region.
     ///
     /// The shards move their votes in the background, keep serving and lose nothing. If the old home
@@ -55,6 +66,20 @@ pub(crate) struct Named {
     policy: Policy,
 }
 
+/// Arguments of `namespace set`.
+#[derive(Args, Debug)]
+pub(crate) struct Change {
+    #[command(flatten)]
+    named: Named,
+    /// Let the shards of a strong namespace split. This cannot be undone. Asks for confirmation on a
+    /// terminal and requires --yes otherwise.
+    #[arg(long, value_name = "auto", value_parser = ["auto"], hide_possible_values = true)]
+    shards: Option<String>,
+    /// Skip the confirmation prompt.
+    #[arg(short, long, requires = "shards")]
+    yes: bool,
+}
+
 /// Arguments of `namespace create`.
 #[derive(Args, Debug)]
 pub(crate) struct New {
@@ -64,10 +89,17 @@ pub(crate) struct New {
     /// watches and locks. The default is eventual.
     #[arg(long, value_enum)]
     mode: Option<Mode>,
-    /// Number of shards of a strong namespace: a power of two, up to the number of partitions. The
-    /// default is 1. It cannot be changed later.
-    #[arg(long, value_name = "N")]
-    shards: Option<u32>,
+    /// Shards of a strong namespace: `auto` to split them as they grow, or a fixed power of two, up to
+    /// the number of partitions. The default is 1.
+    #[arg(long, value_name = "N|auto")]
+    shards: Option<Shards>,
+    /// How a strong namespace divides its keys among shards. `range` makes scans cheap, implies --shards
+    /// auto, and has no leases or locks. The default is hash.
+    #[arg(long, value_enum)]
+    partitioning: Option<Partitioning>,
+    /// Part of a key that decides its place: whole-key (the default), braces, or before: and a separator.
+    #[arg(long, value_name = "RULE")]
+    routing: Option<String>,
     /// Region whose replicas vote in a strong namespace, or `all` to survive the loss of any one of
     /// three regions. The default is the region of the node that gets the request.
     #[arg(long, value_name = "REGION|all")]
@@ -148,6 +180,12 @@ struct Policy {
     /// Use a strong namespace as a cache: delete old keys above --bytes-max.
     #[arg(long, value_name = "true|false")]
     evict: Option<bool>,
+    /// Number of shards at which splits stop. The default is 256.
+    #[arg(long, value_name = "N")]
+    shards_max: Option<u32>,
+    /// Size above which a shard splits. The default is 4GiB.
+    #[arg(long, value_name = "SIZE")]
+    split_bytes: Option<Bytes>,
 }
 
 /// The point at which a write is acknowledged.
@@ -224,6 +262,7 @@ impl Policy {
                 .map(|limit| limit.0.map(|Rate(rate)| rate)),
             bytes_max: self.bytes_max.map(bytes),
             evict: self.evict,
+auto_split: None, shards_max: self.shards_max, split_bytes: self.split_bytes.map(|Bytes(bytes)| bytes),
         }
     }
 }
@@ -242,10 +281,10 @@ impl Namespace {
                 let mut policy = json!(new.named.policy.change());
                 let fixed = [
                     ("mode", json!(new.mode)),
-                    ("shards", json!(new.shards)),
+                    ("partitioning", json!(new.partitioning)),("routing", json!(new.routing)),
                     ("conflicts", json!(new.conflicts)),
                 ];
-                for (field, value) in fixed.into_iter().filter(|(_, value)| !value.is_null()) {
+                for (field, value) in fixed.into_iter().chain(new.shards.map(Shards::field)).filter(|(_, value)| !value.is_null()) {
                     policy[field] = value;
                 }
                 let mut body = json!({ "name": new.named.name, "policy": policy });
@@ -255,10 +294,16 @@ impl Namespace {
                 let call = client.admin().create_namespace(&body);
                 report(&call.with_json().wait()?, "created", format)?;
             }
-            Self::Set(Named { name, policy }) => {
-                let call = client.admin().alter_namespace(&name, &policy.change());
+Self::Set(Change { named, shards, yes }) => {
+if shards.is_some() && !yes && !splits::confirm_conversion(&named.name)? {
+output::info(format, "nothing was changed");
+return Ok(Outcome::Error);
+}
+let change = PolicyChange { auto_split: shards.is_some().then_some(true), ..named.policy.change() };
+let call = client.admin().alter_namespace(&named.name, &change);
                 report(&call.with_json().wait()?, "changed", format)?;
             }
+Self::Split { name } => return splits::run(client, &name, format),
             Self::Home(home) => return home.run(client, format),
             Self::Drop { name, yes } => {
                 let question = format!("drop namespace {name} with all its keys and tokens?");
@@ -353,12 +398,14 @@ fn report(namespace: &Reply<NamespaceReply>, verb: &str, format: Format) -> Resu
 }
 
 /// Returns the name, durability and limits of a namespace.
-fn row(NamespaceReply { name, policy, home }: &NamespaceReply) -> [String; 3] {
+fn row(namespace: &NamespaceReply) -> [String; 3] {
+let NamespaceReply { name, policy, home, shards } = namespace;
     let limits = [
-        policy.shards.map(|shards| match shards {
+        shards.or(policy.shards).map(|shards| match shards {
             1 => "strong, 1 shard".to_owned(),
             _ => format!("strong, {shards} shards"),
         }),
+splits::describe(policy),
         (home.as_ref()).map(|home| format!("home {}", output::printable(home.as_bytes()))),
         policy
             .history_seconds

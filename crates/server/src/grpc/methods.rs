@@ -189,6 +189,7 @@ methods! {
     "/ringwood.v1.NamespaceService/UpdateNamespace" "namespace_set" unary namespaces::update;
     "/ringwood.v1.NamespaceService/DeleteNamespace" "namespace_drop" unary namespaces::delete;
     "/ringwood.v1.NamespaceService/SetNamespaceHome" "namespace_home" unary namespaces::set_home;
+    "/ringwood.v1.NamespaceService/SplitNamespace" "namespace_split" unary namespaces::split;
     "/ringwood.v1.ClusterService/GetClusterStatus" "cluster_get" unary cluster::status;
     "/ringwood.v1.ClusterService/ListNodes" "cluster_nodes" unary cluster::nodes;
     "/grpc.health.v1.Health/Check" "readyz" unary health::check;

@@ -384,6 +384,8 @@ impl<'a> Namespaces<'a> {
                 ..namespace.policy().clone()
             },
             home: self.backend.node.namespace_admin().home(namespace.id()),
+            shards: (namespace.policy().auto_split)
+                .then(|| self.backend.node.strong_layout(namespace).sharding.count()),
         }
     }
 }

@@ -127,6 +127,7 @@ operations! {
     NamespaceSet "namespace_set" Admin Configure;
     NamespaceDrop "namespace_drop" Admin Administer;
     NamespaceHome "namespace_home" Admin Administer;
+    NamespaceSplit "namespace_split" Admin Administer;
     NamespaceFailover "namespace_failover" Admin Administer;
     ClusterGet "cluster_get" Monitoring Monitor;
     ClusterNodes "cluster_nodes" Monitoring Monitor;

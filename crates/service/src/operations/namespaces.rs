@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringwood_api::error::Code;
-use ringwood_api::json::{HomeBody, HomeReply, NamespaceList, NamespaceReply};
+use ringwood_api::json::{HomeBody, HomeReply, NamespaceList, NamespaceReply, SplitReply};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace, Policy, PolicyChange};
 
 use crate::admin::Namespaces;
@@ -17,6 +17,7 @@ guarded!(Namespaces {
         name: String, policy: Policy, requested_replicas: Option<u8>, home: Option<&str>
     ) -> NamespaceReply<Policy>,
         Target::namespace(&name);
+    NamespaceSplit: fn split(name: &str, below: Option<u32>) -> SplitReply, Target::namespace(name);
     NamespaceDrop: fn remove(name: &str) -> (), Target::namespace(name);
 });
 

@@ -102,7 +102,11 @@ pub(super) fn shards(shards: &[ShardRow]) -> Vec<Vec<String>> {
         let mut row = vec![
             text(&shard.namespace),
             shard.shard.to_string(),
-            text(&shard.state),
+            text(&match (&*shard.role, &*shard.state) {
+("" | "serving", state) => state.to_owned(),
+(role, "ready") => role.to_owned(),
+(role, state) => format!("{role},{state}"),
+}),
             text(shard.leader.as_deref().unwrap_or("-")),
             text(&shard.voters.join(",")),
             shard.term.to_string(),

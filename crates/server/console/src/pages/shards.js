@@ -35,7 +35,7 @@ export function open({ parameters, signal }) {
   function draw() {
     const rank = ORDERS[order] ?? (() => 0);
     const found = shards
-      .filter(({ namespace, leader, state }) => filter.matches(namespace, leader, state))
+      .filter(({ namespace, leader, state, role }) => filter.matches(namespace, leader, state, role))
       .sort((a, b) => rank(b) - rank(a));
     const actions = found.length > ROWS_MAX && muted(`The first ${ROWS_MAX} are shown`);
     const none =
@@ -70,6 +70,13 @@ function shardTable(shards) {
       { title: "Namespace", cell: ({ namespace }) => h("strong", {}, namespace) },
       { title: "Shard", kind: "number", cell: ({ shard }) => String(shard) },
       { title: "State", cell: ({ state }) => stateBadge(state) },
+      shards.some(({ role }) => role !== "serving") && {
+        title: "Split",
+        cell: ({ role, parent }) => [
+          role !== "serving" && stateBadge(role),
+          typeof parent === "number" && muted(` from ${parent}`),
+        ],
+      },
       { title: "Leader", cell: ({ leader }) => (leader ? nodeLink(leader) : muted("–")) },
       {
         title: "Voters",

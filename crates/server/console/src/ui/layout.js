@@ -25,6 +25,8 @@ const STATE_TONES = {
   suspicious: "warning",
   incomplete: "warning",
   down: "bad",
+  splitting: "info",
+  filling: "info",
   leaderless: "bad",
   stuck: "bad",
   permanently_failed: "bad",

@@ -1,8 +1,10 @@
 //! Handlers for `NamespaceService`, and the conversion of policies.
 
 use ringwood_api::error::Code;
-use ringwood_api::json::{HomeBody, NamespaceReply};
-use ringwood_node::{ConflictPolicy, DefaultLevel, Durability, Mode, Policy, PolicyChange};
+use ringwood_api::json::{HomeBody, NamespaceReply, UnsplitShard};
+use ringwood_node::{
+    ConflictPolicy, DefaultLevel, Durability, Mode, Partitioning, Policy, PolicyChange,
+};
 use ringwood_proto::v1 as pb;
 use ringwood_service::{Result, ServiceError};
 
@@ -12,6 +14,10 @@ use crate::grpc::call::Call;
 const MODES: [(pb::NamespaceMode, Mode); 2] = [
     (pb::NamespaceMode::Eventual, Mode::Eventual),
     (pb::NamespaceMode::Strong, Mode::Strong),
+];
+const PARTITIONINGS: [(pb::Partitioning, Partitioning); 2] = [
+    (pb::Partitioning::Hash, Partitioning::Hash),
+    (pb::Partitioning::Range, Partitioning::Range),
 ];
 const CONFLICTS: [(pb::ConflictPolicy, ConflictPolicy); 7] = [
     (pb::ConflictPolicy::Lww, ConflictPolicy::Lww),
@@ -108,6 +114,20 @@ pub(in crate::grpc) async fn set_home(
     Ok(pb::SetNamespaceHomeResponse { forced_shards })
 }
 
+pub(in crate::grpc) async fn split(call: &Call, request: pb::SplitNamespaceRequest) -> Result<pb::SplitNamespaceResponse> {
+    let (context, namespaces) = (call.context(), call.app.service.namespaces());
+    let reply = namespaces.split(&context, &request.name, request.below).await?;
+    let entry = |one: UnsplitShard| (u32::from(one.shard), one.reason);
+    Ok(pb::SplitNamespaceResponse {
+        below: reply.below,
+        shards: reply.shards,
+        running: reply.running.into_iter().map(u32::from).collect(),
+        waiting: reply.waiting.into_iter().map(entry).collect(),
+        skipped: reply.skipped.into_iter().map(entry).collect(),
+        done: reply.done,
+    })
+}
+
 /// Decodes the policy of a new namespace. The node validates it.
 fn policy(given: &pb::NamespacePolicy) -> Result<Policy> {
     let default = Policy::default();
@@ -130,6 +150,11 @@ fn policy(given: &pb::NamespacePolicy) -> Result<Policy> {
         requests_per_second: given.requests_per_second,
         bytes_max: given.bytes_max,
         evict: given.evict.unwrap_or(default.evict),
+        auto_split: given.auto_split.unwrap_or(default.auto_split),
+        partitioning: decode(&PARTITIONINGS, "partitioning", given.partitioning)?
+            .unwrap_or_default(),
+        shards_max: given.shards_max,
+        split_bytes: given.split_bytes,
         ..default
     })
 }
@@ -138,6 +163,7 @@ fn policy_change(given: &pb::NamespacePolicy) -> Result<PolicyChange> {
     let fixed = [
         ("mode", given.mode != 0),
         ("shards", given.shards.is_some()),
+        ("partitioning", given.partitioning != 0),
         ("replicas", given.replicas.is_some()),
         ("conflicts", given.conflicts != 0),
         ("routing", !given.routing.is_empty()),
@@ -159,6 +185,9 @@ fn policy_change(given: &pb::NamespacePolicy) -> Result<PolicyChange> {
         requests_per_second: policy.requests_per_second.map(Some),
         bytes_max: policy.bytes_max.map(Some),
         evict: given.evict,
+        auto_split: given.auto_split,
+        shards_max: given.shards_max,
+        split_bytes: given.split_bytes,
     })
 }
 
@@ -182,7 +211,14 @@ fn clear(change: &mut PolicyChange, field: &str) -> Result<()> {
     }
 }
 
-fn describe(NamespaceReply { name, policy, home }: NamespaceReply<Policy>) -> pb::Namespace {
+fn describe(
+    NamespaceReply {
+        name,
+        policy,
+        home,
+        shards,
+    }: NamespaceReply<Policy>,
+) -> pb::Namespace {
     let policy = Some(pb::NamespacePolicy {
         mode: encode(&MODES, Some(policy.mode)),
         shards: policy.shards,
@@ -199,9 +235,21 @@ fn describe(NamespaceReply { name, policy, home }: NamespaceReply<Policy>) -> pb
         requests_per_second: policy.requests_per_second,
         bytes_max: policy.bytes_max,
         evict: policy.evict.then_some(true),
+        auto_split: policy.auto_split.then_some(true),
+        partitioning: encode(
+            &PARTITIONINGS,
+            policy.auto_split.then_some(policy.partitioning),
+        ),
+        shards_max: policy.shards_max,
+        split_bytes: policy.split_bytes,
     });
     let home = home.unwrap_or_default();
-    pb::Namespace { name, policy, home }
+    pb::Namespace {
+        name,
+        policy,
+        home,
+        shards,
+    }
 }
 
 /// Decodes an enum with `table`. Returns `None` for the unspecified value.

@@ -1,9 +1,9 @@
-//! Handlers for `/v1/namespaces`: create, list, read, change and drop namespaces, and move
-//! their homes.
+//! Handlers for `/v1/namespaces`: create, list, read, change and drop namespaces, move
+//! their homes and split their shards.
 
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
-use ringwood_api::json::{CreateBody, DropReply};
+use ringwood_api::json::{CreateBody, DropReply, SplitBody};
 use ringwood_node::Policy;
 use serde::Deserialize;
 
@@ -35,6 +35,10 @@ actions! {
     POST "/v1/namespaces/{ns}/home" => set_home,
         "namespace_home" AdminWrite NamespaceHome, body: json::<HomeBody>(),
         reply: json::<HomeReply>();
+    /// Start or continue splitting each shard of a strong namespace once
+    POST "/v1/namespaces/{ns}/split" => split,
+        "namespace_split" AdminWrite NamespaceSplit, body: json::<SplitBody>(),
+        reply: json::<SplitReply>();
 }
 
 /// The one policy field whose absence matters. [`Policy`] cannot distinguish it from the value 1.
@@ -105,6 +109,14 @@ async fn set_home(call: &mut Call<'_>) -> Result<FullResponse> {
     Ok(json::ok(
         &namespaces.set_home(&call.context, &name, &body).await?,
     ))
+}
+
+async fn split(call: &mut Call<'_>) -> Result<FullResponse> {
+    call.query.finish()?;
+    let name = call.namespace_name()?.unwrap_or_default();
+    let SplitBody { below } = parse(&call.read_json().await?.bytes)?;
+    let namespaces = call.app.service.namespaces();
+    Ok(json::ok(&namespaces.split(&call.context, &name, below).await?))
 }
 
 async fn remove(call: &mut Call<'_>) -> Result<FullResponse> {

@@ -1,8 +1,8 @@
-//! Detects shards of strong namespaces that have no leader or cannot be read.
+//! Detects shards of strong namespaces that have no leader, cannot be read or are too large.
 
-use ringwood_api::json::ShardsSummary;
+use ringwood_api::json::{OutgrownNamespace, ShardsSummary};
 
-use crate::ui::human;
+use crate::ui::{human, output};
 
 use super::Warning;
 
@@ -32,7 +32,22 @@ pub(super) fn detect(shards: &ShardsSummary) -> Vec<Warning> {
         "An election takes a few seconds. If this lasts, start the nodes that are down, or restore \
          the link to them. `ringwood cluster shards` lists the voters of each shard.",
     );
-    stuck.into_iter().chain(leaderless).collect()
+    stuck.into_iter().chain(leaderless).chain(shards.outgrown.iter().map(outgrown)).collect()
+}
+
+fn outgrown(namespace: &OutgrownNamespace) -> Warning {
+    let name = output::printable(namespace.name.as_bytes());
+    Warning {
+        severe: false,
+        message: format!(
+            "Namespace {name} has a shard of {} that cannot split, so it does not spread over more nodes.",
+            human::bytes(namespace.bytes)
+        ),
+        action: match namespace.shards_max {
+            None => format!("Let its shards split with `ringwood namespace set {name} --shards auto`."),
+            Some(limit) => format!("Raise its limit of {limit} with `ringwood namespace set {name} --shards-max N`."),
+        },
+    }
 }
 
 /// Returns the warning about this node's unreadable copies.

@@ -134,9 +134,17 @@ function createNamespace(onDone) {
     ["strong", "Strong: linearizable, with transactions"],
   ]);
   const [shards, ttl, quota] = [numberInput(1), numberInput(), numberInput()];
-  const shardsField = field("Shards", shards, "A power of two. It cannot be changed later.");
+  const splits = select([
+    ["", "Never"],
+    ["hash", "By hash"],
+    ["range", "By key range, for cheap scans"],
+  ]);
   const home = textInput();
-  const strongFields = [shardsField, homeField(home, "Optional. By default, this node's region.")];
+  const strongFields = [
+    field("Shards", shards, "A power of two. Only splits change it later."),
+    field("Splits", splits, "Splitting limits each lease and script to one routing group."),
+    homeField(home, "Optional. By default, this node's region."),
+  ];
   const showStrongFields = () => {
     shards.disabled = home.disabled = kind.value !== "strong";
     for (const one of strongFields) one.hidden = shards.disabled;
@@ -158,9 +166,10 @@ function createNamespace(onDone) {
     ],
     action: "Create",
     async submit() {
+      const growth = splits.value ? { auto_split: true, partitioning: splits.value } : {};
       const base =
         kind.value === "strong"
-          ? { mode: "strong", shards: numberIn(shards) }
+          ? { mode: "strong", shards: numberIn(shards), ...growth }
           : { conflicts: kind.value };
       const policy = { ...base, default_ttl: numberIn(ttl), bytes_max: numberIn(quota, 1 << 20) };
       const region = (!home.disabled && home.value.trim()) || undefined;

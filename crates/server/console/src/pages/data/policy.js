@@ -17,7 +17,8 @@ const CONFLICTS = {
 };
 
 /** @param {Policy} policy */
-export function kindOf({ mode, shards, conflicts }) {
+export function kindOf({ mode, shards, conflicts, auto_split, partitioning }) {
+  if (auto_split) return `Strong, splits by ${partitioning ?? "hash"}`;
   return mode === "strong"
     ? `Strong, ${plural(shards ?? 1, "shard")}`
     : (CONFLICTS[conflicts] ?? conflicts);
@@ -35,6 +36,8 @@ export function policyFacts(policy) {
   const { read_consistency: reads = "quorum", write_consistency: writes = "quorum" } = policy;
   return facts([
     ["Kind", kindOf(policy)],
+    ["Splits above", typeof policy.split_bytes === "number" && bytes(policy.split_bytes)],
+    ["Most shards", typeof policy.shards_max === "number" && count(policy.shards_max)],
     ["Replicas", count(policy.replicas)],
     [
       "Reads / writes",

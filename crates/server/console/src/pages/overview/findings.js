@@ -30,10 +30,27 @@ export function findings({ cluster, members, backups, history }, ofServingNode) 
     ...faultFindings(cluster),
     ...memberProblems(members, cluster),
     ...risks(cluster, history),
+    ...outgrownNamespaces(cluster),
     ...backupProblems(backups),
     ...ofServingNode,
   ];
   return all.sort((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
+}
+
+/**
+ * @param {ClusterReply} cluster
+ * @returns {Generator<Finding>}
+ */
+function* outgrownNamespaces({ shards }) {
+  for (const { name, shards_max } of shards.outgrown) {
+    const option = typeof shards_max === "number" ? "--shards-max N" : "--shards auto";
+    yield {
+      tone: "warning",
+      title: `Namespace ${name} has outgrown its shards`,
+      advice: `Let them split with \`ringwood namespace set ${name} ${option}\`.`,
+      page: "shards",
+    };
+  }
 }
 
 /**

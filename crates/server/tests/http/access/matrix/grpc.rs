@@ -73,6 +73,7 @@ fn requests(method: &str, namespace: &str, lease: u64) -> Vec<(Allowed, Vec<u8>)
         "CreateNamespace" => (ADMINISTER, request!(CreateNamespaceRequest { name: name() })),
         "GetNamespace" => (SEE_NAMESPACE, request!(GetNamespaceRequest { name: name() })),
         "DeleteNamespace" => (ADMINISTER, request!(DeleteNamespaceRequest { name: name() })),
+        "SplitNamespace" => (ADMINISTER, request!(SplitNamespaceRequest { name: name() })),
         "SetNamespaceHome" => (ADMINISTER, request!(SetNamespaceHomeRequest { name: name(), region: "us".into() })),
         "ListNamespaces" => (ANY_TOKEN, Vec::new()),
         "GetClusterStatus" | "ListNodes" => (MONITOR, Vec::new()),

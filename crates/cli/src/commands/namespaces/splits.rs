@@ -1,0 +1,90 @@
+//! The options that let the shards of a namespace split, and the command `namespace split`.
+
+use std::io;
+use std::str::FromStr;
+
+use anyhow::Result;
+use clap::ValueEnum;
+use ringwood_api::json::Policy;
+use ringwood_client::blocking::Wait as _;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::outcome::Outcome;
+use crate::ui::output::{self, Format};
+use crate::ui::{confirm, human};
+
+/// The value of `--shards`.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Shards {
+    Fixed(u32),
+    Auto,
+}
+
+/// How a strong namespace divides its keys.
+#[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Partitioning {
+    Hash,
+    Range,
+}
+
+impl Shards {
+    /// Returns the name and the value of the policy field.
+    pub(super) fn field(self) -> (&'static str, Value) {
+        match self {
+            Self::Fixed(count) => ("shards", count.into()),
+            Self::Auto => ("auto_split", true.into()),
+        }
+    }
+}
+
+impl FromStr for Shards {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "auto" => Ok(Self::Auto),
+            _ => text.parse().map(Self::Fixed).map_err(|_| "expected a number or `auto`"),
+        }
+    }
+}
+
+/// Runs `namespace split`.
+pub(super) fn run(client: &Client, name: &str, format: Format) -> Result<Outcome> {
+    output::note(format, "splitting; `ringwood cluster shards` shows the progress");
+    let outcome = client.admin().0.split_namespace(name).wait()?;
+    let (shards, skipped) = (outcome.shards, outcome.skipped);
+    match format {
+        Format::Json => {
+            let reply = json!({ "name": name, "shards": shards, "skipped": skipped });
+            output::json(&mut io::stdout(), &reply)?;
+        }
+        Format::Table => {
+            for (shard, reason) in &skipped {
+                output::warn(format, &format!("shard {shard} was not split: {reason}"));
+            }
+            let noun = if shards == 1 { "shard" } else { "shards" };
+            output::info(format, format_args!("namespace {name} has {shards} {noun}"));
+        }
+    }
+    Ok(if skipped.is_empty() { Outcome::Done } else { Outcome::Error })
+}
+
+/// Asks whether a namespace with fixed shards shall be converted.
+pub(super) fn confirm_conversion(name: &str) -> Result<bool> {
+    let effect = format!(
+        "with --shards auto, each lease, script and transaction with `else` in namespace {name} is \
+         limited to the keys of one routing group, and this cannot be undone"
+    );
+    confirm::ask(&format!("{effect}; continue?"), &format!("{effect}; nothing was changed"))
+}
+
+/// Describes how the shards of a namespace split, unless they are fixed.
+pub(super) fn describe(policy: &Policy) -> Option<String> {
+    let mut text = format!("splits by {}", policy.partitioning.as_deref().unwrap_or("hash"));
+    text.extend(policy.split_bytes.map(|bytes| format!(" above {}", human::bytes(bytes))));
+    text.extend(policy.shards_max.map(|count| format!(" into at most {count}")));
+    (policy.auto_split == Some(true)).then_some(text)
+}
