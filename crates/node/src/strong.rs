@@ -67,6 +67,8 @@ pub struct Strong {
     quotas: Vec<(Arc<Namespace>, bool)>,
     next_quota_check: Time,
     retry_at: Option<Time>,
+    /// The total duration of the turns, which is measured only while a namespace can split.
+    busy: Option<Duration>,
     /// Whether the data directory has yet to be compared with the recorded one. A lane holds this lock
     /// while it reconfigures, so that the state which the lanes share never returns to an older view.
     checks_directory: Arc<Mutex<bool>>,
@@ -112,6 +114,7 @@ impl Strong {
             quotas: Vec::new(),
             next_quota_check: Time::ZERO,
             retry_at: None,
+            busy: None,
             checks_directory: Arc::clone(&checks_directory),
         };
         drivers.into_iter().map(bind).collect()
@@ -179,6 +182,8 @@ impl Strong {
         self.retry_at = None;
         let mut namespaces = shared.catalog.list();
         namespaces.retain(|namespace| namespace.policy().is_strong());
+        let can_split = namespaces.iter().any(|one| one.policy().auto_split);
+        self.busy = can_split.then(|| self.busy.unwrap_or_default());
         let has_quota = |one: &&Arc<Namespace>| one.policy().bytes_max.is_some();
         let quotas = namespaces.iter().filter(has_quota);
         self.quotas = (quotas.map(|one| (Arc::clone(one), is_quota_reached(one)))).collect();

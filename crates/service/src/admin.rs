@@ -2,7 +2,7 @@
 //!
 //! | Handle | Operations |
 //! |---|---|
-//! | [`Namespaces`] | Create, list, change and drop namespaces, and move their homes |
+//! | [`Namespaces`] | Create, list, change and drop namespaces; move their homes and split their shards |
 //! | [`Tokens`] | Create, list and revoke issued tokens |
 //! | [`ClusterView`] | Report nodes, regions, partitions, shards, moves, settings and the location of a key |
 //! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; remove regions; start a repair |
@@ -34,6 +34,7 @@ mod settings;
 mod shard_metrics;
 mod shards;
 mod snapshot;
+mod splits;
 mod status;
 mod tokens;
 mod view;
@@ -48,6 +49,7 @@ pub(crate) use namespaces::DataType;
 pub use namespaces::Namespaces;
 pub(crate) use plan::LatestPlan;
 pub(crate) use settings::describe as describe_settings;
+pub(crate) use splits::plan_growth;
 pub use status::Status;
 pub(crate) use status::observe_events;
 pub use tokens::Tokens;

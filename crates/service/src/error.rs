@@ -30,6 +30,8 @@ pub struct ServiceError {
     pub(crate) needed_room: Option<NonZeroU32>,
     /// Whether a write was refused because an engine is behind.
     pub(crate) is_stall: bool,
+    /// Whether the request had no effect because it named a shard that has split.
+    pub(crate) is_moved: bool,
 }
 
 impl ServiceError {
@@ -45,6 +47,7 @@ impl ServiceError {
             retry_after: (code.retryable() && code.status() >= 500).then_some(DEFAULT_RETRY_AFTER),
             needed_room: None,
             is_stall: false,
+            is_moved: false,
         }
     }
 
@@ -132,6 +135,10 @@ impl From<NodeError> for ServiceError {
                 _ => None,
             },
             is_stall: is_stall(&error),
+            is_moved: matches!(
+                error,
+                NodeError::Strong(ringwood_strong::model::Error::Moved)
+            ),
             ..converted
         }
     }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use ringwood_node::TimeInUse;
 use tokio::time::MissedTickBehavior;
 
+use crate::admin::plan_growth;
 use crate::backend::Backend;
 use crate::task::{Task, spawn_blocking};
 
@@ -32,6 +33,7 @@ pub(crate) async fn run(backend: &Backend) {
         () = sweep(backend) => {}
         () = share_quotas => {}
         () = eviction::run(backend) => {}
+        () = plan_growth(backend) => {}
         () = backend.replication.disk_monitor.run() => {}
         () = backend.replication.run_scheduler() => {}
         () = probe_driver(backend) => {}

@@ -2,7 +2,7 @@
 //!
 //! Once a command is committed, every node applies it to its own catalog.
 
-use ringwood_protocol::topology::{self, Command, Generation, Home, Topology};
+use ringwood_protocol::topology::{self, Command, Feature, Generation, Home, Topology};
 
 use super::Cluster;
 use crate::error::NodeError;
@@ -36,6 +36,7 @@ impl Cluster {
         shared
             .catalog
             .check_new(name, &policy, shared.limits.namespaces_max)?;
+        self.check_splits(&policy)?;
         let (is_strong, shards) = (policy.is_strong(), policy.shard_count());
         let (name, policy) = (name.to_owned(), catalog::encode(&policy));
         let own_region = |topology: &Topology| {
@@ -79,6 +80,7 @@ impl Cluster {
             why: "this node cannot read it; ask a node that runs that version",
         })?;
         let policy = policy.updated(change)?;
+        self.check_splits(&policy)?;
         Ok(Command::UpdateNamespace {
             id: known.id,
             revision: known.revision,
@@ -93,6 +95,14 @@ impl Cluster {
     pub fn drop_namespace(&self, name: &str) -> Result<Command, NodeError> {
         let id = self.find_namespace(name)?.id;
         Ok(Command::DropNamespace { id })
+    }
+
+    /// Rejects the fields for splits while a member may be unable to decode them.
+    fn check_splits(&self, policy: &Policy) -> Result<(), NodeError> {
+        match policy.auto_split {
+            true => self.cx.node.require(Feature::Splits),
+            false => Ok(()),
+        }
     }
 
     fn find_namespace(&self, name: &str) -> Result<&topology::Namespace, NodeError> {

@@ -13,6 +13,7 @@
 
 use std::collections::BTreeMap;
 
+use ringwood_protocol::topology::ShardState;
 use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::encoded_fields;
 
@@ -98,7 +99,7 @@ impl ClusterQuotas<'_> {
         (namespaces.iter()).any(|one| one.policy().is_strong() && one.policy().bytes_max.is_some())
     }
 
-    /// Sets the local size of each strong namespace from this node's own `report`. Only the shards
+    /// Sets the local size of each strong namespace from this node's own `report`. Only serving shards
     /// in which this node votes count, because the estimate for the cluster assumes those.
     pub fn measure_shards(&self, report: &ShardsReport) {
         let Some(view) = self.node.groups() else {
@@ -106,7 +107,12 @@ impl ClusterQuotas<'_> {
         };
         let mut sizes = BTreeMap::<NamespaceId, u64>::new();
         for copy in &report.copies {
-            if (view.groups.get(copy.group)).is_some_and(|group| group.voters.contains(&view.me)) {
+            if (view.groups.get(copy.group)).is_some_and(|group| group.voters.contains(&view.me))
+                && view
+                    .groups
+                    .state(copy.group)
+                    .is_some_and(ShardState::serves)
+            {
                 *sizes.entry(copy.group.namespace).or_default() += copy.bytes;
             }
         }
@@ -126,10 +132,13 @@ impl ClusterQuotas<'_> {
         let partitions_held = count_by_node(replicas.copied());
         let groups = self.node.groups();
         for namespace in self.node.shared.catalog.by_id() {
-            let shards = (groups.iter()).flat_map(|view| view.groups.of(namespace.id()));
+            let shards = (groups.iter()).flat_map(|view| view.groups.serving(namespace.id()));
             let shards_held = count_by_node(shards.flat_map(|one| &one.voters).map(|one| one.node));
             let (parts, held) = match namespace.policy().is_strong() {
-                true => (namespace.policy().shard_count().into(), &shards_held),
+                true => (
+                    self.node.strong_layout(&namespace).sharding.count().into(),
+                    &shards_held,
+                ),
                 false => (partitions.get().into(), &partitions_held),
             };
             let held = |node: NodeId| held.get(&node).copied().unwrap_or(0);

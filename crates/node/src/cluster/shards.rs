@@ -10,6 +10,7 @@
 //! ShardsReport   list of CopyReport, whose fields are encoded in the order of their declaration
 //! ```
 
+pub mod growth;
 mod home;
 
 use std::collections::BTreeMap;

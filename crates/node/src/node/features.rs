@@ -73,9 +73,9 @@ impl NodeInner {
 
     /// Durably raises the format of a standalone node to the one that its shards write. The node has no
     /// use for the dot journal, so this does not enable it.
-    pub(super) fn upgrade_format_for_shards(&self) -> ringwood_lsm::Result<()> {
+    pub(super) fn upgrade_format_for_shards(&self, format: NodeFormat) -> ringwood_lsm::Result<()> {
         let (db, system) = (self.store.db(), self.store.system());
-        (self.format).raise(&self.identity, db, system, NodeFormat::Batches)
+        (self.format).raise(&self.identity, db, system, format)
     }
 
     /// Durably raises the format of the data directory to at least `format`.

@@ -204,7 +204,12 @@ impl NamespaceAdmin<'_> {
     /// reports a newer directory, instead of a damaged catalog.
     fn upgrade_format_for(self, policy: &Policy) -> Result<(), NodeError> {
         if policy.is_strong() {
-            return Ok(self.shared.upgrade_format_for_shards()?);
+            let format = if policy.auto_split {
+                NodeFormat::Splits
+            } else {
+                NodeFormat::Batches
+            };
+            return Ok(self.shared.upgrade_format_for_shards(format)?);
         }
         let format = match (policy.read_consistency, policy.write_consistency) {
             (Some(DefaultLevel::EachQuorum), _) | (_, Some(DefaultLevel::EachQuorum)) => {

@@ -162,7 +162,7 @@ impl Node {
         // unflushed state, so they never serve such state, whatever the node format.
         if is_standalone
             && has_shards
-            && let Err(error) = node.shared.upgrade_format_for_shards()
+            && let Err(error) = node.shared.upgrade_format_for_shards(NodeFormat::Batches)
         {
             tracing::warn!(%error, "cannot upgrade the format of the data directory; retrying at the next start");
         }

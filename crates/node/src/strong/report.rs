@@ -1,10 +1,13 @@
-//! Describes this node's copies of shards for status, quotas and `accept-loss`.
+//! Describes this node's copies of shards for status, quotas, splits and `accept-loss`.
+
+use std::time::Duration;
 
 use ringwood_protocol::raft::Role;
 use ringwood_protocol::topology::GroupId;
 use ringwood_strong::group::{CopyState, Status};
 
 use super::Strong;
+use crate::cluster::growth::{Division, LaneLoad, ShardLoad};
 use crate::cluster::{CopyCondition, CopyReport, ShardsReport};
 
 impl Strong {
@@ -18,6 +21,41 @@ impl Strong {
         (view.is_some() || self.node.shared.is_standalone()).then(|| ShardsReport {
             copies: copies.collect(),
         })
+    }
+
+    /// Returns whether the owner must pass the duration of each turn to [`add_busy`](Self::add_busy).
+    #[inline]
+    #[must_use]
+    pub const fn is_metered(&self) -> bool {
+        self.busy.is_some()
+    }
+
+    /// Counts the duration of a turn towards the [load](Self::load).
+    pub fn add_busy(&mut self, duration: Duration) {
+        self.busy = self.busy.map(|busy| busy + duration);
+    }
+
+    /// Returns the load of this lane, and of the shards that it leads.
+    #[must_use]
+    pub fn load(&self) -> LaneLoad {
+        let statuses = self.driver.groups().map(|one| (one.id(), one.status()));
+        let led = statuses.filter(|(_, status)| status.role == Some(Role::Leader));
+        let shards = led.map(|(group, status)| ShardLoad {
+            group,
+            keys: status.usage.keys.try_into().unwrap_or(0),
+            bytes: status.usage.bytes.try_into().unwrap_or(0),
+            requests: status.requests,
+            division: Division::Unknown,
+        });
+        LaneLoad {
+            busy_micros: self
+                .busy
+                .unwrap_or_default()
+                .as_micros()
+                .try_into()
+                .unwrap_or(u64::MAX),
+            shards: shards.collect(),
+        }
     }
 
     /// Combines the [reports](Self::report) of all lanes. Returns `None` if any lane has none.

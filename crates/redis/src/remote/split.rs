@@ -84,7 +84,7 @@ fn divide(command: &Command, sharding: &Sharding) -> Option<(Merge, Vec<(ShardId
         return None;
     }
     let mut shards = command.keys().map(|key| sharding.of_key(key));
-    let first = shards.next().unwrap_or_default();
+    let first = shards.next().unwrap_or_else(|| sharding.first());
     if shards.all(|shard| shard == first) {
         return Some((Merge::First, vec![(first, command.clone())]));
     }

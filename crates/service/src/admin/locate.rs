@@ -74,8 +74,10 @@ fn group_of<'a>(
     namespace: &Namespace,
     key: &[u8],
 ) -> Option<&'a Group> {
-    let shard = backend.node.strong_layout(namespace).sharding.of_key(key);
-    (snapshot.topology.groups().of(namespace.id())).nth(shard.index())
+    snapshot
+        .topology
+        .groups()
+        .get(backend.node.strong_group(namespace, key))
 }
 
 fn describe(snapshot: &ClusterSnapshot, partition: &Partition, node: NodeId) -> KeyReplica {

@@ -2,12 +2,17 @@
 //!
 //! The table comes from the view that this node's own requests use. It needs neither the cluster
 //! task nor another node, so many clients can fetch it after each change.
+//!
+//! Clients index the shards by the top bits of a hash, so the table repeats the larger shards after
+//! splits. The boundaries of range shards are user data and stay private. Such a namespace has no
+//! routing in the table, and clients send its requests to any node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_api::json::{LeadershipReply, RingNamespace, RingNode, RingReply};
 use ringwood_node::{Namespace, NodeError};
-use ringwood_protocol::topology::{Group, NodeState, ViewNode};
+use ringwood_protocol::topology::{Group, GroupId, NodeState, Span, ViewNode};
+use ringwood_strong::model::Sharding;
 use ringwood_types::NodeId;
 
 use super::regions;
@@ -33,11 +38,21 @@ pub(super) fn describe(backend: &Backend) -> Result<RingReply> {
     };
     let groups = view.groups(node.identity().node);
     let describe_namespace = |namespace: &Namespace| {
-        let shards = groups.iter().flat_map(|all| all.groups.of(namespace.id()));
+        let splits = view.shard_table(namespace.id()).cloned();
+        let slots = slots(
+            namespace,
+            &namespace.sharding(view.ring()).with_table(splits),
+        );
+        let shards = slots
+            .iter()
+            .filter_map(|&id| groups.as_ref()?.groups.get(id));
         let voters = |group| Vec::from_iter(voters(group).iter().filter_map(position));
         RingNamespace {
             name: namespace.name().to_owned(),
-            routing: namespace.policy().routing.to_string(),
+            routing: match slots.is_empty() {
+                true => String::new(),
+                false => namespace.policy().routing.to_string(),
+            },
             shards: shards.map(voters).collect(),
         }
     };
@@ -64,20 +79,38 @@ pub(super) fn describe(backend: &Backend) -> Result<RingReply> {
 /// Lists the shards that this node leads. It asks no other node.
 pub(super) async fn leadership(backend: &Backend) -> LeadershipReply {
     let report = backend.replication.strong.report().await;
-    let namespaces = backend.node.namespace_admin().all();
-    let names: BTreeMap<_, _> = namespaces
-        .iter()
-        .map(|one| (one.id(), one.name()))
-        .collect();
-    let mut shards = BTreeMap::<String, Vec<u16>>::new();
     let copies = report.iter().flat_map(|report| &report.copies);
-    for group in copies.filter(|copy| copy.is_leader).map(|copy| copy.group) {
-        if let Some(&name) = names.get(&group.namespace) {
-            shards.entry(name.to_owned()).or_default().push(group.shard);
+    let led = BTreeSet::from_iter(copies.filter(|copy| copy.is_leader).map(|copy| copy.group));
+    let mut shards = BTreeMap::new();
+    for namespace in backend.node.namespace_admin().all() {
+        let slots = slots(&namespace, &backend.node.strong_layout(&namespace).sharding);
+        let own = (0..=u16::MAX)
+            .zip(slots)
+            .filter(|(_, group)| led.contains(group));
+        let own = Vec::from_iter(own.map(|(slot, _)| slot));
+        if !own.is_empty() {
+            shards.insert(namespace.name().to_owned(), own);
         }
     }
-    shards.values_mut().for_each(|list| list.sort_unstable());
     LeadershipReply { shards }
+}
+
+/// Returns the group for each of the fewest equal parts of the hash that no shard divides. Several
+/// range shards have no such table.
+fn slots(namespace: &Namespace, sharding: &Sharding) -> Vec<GroupId> {
+    let width = |shard| match *sharding.span(shard)? {
+        Span::Hash { first, last } => Some(usize::from(last - first) + 1),
+        Span::Range { .. } => (sharding.count() == 1).then_some(1 << u16::BITS),
+    };
+    let narrowest = sharding.shards().filter_map(width).min();
+    let positions = narrowest
+        .into_iter()
+        .flat_map(|width| (0..=u16::MAX).step_by(width));
+    let group = |position| GroupId {
+        namespace: namespace.id(),
+        shard: sharding.at(position).get(),
+    };
+    positions.map(group).collect()
 }
 
 /// Returns the voters of a group in the order of preference for leadership.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use ringwood_node::Strong;
 use ringwood_protocol::raft::Role;
-use ringwood_protocol::topology::{Group, Topology};
+use ringwood_protocol::topology::{Group, GroupId, ShardState, Topology};
 use ringwood_strong::group::{CopyState, Status};
 use ringwood_types::NamespaceId;
 
@@ -31,7 +31,8 @@ struct Totals {
 }
 
 impl Totals {
-    fn add(&mut self, status: &Status) {
+    /// A filling or retired shard is not `serving`, and its keys are counted in another shard.
+    fn add(&mut self, status: &Status, is_serving: bool) {
         let is_running = status.state == CopyState::Running;
         self.running += u64::from(is_running);
         self.leaderless += u64::from(is_running && status.leader.is_none());
@@ -39,7 +40,7 @@ impl Totals {
         self.damaged += u64::from(matches!(status.state, CopyState::Damaged { .. }));
         self.elections += status.elections_won;
         self.history_bytes += status.history_len;
-        if status.role == Some(Role::Leader) {
+        if is_serving && status.role == Some(Role::Leader) {
             self.led += 1;
             self.lag = (status.followers.iter().map(|one| one.lag)).fold(self.lag, u64::max);
             self.prepared += status.prepared as u64;
@@ -136,13 +137,21 @@ pub(super) async fn render(backend: &Backend, topology: &Topology, page: &mut Pa
         "Shards whose voters are being changed to match the replicas of their home partition.",
         groups().filter(|group| !group.is_settled()).count(),
     );
+    render_splits(topology, page);
     let lanes = match topology.groups().is_empty() {
         true => None,
         false => backend.replication.strong.inspect_all(statuses).await,
     };
     let mut totals = BTreeMap::<NamespaceId, Totals>::new();
-    for (namespace, status) in lanes.iter().flatten().flatten() {
-        totals.entry(*namespace).or_default().add(status);
+    for (group, status) in lanes.iter().flatten().flatten() {
+        let is_serving = topology
+            .groups()
+            .state(*group)
+            .is_some_and(ShardState::serves);
+        totals
+            .entry(group.namespace)
+            .or_default()
+            .add(status, is_serving);
     }
     let is_strong = |id| topology.groups().of(id).next().is_some();
     let namespaces = topology.namespaces().filter(|one| is_strong(one.id));
@@ -158,7 +167,37 @@ pub(super) async fn render(backend: &Backend, topology: &Topology, page: &mut Pa
     }
 }
 
-fn statuses(strong: &Strong) -> Vec<(NamespaceId, Status)> {
+fn render_splits(topology: &Topology, page: &mut Page) {
+    let (mut running, mut finished, mut aborted) = (0, 0, 0);
+    for table in topology
+        .namespaces()
+        .filter_map(|one| topology.groups().table(one.id))
+    {
+        running += table
+            .iter()
+            .filter(|one| matches!(one.state, ShardState::Splitting { .. }))
+            .count();
+        finished += table
+            .iter()
+            .filter_map(|one| one.state.successors())
+            .count();
+        aborted += (usize::from(table.next_id()) - table.iter().len()) / 2;
+    }
+    page.family(
+        "ringwood_cluster_shard_splits",
+        "gauge",
+        "Splits in the present namespaces, by state: running, finished or aborted.",
+    );
+    for (state, count) in [
+        ("running", running),
+        ("finished", finished),
+        ("aborted", aborted),
+    ] {
+        page.sample("", &label("state", state), count);
+    }
+}
+
+fn statuses(strong: &Strong) -> Vec<(GroupId, Status)> {
     let groups = strong.driver().groups();
-    Vec::from_iter(groups.map(|group| (group.id().namespace, group.status())))
+    Vec::from_iter(groups.map(|group| (group.id(), group.status())))
 }

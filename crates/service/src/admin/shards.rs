@@ -1,12 +1,12 @@
 //! Describes the shards of strong namespaces from the reports of all healthy nodes, and finds those
 //! that `accept-loss` must force.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_api::error::Code;
-use ringwood_api::json::{ShardRow, ShardsReply, ShardsSummary};
-use ringwood_node::{GroupSurvey, ShardsReport};
-use ringwood_protocol::topology::{Command, GroupMember};
+use ringwood_api::json::{OutgrownNamespace, ShardRow, ShardsReply, ShardsSummary};
+use ringwood_node::{GroupSurvey, Policy, ShardsReport};
+use ringwood_protocol::topology::{Command, GroupMember, Namespace, ShardState};
 use ringwood_types::NodeId;
 
 use super::snapshot::ClusterSnapshot;
@@ -41,18 +41,49 @@ impl<'a> ShardReports<'a> {
 
     pub(super) fn summary(&self) -> ShardsSummary {
         let mut summary = ShardsSummary::default();
+        let (topology, mut largest) = (&self.snapshot.topology, BTreeMap::new());
         for survey in self.surveys() {
-            summary.count += 1;
             summary.stuck += usize::from(survey.is_stuck());
             summary.moving += usize::from(!survey.group.is_settled());
+            let state = topology.groups().state(survey.group.id);
+            // A shard without keys of its own counts only if it needs an operator.
+            if !state.is_some_and(ShardState::serves) && !survey.is_stuck() {
+                continue;
+            }
+            summary.count += 1;
+            summary.splitting += usize::from(matches!(state, Some(ShardState::Splitting { .. })));
             let Some((node, leader)) = survey.leader() else {
                 summary.leaderless += 1;
                 continue;
             };
             summary.lag_max = summary.lag_max.max(leader.lag);
             *summary.leaders.entry(self.snapshot.name(node)).or_default() += 1;
+            let bytes = largest.entry(survey.group.id.namespace).or_default();
+            *bytes = leader.bytes.max(*bytes);
         }
+        let outgrown = |one: &Namespace| self.outgrown(one, *largest.get(&one.id)?);
+        summary.outgrown = topology.namespaces().filter_map(outgrown).collect();
         summary
+    }
+
+    /// Describes a namespace whose largest shard has `bytes`, if only its policy prevents a split.
+    fn outgrown(&self, namespace: &Namespace, bytes: u64) -> Option<OutgrownNamespace> {
+        let policy: Policy = serde_json::from_slice(&namespace.policy).ok()?;
+        let shards = self
+            .snapshot
+            .topology
+            .groups()
+            .serving(namespace.id)
+            .count();
+        let shards_max = policy.auto_split.then(|| policy.shard_limit());
+        let is_at_limit = shards_max.is_none_or(|limit| shards >= limit);
+        (self.snapshot.is_clustered && is_at_limit && bytes > policy.split_threshold()).then(|| {
+            OutgrownNamespace {
+                name: namespace.name.clone(),
+                bytes,
+                shards_max,
+            }
+        })
     }
 
     pub(super) fn list(&self) -> ShardsReply {
@@ -83,10 +114,21 @@ impl<'a> ShardReports<'a> {
         let home = group.region.name(regions).filter(|_| regions.are_used());
         let mut voters = names(&group.voters);
         voters.sort_unstable();
+        let table = self.snapshot.topology.groups().table(group.id.namespace);
+        let entry = table.and_then(|table| table.get(group.id.shard));
+        let (role, parent) = match entry.map(|one| (one.state, one.parent)) {
+            None | Some((ShardState::Serving, _)) => ("serving", None),
+            Some((ShardState::Splitting { .. }, _)) => ("splitting", None),
+            Some((ShardState::Filling, parent)) => ("filling", parent),
+            Some((ShardState::Retired { .. } | ShardState::Removed { .. }, _)) => ("retired", None),
+        };
         ShardRow {
             namespace: namespace.to_owned(),
             shard: group.id.shard,
             state: state.to_owned(),
+            role: role.to_owned(),
+            parent,
+split_failure: entry.filter(|one| one.state.serves()).and_then(|one| Some(one.aborted?.to_string())),
             partition: group.home.get(),
             generation: group.generation.get(),
             leader: leader.map(|(node, _)| self.snapshot.name(node)),
@@ -117,6 +159,13 @@ impl<'a> ShardReports<'a> {
             ServiceError::new(Code::Unavailable, detail)
         };
         let stuck = self.surveys().into_iter().filter(GroupSurvey::is_stuck);
+// Forcing a group aborts its split and drops the children, which come after their parent.
+let (groups, mut aborted) = (self.snapshot.topology.groups(), BTreeSet::new());
+let stuck = stuck.filter(|survey| {
+let id = survey.group.id;
+let split = groups.table(id.namespace).and_then(|table| table.unfinished(id.shard));
+split.is_none_or(|(parent, _)| aborted.insert((id.namespace, parent)))
+});
         let commands = stuck.filter_map(|survey| survey.force().map_err(unreported).transpose());
         commands.collect()
     }

@@ -15,6 +15,7 @@ mod leases;
 mod programs;
 mod queues;
 mod reads;
+mod splits;
 mod stream_json;
 mod uploads;
 mod writes;

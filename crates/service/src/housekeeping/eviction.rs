@@ -1,6 +1,6 @@
 //! Keeps the namespaces that are caches within their storage quota.
 //!
-//! Each shard may use an equal part of the quota. The node that leads a larger shard sends it
+//! Each shard gets a part of the quota by its span. The node that leads a larger shard sends it
 //! [`Eviction`] steps as ordinary programs. The shard checks its exact size in each step, so an
 //! outdated report or a former leader cannot make it delete too much.
 
@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringwood_node::Namespace;
+use ringwood_protocol::topology::Span;
 use ringwood_redis::remote;
 use ringwood_strong::client::{Request, Response};
 use ringwood_strong::model::{OpResult, ShardId, Transaction};
@@ -41,11 +42,11 @@ pub(super) async fn run(backend: &Backend) {
             let Some(cache) = cache.filter(|_| copy.is_leader) else {
                 continue;
             };
-            let Some(quota) = cache.policy().cache_bytes() else {
+            let Some(quota) = quota_of(backend, &cache, ShardId::new(copy.group.shard)) else {
                 continue;
             };
             let mut hand = earlier.remove(&copy.group).unwrap_or_default();
-            hand.bytes_max = quota / u64::from(cache.policy().shard_count());
+            hand.bytes_max = quota;
             if copy.bytes > hand.bytes_max
                 && let Some((next, keys)) = step(
                     backend,
@@ -64,6 +65,17 @@ pub(super) async fn run(backend: &Backend) {
         if !has_work {
             sleep(INTERVAL).await;
         }
+    }
+}
+
+/// Returns the part of a cache's quota that belongs to a serving shard.
+fn quota_of(backend: &Backend, cache: &Namespace, shard: ShardId) -> Option<u64> {
+    let sharding = backend.node.strong_layout(cache).sharding;
+    match *sharding.span(shard)? {
+        Span::Hash { first, last } if sharding.state(shard)?.serves() => {
+            Some(cache.policy().cache_bytes()? >> (last - first).leading_zeros())
+        }
+        _ => None,
     }
 }
 

@@ -16,7 +16,7 @@ use ringwood_wire::{Kind, encoded_fields};
 /// Requests for data use other replicas instead. The failure detector and strong namespaces have
 /// their own indirect paths. Node reports stay direct, because they show which replicas a node can
 /// use.
-const RELAYED: [Kind; 15] = [
+const RELAYED: [Kind; 16] = [
     Kind::Echo,
     Kind::Consensus,
     Kind::ConsensusSnapshot,
@@ -28,6 +28,7 @@ const RELAYED: [Kind; 15] = [
     Kind::UploadProbe,
     Kind::FaultsRequest,
     Kind::ShardsRequest,
+    Kind::LoadRequest,
     Kind::HotKeysRequest,
     Kind::SlowLogRequest,
     Kind::HistoryRequest,

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex};
 
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Health;
-use ringwood_protocol::topology::RetirementStage;
+use ringwood_protocol::topology::{Group, RetirementStage, ShardState};
 use ringwood_strong::client::{Request, Response};
 use ringwood_strong::manifests::CopyCheck;
 use ringwood_strong::model::{self, OpResult, Operation, ReadMode, Revision, Transaction};
@@ -183,15 +183,14 @@ impl<I: ReclaimIo> Usage<'_, I> {
     }
 
     async fn check_shard(&self, check: &mut Check) -> Result<(), I::Error> {
-        let (node, key) = (self.io.node(), &self.record.key);
-        let id = node.strong_group(self.namespace, key);
-        let Some(group) = node.groups().and_then(|view| view.groups.get(id).cloned()) else {
+        let Some(group) = self.sole_group() else {
             return Ok(());
         };
         match check.stage {
             Stage::Fenced(revision) if revision.generation() == group.generation.get() => {
                 if self.io.now() >= check.not_before
                     && self.all_copies_store(revision, group.hosts).await
+                    && self.sole_group().is_some_and(|now| now.id == group.id)
                 {
                     check.stage = Stage::Unused;
                 }
@@ -199,6 +198,21 @@ impl<I: ReclaimIo> Usage<'_, I> {
             _ => check.stage = self.fence().await?.map_or(Stage::Start, Stage::Fenced),
         }
         Ok(())
+    }
+
+    /// Returns the group of the key, unless a filling child or a retired ancestor has the key too. Their
+    /// rows and snapshots may still refer to the upload.
+    fn sole_group(&self) -> Option<Group> {
+        let node = self.io.node();
+        let id = node.strong_group(self.namespace, &self.record.key);
+        let groups = node.groups()?.groups;
+        let mut ancestors = groups
+            .table(id.namespace)
+            .into_iter()
+            .flat_map(|table| table.lineage(id.shard).skip(1));
+        let is_sole = groups.state(id) == Some(ShardState::Serving)
+            && ancestors.all(|one| matches!(one.state, ShardState::Removed { .. }));
+        groups.get(id).filter(|_| is_sole).cloned()
     }
 
     /// Makes the shard refuse the manifest. Returns the revision of that, unless the key holds it.

@@ -119,6 +119,18 @@ impl Topology {
         Ok(())
     }
 
+    /// Returns the voters and the learners that a group with this home and home partition would get.
+    #[must_use]
+    pub fn members_at(&self, home: Home, partition: PartitionId) -> (Vec<NodeId>, Vec<NodeId>) {
+        let roles = self.roles(
+            home,
+            partition,
+            self.partitions[partition.index()].new_set(),
+        );
+        let nodes = |members: &[GroupMember]| members.iter().map(|one| one.node).collect();
+        (nodes(&roles.voters), nodes(&roles.learners))
+    }
+
     /// Returns the members that `group` is meant to have once its partition's move has finished.
     pub(super) fn wanted_roles(&self, group: &Group) -> Roles {
         let replicas = self.partitions[group.home.index()].new_set();

@@ -70,11 +70,12 @@ function shardTable(shards) {
       { title: "Namespace", cell: ({ namespace }) => h("strong", {}, namespace) },
       { title: "Shard", kind: "number", cell: ({ shard }) => String(shard) },
       { title: "State", cell: ({ state }) => stateBadge(state) },
-      shards.some(({ role }) => role !== "serving") && {
+      shards.some((one) => one.role !== "serving" || one.split_failure) && {
         title: "Split",
-        cell: ({ role, parent }) => [
+        cell: ({ role, parent, split_failure }) => [
           role !== "serving" && stateBadge(role),
           typeof parent === "number" && muted(` from ${parent}`),
+          role === "serving" && split_failure && muted(`Aborted: ${split_failure}`),
         ],
       },
       { title: "Leader", cell: ({ leader }) => (leader ? nodeLink(leader) : muted("–")) },

@@ -254,7 +254,7 @@ impl Host for ClientView<'_> {
             .zip(backend.node.groups())
             .and_then(|(namespace, view)| {
                 view.groups
-                    .of(namespace.id())
+                    .serving(namespace.id())
                     .map(|group| group.voters.len())
                     .min()
             });

@@ -107,7 +107,11 @@ pub(super) fn accepts(strong: Strong<'_>, command: &Command) -> bool {
     let args = command.args();
     let operands = match command.spec().id {
         // With several shards, a lock on the key of one call would delay the others.
-        Id::EvalSha | Id::FCall if script::is_bound(args) && strong.sharding().count() == 1 => {
+        Id::EvalSha | Id::FCall
+            if script::is_bound(args)
+                && strong.namespace().policy().shard_count() == 1
+                && !strong.namespace().policy().auto_split =>
+        {
             &args[2..]
         }
         _ if command.spec().adds_elements() => args,

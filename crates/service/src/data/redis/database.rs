@@ -124,16 +124,30 @@ impl<'a> Database<'a> {
         memory: &mut ReplyMemory<'_>,
         mut answer: impl FnMut(Reply),
     ) -> Result<usize> {
-        if let Some(strong) = self.as_strong()
-            && let Some(shard) = only_shard(&strong.sharding(), &commands[..1], &[])
-        {
+        // If the shard splits, the first command leaves this block and is planned on its own.
+        'program: {
+            let Some(strong) = self.as_strong() else {
+                break 'program;
+            };
+            let unchecked = if self.namespace.policy().auto_split {
+                commands
+            } else {
+                &commands[..1]
+            };
+            let Some(shard) = only_shard(&strong.sharding(), unchecked, &[]) else {
+                break 'program;
+            };
             let is_extended = check_support(strong, commands)?;
             if let [command] = commands
                 && combine::accepts(strong, command)
             {
                 let combiner = &self.redis.state.combiner;
                 let ran = Box::pin(combiner.run(strong, context, shard, command, protocol));
-                if let Some(reply) = ran.await? {
+                let reply = match ran.await {
+                    Err(error) if error.is_moved => break 'program,
+                    reply => reply?,
+                };
+                if let Some(reply) = reply {
                     count_keys(strong, commands);
                     answer(Reply::Encoded(reply));
                     return Ok(1);
@@ -151,6 +165,7 @@ impl<'a> Database<'a> {
                 notify::prepare(strong, &mut program);
                 let enlarged = match strong.run(current, program, &[]).await {
                     Ok(ran) => break ran.output,
+                    Err(error) if error.is_moved => break 'program,
                     Err(error) => {
                         Box::pin(memory.enlarge(error, &context.deadline, writes(commands)))
                     }
@@ -330,7 +345,8 @@ async fn atomically(
             deadline,
             ..*context
         };
-        let ran = match only_shard(&strong.sharding(), commands, watched) {
+        let sharding = strong.sharding();
+        let ran = match only_shard(&sharding, commands, watched) {
             None => sharded::execute(strong, context, commands, watched, protocol, memory).await,
             Some(shard) => {
                 let room = memory.room(strong);
@@ -348,6 +364,11 @@ async fn atomically(
         };
         match ran {
             Ok(replies) => return Ok(replies),
+            Err(error) if error.is_moved => {
+                strong
+                    .follow_split(error, sharding.count(), &context.deadline)
+                    .await?
+            }
             Err(error) => {
                 deadline = memory
                     .enlarge(error, &context.deadline, writes(commands))
@@ -383,9 +404,15 @@ fn count_keys(strong: Strong<'_>, commands: &[Command]) {
 
 /// Returns the shard that has all the data of `commands` and all `watched` keys, if there is one.
 fn only_shard(sharding: &Sharding, commands: &[Command], watched: &[Watched]) -> Option<ShardId> {
-    const FIRST: ShardId = ShardId::new(0);
+    if sharding.is_splittable()
+        && commands
+            .iter()
+            .any(|one| sharded::script_spans_groups(sharding, one))
+    {
+        return None;
+    }
     if sharding.count() == 1 {
-        return Some(FIRST);
+        return Some(ShardId::new(0));
     }
     if (commands.iter())
         .any(|one| one.spec().scope == Scope::Database || one.pattern_prefix().is_some())
@@ -395,6 +422,6 @@ fn only_shard(sharding: &Sharding, commands: &[Command], watched: &[Watched]) ->
     let keys = commands.iter().flat_map(Command::keys);
     let keys = keys.chain(watched.iter().map(|watched| &watched.key));
     let mut shards = keys.map(|key| sharding.of_key(key));
-    let first = shards.next().unwrap_or(FIRST);
+    let first = shards.next().unwrap_or_else(|| sharding.first());
     shards.all(|shard| shard == first).then_some(first)
 }

@@ -26,7 +26,7 @@ use ringwood_redis::remote::{Facts, RemoteStore, Request, Setting, Split, Wanted
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_redis::script;
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
-use ringwood_strong::model::{Error, Limit, OpResult, Operation};
+use ringwood_strong::model::{Error, Limit, OpResult, Operation, Sharding};
 use ringwood_strong::program::{Halt, STEP_WORK};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -60,7 +60,17 @@ pub(super) async fn execute(
     protocol: Protocol,
     memory: &mut ReplyMemory<'_>,
 ) -> Result<Option<Vec<Reply>>> {
-    if let Some(split) = Split::new(commands, &strong.sharding()) {
+    let sharding = strong.sharding();
+    if sharding.is_splittable()
+        && commands
+            .iter()
+            .any(|one| script_spans_groups(&sharding, one))
+    {
+        let detail = "a script runs on one shard, and the shards of this namespace split; keep \
+                      the keys of a script in one routing group";
+        return Err(ServiceError::new(Code::TransactionInvalid, detail));
+    }
+    if let Some(split) = Split::new(commands, &sharding) {
         // Each shard gets an equal part of the room, until the room has its maximum size.
         let parts = u32::try_from(split.shards().count())
             .ok()
@@ -138,6 +148,15 @@ pub(super) async fn execute(
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
+}
+
+/// Returns whether `command` calls a script with keys that a split could separate.
+pub(super) fn script_spans_groups(sharding: &Sharding, command: &Command) -> bool {
+    let mut groups = command.keys().map(|key| sharding.routing().group(key));
+    script::is_call(command)
+        && groups
+            .next()
+            .is_some_and(|first| groups.any(|group| group != first))
 }
 
 fn too_many_large() -> ServiceError {

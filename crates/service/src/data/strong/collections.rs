@@ -93,7 +93,29 @@ impl Strong<'_> {
                 .min(self.backend.node.page_len_max())
                 .min(PART_LEN_MAX) as u64,
         };
-        let shard = self.sharding().of_key(&key);
+        match snapshot {
+            None => {
+                let read = |shard| self.read_part(context, shard, key.clone(), range, None);
+                self.on_shard_of(&key, &context.deadline, read).await
+            }
+            Some(cut) => {
+                // A snapshot stays in its shard after a split.
+                let sharding = self.sharding();
+let pinned = cut.revisions().iter().find(|(shard, _)| sharding.owns(*shard, &key));
+let shard = pinned.map_or_else(|| sharding.of_key(&key), |&(shard, _)| shard);
+                self.read_part(context, shard, key, range, Some(cut)).await
+            }
+        }
+    }
+
+    async fn read_part(
+        self,
+        context: &RequestContext<'_>,
+        shard: ShardId,
+        key: Bytes,
+        range: PartRange,
+        snapshot: Option<WatchCursor>,
+    ) -> Result<Option<CollectionPage>> {
         let get = Operation::Get { key: key.clone() };
         let part = Remote::ReadPart { key, range }.on(shard);
         let read = |operations| self.read_shard(context, shard, operations, snapshot.clone());
@@ -169,9 +191,12 @@ impl Strong<'_> {
             elements,
             expires_at,
         };
-        let shard = self.sharding().of_key(&key);
-        let operation = Remote::WritePart { key, part }.on(shard);
-        let done = self.write(context, operation, &[], write).await?;
+        let request = Remote::WritePart {
+            key: key.clone(),
+            part,
+        };
+        let attempt = |shard| self.write(context, request.on(shard), &[], write.clone());
+        let done = self.on_shard_of(&key, &context.deadline, attempt).await?;
         if !is_applied(&done.result)? {
             let detail = format!(
                 "the key is not a {kind} with at least {offset} elements; store the earlier parts \
@@ -221,9 +246,12 @@ impl Strong<'_> {
             old,
             new,
         };
-        let shard = self.sharding().of_key(&key);
-        let operation = Remote::Edit { key, edit }.on(shard);
-        let done = self.write(context, operation, &[], write).await?;
+        let request = Remote::Edit {
+            key: key.clone(),
+            edit,
+        };
+        let attempt = |shard| self.write(context, request.on(shard), &[], write.clone());
+        let done = self.on_shard_of(&key, &context.deadline, attempt).await?;
         if !is_applied(&done.result)? {
             let detail = format!(
                 "the key is not a {kind} with the old element, or the name, id or position of the \

@@ -218,10 +218,15 @@ impl<'a> Strong<'a> {
             LeaseTarget::Key(key) => Ok(NewLease::At {
                 position: sharding.position(&key),
             }),
-            LeaseTarget::OnlyShard if sharding.count() == 1 => Ok(NewLease::At { position: 0 }),
+            // The validation of the request explains that key ranges have no leases.
+            LeaseTarget::OnlyShard
+                if sharding.is_ranged() || sharding.count() == 1 && !sharding.is_splittable() =>
+            {
+                Ok(NewLease::At { position: 0 })
+            }
             LeaseTarget::OnlyShard => {
                 let detail = format!(
-                    "namespace {:?} has several shards, and a lease belongs to one; set for_key \
+                    "namespace {:?} can have several shards, and a lease belongs to one; set for_key \
                      to a key that the lease is meant for",
                     self.namespace.name()
                 );

@@ -120,6 +120,7 @@ impl Strong<'_> {
     }
 
     /// Returns each key with the present revision of its shard, for [`changed`](Self::changed).
+    /// Returns no keys if a shard splits meanwhile.
     pub(crate) async fn shard_revisions(
         self,
         keys: Vec<Bytes>,
@@ -133,6 +134,10 @@ impl Strong<'_> {
                 Entry::Occupied(shard) => *shard.get(),
             };
             revisions.push((key, revision));
+        }
+        // After a split, a key may have got the revision of the other child.
+        if self.sharding().count() != sharding.count() {
+            revisions.clear();
         }
         Ok(revisions)
     }
@@ -218,6 +223,10 @@ impl Strong<'_> {
     ) -> Result<()> {
         let layout = self.layout();
         let position = (layout.sharding.of_key(key), after);
+        // The key may have changed in the shard's parent.
+        if Some(after) < layout.sharding.filled_at(position.0) {
+            return Ok(());
+        }
         let request = Request::Watch(WatchRequest {
             range: KeyRange::key(key.clone()),
             cursor: Some(WatchCursor::new(&layout, [position])),

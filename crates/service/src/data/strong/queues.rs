@@ -33,6 +33,8 @@ pub(crate) struct Place<'a> {
     id: WaiterId,
     want: Want,
     keys: BTreeMap<ShardId, Vec<Bytes>>,
+    /// The number of shards that the namespace had when the keys were grouped.
+    shards: u32,
     /// Whether a leader may know of this waiter.
     has_joined: bool,
 }
@@ -87,9 +89,13 @@ impl<'a> Place<'a> {
             id: WaiterId::Random { number },
             want,
             keys: by_shard,
+            shards: sharding.count(),
             has_joined: false,
         }
     }
+
+/// Returns the namespace, with a policy that allows splits once it has been converted.
+pub(crate) const fn namespace(&self) -> &Arc<Namespace> { &self.namespace }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.keys.values().flatten()
@@ -106,10 +112,11 @@ impl<'a> Place<'a> {
     }
 
     /// Waits until each of the shards has a leader that a majority follows.
-    pub(crate) async fn confirm_leaders(&self, deadline: &Deadline) -> Result<()> {
+    pub(crate) async fn confirm_leaders(&mut self, deadline: &Deadline) -> Result<()> {
         if !self.has_queues() {
             return Ok(());
         }
+        self.regroup();
         let confirm = |shard| self.call(shard, QueueRequest::ConfirmLeader, deadline);
         let calls = Vec::from_iter(self.keys.keys().copied().map(confirm));
         try_join_all(calls).await.map(drop)
@@ -131,6 +138,7 @@ impl<'a> Place<'a> {
             return self.watch(context).await;
         }
         loop {
+            self.regroup();
             let deadline = context.deadline.restarted().extended(LONG_POLL);
             let wait = |shard| Box::pin(self.wait(shard, LONG_POLL, &deadline));
             let calls = Vec::from_iter(self.keys.keys().copied().map(wait));
@@ -155,8 +163,33 @@ impl<'a> Place<'a> {
 
     /// Notes that the waiter is about to join, and returns whether there are queues to join.
     fn begin(&mut self) -> bool {
+        self.regroup();
         self.has_joined = self.has_queues() && !self.keys.is_empty();
         self.has_joined
+    }
+
+    /// Assigns the keys of a shard that has split to its children, which order their waiters anew.
+    fn regroup(&mut self) {
+        // A waiter can outlast the conversion of its namespace.
+        if let Some(present) = self
+            .backend
+            .node
+            .namespace_admin()
+            .by_id(self.namespace.id())
+            && present.policy().auto_split
+            && !self.namespace.policy().auto_split
+        {
+            self.namespace = present;
+        }
+        let sharding = self.strong().sharding();
+        if std::mem::replace(&mut self.shards, sharding.count()) != sharding.count() {
+            for key in std::mem::take(&mut self.keys).into_values().flatten() {
+                self.keys
+                    .entry(sharding.of_key(&key))
+                    .or_default()
+                    .push(key);
+            }
+        }
     }
 
     fn has_queues(&self) -> bool {
@@ -194,8 +227,13 @@ impl<'a> Place<'a> {
         deadline: &Deadline,
     ) -> Result<bool> {
         let request = Request::Queue { shard, request };
-        match self.strong().call(request, deadline).await? {
-            Response::Turn { has_come } => Ok(has_come),
+        match self.strong().call(request, deadline).await {
+            Ok(Response::Turn { has_come }) => Ok(has_come),
+            Err(error) => self
+                .strong()
+                .follow_split(error, self.shards, deadline)
+                .await
+                .map(|()| false),
             _ => Err(ServiceError::unexpected_reply()),
         }
     }

@@ -155,9 +155,9 @@ impl Strong<'_> {
         let mode = self.read_mode(options);
         if let ReadMode::Stale { min_revision, .. } = mode
             && min_revision != Revision::NONE
-            && self.namespace.policy().shard_count() > 1
+            && (self.namespace.policy().shard_count() > 1 || self.namespace.policy().auto_split)
         {
-            let detail = "a scan of a namespace with several shards cannot use min_revision, \
+            let detail = "a scan of a namespace that can have several shards cannot use min_revision, \
                           because each shard has its own revisions; use max_stale_ms";
             return Err(ServiceError::new(Code::ParameterInvalid, detail));
         }

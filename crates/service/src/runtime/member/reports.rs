@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringwood_node::cluster::growth::{LoadReports, LoadRequest};
 use ringwood_node::large::{UploadProbe, UploadReport};
 use ringwood_node::{
     HotKeysReport, HotKeysRequest, NodeReport, ReportRequest, ShardsReport, ShardsRequest,
@@ -52,6 +53,15 @@ impl Member {
     pub async fn shards(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, ShardsReport> {
         let answers = self.ask_each(nodes, ShardsRequest, REPORT_TIMEOUT).await;
         (answers.into_iter())
+            .filter_map(|(node, answer)| Some((node, answer.ok()?)))
+            .collect()
+    }
+
+    /// Returns the load reports of the other `nodes` that respond within two seconds.
+    pub(crate) async fn loads(&self, nodes: &[NodeId], request: LoadRequest) -> LoadReports {
+        let answers = self.ask_each(nodes, request, BUSY_NODE_TIMEOUT).await;
+        answers
+            .into_iter()
             .filter_map(|(node, answer)| Some((node, answer.ok()?)))
             .collect()
     }
@@ -133,12 +143,12 @@ impl Member {
         within: Duration,
     ) -> Vec<(NodeId, Result<Q::Answer, Failure>)>
     where
-        Q: RpcRequest<Answer: Send> + Copy + Send + Sync + 'static,
+        Q: RpcRequest<Answer: Send> + Clone + Send + Sync + 'static,
     {
         let until = Instant::now() + within;
         let mut asking = TaskSet::new();
         for &node in nodes {
-            let peers = Arc::clone(&self.peers);
+            let (peers, request) = (Arc::clone(&self.peers), request.clone());
             asking.spawn(async move { (node, peers.call(node, &request, until).await) });
         }
         asking.join_all().await

@@ -121,6 +121,10 @@ impl MemberRpcHandler {
                 ShardsRequest::decode(&payload).ok()?;
                 Some(self.driver.strong.report().await?.to_vec())
             }
+            Kind::LoadRequest => {
+                let request = Encoded::decode(&payload).ok()?;
+                Some(self.driver.strong.load_report(request).await?.to_vec())
+            }
             Kind::FaultsRequest => {
                 FaultsRequest::decode(&payload).ok()?;
                 let faults = Fault::find(&self.node, &self.driver.disk_monitor, Some(&self.peers));

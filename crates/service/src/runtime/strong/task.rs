@@ -123,6 +123,9 @@ impl Task {
                 }
             }
             let due = turn.map_err(|_| End::Failed)?;
+            if strong.is_metered() {
+                strong.add_busy(self.now().since(now));
+            }
             self.messages.set_idle(true);
             poll_fn(|context| self.poll_events(context, timer.as_mut(), due, &mut strong)).await?;
             // Tokio runs a newly woken task next. Let the other ready requests join this turn.

@@ -240,12 +240,13 @@ impl<'a> Registry<'a> {
         let namespace = self.namespace().await?;
         let strong = Strong::new(self.redis.backend, self.redis.waiters, &namespace)?;
         let command = Command::parse(args).expect("the command is in the table");
-        let shard = strong
-            .sharding()
-            .of_key(command.keys().next().expect("the command has a key"));
-        let program = pack(shard, [&command], Protocol::Resp2, Batch::Transaction);
+        let key = command.keys().next().expect("the command has a key");
+        let attempt = |shard| {
+            let program = pack(shard, [&command], Protocol::Resp2, Batch::Transaction);
+            strong.run(self.context, program, watched)
+        };
         match strong
-            .run(self.context, program, watched)
+            .on_shard_of(key, &self.context.deadline, attempt)
             .await?
             .output
             .and_then(|mut output| output.pop())

@@ -1,0 +1,186 @@
+//! Checks that a split can start now, and chooses the nodes of its children.
+
+use std::collections::BTreeSet;
+
+use ringwood_protocol::topology::{
+    AbortReason, Boundary, Command, GROUPS_MAX, Group, GroupId, HASH_DEPTH_MAX, RANGE_DEPTH_MAX,
+};
+use ringwood_types::NodeId;
+
+use super::report::{Division, LoadRequest};
+use super::scales::{Scales, Site, Sites};
+use super::survey::Survey;
+use crate::namespace::{Partitioning, Policy};
+
+/// The reason why a split does not start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)] // The messages describe the variants.
+pub enum SplitObstacle {
+    #[error("one of its nodes takes part in another split")]
+    Busy,
+    #[error("it is changing its voters")]
+    Moving,
+    #[error("it has no leader, or a node that the split needs does not respond")]
+    Unreachable,
+    #[error("its leader has not reported a boundary yet")]
+    BoundaryUnknown,
+    #[error("the nodes lack the disk space for the new shards; free some space or add nodes")]
+    NoSpace,
+    #[error("it has too few keys or routing groups to divide")]
+    Indivisible,
+    #[error("the namespace has reached its limit of shards; raise shards_max")]
+    ShardLimit,
+    #[error("the cluster has {GROUPS_MAX} shards, or this shard has split too often")]
+    Exhausted,
+#[error("its split was aborted: {0}")]
+Aborted(AbortReason),
+}
+
+impl SplitObstacle {
+    /// Returns whether the obstacle usually passes without an operator.
+    #[must_use]
+    pub const fn is_transient(self) -> bool {
+        matches!(
+            self,
+            Self::Busy | Self::Moving | Self::Unreachable | Self::BoundaryUnknown
+        )
+    }
+}
+
+/// The reason for a split.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    Size,
+    Load,
+    Operator,
+}
+
+/// Admits splits so that each node takes part in one at a time.
+pub(super) struct Admission<'a> {
+    survey: &'a Survey<'a>,
+    scales: Scales,
+    sites: Sites,
+    busy: BTreeSet<NodeId>,
+    admitted: Vec<GroupId>,
+    /// Asks for the boundaries of the shards that lack nothing else.
+    pub(super) request: LoadRequest,
+}
+
+impl<'a> Admission<'a> {
+    pub(super) fn new(survey: &'a Survey<'a>) -> Self {
+        let (scales, sites) = Scales::new(survey);
+        let in_splits = survey
+            .topology
+            .groups()
+            .iter()
+            .filter(|one| survey.is_in_split(one.id));
+        let busy = in_splits
+            .flat_map(|one| one.hosts.iter().copied())
+            .collect();
+        Self {
+            survey,
+            scales,
+            sites,
+            busy,
+            admitted: Vec::new(),
+            request: LoadRequest::default(),
+        }
+    }
+
+    /// Returns the command that splits a [managed](Survey::managed) group.
+    pub(super) fn admit(&mut self, parent: &Group, cause: Cause) -> Result<Command, SplitObstacle> {
+        let (survey, group) = (self.survey, parent.id);
+        let policy = &survey.policies[&group.namespace];
+        self.check_limits(group, policy)?;
+        let (_, load) = survey.led.get(&group).ok_or(SplitObstacle::Unreachable)?;
+        let has_ranges = policy.partitioning == Partitioning::Range;
+        let boundary: Option<&Boundary> = match (&load.division, cause) {
+            _ if !has_ranges => None,
+            (Division::Impossible, _) => return Err(SplitObstacle::Indivisible),
+            (Division::Unknown, _) => None,
+            (Division::At { for_growth, .. }, Cause::Size) => Some(for_growth),
+            (Division::At { median, .. }, _) => Some(median),
+        };
+        if !parent.is_settled() {
+            return Err(SplitObstacle::Moving);
+        }
+        self.check_idle(&parent.hosts)?;
+        let (scales, [lower, upper]) = self.place_children(parent, load.bytes)?;
+        let nodes = [&parent.hosts[..], &lower.nodes, &upper.nodes].concat();
+        self.check_idle(&nodes)?;
+        self.scales = scales;
+        self.busy.extend(nodes);
+        if has_ranges && boundary.is_none() {
+            self.request.divide.push(group);
+            return Err(SplitObstacle::BoundaryUnknown);
+        }
+        self.admitted.push(group);
+        Ok(Command::BeginSplit {
+            group,
+            boundary: boundary.cloned(),
+            homes: vec![lower.partition, upper.partition],
+        })
+    }
+
+    fn check_limits(&self, id: GroupId, policy: &Policy) -> Result<(), SplitObstacle> {
+        let groups = self.survey.topology.groups();
+        let becomes_two = |id| self.survey.is_in_split(id) || self.admitted.contains(&id);
+        let shards = groups
+            .serving(id.namespace)
+            .map(|one| 1 + usize::from(becomes_two(one.id)));
+        if shards.sum::<usize>() >= policy.shard_limit() {
+            return Err(SplitObstacle::ShardLimit);
+        }
+        let depth_max = match policy.partitioning {
+            Partitioning::Hash => HASH_DEPTH_MAX,
+            Partitioning::Range => RANGE_DEPTH_MAX,
+        };
+        let depth = groups
+            .table(id.namespace)
+            .map_or(1, |table| table.lineage(id.shard).count());
+        match depth > usize::from(depth_max)
+            || groups.len() + 2 * (self.admitted.len() + 1) > GROUPS_MAX
+        {
+            true => Err(SplitObstacle::Exhausted),
+            false => Ok(()),
+        }
+    }
+
+    fn check_idle(&self, nodes: &[NodeId]) -> Result<(), SplitObstacle> {
+        match nodes.iter().any(|node| self.busy.contains(node)) {
+            true => Err(SplitObstacle::Busy),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the loads after the split, and the lightest sites that have room for the children.
+    fn place_children(
+        &self,
+        parent: &Group,
+        bytes: u64,
+    ) -> Result<(Scales, [Site; 2]), SplitObstacle> {
+        let (survey, half) = (self.survey, bytes / 2);
+        let responds = |site: &&Site| {
+            site.nodes
+                .iter()
+                .all(|node| survey.reports.contains_key(node))
+        };
+        let sites = self.sites.of(parent.region).iter().filter(responds);
+        sites.clone().next().ok_or(SplitObstacle::Unreachable)?;
+        let mut scales = self.scales.clone();
+        scales.remove(&Site::of(parent), bytes);
+        let mut place = |taken: &[NodeId]| {
+            let has_room = |node: &NodeId| {
+                survey.has_room(*node, if taken.contains(node) { bytes } else { half })
+            };
+            let roomy = sites.clone().filter(|site| site.nodes.iter().all(has_room));
+            let rated = roomy.map(|site| (scales.pressure(site), site));
+            let (_, site) = rated.min_by(|a, b| a.0.total_cmp(&b.0))?;
+            scales.add(site, half);
+            Some(site.clone())
+        };
+        let lower = place(&[]).ok_or(SplitObstacle::NoSpace)?;
+        let upper = place(&lower.nodes).ok_or(SplitObstacle::NoSpace)?;
+        Ok((scales, [lower, upper]))
+    }
+}

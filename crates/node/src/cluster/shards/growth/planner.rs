@@ -1,0 +1,160 @@
+//! [`ShardPlanner`]: splits the shards that are too large or too busy, and otherwise balances them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::topology::{Command, GroupId, ShardState, Topology};
+
+use super::admission::{Admission, Cause, SplitObstacle};
+use super::balance;
+use super::heat::{Heat, WINDOWS};
+use super::report::{LoadReports, LoadRequest};
+use super::survey::Survey;
+use crate::namespace::Partitioning;
+
+/// The pause after a failed split doubles this often. Each aborted split uses two of 65,536 ids.
+const DOUBLINGS_MAX: u32 = 9;
+/// A shard with this many times the size or the requests of its sibling shows that their split has not
+/// helped. One routing group probably dominates it, so another split would not help either.
+const DOMINANCE: u64 = 9;
+
+/// The timing of a [`ShardPlanner`].
+#[derive(Clone, Copy, Debug)]
+pub struct PlannerSettings {
+    /// How long a shard must use half a lane before it splits. Default: 5 minutes.
+    pub hot_after: Duration,
+    /// The least time between two changes of one group's placement. Default: 10 minutes.
+    pub cooldown: Duration,
+    /// The pause after the first failed split of a shard. Default: 5 seconds.
+    pub retry_after: Duration,
+}
+
+impl Default for PlannerSettings {
+    fn default() -> Self {
+        Self {
+            hot_after: Duration::from_secs(300),
+            cooldown: Duration::from_secs(600),
+            retry_after: Duration::from_secs(5),
+        }
+    }
+}
+
+/// Plans automatic splits and moves on the metadata leader. A new leader starts with a new planner.
+#[derive(Debug, Default)]
+pub struct ShardPlanner {
+    settings: PlannerSettings,
+    heat: Heat,
+    /// For each shard that was to split: the number of retries, and the end of the latest attempt.
+    attempts: BTreeMap<GroupId, (u32, Time)>,
+    /// The groups whose placement has changed recently, each with the end of its cooldown.
+    cooling: BTreeMap<GroupId, Time>,
+    request: LoadRequest,
+}
+
+impl ShardPlanner {
+    /// Creates a planner that has seen no report.
+    #[must_use]
+    pub fn new(settings: PlannerSettings) -> Self {
+        Self {
+            settings,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the request with which to collect the reports for the next plan.
+    #[must_use]
+    pub const fn request(&self) -> &LoadRequest {
+        &self.request
+    }
+
+    /// Returns the commands to propose now. A command that is lost is planned again later.
+    pub fn plan(&mut self, now: Time, topology: &Topology, reports: &LoadReports) -> Vec<Command> {
+        let survey = Survey::new(topology, reports);
+        self.heat
+            .observe(now, self.settings.hot_after / WINDOWS, reports);
+        self.cooling.retain(|_, until| now < *until);
+        self.attempts.retain(|&group, (_, end)| {
+            if survey.is_in_split(group) {
+                *end = now;
+            }
+            topology
+                .groups()
+                .state(group)
+                .is_some_and(ShardState::serves)
+        });
+        let splits = self.plan_splits(now, &survey);
+        if !splits.is_empty() || !self.request.divide.is_empty() {
+            return splits;
+        }
+        let change = balance::next_change(&survey, |group| !self.cooling.contains_key(&group));
+        if let Some(Command::PlaceGroup { group, .. }) = change {
+            tracing::info!(%group, "moving a shard or its leader to balance the nodes");
+            self.cooling
+                .insert(group, now.after(self.settings.cooldown));
+        }
+        Vec::from_iter(change)
+    }
+
+    fn plan_splits(&mut self, now: Time, survey: &Survey<'_>) -> Vec<Command> {
+        let ready = survey
+            .managed()
+            .filter(|one| !survey.is_in_split(one.id) && self.may_try(now, one.id));
+        let mut due =
+            Vec::from_iter(ready.filter_map(|one| Some((one, self.cause(survey, one.id)?))));
+        // A shard whose boundary has just arrived keeps its turn, even if another has outgrown it.
+        let asked = std::mem::take(&mut self.request).divide;
+        due.sort_by_cached_key(|(one, _)| Reverse((asked.contains(&one.id), survey.bytes(one.id))));
+        if due.is_empty() {
+            return Vec::new();
+        }
+        let (mut admission, mut commands) = (Admission::new(survey), Vec::new());
+        for (parent, cause) in due {
+            let group = parent.id;
+            match admission.admit(parent, cause) {
+                Ok(command) => {
+                    tracing::info!(%group, ?cause, "splitting a shard");
+                    commands.push(command);
+                }
+                Err(why) if why.is_transient() || why == SplitObstacle::ShardLimit => continue,
+                Err(why) => {
+                    tracing::warn!(%group, ?cause, %why, "cannot split a shard; retrying later")
+                }
+            }
+            let retries = self
+                .attempts
+                .get(&group)
+                .map_or(0, |(retries, _)| retries + 1);
+            self.attempts
+                .insert(group, (retries.min(DOUBLINGS_MAX), now));
+        }
+        self.request = admission.request;
+        commands
+    }
+
+    fn may_try(&self, now: Time, group: GroupId) -> bool {
+        self.attempts.get(&group).is_none_or(|&(retries, end)| {
+            end.after(self.settings.retry_after * (1 << retries)) <= now
+        })
+    }
+
+    /// Returns the reason to split a shard, if there is one.
+    fn cause(&self, survey: &Survey<'_>, group: GroupId) -> Option<Cause> {
+        let &(leader, load) = survey.led.get(&group).filter(|(_, load)| load.keys > 1)?;
+        let policy = &survey.policies[&group.namespace];
+        let dominates = |measure: &dyn Fn(GroupId) -> u64| {
+            survey
+                .sibling(group)
+                .is_some_and(|sibling| measure(group) / DOMINANCE > measure(sibling))
+        };
+        // The boundary of a range follows its bytes, so the size of its sibling means nothing.
+        let would_shrink =
+            policy.partitioning == Partitioning::Range || !dominates(&|one| survey.bytes(one));
+        if load.bytes > policy.split_threshold() && would_shrink {
+            return Some(Cause::Size);
+        }
+        let is_hot = self.heat.needs_relief(group, leader);
+        (is_hot && !dominates(&|one| self.heat.requests(one))).then_some(Cause::Load)
+    }
+}

@@ -1,0 +1,88 @@
+//! [`SplitRound`]: splits each shard of a namespace once, for an operator.
+//!
+//! Shard ids only increase, so one number identifies the shards that existed when the round began. The
+//! client keeps that number. The cluster stores nothing, and any node can plan the next step.
+
+use ringwood_protocol::topology::{Command, ShardTable, Topology};
+use ringwood_types::NamespaceId;
+
+use super::admission::{Admission, Cause, SplitObstacle};
+use super::report::{LoadReports, LoadRequest};
+use super::survey::Survey;
+
+/// A round stops retrying once its aborted splits outnumber the others by this much.
+const EXCESS_ABORTS_MAX: usize = 5;
+
+/// The next step of a round of splits.
+#[derive(Debug, Default)]
+pub struct SplitRound {
+    /// The round splits the shards with a lower id.
+    pub below: u32,
+    /// The commands to propose now.
+    pub commands: Vec<Command>,
+    /// The shards that are splitting, once the commands are committed.
+    pub running: Vec<u16>,
+    /// The other shards that have yet to split.
+    pub obstacles: Vec<(u16, SplitObstacle)>,
+    /// Asks for the boundaries that the reports lack.
+    pub request: LoadRequest,
+}
+
+impl SplitRound {
+    /// Plans a step. Without `below`, a new round begins. A fixed namespace has nothing to split.
+    #[must_use]
+    pub fn plan(
+        topology: &Topology,
+        reports: &LoadReports,
+        namespace: NamespaceId,
+        below: Option<u32>,
+    ) -> Self {
+        let (survey, groups) = (Survey::new(topology, reports), topology.groups());
+        let table = groups.table(namespace);
+        let next_id = match table {
+            Some(table) => table.next_id(),
+            None => groups
+                .of(namespace)
+                .last()
+                .map_or(0, |one| one.id.shard + 1),
+        };
+        let below = below
+            .and_then(|below| u16::try_from(below).ok())
+            .map_or(next_id, |below| below.min(next_id));
+        let failing = table.filter(|table| keeps_aborting(table, below));
+        let mut admission = Admission::new(&survey);
+        let mut round = Self {
+            below: below.into(),
+            ..Self::default()
+        };
+        for group in survey
+            .managed()
+            .filter(|one| one.id.namespace == namespace && one.id.shard < below)
+        {
+let aborted = failing.and_then(|table| table.get(group.id.shard)?.aborted);
+let started = match aborted {
+_ if survey.is_in_split(group.id) => Ok(None),
+Some(reason) => Err(SplitObstacle::Aborted(reason)),
+None => admission.admit(group, Cause::Operator).map(Some),
+            };
+            match started {
+                Ok(command) => {
+                    round.commands.extend(command);
+                    round.running.push(group.id.shard);
+                }
+                Err(obstacle) => round.obstacles.push((group.id.shard, obstacle)),
+            }
+        }
+        round.request = admission.request;
+        round
+    }
+}
+
+fn keeps_aborting(table: &ShardTable, below: u16) -> bool {
+    let splits = (below..table.next_id()).step_by(2);
+    let aborted = splits
+        .clone()
+        .filter(|&child| table.is_aborted(child))
+        .count();
+    aborted >= splits.count() - aborted + EXCESS_ABORTS_MAX
+}

@@ -1,0 +1,322 @@
+//! Runs the planners against a real topology, with invented reports.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::topology::{
+    AbortReason, Command, CommandId, Generation, Group, GroupId, NewNode, Origin, Request, ShardState, Topology,
+};
+use ringwood_types::{ClusterId, Incarnation, NamespaceId, NodeId, PartitionCount, Ring};
+
+use super::*;
+use crate::namespace::{Mode, Partitioning, Policy};
+use crate::storage::catalog;
+
+const NAMESPACE: NamespaceId = NamespaceId::new(2);
+const GIB: u64 = 1 << 30;
+
+struct World {
+    topology: Topology,
+    planner: ShardPlanner,
+    seconds: u64,
+    commands: u64,
+    free_bytes: u64,
+    /// The size of each shard, and its requests per second. A request takes 100 microseconds.
+    loads: BTreeMap<u16, (u64, u64)>,
+    /// The part of its parent's load that a lower child gets, or `None` if splits abort.
+    lower_percent: Option<u64>,
+}
+
+fn auto(shards: u32) -> Policy {
+    Policy {
+        mode: Mode::Strong,
+        shards: Some(shards),
+        auto_split: true,
+        ..Policy::default()
+    }
+}
+
+impl World {
+    fn new(nodes: u64, policy: &Policy, load: (u64, u64)) -> Self {
+        let nodes = Vec::from_iter((1..=nodes).map(|n| NewNode {
+            id: NodeId::new(n),
+            name: format!("n{n}"),
+            peer_address: format!("n{n}:7410"),
+            client_address: format!("n{n}:7400"),
+            zone: String::new(),
+            region: String::new(),
+            weight: 100,
+            start: n,
+        }));
+        let origin = Origin {
+            cluster: ClusterId::new(1),
+            node: nodes[0].clone(),
+            incarnation: Incarnation::new(1000),
+            ring: Ring::new(PartitionCount::new(64).unwrap(), 0),
+            cursor_secret: [0; 32],
+            namespaces: Vec::new(),
+            next_namespace: NAMESPACE,
+        };
+        let shards = policy.shard_count();
+        let mut world = Self {
+            topology: Topology::found(origin, &nodes[1..]).unwrap(),
+            planner: ShardPlanner::default(),
+            seconds: 0,
+            commands: 0,
+            free_bytes: u64::MAX,
+            loads: (0..shards).map(|shard| (shard, load)).collect(),
+            lower_percent: Some(50),
+        };
+        world.apply(Command::CreateStrongNamespace {
+            name: "data".into(),
+            policy: catalog::encode(policy),
+            shards,
+            generation: Generation::FIRST,
+        });
+        world
+    }
+
+    fn apply(&mut self, command: Command) {
+        self.commands += 1;
+        let id = CommandId {
+            proposer: NodeId::new(1),
+            number: self.commands,
+        };
+        self.topology.apply(&Request { id, command }).unwrap();
+    }
+
+    fn serving(&self) -> Vec<Group> {
+        self.topology.groups().serving(NAMESPACE).cloned().collect()
+    }
+
+    fn reports(&self) -> LoadReports {
+        let idle = LoadReport {
+            free_bytes: self.free_bytes,
+            lanes: vec![LaneLoad::default()],
+        };
+        let mut reports: LoadReports = self
+            .topology
+            .nodes()
+            .map(|one| (one.id, idle.clone()))
+            .collect();
+        for group in self.serving() {
+            let (bytes, rate) = self.loads[&group.id.shard];
+            let requests = rate * self.seconds;
+            let lane = &mut reports.get_mut(&group.target[0].node).unwrap().lanes[0];
+            lane.busy_micros += 100 * requests;
+            lane.shards.push(ShardLoad {
+                group: group.id,
+                keys: 100,
+                bytes,
+                requests,
+                division: Division::Unknown,
+            });
+        }
+        reports
+    }
+
+    /// Applies `commands`, and ends the splits and moves that they start.
+    fn perform(&mut self, commands: Vec<Command>) {
+        for command in commands {
+            self.apply(command);
+        }
+        for group in self.serving() {
+            if let Some(ShardState::Splitting { children }) = self.topology.groups().state(group.id)
+            {
+                self.end_split(
+                    group.id.shard,
+                    children.map(|shard| GroupId { shard, ..group.id }),
+                );
+            } else if !group.is_settled() {
+                self.apply(Command::GroupMembers {
+                    group: group.id,
+                    generation: group.generation,
+                    index: group.generation.first_index() + self.commands,
+                    epoch: group.target_since,
+                    voters: group.target,
+                });
+            }
+        }
+    }
+
+    fn end_split(&mut self, parent: u16, children: [GroupId; 2]) {
+        let Some(lower) = self.lower_percent else {
+            return self.apply(Command::AbortSplit { child: children[0], reason: AbortReason::DiskFull });
+        };
+        let (bytes, rate) = self.loads[&parent];
+        for (child, percent) in children.into_iter().zip([lower, 100 - lower]) {
+            self.loads
+                .insert(child.shard, (bytes * percent / 100, rate * percent / 100));
+}
+self.apply(Command::FinishSplit { child: children[0], sealed: 1, filled: (1, 1) });
+    }
+
+    /// Plans every ten seconds, and returns the number of commands.
+    fn run(&mut self, seconds: u64) -> usize {
+        let step = |_| {
+            self.seconds += 10;
+            let (now, reports) = (
+                Time::ZERO.after(Duration::from_secs(self.seconds)),
+                self.reports(),
+            );
+            let commands = self.planner.plan(now, &self.topology, &reports);
+            self.perform(commands.clone());
+            commands.len()
+        };
+        (0..seconds / 10).map(step).sum()
+    }
+
+    /// Runs a round to its end, and returns the remaining obstacles.
+    fn split_all(&mut self) -> Vec<(u16, SplitObstacle)> {
+        let mut below = None;
+        loop {
+            let round = SplitRound::plan(&self.topology, &self.reports(), NAMESPACE, below);
+            if round.running.is_empty() {
+                return round.obstacles;
+            }
+            below = Some(round.below);
+            self.perform(round.commands);
+        }
+    }
+
+    #[track_caller]
+    fn assert_within_a_quarter_of_the_mean(&self) {
+        let mut loads = BTreeMap::from_iter(self.topology.nodes().map(|one| (one.id, [0, 0])));
+        for group in self.serving() {
+            loads.get_mut(&group.target[0].node).unwrap()[0] += 1;
+            for voter in &group.target {
+                loads.get_mut(&voter.node).unwrap()[1] += self.loads[&group.id.shard].0;
+            }
+        }
+        for kind in 0..2 {
+            let total: u64 = loads.values().map(|one| one[kind]).sum();
+            let is_near =
+                |one: &[u64; 2]| 4 * (one[kind] * loads.len() as u64).abs_diff(total) <= total;
+            assert!(loads.values().all(is_near), "{loads:?}");
+        }
+    }
+}
+
+#[test]
+fn large_shard_splits_until_the_parts_fit_and_are_balanced() {
+    for (nodes, lower_percent) in [(3, 50), (5, 40), (6, 50), (6, 30), (8, 50)] {
+        let mut world = World::new(nodes, &auto(1), (60 * GIB, 0));
+        world.lower_percent = Some(lower_percent);
+        world.run(500);
+        assert!(
+            world
+                .serving()
+                .iter()
+                .all(|one| world.loads[&one.id.shard].0 <= 4 * GIB)
+        );
+        world.assert_within_a_quarter_of_the_mean();
+    }
+}
+
+#[test]
+fn crowded_shards_spread_within_one_cooldown_and_then_stay() {
+    let mut world = World::new(6, &auto(16), (GIB, 0));
+    let home = world.serving()[0].home;
+    let crowd = |one: &Group| Command::PlaceGroup {
+        group: one.id,
+        home,
+        leader: None,
+    };
+    world.perform(world.serving().iter().map(crowd).collect());
+    world.run(500);
+    world.assert_within_a_quarter_of_the_mean();
+    assert_eq!(world.run(700), 0);
+}
+
+#[test]
+fn fixed_namespace_is_left_alone() {
+    let fixed = Policy {
+        auto_split: false,
+        ..auto(2)
+    };
+    assert_eq!(World::new(6, &fixed, (60 * GIB, 9000)).run(400), 0);
+}
+
+#[test]
+fn busy_shard_splits_after_five_minutes_if_a_node_has_capacity() {
+    let mut world = World::new(3, &auto(1), (GIB, 8000));
+    assert_eq!(world.run(290), 0);
+    world.run(900);
+    assert_eq!(world.serving().len(), 2);
+    assert_eq!(World::new(2, &auto(2), (GIB, 8000)).run(400), 0);
+}
+
+#[test]
+fn shard_that_one_group_dominates_splits_only_once() {
+    for load in [(60 * GIB, 0), (GIB, 9000)] {
+        let mut world = World::new(3, &auto(1), load);
+        world.lower_percent = Some(98);
+        world.run(1000);
+        assert_eq!(world.serving().len(), 2);
+    }
+}
+
+#[test]
+fn aborted_splits_back_off_and_end_a_round() {
+    let mut world = World::new(3, &auto(1), (5 * GIB, 0));
+    world.lower_percent = None;
+    assert_eq!(world.run(1000), 8);
+    assert_eq!(world.split_all(), [(0, SplitObstacle::Aborted(AbortReason::DiskFull))]);
+}
+
+#[test]
+fn split_needs_free_space_and_responding_nodes() {
+    let mut world = World::new(3, &auto(1), (5 * GIB, 0));
+    world.free_bytes = 9 * GIB;
+    assert_eq!(world.run(30), 0);
+    assert_eq!(world.split_all(), [(0, SplitObstacle::NoSpace)]);
+    world.free_bytes = 11 * GIB;
+    let mut reports = world.reports();
+    reports.remove(&world.serving()[0].target[1].node);
+    let round = SplitRound::plan(&world.topology, &reports, NAMESPACE, None);
+    assert_eq!(round.obstacles, [(0, SplitObstacle::Unreachable)]);
+    assert_eq!(world.split_all(), []);
+}
+
+#[test]
+fn round_splits_each_shard_once_in_turn_up_to_the_limit() {
+    let mut world = World::new(
+        3,
+        &Policy {
+            shards_max: Some(7),
+            ..auto(2)
+        },
+        (0, 0),
+    );
+    let first = SplitRound::plan(&world.topology, &world.reports(), NAMESPACE, None);
+    assert_eq!(first.obstacles, [(1, SplitObstacle::Busy)]);
+    assert_eq!(world.split_all(), []);
+    assert_eq!(world.serving().len(), 4);
+    assert_eq!(world.split_all(), [(5, SplitObstacle::ShardLimit)]);
+}
+
+#[test]
+fn range_shard_waits_for_its_boundary() {
+    let mut world = World::new(
+        1,
+        &Policy {
+            partitioning: Partitioning::Range,
+            ..auto(1)
+        },
+        (5 * GIB, 0),
+    );
+    assert_eq!(world.run(10), 0);
+    assert_eq!(world.planner.request().divide, [world.serving()[0].id]);
+    let mut reports = world.reports();
+    let [median, for_growth] = [b"m", b"y"].map(|key| key[..].into());
+    reports.values_mut().next().unwrap().lanes[0].shards[0].division =
+        Division::At { median, for_growth };
+    let manual = SplitRound::plan(&world.topology, &reports, NAMESPACE, None).commands;
+    let by_size = world.planner.plan(Time::ZERO, &world.topology, &reports);
+    for (commands, key) in [(manual, b"m"), (by_size, b"y")] {
+        assert!(
+            matches!(&commands[..], [Command::BeginSplit { boundary: Some(at), .. }] if **at == *key)
+        );
+    }
+}

@@ -1,0 +1,167 @@
+//! Runs the planners of splits: on an operator's request, and continuously on the metadata leader.
+
+use std::time::Duration;
+
+use ringwood_api::error::Code;
+use ringwood_api::json::{SplitReply, UnsplitShard};
+use ringwood_node::cluster::growth::{LoadReports, LoadRequest, ShardPlanner, SplitRound};
+use ringwood_node::{Cluster, Namespace};
+use ringwood_protocol::topology::{Refused, SplitRefusal};
+use tokio::time::sleep;
+
+use super::commit::commit;
+use super::namespaces::Namespaces;
+use super::snapshot::ClusterSnapshot;
+use crate::backend::Backend;
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+use crate::runtime::Member;
+use crate::task::spawn_blocking;
+
+/// The planner runs once a second in a small cluster, and less often in a larger one.
+const REPORTS_PER_SECOND: usize = 32;
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl<'a> Namespaces<'a> {
+    /// Starts the splits that can run now, among the shards with a number under `below`. Without
+    /// `below`, it begins a round that covers all present shards.
+    ///
+    /// # Errors
+    /// `NAMESPACE_NOT_FOUND`, `OTHER_KIND`, `NODE_ALONE`, `UNAVAILABLE` or `CLUSTER_UNDECIDED`.
+    pub async fn split(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        below: Option<u32>,
+    ) -> Result<SplitReply> {
+        let namespace = self.resolve(Some(name))?;
+        let member = self.member_for_splits(&namespace)?;
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let mut request = LoadRequest::default();
+        let round = loop {
+            let reports = collect(self.backend, member, &snapshot, &request).await;
+            let mut round = SplitRound::plan(&snapshot.topology, &reports, namespace.id(), below);
+            round
+                .request
+                .divide
+                .retain(|group| !request.divide.contains(group));
+            if round.request.divide.is_empty() {
+                break round;
+            }
+            request.divide.extend(round.request.divide);
+        };
+        let context = RequestContext {
+            deadline: context.deadline.restarted(),
+            ..*context
+        };
+        for command in round.commands {
+            match commit(self.backend, &context, command).await? {
+                // Another planner may have started the same split.
+                Ok(_)
+                | Err(Refused::Split {
+                    why: SplitRefusal::AnotherStage,
+                }) => {}
+                Err(refused) => return Err(snapshot.rejection(&refused)),
+            }
+        }
+        let [waiting, skipped] = [true, false].map(|is_transient| {
+            let chosen = round
+                .obstacles
+                .iter()
+                .filter(|(_, why)| why.is_transient() == is_transient);
+            Vec::from_iter(chosen.map(|&(shard, why)| UnsplitShard {
+                shard,
+                reason: why.to_string(),
+            }))
+        });
+        let shards = snapshot.topology.groups().serving(namespace.id()).count();
+        Ok(SplitReply {
+            below: round.below,
+            shards: shards.try_into().unwrap_or(u32::MAX),
+            done: round.running.is_empty() && waiting.is_empty(),
+            running: round.running,
+            waiting,
+            skipped,
+        })
+    }
+
+    fn member_for_splits(self, namespace: &Namespace) -> Result<&'a Member> {
+        let (name, policy) = (namespace.name(), namespace.policy());
+        if !policy.auto_split {
+            let detail = match policy.is_strong() {
+                true => format!(
+                    "namespace {name:?} has fixed shards; let them split with `ringwood namespace set {name} --shards auto`"
+                ),
+                false => format!("namespace {name:?} is eventual, so it has no shards to split"),
+            };
+            return Err(ServiceError::new(Code::OtherKind, detail));
+        }
+        self.backend.member().ok_or_else(|| {
+            let detail = "a standalone node does not split shards; start it with --peer-listen to form a cluster";
+            ServiceError::new(Code::NodeAlone, detail)
+        })
+    }
+}
+
+/// Splits and balances shards while this node leads the metadata group. It sends nothing while no
+/// namespace can split, and runs until the future is dropped.
+pub(crate) async fn plan_growth(backend: &Backend) {
+    let Some(member) = backend.member() else {
+        return std::future::pending().await;
+    };
+    let mut planner = ShardPlanner::default();
+    loop {
+        let nodes = backend.node.view().map_or(1, |view| view.nodes().len());
+        sleep(Duration::from_secs(
+            nodes.div_ceil(REPORTS_PER_SECOND) as u64
+        ))
+        .await;
+        planner = Box::pin(plan_once(backend, member, planner))
+            .await
+            .unwrap_or_default();
+    }
+}
+
+/// Returns the planner for the next run, or `None` if this node has nothing to plan.
+async fn plan_once(
+    backend: &Backend,
+    member: &Member,
+    mut planner: ShardPlanner,
+) -> Option<ShardPlanner> {
+    let can_split = backend
+        .node
+        .namespace_admin()
+        .all()
+        .iter()
+        .any(|one| one.policy().auto_split);
+    let leads = |cluster: &Cluster| cluster.status().leader == Some(cluster.id());
+    if !can_split || !member.inspect(leads).await? {
+        return None;
+    }
+    let snapshot = ClusterSnapshot::take(backend).await.ok()?;
+    let reports = collect(backend, member, &snapshot, planner.request()).await;
+    let now = member.time();
+    let plan = move || (planner.plan(now, &snapshot.topology, &reports), planner);
+    let (commands, planner) = spawn_blocking(plan).await.ok()?;
+    for command in commands {
+        if let Some(Err(refused)) = member.propose(command, PROPOSAL_TIMEOUT).await {
+            tracing::info!(%refused, "a planned split or move of a shard was refused");
+        }
+    }
+    Some(planner)
+}
+
+/// Asks this node and its healthy peers for their load.
+async fn collect(
+    backend: &Backend,
+    member: &Member,
+    snapshot: &ClusterSnapshot,
+    request: &LoadRequest,
+) -> LoadReports {
+    let me = backend.node.identity().node;
+    let peers = Vec::from_iter(snapshot.healthy_nodes().filter(|&id| id != me));
+    let own = backend.replication.strong.load_report(request.clone());
+    let (mut reports, own) = tokio::join!(member.loads(&peers, request.clone()), own);
+    reports.extend(own.map(|report| (me, report)));
+    reports
+}
