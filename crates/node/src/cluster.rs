@@ -83,7 +83,8 @@ pub use quotas::{ClusterQuotas, Usage};
 pub use report::{NodeReport, ReportRequest};
 pub use rollback_check::StartupBlocker;
 pub use shards::{
-    CopyCondition, CopyReport, GroupSurvey, HomeChange, HomeObstacle, ShardsReport, ShardsRequest, growth,
+    CopyCondition, CopyReport, GroupSurvey, HomeChange, HomeObstacle, ShardsReport, ShardsRequest,
+    growth,
 };
 
 use admission::Admission;

@@ -262,7 +262,9 @@ impl Policy {
                 .map(|limit| limit.0.map(|Rate(rate)| rate)),
             bytes_max: self.bytes_max.map(bytes),
             evict: self.evict,
-auto_split: None, shards_max: self.shards_max, split_bytes: self.split_bytes.map(|Bytes(bytes)| bytes),
+            auto_split: None,
+            shards_max: self.shards_max,
+            split_bytes: self.split_bytes.map(|Bytes(bytes)| bytes),
         }
     }
 }
@@ -281,10 +283,15 @@ impl Namespace {
                 let mut policy = json!(new.named.policy.change());
                 let fixed = [
                     ("mode", json!(new.mode)),
-                    ("partitioning", json!(new.partitioning)),("routing", json!(new.routing)),
+                    ("partitioning", json!(new.partitioning)),
+                    ("routing", json!(new.routing)),
                     ("conflicts", json!(new.conflicts)),
                 ];
-                for (field, value) in fixed.into_iter().chain(new.shards.map(Shards::field)).filter(|(_, value)| !value.is_null()) {
+                for (field, value) in fixed
+                    .into_iter()
+                    .chain(new.shards.map(Shards::field))
+                    .filter(|(_, value)| !value.is_null())
+                {
                     policy[field] = value;
                 }
                 let mut body = json!({ "name": new.named.name, "policy": policy });
@@ -294,16 +301,19 @@ impl Namespace {
                 let call = client.admin().create_namespace(&body);
                 report(&call.with_json().wait()?, "created", format)?;
             }
-Self::Set(Change { named, shards, yes }) => {
-if shards.is_some() && !yes && !splits::confirm_conversion(&named.name)? {
-output::info(format, "nothing was changed");
-return Ok(Outcome::Error);
-}
-let change = PolicyChange { auto_split: shards.is_some().then_some(true), ..named.policy.change() };
-let call = client.admin().alter_namespace(&named.name, &change);
+            Self::Set(Change { named, shards, yes }) => {
+                if shards.is_some() && !yes && !splits::confirm_conversion(&named.name)? {
+                    output::info(format, "nothing was changed");
+                    return Ok(Outcome::Error);
+                }
+                let change = PolicyChange {
+                    auto_split: shards.is_some().then_some(true),
+                    ..named.policy.change()
+                };
+                let call = client.admin().alter_namespace(&named.name, &change);
                 report(&call.with_json().wait()?, "changed", format)?;
             }
-Self::Split { name } => return splits::run(client, &name, format),
+            Self::Split { name } => return splits::run(client, &name, format),
             Self::Home(home) => return home.run(client, format),
             Self::Drop { name, yes } => {
                 let question = format!("drop namespace {name} with all its keys and tokens?");
@@ -399,13 +409,18 @@ fn report(namespace: &Reply<NamespaceReply>, verb: &str, format: Format) -> Resu
 
 /// Returns the name, durability and limits of a namespace.
 fn row(namespace: &NamespaceReply) -> [String; 3] {
-let NamespaceReply { name, policy, home, shards } = namespace;
+    let NamespaceReply {
+        name,
+        policy,
+        home,
+        shards,
+    } = namespace;
     let limits = [
         shards.or(policy.shards).map(|shards| match shards {
             1 => "strong, 1 shard".to_owned(),
             _ => format!("strong, {shards} shards"),
         }),
-splits::describe(policy),
+        splits::describe(policy),
         (home.as_ref()).map(|home| format!("home {}", output::printable(home.as_bytes()))),
         policy
             .history_seconds

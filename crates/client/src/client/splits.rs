@@ -56,6 +56,9 @@ impl Client {
 
     async fn continue_splits(&self, name: &str, below: Option<u32>) -> Result<SplitReply> {
         let path = format!("{}/split", namespace_path(name));
-        self.request(Method::Post, &path).json(&SplitBody { below }).await?.json()
+        self.request(Method::Post, &path)
+            .json(&SplitBody { below })
+            .await?
+            .json()
     }
 }

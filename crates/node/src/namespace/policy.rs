@@ -496,7 +496,11 @@ impl Policy {
                 "evict",
                 "needs hash partitioning, because key ranges have no fixed share of the quota",
             ),
-(has_ranges && self.routing == Routing::Braces, "routing", "the keys of a `braces` group are not adjacent, so key ranges cannot keep them together"),
+            (
+                has_ranges && self.routing == Routing::Braces,
+                "routing",
+                "the keys of a `braces` group are not adjacent, so key ranges cannot keep them together",
+            ),
         ];
         let failed = checks.into_iter().find(|(is_invalid, ..)| *is_invalid);
         failed.map(|(_, field, why)| (field, why))

@@ -31,7 +31,7 @@ use crate::config::{ClusterParams, NodeConfig};
 use crate::error::OpenError;
 use crate::identity::boot_ids::BootIds;
 use crate::identity::watermark::Watermarks;
-use crate::identity::{FormatUpgrades, Identity};
+use crate::identity::{FormatUpgrades, Identity, NodeFormat};
 use crate::request::limits::Limits;
 use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;

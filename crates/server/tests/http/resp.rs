@@ -11,6 +11,7 @@ mod pubsub;
 mod scripts;
 mod sharded;
 mod sizes;
+mod splits;
 mod streams;
 
 use std::future::Future;

@@ -128,7 +128,9 @@ impl<'a> ShardReports<'a> {
             state: state.to_owned(),
             role: role.to_owned(),
             parent,
-split_failure: entry.filter(|one| one.state.serves()).and_then(|one| Some(one.aborted?.to_string())),
+            split_failure: entry
+                .filter(|one| one.state.serves())
+                .and_then(|one| Some(one.aborted?.to_string())),
             partition: group.home.get(),
             generation: group.generation.get(),
             leader: leader.map(|(node, _)| self.snapshot.name(node)),
@@ -159,13 +161,15 @@ split_failure: entry.filter(|one| one.state.serves()).and_then(|one| Some(one.ab
             ServiceError::new(Code::Unavailable, detail)
         };
         let stuck = self.surveys().into_iter().filter(GroupSurvey::is_stuck);
-// Forcing a group aborts its split and drops the children, which come after their parent.
-let (groups, mut aborted) = (self.snapshot.topology.groups(), BTreeSet::new());
-let stuck = stuck.filter(|survey| {
-let id = survey.group.id;
-let split = groups.table(id.namespace).and_then(|table| table.unfinished(id.shard));
-split.is_none_or(|(parent, _)| aborted.insert((id.namespace, parent)))
-});
+        // Forcing a group aborts its split and drops the children, which come after their parent.
+        let (groups, mut aborted) = (self.snapshot.topology.groups(), BTreeSet::new());
+        let stuck = stuck.filter(|survey| {
+            let id = survey.group.id;
+            let split = groups
+                .table(id.namespace)
+                .and_then(|table| table.unfinished(id.shard));
+            split.is_none_or(|(parent, _)| aborted.insert((id.namespace, parent)))
+        });
         let commands = stuck.filter_map(|survey| survey.force().map_err(unreported).transpose());
         commands.collect()
     }

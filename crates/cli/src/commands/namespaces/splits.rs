@@ -46,14 +46,20 @@ impl FromStr for Shards {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text {
             "auto" => Ok(Self::Auto),
-            _ => text.parse().map(Self::Fixed).map_err(|_| "expected a number or `auto`"),
+            _ => text
+                .parse()
+                .map(Self::Fixed)
+                .map_err(|_| "expected a number or `auto`"),
         }
     }
 }
 
 /// Runs `namespace split`.
 pub(super) fn run(client: &Client, name: &str, format: Format) -> Result<Outcome> {
-    output::note(format, "splitting; `ringwood cluster shards` shows the progress");
+    output::note(
+        format,
+        "splitting; `ringwood cluster shards` shows the progress",
+    );
     let outcome = client.admin().0.split_namespace(name).wait()?;
     let (shards, skipped) = (outcome.shards, outcome.skipped);
     match format {
@@ -69,7 +75,11 @@ pub(super) fn run(client: &Client, name: &str, format: Format) -> Result<Outcome
             output::info(format, format_args!("namespace {name} has {shards} {noun}"));
         }
     }
-    Ok(if skipped.is_empty() { Outcome::Done } else { Outcome::Error })
+    Ok(if skipped.is_empty() {
+        Outcome::Done
+    } else {
+        Outcome::Error
+    })
 }
 
 /// Asks whether a namespace with fixed shards shall be converted.
@@ -78,13 +88,27 @@ pub(super) fn confirm_conversion(name: &str) -> Result<bool> {
         "with --shards auto, each lease, script and transaction with `else` in namespace {name} is \
          limited to the keys of one routing group, and this cannot be undone"
     );
-    confirm::ask(&format!("{effect}; continue?"), &format!("{effect}; nothing was changed"))
+    confirm::ask(
+        &format!("{effect}; continue?"),
+        &format!("{effect}; nothing was changed"),
+    )
 }
 
 /// Describes how the shards of a namespace split, unless they are fixed.
 pub(super) fn describe(policy: &Policy) -> Option<String> {
-    let mut text = format!("splits by {}", policy.partitioning.as_deref().unwrap_or("hash"));
-    text.extend(policy.split_bytes.map(|bytes| format!(" above {}", human::bytes(bytes))));
-    text.extend(policy.shards_max.map(|count| format!(" into at most {count}")));
+    let mut text = format!(
+        "splits by {}",
+        policy.partitioning.as_deref().unwrap_or("hash")
+    );
+    text.extend(
+        policy
+            .split_bytes
+            .map(|bytes| format!(" above {}", human::bytes(bytes))),
+    );
+    text.extend(
+        policy
+            .shards_max
+            .map(|count| format!(" into at most {count}")),
+    );
     (policy.auto_split == Some(true)).then_some(text)
 }

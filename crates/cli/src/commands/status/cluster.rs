@@ -127,7 +127,7 @@ fn shards(shards: &ShardsSummary) -> Option<String> {
     let shown = leaders.iter().take(LEADERS_SHOWN);
     parts.extend(shown.map(|(name, led)| format!("{} leads {led}", printable(name.as_bytes()))));
     parts.extend((shards.moving > 0).then(|| format!("{} moving", shards.moving)));
-parts.extend((shards.splitting > 0).then(|| format!("{} splitting", shards.splitting)));
+    parts.extend((shards.splitting > 0).then(|| format!("{} splitting", shards.splitting)));
     parts.extend((shards.lag_max > 0).then(|| {
         let entries = human::count(shards.lag_max);
         format!("follower lag up to {entries} log entries")

@@ -120,7 +120,7 @@ pub(super) const KINDS: [Kind; 11] = [
             "namespace_get",
             "namespace_set",
             "namespace_home",
-"namespace_split",
+            "namespace_split",
             "namespace_drop",
         ],
     },

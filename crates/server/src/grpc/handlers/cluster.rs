@@ -77,7 +77,7 @@ fn shards(summary: ShardsSummary) -> pb::ShardSummary {
         leaderless: count(summary.leaderless),
         stuck: count(summary.stuck),
         moving: count(summary.moving),
-splitting: count(summary.splitting),
+        splitting: count(summary.splitting),
         lag_max: summary.lag_max,
         leaders: leaders.map(|(node, led)| (node, count(led))).collect(),
     }

@@ -114,9 +114,14 @@ pub(in crate::grpc) async fn set_home(
     Ok(pb::SetNamespaceHomeResponse { forced_shards })
 }
 
-pub(in crate::grpc) async fn split(call: &Call, request: pb::SplitNamespaceRequest) -> Result<pb::SplitNamespaceResponse> {
+pub(in crate::grpc) async fn split(
+    call: &Call,
+    request: pb::SplitNamespaceRequest,
+) -> Result<pb::SplitNamespaceResponse> {
     let (context, namespaces) = (call.context(), call.app.service.namespaces());
-    let reply = namespaces.split(&context, &request.name, request.below).await?;
+    let reply = namespaces
+        .split(&context, &request.name, request.below)
+        .await?;
     let entry = |one: UnsplitShard| (u32::from(one.shard), one.reason);
     Ok(pb::SplitNamespaceResponse {
         below: reply.below,

@@ -116,7 +116,9 @@ async fn split(call: &mut Call<'_>) -> Result<FullResponse> {
     let name = call.namespace_name()?.unwrap_or_default();
     let SplitBody { below } = parse(&call.read_json().await?.bytes)?;
     let namespaces = call.app.service.namespaces();
-    Ok(json::ok(&namespaces.split(&call.context, &name, below).await?))
+    Ok(json::ok(
+        &namespaces.split(&call.context, &name, below).await?,
+    ))
 }
 
 async fn remove(call: &mut Call<'_>) -> Result<FullResponse> {

@@ -223,7 +223,7 @@ impl<'a> Blocked<'a> {
         context: &RequestContext<'_>,
         memory: &mut ReplyMemory<'_>,
     ) -> Result<Option<Reply>> {
-self.database.namespace.clone_from(self.place.namespace());
+        self.database.namespace.clone_from(self.place.namespace());
         let turn = self.place.conditions();
         let command = self
             .streams

@@ -101,8 +101,11 @@ impl Strong<'_> {
             Some(cut) => {
                 // A snapshot stays in its shard after a split.
                 let sharding = self.sharding();
-let pinned = cut.revisions().iter().find(|(shard, _)| sharding.owns(*shard, &key));
-let shard = pinned.map_or_else(|| sharding.of_key(&key), |&(shard, _)| shard);
+                let pinned = cut
+                    .revisions()
+                    .iter()
+                    .find(|(shard, _)| sharding.owns(*shard, &key));
+                let shard = pinned.map_or_else(|| sharding.of_key(&key), |&(shard, _)| shard);
                 self.read_part(context, shard, key, range, Some(cut)).await
             }
         }

@@ -94,8 +94,10 @@ impl<'a> Place<'a> {
         }
     }
 
-/// Returns the namespace, with a policy that allows splits once it has been converted.
-pub(crate) const fn namespace(&self) -> &Arc<Namespace> { &self.namespace }
+    /// Returns the namespace, with a policy that allows splits once it has been converted.
+    pub(crate) const fn namespace(&self) -> &Arc<Namespace> {
+        &self.namespace
+    }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.keys.values().flatten()

@@ -32,7 +32,11 @@ pub(super) fn detect(shards: &ShardsSummary) -> Vec<Warning> {
         "An election takes a few seconds. If this lasts, start the nodes that are down, or restore \
          the link to them. `ringwood cluster shards` lists the voters of each shard.",
     );
-    stuck.into_iter().chain(leaderless).chain(shards.outgrown.iter().map(outgrown)).collect()
+    stuck
+        .into_iter()
+        .chain(leaderless)
+        .chain(shards.outgrown.iter().map(outgrown))
+        .collect()
 }
 
 fn outgrown(namespace: &OutgrownNamespace) -> Warning {
@@ -44,8 +48,12 @@ fn outgrown(namespace: &OutgrownNamespace) -> Warning {
             human::bytes(namespace.bytes)
         ),
         action: match namespace.shards_max {
-            None => format!("Let its shards split with `ringwood namespace set {name} --shards auto`."),
-            Some(limit) => format!("Raise its limit of {limit} with `ringwood namespace set {name} --shards-max N`."),
+            None => {
+                format!("Let its shards split with `ringwood namespace set {name} --shards auto`.")
+            }
+            Some(limit) => format!(
+                "Raise its limit of {limit} with `ringwood namespace set {name} --shards-max N`."
+            ),
         },
     }
 }

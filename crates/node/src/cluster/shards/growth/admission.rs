@@ -32,8 +32,8 @@ pub enum SplitObstacle {
     ShardLimit,
     #[error("the cluster has {GROUPS_MAX} shards, or this shard has split too often")]
     Exhausted,
-#[error("its split was aborted: {0}")]
-Aborted(AbortReason),
+    #[error("its split was aborted: {0}")]
+    Aborted(AbortReason),
 }
 
 impl SplitObstacle {

@@ -124,7 +124,7 @@ impl Node {
         let found = boundary::of_group(self.engine(), group, sharding.routing())
             .inspect_err(|error| tracing::warn!(%group, %error, "cannot read a shard to split it"))
             .ok()??;
-let inside = |key: &[u8]| sharding.boundary_at(ShardId::new(group.shard), key);
+        let inside = |key: &[u8]| sharding.boundary_at(ShardId::new(group.shard), key);
         Some(Division::At {
             median: inside(&found.median)?,
             for_growth: inside(&found.for_growth)?,

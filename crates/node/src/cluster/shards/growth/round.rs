@@ -59,11 +59,11 @@ impl SplitRound {
             .managed()
             .filter(|one| one.id.namespace == namespace && one.id.shard < below)
         {
-let aborted = failing.and_then(|table| table.get(group.id.shard)?.aborted);
-let started = match aborted {
-_ if survey.is_in_split(group.id) => Ok(None),
-Some(reason) => Err(SplitObstacle::Aborted(reason)),
-None => admission.admit(group, Cause::Operator).map(Some),
+            let aborted = failing.and_then(|table| table.get(group.id.shard)?.aborted);
+            let started = match aborted {
+                _ if survey.is_in_split(group.id) => Ok(None),
+                Some(reason) => Err(SplitObstacle::Aborted(reason)),
+                None => admission.admit(group, Cause::Operator).map(Some),
             };
             match started {
                 Ok(command) => {

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{
-    AbortReason, Command, CommandId, Generation, Group, GroupId, NewNode, Origin, Request, ShardState, Topology,
+    AbortReason, Command, CommandId, Generation, Group, GroupId, NewNode, Origin, Request,
+    ShardState, Topology,
 };
 use ringwood_types::{ClusterId, Incarnation, NamespaceId, NodeId, PartitionCount, Ring};
 
@@ -142,14 +143,21 @@ impl World {
 
     fn end_split(&mut self, parent: u16, children: [GroupId; 2]) {
         let Some(lower) = self.lower_percent else {
-            return self.apply(Command::AbortSplit { child: children[0], reason: AbortReason::DiskFull });
+            return self.apply(Command::AbortSplit {
+                child: children[0],
+                reason: AbortReason::DiskFull,
+            });
         };
         let (bytes, rate) = self.loads[&parent];
         for (child, percent) in children.into_iter().zip([lower, 100 - lower]) {
             self.loads
                 .insert(child.shard, (bytes * percent / 100, rate * percent / 100));
-}
-self.apply(Command::FinishSplit { child: children[0], sealed: 1, filled: (1, 1) });
+        }
+        self.apply(Command::FinishSplit {
+            child: children[0],
+            sealed: 1,
+            filled: (1, 1),
+        });
     }
 
     /// Plans every ten seconds, and returns the number of commands.
@@ -262,7 +270,10 @@ fn aborted_splits_back_off_and_end_a_round() {
     let mut world = World::new(3, &auto(1), (5 * GIB, 0));
     world.lower_percent = None;
     assert_eq!(world.run(1000), 8);
-    assert_eq!(world.split_all(), [(0, SplitObstacle::Aborted(AbortReason::DiskFull))]);
+    assert_eq!(
+        world.split_all(),
+        [(0, SplitObstacle::Aborted(AbortReason::DiskFull))]
+    );
 }
 
 #[test]

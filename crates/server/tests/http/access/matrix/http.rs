@@ -70,7 +70,7 @@ fn case(action: &str, lease: u64) -> Case {
             let requests = [false, true].map(|loss| (ADMINISTER, "", body(loss)));
             (&[STRONG], requests.into())
         }
-"namespace_split" => (&[STRONG], vec![(ADMINISTER, "", json!({}))]),
+        "namespace_split" => (&[STRONG], vec![(ADMINISTER, "", json!({}))]),
         // The default namespace cannot be dropped.
         "namespace_drop" => (&["default"], vec![(ADMINISTER, "", none())]),
         _ => (&[STRONG], vec![single_request(action, lease)]),
