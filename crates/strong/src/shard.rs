@@ -383,7 +383,7 @@ impl Shard {
         &self.state.split
     }
 
-    /// Returns whether the shard serves its keys. Otherwise [`Standing::refusal`] applies to each request.
+    /// Returns whether the shard serves its keys. A filling, sealed or retired shard does not.
     #[inline]
     pub(crate) fn is_open(&self) -> bool {
         match self.committer {
@@ -391,6 +391,15 @@ impl Shard {
             None => self
                 .standing
                 .is_open(self.state.split.seal.as_ref(), self.applied()),
+        }
+    }
+
+    /// INVARIANT split-3, split-5: returns the error for a request that the group must not serve.
+    #[inline]
+    pub(crate) fn refusal(&self, request: &ShardRequest) -> Option<Error> {
+        match self.is_open() {
+            true => None,
+            false => self.standing.refusal(request, self.applied()),
         }
     }
 

@@ -111,6 +111,18 @@ impl Origin {
     /// The key of the row.
     pub const KEY: &[u8] = &[1];
 
+    /// Returns the row at the start of a `pass`.
+    pub(crate) const fn new(parent: ShardId, span: Span, pass: Revision) -> Self {
+        Self {
+            parent,
+            span,
+            stage: Stage::Copying,
+            through: pass,
+            pass,
+            number: 0,
+        }
+    }
+
     pub(crate) fn to_row(&self) -> Bytes {
         (FORMAT, self.clone()).to_vec().into()
     }

@@ -10,6 +10,7 @@ mod plain;
 mod programs;
 mod queues;
 mod replication;
+mod split;
 mod staging;
 
 use std::sync::Arc;

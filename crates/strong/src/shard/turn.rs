@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ringwood_lsm::ReadTier;
 use ringwood_protocol::Time;
+use ringwood_protocol::topology::ShardState;
 use ringwood_wire::{Encoded, Writer};
 
 use super::draft::{Changes, Draft, Environment, Evaluated};
@@ -22,6 +23,7 @@ use super::view::Extent;
 use super::{evaluate, idempotency};
 use crate::commit::{AttemptId, Decision, Evaluation, Host, LockSet, Message, Release};
 use crate::format::{Command, DecisionRow, Effects, PreparedRow, Table};
+use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Idempotency, Revision, ShardId, Sharding, Transaction, Verdict, limits};
 
 /// The maximum number of decisions that one entry deletes.
@@ -314,6 +316,15 @@ impl Host for Turn<'_> {
 
     fn send(&mut self, to: ShardId, message: Message, release: Release) {
         let barrier = self.barrier(release);
+        let is_removed = matches!(self.sharding.state(to), Some(ShardState::Removed { .. }))
+            || is_planted(Plant::UnknownShardMeansAbort) && !self.sharding.knows(to);
+        let (to, message) = match is_removed
+            .then(|| message.response_of_removed(to))
+            .flatten()
+        {
+            Some(response) => (self.shard, response),
+            None => (to, message),
+        };
         self.out.push(Output::Send {
             to,
             message,

@@ -12,7 +12,7 @@ use super::super::barriers::Held;
 use super::super::interface::{Output, Request};
 use super::super::job::{Done, Job};
 use super::super::watchers::Collector;
-use super::{Replica, Turn, split};
+use super::{Replica, Turn};
 use crate::commit;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log;
@@ -188,11 +188,7 @@ impl Replica {
 
     fn serve(&mut self, request: Request, turn: &mut Turn<'_>) {
         let Request { id, deadline, .. } = request;
-        let shard = &self.storage.shard;
-        // INVARIANT split-3, split-5
-        if !shard.is_open()
-            && let Some(error) = shard.standing().refusal(&request.body, shard.applied())
-        {
+        if let Some(error) = self.storage.shard.refusal(&request.body) {
             return turn.out.responses.push((id, Err(error)));
         }
         // A sole member can have acknowledged entries that it has not applied.
@@ -300,7 +296,7 @@ impl Replica {
                     to,
                     message,
                     barrier,
-                } => self.hold(split::address(to, message, turn), barrier, turn.out),
+                } => self.hold(Held::Message(to, message), barrier, turn.out),
                 shard::Output::Run(job) => turn.out.jobs.push(Job::of_shard(self.token, job)),
             }
         }

@@ -1,13 +1,9 @@
 //! Connects the shard's part in a split to the view, to Raft and to the metadata group.
 
-use ringwood_protocol::topology::ShardState;
-
-use super::super::barriers::Held;
 use super::{Replica, Turn};
-use crate::commit::Message;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log;
-use crate::model::{Revision, ShardId};
+use crate::model::Revision;
 use crate::shard::{Role, SplitSettings};
 
 impl Replica {
@@ -80,19 +76,5 @@ impl Replica {
         });
         let responsive = self.slowest_follower().unwrap_or(self.hard_state().commit);
         remote.fold(log::revision(responsive), Revision::min)
-    }
-}
-
-/// Addresses `message` to the shard `to`. If that shard is removed, returns its response instead.
-pub(super) fn address(to: ShardId, message: Message, turn: &Turn<'_>) -> Held {
-    let sharding = &turn.config.sharding;
-    let is_removed = matches!(sharding.state(to), Some(ShardState::Removed { .. }))
-        || is_planted(Plant::UnknownShardMeansAbort) && !sharding.knows(to);
-    match is_removed
-        .then(|| message.response_of_removed(to))
-        .flatten()
-    {
-        Some(response) => Held::Message(ShardId::new(turn.config.group.id.shard), response),
-        None => Held::Message(to, message),
     }
 }

@@ -187,16 +187,12 @@ impl Server<'_> {
         {
             return self.close();
         }
-        let (seal, origin) = (
-            rows.seal.take(),
-            rows.origin.take_if(|one| one.stage != Stage::Active),
-        );
-        if seal.is_some() {
+        if rows.seal.take().is_some() {
             let mut effects = Effects::default();
             effects.delete_row(Table::Split, Seal::KEY.into());
             self.turn.append(effects, false);
         }
-        if let Some(origin) = origin {
+        if let Some(origin) = self.inactive_origin() {
             // The child does not know which keys its parent has deleted.
             self.turn.state.deletions = Deletions::new(applied, self.turn.sharding);
             self.append_origin(
@@ -209,6 +205,20 @@ impl Server<'_> {
         }
         if mem::take(&mut self.turn.tenure.split.is_closed) {
             self.turn.tenure.timers.restart(now);
+        }
+    }
+
+    /// Returns the origin of a child that has not logged its activation.
+    fn inactive_origin(&self) -> Option<Origin> {
+        let (sharding, shard) = (self.turn.sharding, self.turn.shard);
+        match &self.turn.tenure.split.rows.origin {
+            Some(origin) => (origin.stage != Stage::Active).then(|| origin.clone()),
+            // An accepted loss has left the child empty.
+            None => Some(Origin::new(
+                sharding.parent(shard)?,
+                sharding.span(shard)?.into_owned(),
+                Revision::NONE,
+            )),
         }
     }
 

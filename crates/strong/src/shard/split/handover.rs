@@ -81,18 +81,7 @@ impl Handover {
         let (lower, upper) = division.children;
         let feed = |child, side: usize| {
             let span = division.spans[side].clone();
-            Feed::new(
-                now,
-                child,
-                Origin {
-                    parent,
-                    span,
-                    stage: Stage::Copying,
-                    through: pass,
-                    pass,
-                    number: 0,
-                },
-            )
+            Feed::new(now, child, Origin::new(parent, span, pass))
         };
         Self {
             children: division.children,

@@ -103,7 +103,11 @@ impl Standing {
     /// Returns the error for `request` on a replica that is not open, unless it can still serve it.
     /// After [`Error::NotLeader`], the calling node repeats the request until the split is decided.
     #[cold]
-    pub(crate) fn refusal(&self, request: &ShardRequest, applied: Revision) -> Option<Error> {
+    pub(in crate::shard) fn refusal(
+        &self,
+        request: &ShardRequest,
+        applied: Revision,
+    ) -> Option<Error> {
         let is_filled = !matches!(self.role, Role::Filling) && applied >= self.filled;
         match (request, &self.role) {
             (ShardRequest::ScanPinned { .. } | ShardRequest::ReadPinned { .. }, _) => None,
