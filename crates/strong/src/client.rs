@@ -5,6 +5,9 @@
 //! is safe, and returns exactly one result by the request's deadline. When the client has finished,
 //! the driver cancels its remaining calls.
 //!
+//! A shard that has split answers [`Error::Moved`]. The driver then passes the later layout to the
+//! client, which sends only the affected part of the request to the children.
+//!
 //! The position of a scan or a watch travels in a cursor, so any node can continue it, and a watcher
 //! that stops reading holds no memory. Only the `subscription` that watches share outlives a request.
 
@@ -14,6 +17,7 @@ mod cut;
 mod layout;
 mod lock;
 mod request;
+mod rules;
 mod scan;
 pub(crate) mod subscription;
 #[cfg(test)]
@@ -22,7 +26,7 @@ mod watch;
 
 use ringwood_protocol::Time;
 
-use crate::model::{Error, ShardId};
+use crate::model::{Error, Revision, ShardId, Sharding};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use batch::Batch;
@@ -54,10 +58,18 @@ pub struct Client(State);
 enum State {
     /// The response of one shard is the outcome.
     Forward,
+    /// Like `Forward`, but the request is kept, to plan it again after a split.
+    Movable(Box<Movable>),
     Batch(Box<Batch>),
     Lock(Box<LockWait>),
     Scan(Box<MergedScan>),
     Watch(Box<Watch>),
+}
+
+#[derive(Debug)]
+struct Movable {
+    layout: Layout,
+    request: Request,
 }
 
 impl Client {
@@ -75,11 +87,59 @@ impl Client {
         has_queues: bool,
         calls: &mut Vec<Call>,
     ) -> Result<Self, Error> {
+        if let Request::Transact(transaction) = &request {
+            rules::check(transaction, &layout.sharding)?;
+        }
         let home = layout.home_of(&request);
-        Self::start_at(home, now, layout, request, deadline, has_queues, calls)
+        let client = Self::start_at(home, now, layout, request, deadline, has_queues, calls)?;
+        let forwarded = calls.last().filter(|_| client.only_forwards());
+        Ok(
+            match forwarded.and_then(|call| Request::movable(call.request.clone())) {
+                Some(request) => Self(State::Movable(Box::new(Movable {
+                    layout: layout.clone(),
+                    request,
+                }))),
+                None => client,
+            },
+        )
     }
 
-    /// Like [`start`](Self::start), for a caller that knows the [home](Layout::home_of) of the request.
+    /// Returns whether [`start_at`](Self::start_at) suffices for `request`: it has no cursor, and neither
+    /// breaks a rule of a namespace that splits nor needs one applied to its result.
+    #[inline(always)]
+    pub(crate) fn is_plain(layout: &Layout, request: &Request) -> bool {
+        match request {
+            Request::Transact(transaction) => {
+                !layout.sharding.is_splittable() || rules::is_plain(transaction, &layout.sharding)
+            }
+            Request::Get { .. } | Request::Lease { .. } | Request::Queue { .. } => true,
+            Request::Scan(_) | Request::Watch(_) | Request::Lock(_) | Request::Pinned { .. } => {
+                false
+            }
+        }
+    }
+
+    /// Makes the client use `sharding` for its further calls, if that has more splits.
+    pub fn follow(&mut self, sharding: &Sharding) {
+        match &mut self.0 {
+            State::Forward => {}
+            State::Movable(movable) => movable.layout.follow(sharding),
+            State::Batch(batch) => batch.layout.follow(sharding),
+            State::Lock(lock) => lock.layout.follow(sharding),
+            State::Scan(scan) => scan.layout.follow(sharding),
+            State::Watch(watch) => watch.layout.follow(sharding),
+        }
+    }
+
+    /// Gives a scan that has just started the revisions that shards are `known` to have reached.
+    pub(crate) fn assume(&mut self, known: impl Fn(ShardId) -> Option<Revision>) {
+        if let State::Scan(scan) = &mut self.0 {
+            scan.assume(known);
+        }
+    }
+
+    /// Like [`start`](Self::start), for a [plain](Self::is_plain) request whose [home](Layout::home_of)
+    /// is known. If the client only forwards it, the caller handles a split.
     #[inline(always)]
     pub(crate) fn start_at(
         home: ShardId,
@@ -104,7 +164,7 @@ impl Client {
                 forward(ShardRequest::Lease { lease, keep_alive })
             }
             Request::Pinned { cut, shard, read } => {
-                let revision = cut.select(layout, &[shard])?[&shard];
+                let revision = cut.require(layout, shard)?;
                 forward(ShardRequest::ReadPinned { read, revision })
             }
             Request::Queue { request, .. } => {
@@ -114,7 +174,7 @@ impl Client {
             Request::Transact(transaction) => {
                 transaction.validate(sharding)?;
                 if Batch::applies_to(&transaction, sharding) {
-                    State::Batch(Box::new(Batch::start(transaction, sharding, calls)?))
+                    State::Batch(Box::new(Batch::start(transaction, layout, calls)))
                 } else {
                     forward(ShardRequest::Transact { transaction })
                 }
@@ -145,10 +205,32 @@ impl Client {
     ) -> Option<Outcome> {
         match &mut self.0 {
             State::Forward => Some(result.and_then(forwarded)),
-            State::Batch(batch) => batch.on_response(shard, result),
+            State::Movable(movable) if matches!(result, Err(Error::Moved)) => {
+                // Such a request never waits, so it needs neither the deadline nor the queues.
+                let planned = Self::start(
+                    now,
+                    &movable.layout,
+                    movable.request.clone(),
+                    now,
+                    false,
+                    calls,
+                );
+                planned.map(|client| *self = client).err().map(Err)
+            }
+            State::Movable(movable) => {
+                let mut outcome = result.and_then(forwarded);
+                if let (Request::Transact(transaction), Ok(Response::Verdict(verdict))) =
+                    (&movable.request, &mut outcome)
+                    && rules::hides_revisions(transaction, &movable.layout.sharding)
+                {
+                    rules::hide_revisions(verdict);
+                }
+                Some(outcome)
+            }
+            State::Batch(batch) => batch.on_response(shard, result, calls),
             State::Lock(lock) => lock.on_response(now, result, calls),
-            State::Scan(scan) => result
-                .and_then(|response| scan.on_response(shard, response, calls))
+            State::Scan(scan) => scan
+                .on_response(shard, result, calls)
                 .map(|page| page.map(Response::Page))
                 .transpose(),
             State::Watch(watch) => watch.on_response(now, shard, result, calls),

@@ -225,13 +225,16 @@ impl Driver {
         self.clients.has_queues = configuration.protocol >= Feature::WaitQueues.protocol();
         let groups = &configuration.view.groups;
         let before = self.routes.groups().into_iter().flat_map(|all| all.iter());
-        let dropped = before.filter(|group| groups.get(group.id).is_none());
+        let dropped = before.filter(|group| groups.home_of(group.id.namespace).is_none());
         let dropped: BTreeSet<_> = dropped.map(|group| group.id.namespace).collect();
         for namespace in dropped {
             self.clients
                 .fail_watches(self.now, namespace, &mut self.calls);
             self.calls.fail_namespace(namespace);
         }
+        self.calls.groups = groups.clone();
+        self.clients
+            .follow(self.now, configuration, &mut self.calls);
         (self.routes).configure(groups.clone(), configuration.regions.clone());
 
         let shared = groups.iter().filter(|one| one.hosts.contains(&self.me));

@@ -1,87 +1,152 @@
 //! A batch over several shards: one transaction for each shard, with no atomicity between them.
+//!
+//! Each shard records the idempotency key, so a retry runs only the parts that have not run. After a
+//! split, both children have the record of their parent, with the results of both halves.
 
 use std::collections::BTreeMap;
 use std::mem;
 
-use crate::commit::{Plan, spans_shards};
-use crate::model::{Error, Limit, OpResult, ShardId, Sharding, Transaction, Verdict, limits};
+use crate::commit::spans_shards;
+use crate::model::{
+    Error, Limit, OpResult, Operation, ShardId, Sharding, Transaction, Verdict, limits,
+};
 use crate::shard::{ShardRequest, ShardResponse};
 
+use super::layout::Layout;
 use super::request::Response;
 use super::{Call, Outcome};
 
 #[derive(Debug)]
 pub(super) struct Batch {
-    plan: Plan,
-    verdicts: BTreeMap<ShardId, Result<Verdict, Error>>,
-    /// The size of the values in `verdicts`.
+    pub(super) layout: Layout,
+    transaction: Transaction,
+    /// The positions of the operations in each unanswered part, in order.
+    parts: BTreeMap<ShardId, Vec<usize>>,
+    /// The result of the batch. The outcome of an operation is unknown until its shard answers.
+    verdict: Verdict,
+    /// The size of the values in `verdict`.
     results_len: usize,
 }
 
 impl Batch {
-    /// Returns whether `transaction` is a batch over several shards. An operation that runs on all
+    /// Returns whether `transaction` is a batch over several shards. An operation that may run on several
     /// shards needs two-phase commit, since its one result could not describe a partial failure.
+    #[inline]
     pub(super) fn applies_to(transaction: &Transaction, sharding: &Sharding) -> bool {
+        let has_one_shard = |operation: &Operation| match operation {
+            Operation::DeleteRange { range } if sharding.is_ranged() => {
+                sharding.is_one_group(range)
+            }
+            _ => operation.shard(sharding).is_some(),
+        };
         transaction.independent
             && transaction.conditions.is_empty()
+            && transaction.otherwise.is_empty()
             && spans_shards(transaction, sharding)
-            && (transaction.operations()).all(|operation| operation.shard(sharding).is_some())
+            && transaction.then.iter().all(has_one_shard)
     }
 
-    pub(super) fn start(
-        mut transaction: Transaction,
-        sharding: &Sharding,
-        calls: &mut Vec<Call>,
-    ) -> Result<Self, Error> {
-        // Each shard records the key, so a retry runs only the parts that have not run.
-        let idempotency = transaction.idempotency.take();
-        let plan = Plan::new(transaction, sharding)?;
-        calls.extend(plan.parts().map(|(shard, part)| {
-            let transaction = Transaction {
-                idempotency: idempotency.clone(),
-                ..part.clone()
-            };
-            let request = ShardRequest::Transact { transaction };
-            Call { shard, request }
-        }));
-        Ok(Self {
-            plan,
-            verdicts: BTreeMap::new(),
+    pub(super) fn start(transaction: Transaction, layout: &Layout, calls: &mut Vec<Call>) -> Self {
+        let operations = transaction.then.len();
+        let mut batch = Self {
+            layout: layout.clone(),
+            transaction,
+            parts: BTreeMap::new(),
+            verdict: Verdict {
+                replayed: true,
+                ..failed(Error::OutcomeUnknown, operations)
+            },
             results_len: 0,
-        })
+        };
+        batch.send((0..operations).collect(), calls);
+        batch
     }
 
     pub(super) fn on_response(
         &mut self,
         shard: ShardId,
         result: Result<ShardResponse, Error>,
+        calls: &mut Vec<Call>,
     ) -> Option<Outcome> {
-        let operations = self.plan.part(shard)?.then.len();
-        let failed = |error| Verdict {
-            results: vec![OpResult::Failed { error }; operations],
-            ..Verdict::default()
-        };
-        let mut verdict = match result {
-            Ok(ShardResponse::Verdict { verdict }) if verdict.results.len() == operations => {
-                verdict
+        let part = self.parts.remove(&shard)?;
+        let verdict = match result {
+            Ok(ShardResponse::Verdict { verdict }) => self.select(shard, &part, verdict),
+            Ok(_) => None,
+            Err(Error::Moved) => {
+                self.send(part, calls);
+                return None;
             }
-            // The shard may have applied the part.
-            Ok(_) => failed(Error::OutcomeUnknown),
-            Err(error) => failed(error),
+            Err(error) => Some(failed(error, part.len())),
         };
+        // The shard may have applied a part whose response does not match.
+        let mut verdict = verdict.unwrap_or_else(|| failed(Error::OutcomeUnknown, part.len()));
         self.limit_values(&mut verdict);
-        self.verdicts.insert(shard, Ok(verdict));
-        if self.verdicts.len() < self.plan.parts().len() {
-            return None;
+        self.verdict.replayed &= verdict.replayed;
+        for (position, result) in part.into_iter().zip(verdict.results) {
+            self.verdict.results[position] = result;
         }
-        let replayed = self.verdicts.values().flatten().all(|part| part.replayed);
-        let merged = self.plan.merge(mem::take(&mut self.verdicts));
-        Some(merged.map(|verdict| {
-            Response::Verdict(Verdict {
-                replayed,
-                ..verdict
-            })
-        }))
+        self.parts
+            .is_empty()
+            .then(|| Ok(Response::Verdict(mem::take(&mut self.verdict))))
+    }
+
+    /// Sends the operations at `positions` to their shards.
+    fn send(&mut self, positions: Vec<usize>, calls: &mut Vec<Call>) {
+        let mut parts = BTreeMap::<ShardId, Vec<usize>>::new();
+        for position in positions {
+            parts
+                .entry(self.shard_of(position))
+                .or_default()
+                .push(position);
+        }
+        calls.extend(parts.iter().map(|(&shard, part)| {
+            let transaction = Transaction {
+                then: part
+                    .iter()
+                    .map(|&at| self.transaction.then[at].clone())
+                    .collect(),
+                independent: true,
+                idempotency: self.transaction.idempotency.clone(),
+                ..Transaction::default()
+            };
+            let request = ShardRequest::Transact { transaction };
+            Call { shard, request }
+        }));
+        self.parts.append(&mut parts);
+    }
+
+    /// Reduces `verdict` to the results of `part`. It may be the record of any ancestor of `shard`. Their
+    /// parts are nested, so the number of results identifies the operations.
+    fn select(&self, shard: ShardId, part: &[usize], mut verdict: Verdict) -> Option<Verdict> {
+        if verdict.results.len() == part.len() {
+            return Some(verdict);
+        }
+        let sharding = &self.layout.sharding;
+        let part_of = |ancestor| {
+            let descends = |&at: &usize| {
+                sharding
+                    .lineage(self.shard_of(at))
+                    .any(|one| one == ancestor)
+            };
+            Vec::from_iter((0..self.transaction.then.len()).filter(descends))
+        };
+        let mut recorded = sharding
+            .lineage(shard)
+            .map(part_of)
+            .find(|one| one.len() == verdict.results.len())?
+            .into_iter();
+        verdict.results.retain(|_| {
+            recorded
+                .next()
+                .is_some_and(|at| part.binary_search(&at).is_ok())
+        });
+        Some(verdict)
+    }
+
+    fn shard_of(&self, position: usize) -> ShardId {
+        self.transaction.then[position]
+            .shard(&self.layout.sharding)
+            .unwrap_or_default()
     }
 
     /// Fails the gets whose values would take the whole batch beyond the limit of one shard.
@@ -95,5 +160,12 @@ impl Batch {
                 self.results_len += len;
             }
         }
+    }
+}
+
+fn failed(error: Error, operations: usize) -> Verdict {
+    Verdict {
+        results: vec![OpResult::Failed { error }; operations],
+        ..Verdict::default()
     }
 }

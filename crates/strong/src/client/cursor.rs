@@ -6,8 +6,8 @@
 //! ```text
 //! kind u8 | namespace u32 | shard count u32 | body | checksum u32      (little-endian)
 //! ```
-//! The kind also serves as the format version. The shard count lets a later release translate a
-//! cursor after the shards have been doubled, and each revision includes its shard's generation.
+//! The kind also serves as the format version. The shard count is the initial one. A shard id names the
+//! same keys for ever (`spans-2`), so a split changes no text.
 //!
 //! The checksum detects a truncated or mistyped text. There is no signature. A forged cursor stays
 //! within the range of its request, and the service authorizes the range of a range token.
@@ -40,7 +40,7 @@ impl Origin {
     const fn of(layout: &Layout) -> Self {
         Self {
             namespace: layout.namespace,
-            shards: layout.sharding.count(),
+            shards: layout.sharding.initial_count(),
         }
     }
 
@@ -91,23 +91,54 @@ impl WatchCursor {
         })
     }
 
-    /// Returns the revision of each of `shards`.
+    /// Returns the revision of `shard`, if the cursor has one.
+    pub(super) fn get(&self, shard: ShardId) -> Option<Revision> {
+        let found = self.revisions.iter().find(|&&(one, _)| one == shard);
+        found.map(|&(_, revision)| revision)
+    }
+
+    /// Like [`get`](Self::get), for a shard that the cursor must have.
+    pub(super) fn require(&self, layout: &Layout, shard: ShardId) -> Result<Revision, Error> {
+        self.origin.check(layout, "cursor")?;
+        self.get(shard).ok_or_else(for_other_keys)
+    }
+
+    /// Returns the shards of the cursor that cover `range`, with their revisions. They may have split.
     pub(super) fn select(
         &self,
         layout: &Layout,
-        shards: &[ShardId],
+        range: &KeyRange,
     ) -> Result<BTreeMap<ShardId, Revision>, Error> {
         self.origin.check(layout, "cursor")?;
         let known: BTreeMap<_, _> = self.revisions.iter().copied().collect();
-        let selected = shards
-            .iter()
-            .map(|&shard| Some((shard, *known.get(&shard)?)));
-        selected.collect::<Option<_>>().ok_or_else(|| {
-            Error::bad_cursor(
-                "the cursor was issued for other keys; use the key or prefix of the first request",
-            )
-        })
+        let position = |shard| {
+            let lineage = layout.sharding.lineage(shard);
+            // If a forged cursor lists a shard and its ancestor, only the ancestor counts.
+            lineage
+                .filter_map(|one| Some((one, *known.get(&one)?)))
+                .last()
+                .ok_or_else(for_other_keys)
+        };
+        layout
+            .sharding
+            .of_range(range)
+            .into_iter()
+            .map(position)
+            .collect()
     }
+
+    /// See [`Layout::unknown_revision`].
+    pub(super) fn unknown_revision(&self, layout: &Layout) -> Option<Revision> {
+        let mut revisions = self.revisions.iter();
+        let (_, revision) = revisions.find(|&&(shard, _)| !layout.sharding.knows(shard))?;
+        (self.origin == Origin::of(layout)).then_some(*revision)
+    }
+}
+
+fn for_other_keys() -> Error {
+    Error::bad_cursor(
+        "the cursor was issued for other keys; use the key or prefix of the first request",
+    )
 }
 
 /// The position at which a page of a scan ended.

@@ -6,63 +6,84 @@
 
 use bytes::Bytes;
 
-use crate::commit::home_shard;
-use crate::model::{
-    Error, KeyRange, OpResult, Operation, ReadMode, Revision, Scan, ShardId, Sharding, Transaction,
-};
+use crate::model::{Error, KeyRange, OpResult, Operation, ReadMode, Scan, ShardId, Transaction};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use super::Call;
+use super::cursor::WatchCursor;
+use super::layout::Layout;
 
 #[derive(Debug)]
 pub(super) struct Cut {
-    home: ShardId,
     /// The number of leaders that have not answered their read.
     unanswered: u32,
 }
 
 impl Cut {
-    pub(super) fn start(sharding: &Sharding, calls: &mut Vec<Call>) -> Self {
-        let scan = Scan {
-            range: KeyRange::before(Bytes::new()),
-            reverse: false,
-            keys_only: true,
-            limit: 1,
-            len_max: 1,
-        };
-        let mode = ReadMode::Leader;
-        let request = ShardRequest::Scan { scan, mode };
-        calls.extend(sharding.shards().map(|shard| Call {
-            shard,
-            request: request.clone(),
-        }));
-        Self {
-            home: home_shard(&Transaction::of(Operation::Pin), sharding),
-            unanswered: sharding.count(),
-        }
+    pub(super) fn start(layout: &Layout, calls: &mut Vec<Call>) -> Self {
+        let mut cut = Self { unanswered: 0 };
+        cut.read_from(layout.sharding.shards(), calls);
+        cut
     }
 
     /// Returns the revision of each shard once the cut is taken.
     pub(super) fn on_response(
         &mut self,
-        response: ShardResponse,
+        layout: &Layout,
+        shard: ShardId,
+        result: Result<ShardResponse, Error>,
         calls: &mut Vec<Call>,
-    ) -> Result<Option<Vec<Revision>>, Error> {
-        match response {
-            ShardResponse::Page { .. } if self.unanswered > 0 => {
+    ) -> Result<Option<WatchCursor>, Error> {
+        let sharding = &layout.sharding;
+        match result {
+            Ok(ShardResponse::Page { .. }) if self.unanswered > 0 => {
                 self.unanswered -= 1;
                 if self.unanswered == 0 {
-                    let (shard, transaction) = (self.home, Transaction::of(Operation::Pin));
+                    let (shard, transaction) = (sharding.first(), Transaction::of(Operation::Pin));
                     let request = ShardRequest::Transact { transaction };
                     calls.push(Call { shard, request });
                 }
-                Ok(None)
             }
-            ShardResponse::Verdict { mut verdict } => match verdict.results.pop() {
-                Some(OpResult::Pinned { revisions }) => Ok(Some(revisions)),
-                _ => Err(Error::mismatched_response()),
-            },
-            _ => Err(Error::mismatched_response()),
+            Ok(ShardResponse::Verdict { mut verdict }) => {
+                let Some(OpResult::Pinned { revisions }) = verdict.results.pop() else {
+                    return Err(Error::mismatched_response());
+                };
+                // INVARIANT spans-3: with equally many shards, the coordinator has pinned the same ones.
+                if revisions.len() == sharding.count() as usize {
+                    return Ok(Some(WatchCursor::new(
+                        layout,
+                        sharding.shards().zip(revisions),
+                    )));
+                }
+                self.read_from(sharding.shards(), calls);
+            }
+            Ok(_) => return Err(Error::mismatched_response()),
+            Err(Error::Moved) => {
+                self.unanswered = self.unanswered.saturating_sub(1);
+                self.read_from(sharding.heirs(shard), calls);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(None)
+    }
+
+    fn read_from(&mut self, shards: impl Iterator<Item = ShardId>, calls: &mut Vec<Call>) {
+        for shard in shards {
+            calls.push(probe(shard, ReadMode::Leader));
+            self.unanswered += 1;
         }
     }
+}
+
+/// Returns a read of no keys, whose response has the revision of `shard`.
+pub(super) fn probe(shard: ShardId, mode: ReadMode) -> Call {
+    let scan = Scan {
+        range: KeyRange::before(Bytes::new()),
+        reverse: false,
+        keys_only: true,
+        limit: 1,
+        len_max: 1,
+    };
+    let request = ShardRequest::Scan { scan, mode };
+    Call { shard, request }
 }

@@ -14,20 +14,17 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Returns the shards that can have keys in `range`, in order.
-    pub(super) fn shards_of(&self, range: &KeyRange) -> Vec<ShardId> {
-        let only = self.only_shard_of(range);
-        only.map_or_else(|| self.sharding.shards().collect(), |shard| vec![shard])
+    /// Adopts `sharding` if it has more splits.
+    pub(crate) fn follow(&mut self, sharding: &Sharding) {
+        if sharding.count() > self.sharding.count() {
+            self.sharding = sharding.clone();
+        }
     }
 
+    /// Returns the shard of all keys in `range`, if the routing gives them one.
     pub(super) fn only_shard_of(&self, range: &KeyRange) -> Option<ShardId> {
-        let start = &range.start;
-        if self.sharding.count() == 1 {
-            Some(ShardId::default())
-        } else if *range == KeyRange::key(start.clone()) {
-            Some(self.sharding.of_key(start))
-        } else {
-            self.sharding.of_prefix(&range.common_prefix())
-        }
+        let sharding = &self.sharding;
+        (sharding.count() == 1 || sharding.is_one_group(range))
+            .then(|| sharding.of_key(&range.start))
     }
 }

@@ -11,14 +11,14 @@ use std::time::Duration;
 use ringwood_protocol::Time;
 
 use crate::model::{
-    Error, KeyRange, OpResult, Operation, QueueRequest, ShardId, Transaction, Verdict, Waiter,
-    WaiterId, Want,
+    Error, KeyRange, OpResult, Operation, QueueRequest, Transaction, Verdict, Waiter, WaiterId,
+    Want,
 };
 use crate::shard::{ShardRequest, ShardResponse};
 
 use super::layout::Layout;
 use super::request::{LockRequest, Response, end_of_wait, millis_until};
-use super::{Call, Outcome};
+use super::{Call, Outcome, rules};
 
 /// The longest time between two attempts. It bounds how late a waiter learns that its own lease has
 /// ended, or that the replica at which it waits is cut off.
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(super) struct LockWait {
-    shard: ShardId,
+    pub(super) layout: Layout,
     attempt: Transaction,
     key: KeyRange,
     /// `None` if the cluster has no wait queues.
@@ -62,7 +62,7 @@ impl LockWait {
             wait,
         } = request;
         let mut lock = Self {
-            shard: layout.sharding.of_key(&key),
+            layout: layout.clone(),
             key: KeyRange::key(key.clone()),
             waiter: has_queues.then(|| Waiter {
                 id: WaiterId::of_lock(&key, lease),
@@ -74,6 +74,7 @@ impl LockWait {
             stage: Stage::Trying,
         };
         lock.attempt.validate(&layout.sharding)?;
+        rules::check(&lock.attempt, &layout.sharding)?;
         lock.wake(calls);
         Ok(lock)
     }
@@ -90,7 +91,7 @@ impl LockWait {
             (Stage::Watching(busy), _) if !may_wait => {
                 return Some(Ok(Response::Verdict(busy.clone())));
             }
-            (Stage::Watching(_), Ok(_)) => self.wake(calls),
+            (Stage::Watching(_), Ok(_)) | (_, Err(Error::Moved)) => self.wake(calls),
             (Stage::Watching(_), Err(_)) => {
                 self.stage = Stage::Sleeping(now.after(POLL_INTERVAL).min(self.wait_until));
             }
@@ -136,7 +137,7 @@ impl LockWait {
     }
 
     fn call(&self, request: ShardRequest, calls: &mut Vec<Call>) {
-        let shard = self.shard;
+        let shard = self.layout.sharding.of_key(&self.key.start);
         calls.push(Call { shard, request });
     }
 }

@@ -7,9 +7,10 @@ use ringwood_protocol::Time;
 
 use crate::commit::home_shard;
 use crate::model::{
-    Event, Item, KeyRange, Lease, LeaseId, PinnedRead, QueueRequest, ReadMode, Record, Revision,
-    RowPage, Scan, ShardId, Transaction, Verdict,
+    Condition, Event, Item, KeyRange, Lease, LeaseId, PinnedRead, QueueRequest, ReadMode, Record,
+    Revision, RowPage, Scan, ShardId, Transaction, Verdict,
 };
+use crate::shard::ShardRequest;
 
 use super::cursor::{RangeToken, ScanCursor, WatchCursor};
 use super::layout::Layout;
@@ -64,6 +65,20 @@ pub enum Request {
         /// The read.
         read: PinnedRead,
     },
+}
+
+impl Request {
+    /// Returns the request that consists of `call`, unless only its caller can choose another shard.
+    pub(crate) fn movable(call: ShardRequest) -> Option<Self> {
+        match call {
+            ShardRequest::Get { key, mode } => Some(Self::Get { key, mode }),
+            ShardRequest::Lease { lease, keep_alive } => Some(Self::Lease { lease, keep_alive }),
+            ShardRequest::Transact { transaction } if !transaction.has_programs() => {
+                Some(Self::Transact(transaction))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// A request for one page of keys, merged from all shards.
@@ -188,8 +203,37 @@ impl Layout {
             Request::Lease { lease, .. } => sharding.of_lease(*lease),
             Request::Lock(lock) => sharding.of_key(&lock.key),
             Request::Queue { shard, .. } | Request::Pinned { shard, .. } => *shard,
-            Request::Scan(page) => self.only_shard_of(&page.scan.range).unwrap_or_default(),
-            Request::Watch(watch) => self.only_shard_of(&watch.range).unwrap_or_default(),
+            Request::Scan(page) => self.home_of_range(&page.scan.range),
+            Request::Watch(watch) => self.home_of_range(&watch.range),
+        }
+    }
+
+    #[inline(never)]
+    fn home_of_range(&self, range: &KeyRange) -> ShardId {
+        match self.sharding.is_ranged() {
+            true => self.sharding.of_key(&range.start),
+            false => self
+                .only_shard_of(range)
+                .unwrap_or_else(|| self.sharding.first()),
+        }
+    }
+
+    /// Returns the revision at which `request` names a shard that this layout does not know. Another node
+    /// may have seen a later split. The shard of a range token counts as being at the last revision.
+    pub(crate) fn unknown_revision(&self, request: &Request) -> Option<Revision> {
+        match request {
+            Request::Scan(scan) => scan.cursor.as_ref()?.start.unknown_revision(self),
+            Request::Watch(watch) => watch.cursor.as_ref()?.unknown_revision(self),
+            Request::Pinned { cut, .. } => cut.unknown_revision(self),
+            Request::Transact(transaction) => {
+                let is_unknown = |one: &Condition| matches!(one, Condition::Range { shard, .. } if !self.sharding.knows(*shard));
+                transaction
+                    .conditions
+                    .iter()
+                    .any(is_unknown)
+                    .then_some(Revision::new(u64::MAX))
+            }
+            _ => None,
         }
     }
 }

@@ -2,19 +2,23 @@
 //!
 //! A shard's page proves nothing about the keys after its end. The merged page therefore stops at
 //! the first key at which any shard's page ends, and the next page asks all shards again from there.
+//!
+//! Range shards are read in the order of their keys, until the page is full. The watch cursor of the
+//! first page still needs a revision of each skipped shard. Any revision from before the later pages
+//! is correct, so the driver supplies recent ones, and only the remaining shards are asked.
 
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 use std::mem;
 
 use bytes::Bytes;
 
-use crate::model::{Error, Item, KeyRange, Page, RangeState, ReadMode, Scan, ShardId};
+use crate::model::{Error, Item, KeyRange, Page, RangeState, ReadMode, Revision, Scan, ShardId};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use super::Call;
 use super::cursor::{RangeToken, ScanCursor, WatchCursor};
-use super::cut::Cut;
+use super::cut::{Cut, probe};
 use super::layout::Layout;
 use super::request::{ScanPage, ScanRequest};
 
@@ -24,19 +28,31 @@ const SPARE_ITEMS: u32 = 16;
 
 #[derive(Debug)]
 pub(super) struct MergedScan {
-    layout: Layout,
+    pub(super) layout: Layout,
     /// The scan as the client states it.
     scan: Scan,
     /// The part of its range that earlier pages have not covered.
     rest: KeyRange,
     mode: ReadMode,
-    shards: Vec<ShardId>,
     is_pinned: bool,
-    /// The cut of a snapshot, while the first page takes it.
-    cut: Option<Cut>,
+    stage: Stage,
     /// The revisions of the first page, once they are known.
     start: Option<WatchCursor>,
+    /// The shards that were not asked for a page, in the order of the scan.
+    unread: Vec<ShardId>,
+    unanswered: usize,
     pages: BTreeMap<ShardId, Page>,
+    /// Revisions that unread shards have reached.
+    positions: BTreeMap<ShardId, Revision>,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// The first page of a snapshot takes its cut.
+    Cutting(Cut),
+    Reading,
+    /// The first page is complete, and collects the revisions of the skipped shards.
+    Probing,
 }
 
 impl MergedScan {
@@ -57,13 +73,15 @@ impl MergedScan {
         let mut merged = Self {
             layout: layout.clone(),
             rest: scan.range.clone(),
-            shards: layout.shards_of(&scan.range),
             scan,
             mode,
             is_pinned: snapshot,
-            cut: None,
+            stage: Stage::Reading,
             start: None,
+            unread: Vec::new(),
+            unanswered: 0,
             pages: BTreeMap::new(),
+            positions: BTreeMap::new(),
         };
         if let Some(cursor) = cursor {
             cursor.check(layout, &merged.scan)?;
@@ -72,54 +90,145 @@ impl MergedScan {
             merged.start = Some(cursor.start);
         }
         match merged.is_pinned && merged.start.is_none() {
-            true => merged.cut = Some(Cut::start(&layout.sharding, calls)),
-            false => merged.request_pages(calls)?,
+            true => merged.stage = Stage::Cutting(Cut::start(layout, calls)),
+            false => merged.start_reading(calls)?,
         }
         Ok(merged)
+    }
+
+    /// Takes the revisions that the shards which this page may skip are `known` to have reached.
+    pub(super) fn assume(&mut self, known: impl Fn(ShardId) -> Option<Revision>) {
+        self.positions = self
+            .unread
+            .iter()
+            .filter_map(|&shard| Some((shard, known(shard)?)))
+            .collect();
     }
 
     pub(super) fn on_response(
         &mut self,
         shard: ShardId,
-        response: ShardResponse,
+        result: Result<ShardResponse, Error>,
         calls: &mut Vec<Call>,
     ) -> Result<Option<ScanPage>, Error> {
-        if let Some(cut) = &mut self.cut {
-            if let Some(revisions) = cut.on_response(response, calls)? {
-                let pins = self.layout.sharding.shards().zip(revisions);
-                (self.cut, self.start) = (None, Some(WatchCursor::new(&self.layout, pins)));
-                self.request_pages(calls)?;
+        match (&mut self.stage, result) {
+            (Stage::Cutting(cut), result) => {
+                if let Some(pins) = cut.on_response(&self.layout, shard, result, calls)? {
+                    (self.stage, self.start) = (Stage::Reading, Some(pins));
+                    self.start_reading(calls)?;
+                }
+                return Ok(None);
             }
-            return Ok(None);
+            (Stage::Reading, Ok(ShardResponse::Page { page })) => {
+                self.pages.insert(shard, page);
+            }
+            (Stage::Probing, Ok(ShardResponse::Page { page })) => {
+                self.positions.insert(shard, page.revision);
+            }
+            (_, Ok(_)) => return Err(Error::mismatched_response()),
+            (_, Err(Error::Moved)) if self.is_pinned => return Err(Error::PinLost),
+            (_, Err(Error::Moved)) => {
+                self.positions.remove(&shard);
+                self.unread.retain(|&one| one != shard);
+                let sharding = &self.layout.sharding;
+                let heirs = sharding
+                    .heirs(shard)
+                    .filter(|&one| sharding.overlaps(one, &self.rest));
+                self.add_unread(heirs.collect());
+            }
+            (_, Err(error)) => return Err(error),
         }
-        let ShardResponse::Page { page } = response else {
-            return Err(Error::mismatched_response());
-        };
-        self.pages.insert(shard, page);
-        Ok((self.pages.len() == self.shards.len()).then(|| self.merge()))
+        self.unanswered -= 1;
+        if self.unanswered == 0 && matches!(self.stage, Stage::Reading) {
+            self.request_pages(calls);
+        }
+        if self.unanswered == 0 && self.start.is_none() {
+            self.request_positions(calls);
+        }
+        Ok((self.unanswered == 0).then(|| self.merge()))
     }
 
-    fn request_pages(&self, calls: &mut Vec<Call>) -> Result<(), Error> {
-        let count = u32::try_from(self.shards.len()).unwrap_or(u32::MAX);
-        let share =
-            |total: u32, spare| total.min((total / count).saturating_mul(2).saturating_add(spare));
+    fn start_reading(&mut self, calls: &mut Vec<Call>) -> Result<(), Error> {
+        self.add_unread(match &self.start {
+            Some(pins) if self.is_pinned => {
+                pins.select(&self.layout, &self.rest)?.into_keys().collect()
+            }
+            _ => self.layout.sharding.of_range(&self.rest),
+        });
+        self.request_pages(calls);
+        Ok(())
+    }
+
+    fn add_unread(&mut self, mut shards: Vec<ShardId>) {
+        shards.append(&mut self.unread);
+        if self.layout.sharding.is_ranged() {
+            match self.scan.reverse {
+                true => shards.sort_by_cached_key(|&shard| self.first_key(shard).map(Reverse)),
+                false => shards.sort_by_cached_key(|&shard| self.first_key(shard)),
+            }
+        }
+        self.unread = shards;
+    }
+
+    /// Returns a key before which, in the order of the scan, `shard` has no key of this page.
+    fn first_key(&self, shard: ShardId) -> Option<&[u8]> {
+        let extent = self.layout.sharding.extent(shard, &self.rest)?;
+        match self.scan.reverse {
+            true => extent.high,
+            false => Some(extent.low),
+        }
+    }
+
+    /// Returns the items and the bytes that the page still has room for where `shard` begins, or `None`
+    /// if the page ends before that.
+    fn room_at(&self, shard: ShardId) -> Option<(u32, u32)> {
+        let first = self.first_key(shard);
+        let precedes = |key: &Bytes| first.is_some_and(|first| self.order(key, first).is_lt());
+        let (mut limit, mut len_max) = (self.scan.limit, self.scan.len_max.max(1));
+        for page in self.pages.values() {
+            if page.resume_after.as_ref().is_some_and(precedes) {
+                return None;
+            }
+            for item in page.items.iter().take_while(|item| precedes(&item.key)) {
+                let len = u32::try_from(item.key.len() + item.record.value.len()).ok()?;
+                (limit, len_max) = (limit.checked_sub(1)?, len_max.checked_sub(len)?);
+            }
+        }
+        (limit > 0 && len_max > 0).then_some((limit, len_max))
+    }
+
+    /// Calls the unread shards that the page needs next, if any.
+    fn request_pages(&mut self, calls: &mut Vec<Call>) {
+        let Some((limit, len_max)) = self.unread.first().and_then(|&next| self.room_at(next))
+        else {
+            return;
+        };
+        let (count, limit, len_max) = if self.layout.sharding.is_ranged() {
+            // The steps grow, so a run of empty shards takes few round trips.
+            let count = (self.pages.len() / 2).clamp(1, self.unread.len());
+            (count, limit, share(len_max, count, 1))
+        } else {
+            let all = self.pages.len() + self.unread.len();
+            (
+                self.unread.len(),
+                share(limit, all, SPARE_ITEMS),
+                share(len_max, all, 1),
+            )
+        };
         let scan = Scan {
             range: self.rest.clone(),
-            limit: share(self.scan.limit, SPARE_ITEMS),
-            len_max: share(self.scan.len_max, 1),
+            limit,
+            len_max,
             ..self.scan
         };
-        let start = match &self.start {
-            Some(start) => start.select(&self.layout, &self.shards)?,
-            None => BTreeMap::new(),
-        };
-        calls.extend(self.shards.iter().map(|&shard| {
+        self.unanswered += count;
+        calls.extend(self.unread.drain(..count).map(|shard| {
             let (scan, mode) = (scan.clone(), self.mode);
-            let request = match start.get(&shard) {
-                Some(&revision) if self.is_pinned => ShardRequest::ScanPinned { scan, revision },
+            let request = match self.start.as_ref().and_then(|start| start.get(shard)) {
+                Some(revision) if self.is_pinned => ShardRequest::ScanPinned { scan, revision },
                 // A page from a replica that is behind the first page would lack changes that
-                // precede the scan's watch cursor.
-                Some(&revision) => {
+                // precede the scan's watch cursor. A child has all changes of its parent.
+                Some(revision) => {
                     let mode = mode.including(revision);
                     ShardRequest::Scan { scan, mode }
                 }
@@ -127,19 +236,33 @@ impl MergedScan {
             };
             Call { shard, request }
         }));
-        Ok(())
+    }
+
+    /// Asks the skipped shards for their revisions, unless they are known.
+    fn request_positions(&mut self, calls: &mut Vec<Call>) {
+        self.stage = Stage::Probing;
+        for &shard in self
+            .unread
+            .iter()
+            .filter(|one| !self.positions.contains_key(one))
+        {
+            calls.push(probe(shard, self.mode));
+            self.unanswered += 1;
+        }
     }
 
     fn merge(&mut self) -> ScanPage {
         let pages = mem::take(&mut self.pages);
         let start = self.start.take().unwrap_or_else(|| {
-            let revisions = pages.iter().map(|(&shard, page)| (shard, page.revision));
+            let mut revisions = mem::take(&mut self.positions);
+            revisions.extend(pages.iter().map(|(&shard, page)| (shard, page.revision)));
             WatchCursor::new(&self.layout, revisions)
         });
-        let (items, last) = self.first_items(pages);
-        let mut states: BTreeMap<_, _> = (self.shards.iter())
+        let mut states: BTreeMap<_, _> = pages
+            .keys()
             .map(|&shard| (shard, RangeState::default()))
             .collect();
+        let (items, last) = self.first_items(pages);
         for (shard, item) in &items {
             states.entry(*shard).or_default().add(item.record.revision);
         }
@@ -171,7 +294,8 @@ impl MergedScan {
             len += item.key.len() + item.record.value.len();
             count >= self.scan.limit || len >= self.scan.len_max as usize
         });
-        if let Some(end) = fills_page.filter(|end| end + 1 < items.len()) {
+        if let Some(end) = fills_page.filter(|end| end + 1 < items.len() || !self.unread.is_empty())
+        {
             last = Some(items[end].1.key.clone());
             items.truncate(end + 1);
         }
@@ -197,4 +321,10 @@ impl MergedScan {
             a.cmp(b)
         }
     }
+}
+
+/// Returns twice the even share of `total` among `shards`, plus `spare`.
+fn share(total: u32, shards: usize, spare: u32) -> u32 {
+    let even = total / u32::try_from(shards).unwrap_or(u32::MAX);
+    total.min(even.saturating_mul(2).saturating_add(spare))
 }

@@ -47,7 +47,7 @@ pub(crate) struct Subscription {
     /// A prefix that contains the ranges of all steps.
     range: KeyRange,
     poll_wait: Duration,
-    /// Indexed by shard.
+    /// In the order of the shards.
     tails: Vec<Tail>,
     steps: BTreeMap<u64, Step>,
     index: RangeIndex,
@@ -74,7 +74,7 @@ struct Tail {
 struct Step {
     range: KeyRange,
     len_max: u32,
-    /// Indexed by shard.
+    /// In the order of the shards.
     positions: Vec<Revision>,
     began: Time,
     until: Time,
@@ -91,11 +91,14 @@ pub(crate) enum Next {
 }
 
 impl Subscription {
-    /// Returns whether `request` waits for several shards, so that sharing saves calls.
+    /// Returns whether `request` waits for all of several shards, so that sharing saves calls.
     pub(crate) fn suits(layout: &Layout, request: &WatchRequest) -> bool {
         request.cursor.is_some()
             && !request.wait.is_zero()
             && layout.only_shard_of(&request.range).is_none()
+            && (!layout.sharding.is_ranged()
+                || layout.sharding.of_range(&request.range).len()
+                    == layout.sharding.count() as usize)
     }
 
     /// Creates a subscription for `request`, and for the keys of the subscription that it `replaces`.
@@ -143,7 +146,8 @@ impl Subscription {
 
     /// Returns the next call to `shard`.
     pub(crate) fn poll(&mut self, now: Time, shard: ShardId) -> Call {
-        let tail = &mut self.tails[usize::from(shard.get())];
+        let at = self.index_of(shard);
+        let tail = &mut self.tails[at];
         tail.polled_at = now;
         let request = ShardRequest::Events {
             range: self.range.clone(),
@@ -201,7 +205,7 @@ impl Subscription {
         events: Vec<Event>,
         through: Revision,
     ) -> Vec<(u64, Next)> {
-        let at = usize::from(shard.get());
+        let at = self.index_of(shard);
         let mut woken = BTreeSet::new();
         for event in &events {
             let wants = |step: &Step| {
@@ -279,6 +283,13 @@ impl Subscription {
             .zip(step.positions.iter().copied());
         let cursor = WatchCursor::new(&self.layout, positions);
         step.leave(now, cursor)
+    }
+
+    fn index_of(&self, shard: ShardId) -> usize {
+        let table = self.layout.sharding.table();
+        table.map_or(shard.index(), |table| {
+            table.serving().partition_point(|&id| id < shard.get())
+        })
     }
 
     fn remove(&mut self, id: u64) -> Option<Step> {

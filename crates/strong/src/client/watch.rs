@@ -7,6 +7,8 @@
 //! # Invariants
 //! - `watch-1`: a shard's position advances only together with the events that it passes, and never
 //!   moves back, even if the replica that responds is behind it.
+//! - `watch-2`: the children of a shard replace it in the cursor only once its position has reached its
+//!   seal. They start where they were filled, so every event of a key arrives once and in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -28,7 +30,7 @@ const BACKLOG_WAIT: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(super) struct Watch {
-    layout: Layout,
+    pub(super) layout: Layout,
     range: KeyRange,
     len_max: u32,
     /// The part of `len_max` that one shard is asked for.
@@ -54,10 +56,13 @@ impl Watch {
         deadline: Time,
         calls: &mut Vec<Call>,
     ) -> Result<Self, Error> {
-        let shards = layout.shards_of(&request.range);
         let (positions, wait) = match &request.cursor {
-            Some(cursor) => (cursor.select(layout, &shards)?, request.wait),
+            Some(cursor) => (cursor.select(layout, &request.range)?, request.wait),
             None => (BTreeMap::new(), Duration::ZERO),
+        };
+        let shards = match request.cursor {
+            Some(_) => positions.keys().copied().collect(),
+            None => layout.sharding.of_range(&request.range),
         };
         let count = u32::try_from(shards.len()).unwrap_or(u32::MAX);
         let mut watch = Self {
@@ -67,7 +72,7 @@ impl Watch {
             share: request.len_max.div_ceil(count),
             wait_until: end_of_wait(now, wait, deadline),
             positions,
-            unread: shards.iter().copied().collect(),
+            unread: BTreeSet::new(),
             unanswered_calls: 0,
             events: Vec::new(),
             events_len: 0,
@@ -76,7 +81,7 @@ impl Watch {
         };
         let first_wait = if count == 1 { watch.wait_until } else { now };
         for shard in shards {
-            watch.call(shard, millis_until(now, first_wait), calls);
+            watch.read_backlog(shard, millis_until(now, first_wait), calls);
         }
         Ok(watch)
     }
@@ -93,11 +98,20 @@ impl Watch {
         match result {
             Ok(ShardResponse::Events { events, through }) => {
                 self.accept(shard, events, through);
-                // A shard responds early and without events if its backlog is too long for one call.
-                if self.events.is_empty() && now < self.wait_until {
+                if self.events.is_empty() && self.successors(shard).is_some() {
+                    self.read_backlog(shard, 0, calls);
+                } else if self.events.is_empty() && now < self.wait_until {
+                    // A shard responds early and without events if its backlog is too long for one call.
                     self.call(shard, millis_until(now, self.wait_until), calls);
                 }
             }
+            Err(Error::Moved) => match self.layout.sharding.sealed_at(shard) {
+                // The group is gone, with events that this watch has not read.
+                Some(floor) if self.successors(shard).is_none() => {
+                    return Some(Err(Error::HistoryCompacted { floor }));
+                }
+                _ => self.read_backlog(shard, 0, calls),
+            },
             Ok(_) => return Some(Err(Error::mismatched_response())),
             Err(error @ (Error::NoLeader | Error::TimedOut | Error::Overloaded)) => {
                 self.error = Some(error);
@@ -139,6 +153,32 @@ impl Watch {
         if through > *position || is_planted(Plant::ResumeGoesBackwards) {
             *position = through;
         }
+    }
+
+    /// Makes the first call to `shard`, or to its descendants if all its events are read.
+    fn read_backlog(&mut self, shard: ShardId, wait_ms: u32, calls: &mut Vec<Call>) {
+        let Some(children) = self.successors(shard) else {
+            self.unread.insert(shard);
+            return self.call(shard, wait_ms, calls);
+        };
+        let position = self.positions.remove(&shard);
+        for child in children {
+            if self.layout.sharding.overlaps(child, &self.range) {
+                let filled = position.and(self.layout.sharding.filled_at(child));
+                self.positions.extend(filled.map(|at| (child, at)));
+                self.read_backlog(child, 0, calls);
+            }
+        }
+    }
+
+    /// INVARIANT watch-2: returns the children of `shard` if it has no further event for this watch.
+    fn successors(&self, shard: ShardId) -> Option<[ShardId; 2]> {
+        let sealed = self.layout.sharding.sealed_at(shard)?;
+        let is_read = self.positions.get(&shard).is_none_or(|&at| at >= sealed);
+        self.layout
+            .sharding
+            .successors(shard)
+            .filter(|_| is_read || is_planted(Plant::WatchSkipsParentTail))
     }
 
     fn call(&mut self, shard: ShardId, wait_ms: u32, calls: &mut Vec<Call>) {

@@ -14,6 +14,7 @@
 //! - `calls-1`: a call that is not cancelled has exactly one result, by about its deadline.
 //! - `calls-2`: a write fails with a definite error only if none of its attempts can take effect.
 
+mod moved;
 #[cfg(test)]
 mod tests;
 
@@ -27,7 +28,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::GroupId;
+use ringwood_protocol::topology::{GroupId, Groups};
 use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::Writer;
 
@@ -76,6 +77,10 @@ pub(super) struct Calls {
     parked: Vec<CallKey>,
     retry_at: Option<Time>,
     sweep_at: Option<Time>,
+    /// The groups of the lane's view.
+    pub(super) groups: Arc<Groups>,
+    /// The calls of forwarded requests whose result is [`Error::Moved`], until that result is taken.
+    pub(super) moved: BTreeMap<ClientId, Call>,
     /// Results for the clients.
     pub(super) results: Vec<(CallKey, Result<ShardResponse, Error>)>,
     /// Attempts that their replicas may stop working on.
@@ -90,8 +95,8 @@ pub(super) struct Call {
     pub(super) request: Arc<ShardRequest>,
     /// The size of the request, which only forwarding needs.
     len: OnceCell<usize>,
-    durability: Durability,
-    deadline: Time,
+    pub(super) durability: Durability,
+    pub(super) deadline: Time,
     /// The number of attempts that have ended without a result.
     pub(super) failures: u32,
     /// The node of the latest such attempt.
@@ -287,9 +292,13 @@ impl Calls {
         schedule(&mut self.retry_at, now.after(RETRY_PAUSE));
     }
 
-    /// Ends the pause of all parked calls.
+    /// Ends the pause of all parked calls, and the calls among them whose shard has split.
     pub(super) fn retry_parked(&mut self) {
-        self.ready.append(&mut self.parked);
+        for key in mem::take(&mut self.parked) {
+            if !self.end_if_moved(key) {
+                self.ready.push(key);
+            }
+        }
         self.retry_at = None;
     }
 
@@ -313,6 +322,7 @@ impl Calls {
         let call = self.calls.get_mut(&key)?;
         release(&self.forwarded, call.attempt.take()?);
         match result {
+            Err(Error::Moved) => self.on_moved(now, key),
             Err(Error::NotLeader) => self.retry(now, key, from),
             Err(Error::OutcomeUnknown) if call.request.is_repeatable() => {
                 call.is_uncertain = true;
@@ -354,6 +364,7 @@ impl Calls {
     /// Forgets a call, or its result.
     pub(super) fn cancel(&mut self, key: CallKey) {
         if self.remove(key).is_none() {
+            self.moved.remove(&key.0);
             self.results.retain(|(other, _)| *other != key);
         }
     }
@@ -421,6 +432,9 @@ impl Calls {
             true => Error::OutcomeUnknown,
             false => error,
         });
+        if let ((id, None), Err(Error::Moved)) = (key, &result) {
+            self.moved.insert(id, call);
+        }
         self.results.push((key, result));
     }
 

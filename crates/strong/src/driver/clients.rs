@@ -6,6 +6,7 @@
 //! A client that needs several shards sends each call to the lane of its group. That lane routes and
 //! repeats the call, and returns the result.
 
+mod splits;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,11 +20,12 @@ use super::calls::{CallKey, Calls};
 use super::interface::{ClientId, ClientRequest};
 use super::lanes::Lane;
 use super::mail::{ForeignCall, Mail};
-use crate::client::{self, Call, Client, Outcome, Request};
+use crate::client::{self, Call, Client, Outcome};
 use crate::id_map::IdMap;
-use crate::model::ShardId;
+use crate::model::{Error, ShardId};
 
-use watches::{Caller, FIRST_SUBSCRIPTION, Watches};
+use splits::{Freshness, Splits};
+use watches::{FIRST_SUBSCRIPTION, Watches};
 
 /// The unfinished requests.
 #[derive(Debug)]
@@ -32,6 +34,7 @@ pub(super) struct Clients {
     running: BTreeMap<ClientId, Running>,
     timers: BTreeSet<(Time, ClientId)>,
     watches: Watches,
+    splits: Splits,
     /// The calls of the latest step. The list is kept to reuse its memory.
     new_calls: Vec<Call>,
     /// Whether every member of the cluster supports wait queues.
@@ -53,6 +56,27 @@ struct Running {
     timer: Option<Time>,
     /// The shards that have not answered their calls.
     called: BTreeSet<ShardId>,
+    /// The freshness of a scan whose pages give later scans the revisions of range shards.
+    reports: Option<Freshness>,
+}
+
+impl Running {
+    const fn new(
+        client: Client,
+        namespace: NamespaceId,
+        deadline: Time,
+        durability: Durability,
+    ) -> Self {
+        Self {
+            client,
+            namespace,
+            deadline,
+            durability,
+            timer: None,
+            called: BTreeSet::new(),
+            reports: None,
+        }
+    }
 }
 
 impl Clients {
@@ -62,6 +86,7 @@ impl Clients {
             running: BTreeMap::new(),
             timers: BTreeSet::new(),
             watches: Watches::default(),
+            splits: Splits::default(),
             new_calls: Vec::new(),
             has_queues: false,
             outcomes: Vec::new(),
@@ -71,6 +96,9 @@ impl Clients {
     }
 
     pub(super) fn start(&mut self, now: Time, request: ClientRequest, calls: &mut Calls) {
+        if !Client::is_plain(&request.layout, &request.request) {
+            return self.plan(now, request, calls);
+        }
         let ClientRequest {
             id,
             layout,
@@ -79,18 +107,6 @@ impl Clients {
             durability,
             deadline,
         } = request;
-        if let Request::Watch(watch) = request {
-            return self.start_watch(
-                now,
-                Caller {
-                    id,
-                    layout,
-                    deadline,
-                },
-                watch,
-                calls,
-            );
-        }
         let (has_queues, new_calls) = (self.has_queues, &mut self.new_calls);
         let started =
             Client::start_at(home, now, &layout, request, deadline, has_queues, new_calls);
@@ -105,14 +121,15 @@ impl Clients {
         {
             return calls.add((id, None), group, request, durability, deadline);
         }
-        let running = Running {
-            client,
-            namespace: layout.namespace,
-            deadline,
-            durability,
-            timer: None,
-            called: BTreeSet::new(),
-        };
+        self.run(
+            id,
+            Running::new(client, layout.namespace, deadline, durability),
+            calls,
+        );
+    }
+
+    /// Registers a client that has just started, and its first calls.
+    fn run(&mut self, id: ClientId, running: Running, calls: &mut Calls) {
         self.running.insert(id, running);
         self.step(id, calls, |_, _| None);
     }
@@ -134,7 +151,10 @@ impl Clients {
         let mut results = std::mem::take(&mut calls.results);
         for (key @ (id, shard), result) in results.drain(..) {
             let Some(shard) = shard else {
-                self.outcomes.push((id, result.and_then(client::forwarded)));
+                match result {
+                    Err(Error::Moved) => self.plan_again(now, id, calls),
+                    result => self.outcomes.push((id, result.and_then(client::forwarded))),
+                }
                 continue;
             };
             if let Some(lane) = self.foreign.remove(&key) {
@@ -147,6 +167,7 @@ impl Clients {
             }
             if let Some(running) = self.running.get_mut(&id) {
                 running.called.remove(&shard);
+                self.splits.observe(now, running, shard, &result);
             }
             self.step(id, calls, |client, new_calls| {
                 client.on_response(now, shard, result, new_calls)
@@ -168,6 +189,7 @@ impl Clients {
     pub(super) fn cancel(&mut self, id: ClientId, calls: &mut Calls) {
         let Some(running) = self.running.remove(&id) else {
             self.cancel_watch(id);
+            self.take_deferred(id);
             return calls.cancel((id, None));
         };
         if let Some(at) = running.timer {
@@ -199,7 +221,9 @@ impl Clients {
         }
         let due = self.timers.range(..=(now, ClientId::MAX));
         for id in due.map(|&(_, id)| id).collect::<Vec<_>>() {
-            if !self.end_shared_wait(now, id, calls) {
+            if self.take_deferred(id).is_some() {
+                self.outcomes.push((id, Err(Error::NoLeader)));
+            } else if !self.end_shared_wait(now, id, calls) {
                 self.step(id, calls, |client, new_calls| client.wake(now, new_calls));
             }
         }

@@ -296,6 +296,11 @@ impl Sharding {
         self.table()?.get(shard.get())?.parent.map(ShardId::new)
     }
 
+    /// Returns `shard` and then its ancestors.
+    pub fn lineage(&self, shard: ShardId) -> impl Iterator<Item = ShardId> {
+        std::iter::successors(Some(shard), |&one| self.parent(one))
+    }
+
     /// Returns the revision of a child after which its events begin, once it serves.
     #[must_use]
     pub fn filled_at(&self, child: ShardId) -> Option<Revision> {

@@ -7,6 +7,7 @@ use sha2::{Digest, Sha256};
 use super::Program;
 use super::condition::{Check, Condition};
 use super::error::{Error, Limit};
+use super::id::ShardId;
 use super::limits;
 use super::operation::Operation;
 use super::queue::WaiterId;
@@ -61,7 +62,18 @@ impl Transaction {
     pub fn with_idempotency_key(mut self, key: Bytes) -> Self {
         self.idempotency = None;
         let mut encoded = Writer::new();
-        self.write(&mut encoded);
+        if self.has_programs() {
+            // A retry after a split names other shards.
+            let mut unplaced = self.clone();
+            for operation in unplaced.then.iter_mut().chain(&mut unplaced.otherwise) {
+                if let Operation::Run { program } = operation {
+                    program.shard = ShardId::default();
+                }
+            }
+            unplaced.write(&mut encoded);
+        } else {
+            self.write(&mut encoded);
+        }
         let digest = Sha256::digest(encoded.into_vec());
         let half = digest.first_chunk().expect("SHA-256 yields 32 bytes");
         self.idempotency = Some(Idempotency {

@@ -1,6 +1,6 @@
 //! Starts the watch steps of a lane, and runs the [subscriptions](Subscription) that they share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_lsm::Durability;
@@ -166,16 +166,11 @@ impl Clients {
             &mut self.new_calls,
         ) {
             Ok(client) => {
-                let running = Running {
-                    client,
-                    namespace: layout.namespace,
-                    deadline,
-                    durability: Durability::Synced,
-                    timer: None,
-                    called: BTreeSet::new(),
-                };
-                self.running.insert(id, running);
-                self.step(id, calls, |_, _| None);
+                self.run(
+                    id,
+                    Running::new(client, layout.namespace, deadline, Durability::Synced),
+                    calls,
+                );
             }
             Err(error) => self.outcomes.push((id, Err(error))),
         }
