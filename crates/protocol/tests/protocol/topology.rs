@@ -14,4 +14,5 @@ mod injected_bugs;
 mod moves;
 mod plan;
 pub mod regions;
+mod splits;
 mod tokens;

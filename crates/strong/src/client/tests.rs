@@ -1,6 +1,7 @@
 //! Tests of the client, with the responses of the shards scripted or computed by the test.
 
 mod scan;
+mod splits;
 mod subscription;
 mod watch;
 

@@ -1,0 +1,200 @@
+//! The commands of a split, their races with each other and with an accepted loss, and their format.
+
+use ringwood_protocol::topology::{
+    AbortReason, Command, Feature, Generation, GroupId, HASH_DEPTH_MAX, Refused, SplitRefusal,
+    Topology,
+};
+use ringwood_types::{ClusterId, NamespaceId};
+
+use super::cluster::{Cluster, P0, node, origin};
+
+const NAMESPACE: NamespaceId = NamespaceId::new(9);
+
+fn id(shard: u16) -> GroupId {
+    GroupId {
+        namespace: NAMESPACE,
+        shard,
+    }
+}
+
+fn begin(shard: u16, boundary: Option<&str>) -> Command {
+    Command::BeginSplit {
+        group: id(shard),
+        boundary: boundary.map(|key| key.as_bytes().into()),
+        homes: Vec::new(),
+    }
+}
+
+fn finish(child: u16) -> Command {
+    Command::FinishSplit {
+        child: id(child),
+        sealed: 7,
+        filled: (8, 9),
+    }
+}
+
+fn abort(child: u16) -> Command {
+    Command::AbortSplit {
+        child: id(child),
+        reason: AbortReason::DiskFull,
+    }
+}
+
+fn force(shard: u16, generation: u16) -> Command {
+    Command::ForceGroup {
+        group: id(shard),
+        generation: Generation::new(generation),
+        survivor: node(1),
+    }
+}
+
+/// Applies `commands` to a namespace with one shard.
+fn after(commands: impl IntoIterator<Item = Command>) -> Cluster {
+    let mut cluster = Cluster::of(3);
+    cluster.must(Command::CreateStrongNamespace {
+        name: "data".into(),
+        policy: (*b"{}").into(),
+        shards: 1,
+        generation: Generation::FIRST,
+    });
+    for command in commands {
+        cluster.must(command);
+        let stored = Topology::from_snapshot(&cluster.topology.to_snapshot()).unwrap();
+        assert_eq!(stored.groups(), cluster.topology.groups());
+    }
+    cluster
+}
+
+/// Returns the serving shards, and the number of all groups.
+fn shards(topology: &Topology) -> (Vec<u16>, usize) {
+    let groups = topology.groups();
+    (
+        groups.serving(NAMESPACE).map(|one| one.id.shard).collect(),
+        groups.len(),
+    )
+}
+
+#[test]
+fn spans_2_late_commands_affect_no_other_split() {
+    let mut cluster = after([
+        begin(0, None),
+        abort(1),
+        begin(0, None),
+        finish(3),
+        begin(3, None),
+    ]);
+    let remove = |shard| Command::RemoveShard { group: id(shard) };
+    for late in [
+        finish(1),
+        finish(3),
+        abort(3),
+        begin(0, None),
+        begin(3, None),
+        begin(5, None),
+        remove(3),
+    ] {
+        assert_eq!(cluster.refuses(late), SplitRefusal::AnotherStage.into());
+    }
+    cluster.must(remove(0));
+    assert_eq!(shards(&cluster.topology), (vec![3, 4], 4));
+    assert_eq!(
+        cluster
+            .topology
+            .groups()
+            .get(id(5))
+            .unwrap()
+            .generation
+            .get(),
+        2
+    );
+    cluster.must(Command::DropNamespace { id: NAMESPACE });
+    assert!(cluster.topology.groups().table(NAMESPACE).is_none());
+}
+
+#[test]
+fn split_checks_the_gate_the_boundary_and_the_depth() {
+    let (old, feature) = (
+        Topology::bootstrap(origin(4)).limited_to(12),
+        Feature::Splits,
+    );
+    assert_eq!(
+        old.check_supported(&begin(0, None)),
+        Err(Refused::NotUpgraded { feature })
+    );
+    let mut ranged = after([begin(0, Some("m")), finish(1)]);
+    for boundary in [
+        None,
+        Some(""),
+        Some("m"),
+        Some("z"),
+        Some(&*"a".repeat(257)),
+    ] {
+        assert_eq!(
+            ranged.refuses(begin(1, boundary)),
+            SplitRefusal::Indivisible.into()
+        );
+    }
+    let mut deep = after((0..HASH_DEPTH_MAX).flat_map(|n| [begin(2 * n, None), finish(2 * n + 1)]));
+    assert_eq!(
+        deep.refuses(begin(2 * HASH_DEPTH_MAX, None)),
+        SplitRefusal::Exhausted.into()
+    );
+}
+
+#[test]
+fn accepted_loss_aborts_an_unfinished_split_and_drops_a_retired_parent() {
+    for forced in [force(0, 0), force(1, 1), force(2, 1)] {
+        assert_eq!(
+            shards(&after([begin(0, None), forced]).topology),
+            (vec![0], 1)
+        );
+    }
+    let cluster = after([begin(0, None), finish(1), force(0, 0)]);
+    assert_eq!(shards(&cluster.topology), (vec![1, 2], 2));
+}
+
+#[test]
+fn recovery_aborts_a_split_unless_it_is_known_to_have_finished() {
+    let topology = after([begin(0, None)]).topology;
+    let recover =
+        |old: Topology| shards(&old.survived_by(node(1), ClusterId::new(5), 1, 16).unwrap());
+    assert_eq!(recover(topology.clone()), (vec![0], 1));
+    assert_eq!(
+        recover(topology.with_finished_split(id(0))),
+        (vec![1, 2], 3)
+    );
+}
+
+/// `RINGWOOD_WRITE_FIXTURE=1` writes the fixture if it does not exist.
+#[test]
+#[allow(clippy::disallowed_methods)] // The fixture is a real file.
+fn format_11_is_stable_with_every_stage_and_a_preferred_leader() {
+    let cluster = after([
+        begin(0, Some("m")),
+        finish(1),
+        Command::RemoveShard { group: id(0) },
+        begin(1, Some("c")),
+        Command::ConfirmSplit { child: id(3) },
+        finish(3),
+        begin(2, Some("x")),
+        abort(5),
+        begin(3, Some("b")),
+        Command::PlaceGroup {
+            group: id(2),
+            home: P0,
+            leader: Some(node(3)),
+        },
+    ]);
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/fixtures/topology-11.snapshot"
+    );
+    if std::env::var_os("RINGWOOD_WRITE_FIXTURE").is_some() && !std::fs::exists(path).unwrap() {
+        std::fs::write(path, cluster.topology.to_snapshot()).unwrap();
+    }
+    let snapshot = std::fs::read(path).unwrap();
+    let stored = Topology::from_snapshot(&snapshot).unwrap();
+    assert_eq!((snapshot[0], stored.to_snapshot()), (11, snapshot));
+    assert_eq!(stored.groups(), cluster.topology.groups());
+    assert_eq!(stored.groups().get(id(2)).unwrap().target[0].node, node(3));
+}
