@@ -103,6 +103,7 @@ impl Client {
             Request::Lease { lease, keep_alive } => {
                 forward(ShardRequest::Lease { lease, keep_alive })
             }
+            Request::Leases { from, limit } => forward(ShardRequest::Leases { from, limit }),
             Request::Pinned { cut, shard, read } => {
                 let revision = cut.select(layout, &[shard])?[&shard];
                 forward(ShardRequest::ReadPinned { read, revision })
@@ -185,6 +186,7 @@ pub(crate) fn forwarded(response: ShardResponse) -> Outcome {
     match response {
         ShardResponse::Verdict { verdict } => Ok(Response::Verdict(verdict)),
         ShardResponse::Turn { has_come } => Ok(Response::Turn { has_come }),
+        ShardResponse::Leases { page } => Ok(Response::Leases(page)),
         ShardResponse::Rows { page } => Ok(Response::Rows(page)),
         ShardResponse::Record { record, revision } => Ok(Response::Record { record, revision }),
         ShardResponse::Lease {

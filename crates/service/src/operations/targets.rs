@@ -46,9 +46,11 @@ pub(super) fn of_operation(operation: &model::Operation) -> impl Extents<'_> {
     use model::Operation as Op;
     let keys = match operation {
         Op::Put { put } => Some(Extent::Key(&put.key)),
-        Op::Get { key } | Op::Delete { key } | Op::Increment { key, .. } | Op::Lock { key, .. } => {
-            Some(Extent::Key(key))
-        }
+        Op::Get { key }
+        | Op::Delete { key }
+        | Op::Increment { key, .. }
+        | Op::Expire { key, .. }
+        | Op::Lock { key, .. } => Some(Extent::Key(key)),
         Op::DeleteRange { range } => Some(of_range(range)),
         Op::Revoke { .. } => None,
         Op::Grant {

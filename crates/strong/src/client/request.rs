@@ -7,8 +7,8 @@ use ringwood_protocol::Time;
 
 use crate::commit::home_shard;
 use crate::model::{
-    Event, Item, KeyRange, Lease, LeaseId, PinnedRead, QueueRequest, ReadMode, Record, Revision,
-    RowPage, Scan, ShardId, Transaction, Verdict,
+    Event, Item, KeyRange, Lease, LeaseId, LeasePage, PinnedRead, QueueRequest, ReadMode, Record,
+    Revision, RowPage, Scan, ShardId, Transaction, Verdict,
 };
 
 use super::cursor::{RangeToken, ScanCursor, WatchCursor};
@@ -43,6 +43,13 @@ pub enum Request {
         lease: LeaseId,
         /// Whether to restart the lease's timer.
         keep_alive: bool,
+    },
+    /// Lists leases of one shard. The response is [`Response::Leases`].
+    Leases {
+        /// The lowest id to return. It selects the shard.
+        from: LeaseId,
+        /// The maximum number of leases.
+        limit: u16,
     },
     /// Acquires a lock. The response is a [`Response::Verdict`] with one result:
     /// [`Locked`](crate::model::OpResult::Locked), or [`Busy`](crate::model::OpResult::Busy) if the
@@ -134,6 +141,8 @@ pub enum Response {
         /// Whether it is the waiter's turn.
         has_come: bool,
     },
+    /// One page of the list of leases.
+    Leases(LeasePage),
     /// A lease.
     Lease {
         /// The lease.
@@ -185,7 +194,9 @@ impl Layout {
         match request {
             Request::Get { key, .. } => sharding.of_key(key),
             Request::Transact(transaction) => home_shard(transaction, sharding),
-            Request::Lease { lease, .. } => sharding.of_lease(*lease),
+            Request::Lease { lease, .. } | Request::Leases { from: lease, .. } => {
+                sharding.of_lease(*lease)
+            }
             Request::Lock(lock) => sharding.of_key(&lock.key),
             Request::Queue { shard, .. } | Request::Pinned { shard, .. } => *shard,
             Request::Scan(page) => self.only_shard_of(&page.scan.range).unwrap_or_default(),

@@ -52,6 +52,9 @@ pub const LEASE_KEYS_MAX: usize = 10_000;
 /// The maximum number of leases in one shard. The leader keeps a timer for each.
 pub const LEASES_MAX: usize = 100_000;
 
+/// The maximum number of leases in one page of their list.
+pub const LEASE_PAGE_MAX: u16 = 1000;
+
 /// The maximum time to live of a lease, in seconds: one year.
 pub const LEASE_SECONDS_MAX: u32 = 365 * 24 * 60 * 60;
 

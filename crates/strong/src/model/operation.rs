@@ -47,6 +47,9 @@ pub enum Operation {
     /// [commit limit](super::Check::CommitLimit) is `time` or earlier, whatever its leaders' clocks
     /// show. The operation fails with [`Error::TimedOut`] while `time` is in the leader's future.
     Fence { key: Bytes, time: UnixMillis },
+    /// Replaces the `expiry` of `key` and keeps everything else. The result is that of a put, or that
+    /// of a get if the key is missing. It needs peer protocol 13.
+    Expire { key: Bytes, expiry: Expiry },
 }
 
 encoded_variants!(Operation {
@@ -61,6 +64,7 @@ encoded_variants!(Operation {
     9 => Pin {},
     10 => Run { program },
     11 => Fence { key, time },
+    20 => Expire { key, expiry },
 });
 
 impl Operation {
@@ -86,6 +90,7 @@ impl Operation {
             | Self::Delete { key }
             | Self::Increment { key, .. }
             | Self::Lock { key, .. }
+            | Self::Expire { key, .. }
             | Self::Fence { key, .. } => Some(key),
             Self::DeleteRange { .. }
             | Self::Grant { .. }

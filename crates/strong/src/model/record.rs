@@ -151,6 +151,17 @@ encoded_fields!(Lease {
     keys
 });
 
+/// Consecutive leases of one shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeasePage {
+    /// The leases in the order of their ids, each with the milliseconds until it ends.
+    pub leases: Vec<(Lease, u64)>,
+    /// The id at which the list continues, in this shard or the next. `None` ends the list.
+    pub next: Option<LeaseId>,
+}
+
+encoded_fields!(LeasePage { leases, next });
+
 /// The amount of data in a shard, or a change of that amount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {

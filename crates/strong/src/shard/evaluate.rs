@@ -77,6 +77,16 @@ pub(super) fn live_lease(draft: &mut Draft<'_>, lease: LeaseId) -> Result<Lease,
     })
 }
 
+/// Reads those of the leases `ids` that still exist.
+pub(super) fn live_leases(draft: &mut Draft<'_>, ids: &[LeaseId]) -> Result<Vec<Lease>, Halt> {
+    // A lease may be missing from `ids` because of an entry that is not committed yet.
+    draft.view.observe(draft.environment.last);
+    let leases = ids.iter().map(|&id| live_lease(draft, id));
+    leases
+        .filter(|lease| !matches!(lease, Err(Halt::Failed(Error::LeaseNotFound { .. }))))
+        .collect()
+}
+
 /// Ends a lease, and returns the number of keys that this deletes.
 pub(super) fn revoke(draft: &mut Draft<'_>, lease: LeaseId) -> Result<u64, Halt> {
     live_lease(draft, lease)?;
@@ -177,6 +187,7 @@ fn run(
             Ok(OpResult::Deleted { keys })
         }
         Operation::Increment { key, by, expiry } => increment(draft, key, *by, *expiry),
+        Operation::Expire { key, expiry } => set_expiry(draft, key, *expiry),
         Operation::Grant { lease, ttl_seconds } => grant(draft, *lease, *ttl_seconds),
         Operation::Revoke { lease } => revoke(draft, *lease).map(|keys| OpResult::Deleted { keys }),
         Operation::Lock { key, lease, value } => lock(draft, key, *lease, value),
@@ -246,6 +257,23 @@ fn put(draft: &mut Draft<'_>, put: &Put) -> Result<OpResult, Halt> {
     };
     let current = draft.get(&put.key)?;
     draft.put(&put.key, current.as_ref(), record)?;
+    Ok(OpResult::Stored {
+        revision: draft.environment.revision,
+        expires_at,
+    })
+}
+
+#[inline(never)]
+fn set_expiry(draft: &mut Draft<'_>, key: &Bytes, expiry: Expiry) -> Result<OpResult, Halt> {
+    let Some(current) = draft.get(key)? else {
+        return Ok(OpResult::Got { record: None });
+    };
+    let expires_at = expiry.time(draft.environment.ttl_start);
+    let record = Record {
+        expires_at,
+        ..current.clone()
+    };
+    draft.put(key, Some(&current), record)?;
     Ok(OpResult::Stored {
         revision: draft.environment.revision,
         expires_at,

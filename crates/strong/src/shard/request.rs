@@ -4,8 +4,8 @@ use bytes::Bytes;
 use ringwood_wire::encoded_variants;
 
 use crate::model::{
-    Event, KeyRange, Lease, LeaseId, Page, PinnedRead, QueueRequest, ReadMode, Record, Revision,
-    RowPage, Scan, Transaction, Verdict,
+    Event, KeyRange, Lease, LeaseId, LeasePage, Page, PinnedRead, QueueRequest, ReadMode, Record,
+    Revision, RowPage, Scan, Transaction, Verdict,
 };
 
 /// The number that the caller gave a request. It is unique among the shard's unanswered requests.
@@ -27,6 +27,8 @@ pub enum ShardRequest {
     ScanPinned { scan: Scan, revision: Revision },
     /// Describes `lease`, and restarts its timer if `keep_alive` is set.
     Lease { lease: LeaseId, keep_alive: bool },
+    /// Lists up to `limit` leases, starting at the id `from`. It needs peer protocol 13.
+    Leases { from: LeaseId, limit: u16 },
     /// Reads the events in `range` that follow the revision `after` from any replica's committed
     /// log, in whole entries and up to about `len_max` bytes. Without events, the replica waits up
     /// to `wait_ms` for one. Without `after`, the response is empty and gives the present revision.
@@ -54,6 +56,7 @@ encoded_variants!(ShardRequest {
     6 => Events { range, after, len_max, wait_ms },
     7 => ReadPinned { read, revision },
     60 => Queue { request },
+    70 => Leases { from, limit },
 });
 
 impl ShardRequest {
@@ -104,7 +107,7 @@ impl ShardRequest {
             Self::Events { range, .. } => range.size(),
             Self::ReadPinned { read, .. } => read.size(),
             Self::Queue { request } => request.size(),
-            Self::Lease { .. } => 0,
+            Self::Lease { .. } | Self::Leases { .. } => 0,
         }
     }
 }
@@ -124,6 +127,8 @@ pub enum ShardResponse {
     Page { page: Page },
     /// A `lease` that ends in `remaining_ms` unless it is kept alive.
     Lease { lease: Lease, remaining_ms: u64 },
+    /// One `page` of the list of leases.
+    Leases { page: LeasePage },
     /// All requested `events` up to and including the revision `through`.
     Events {
         events: Vec<Event>,
@@ -143,4 +148,5 @@ encoded_variants!(ShardResponse {
     5 => Events { events, through },
     6 => Rows { page },
     60 => Turn { has_come },
+    70 => Leases { page },
 });

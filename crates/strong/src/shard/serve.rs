@@ -91,6 +91,7 @@ impl Server<'_> {
                 return self.read_pinned(id, deadline, revision, job);
             }
             ShardRequest::Lease { lease, keep_alive } => Work::Lease { lease, keep_alive },
+            ShardRequest::Leases { from, limit } => self.select_leases(from, limit),
             ShardRequest::Queue { request } => Work::Queue(request),
             ShardRequest::Events { .. } => {
                 let error = Error::invalid("events are read from the log, not from the shard");
@@ -170,6 +171,7 @@ impl Server<'_> {
             Work::Scan(work) => self.scan(run, work),
             Work::PinnedScan => Err(Wait::Page),
             Work::Lease { lease, keep_alive } => self.lease(run, *lease, *keep_alive),
+            Work::Leases { ids, next } => self.leases(run, ids, *next),
             Work::Part { attempt, part } => self.load_part(run, *attempt, part),
             Work::Queue(request) => self.queue(run, request),
             Work::EndLease(lease) => self.end_lease(run, *lease),

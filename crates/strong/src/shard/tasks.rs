@@ -43,6 +43,11 @@ pub(super) enum Work {
         lease: LeaseId,
         keep_alive: bool,
     },
+    /// Describes the leases `ids`, after which the list continues at `next`.
+    Leases {
+        ids: Vec<LeaseId>,
+        next: Option<LeaseId>,
+    },
     /// Loads the rows and deletes the overdue keys of one part of a transaction across shards.
     Part {
         attempt: AttemptId,
@@ -107,6 +112,7 @@ impl Work {
             }
             Self::PinnedScan | Self::Queue(_) => Ok(()),
             Self::Lease { lease, .. } => draft.lease(*lease).map(drop),
+            Self::Leases { ids, .. } => evaluate::live_leases(draft, ids).map(drop),
             Self::EndLease(lease) => evaluate::revoke(draft, *lease).map(drop),
             Self::Sweep => expiry::sweep(draft, sweep).map(drop),
         }

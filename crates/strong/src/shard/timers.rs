@@ -85,6 +85,11 @@ impl Timers {
         self.leases.len()
     }
 
+    /// Returns the leases in ascending order, starting at `from`.
+    pub(super) fn leases_from(&self, from: LeaseId) -> impl Iterator<Item = LeaseId> {
+        self.leases.range(from..).map(|(&lease, _)| lease)
+    }
+
     /// Starts the timer of `lease`, unless it has one.
     pub(super) fn start_lease(&mut self, now: Now, lease: LeaseId, ttl_seconds: u32) {
         if !self.leases.contains_key(&lease) {

@@ -15,7 +15,9 @@ use ringwood_protocol::Time;
 use super::{Run, Server};
 use crate::commit::LockSet;
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, KeyRange, LeaseId, Page, ReadMode, Revision, Scan};
+use crate::model::{
+    Error, KeyRange, Lease, LeaseId, LeasePage, Page, ReadMode, Revision, Scan, limits,
+};
 use crate::program::Halt;
 use crate::shard::draft::{Draft, Evaluated};
 use crate::shard::evaluate;
@@ -142,6 +144,45 @@ impl Server<'_> {
             false => Barrier::Confirmed(read.observed),
         };
         self.respond(run, result, barrier);
+        Ok(())
+    }
+
+    /// Chooses the leases of one page. The leader has a timer for each lease, so this needs no scan.
+    #[cold]
+    pub(super) fn select_leases(&self, from: LeaseId, limit: u16) -> Work {
+        let mut leases = self.turn.tenure.timers.leases_from(from);
+        let limit = limit.clamp(1, limits::LEASE_PAGE_MAX);
+        let ids = leases.by_ref().take(limit.into()).collect();
+        // The positions of a shard are consecutive, so a binary search finds the last one.
+        let shard_at = |position| self.turn.sharding.of_lease(LeaseId::at(position, 0));
+        let is_own = |position: &u16| shard_at(*position) == shard_at(from.position());
+        let last = (0..u16::BITS).rev().fold(from.position(), |last, bit| {
+            last.checked_add(1 << bit).filter(is_own).unwrap_or(last)
+        });
+        let next_shard = last.checked_add(1).map(|position| LeaseId::at(position, 0));
+        let next = leases.next().or(next_shard);
+        Work::Leases { ids, next }
+    }
+
+    #[cold]
+    pub(super) fn leases(
+        &mut self,
+        run: Run,
+        ids: &[LeaseId],
+        next: Option<LeaseId>,
+    ) -> Result<(), Wait> {
+        let read = self.admit(run, |draft| evaluate::live_leases(draft, ids))?;
+        let (now, timers) = (self.turn.context.now, &self.turn.tenure.timers);
+        let with_timer = |lease: Lease| {
+            let remaining = timers.remaining(now, lease.id).unwrap_or_default();
+            (lease, remaining.as_millis().try_into().unwrap_or(u64::MAX))
+        };
+        let result = read.result.map(|leases| {
+            let leases = leases.into_iter().map(with_timer).collect();
+            let page = LeasePage { leases, next };
+            ShardResponse::Leases { page }
+        });
+        self.respond(run, result, Barrier::Confirmed(read.observed));
         Ok(())
     }
 
