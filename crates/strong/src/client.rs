@@ -112,7 +112,7 @@ impl Client {
             Request::Transact(transaction) => {
                 !layout.sharding.is_splittable() || rules::is_plain(transaction, &layout.sharding)
             }
-            Request::Get { .. } | Request::Lease { .. } | Request::Queue { .. } => true,
+            Request::Get { .. } | Request::Lease { .. } | Request::Leases { .. } | Request::Queue { .. } => true,
             Request::Scan(_) | Request::Watch(_) | Request::Lock(_) | Request::Pinned { .. } => {
                 false
             }
@@ -163,6 +163,7 @@ impl Client {
             Request::Lease { lease, keep_alive } => {
                 forward(ShardRequest::Lease { lease, keep_alive })
             }
+            Request::Leases { from, limit } => forward(ShardRequest::Leases { from, limit }),
             Request::Pinned { cut, shard, read } => {
                 let revision = cut.require(layout, shard)?;
                 forward(ShardRequest::ReadPinned { read, revision })
@@ -267,6 +268,7 @@ pub(crate) fn forwarded(response: ShardResponse) -> Outcome {
     match response {
         ShardResponse::Verdict { verdict } => Ok(Response::Verdict(verdict)),
         ShardResponse::Turn { has_come } => Ok(Response::Turn { has_come }),
+        ShardResponse::Leases { page } => Ok(Response::Leases(page)),
         ShardResponse::Rows { page } => Ok(Response::Rows(page)),
         ShardResponse::Record { record, revision } => Ok(Response::Record { record, revision }),
         ShardResponse::Lease {

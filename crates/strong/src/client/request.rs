@@ -7,7 +7,7 @@ use ringwood_protocol::Time;
 
 use crate::commit::home_shard;
 use crate::model::{
-    Condition, Event, Item, KeyRange, Lease, LeaseId, PinnedRead, QueueRequest, ReadMode, Record,
+    Condition, Event, Item, KeyRange, Lease, LeaseId, LeasePage, PinnedRead, QueueRequest, ReadMode, Record,
     Revision, RowPage, Scan, ShardId, Transaction, Verdict,
 };
 use crate::shard::ShardRequest;
@@ -45,6 +45,13 @@ pub enum Request {
         /// Whether to restart the lease's timer.
         keep_alive: bool,
     },
+    /// Lists leases of one shard. The response is [`Response::Leases`].
+    Leases {
+        /// The lowest id to return. It selects the shard.
+        from: LeaseId,
+        /// The maximum number of leases.
+        limit: u16,
+    },
     /// Acquires a lock. The response is a [`Response::Verdict`] with one result:
     /// [`Locked`](crate::model::OpResult::Locked), or [`Busy`](crate::model::OpResult::Busy) if the
     /// wait has ended.
@@ -73,6 +80,7 @@ impl Request {
         match call {
             ShardRequest::Get { key, mode } => Some(Self::Get { key, mode }),
             ShardRequest::Lease { lease, keep_alive } => Some(Self::Lease { lease, keep_alive }),
+ShardRequest::Leases { from, limit } => Some(Self::Leases { from, limit }),
             ShardRequest::Transact { transaction } if !transaction.has_programs() => {
                 Some(Self::Transact(transaction))
             }
@@ -149,6 +157,8 @@ pub enum Response {
         /// Whether it is the waiter's turn.
         has_come: bool,
     },
+    /// One page of the list of leases.
+    Leases(LeasePage),
     /// A lease.
     Lease {
         /// The lease.
@@ -200,7 +210,9 @@ impl Layout {
         match request {
             Request::Get { key, .. } => sharding.of_key(key),
             Request::Transact(transaction) => home_shard(transaction, sharding),
-            Request::Lease { lease, .. } => sharding.of_lease(*lease),
+            Request::Lease { lease, .. } | Request::Leases { from: lease, .. } => {
+                sharding.of_lease(*lease)
+            }
             Request::Lock(lock) => sharding.of_key(&lock.key),
             Request::Queue { shard, .. } | Request::Pinned { shard, .. } => *shard,
             Request::Scan(page) => self.home_of_range(&page.scan.range),
