@@ -112,7 +112,10 @@ impl Client {
             Request::Transact(transaction) => {
                 !layout.sharding.is_splittable() || rules::is_plain(transaction, &layout.sharding)
             }
-            Request::Get { .. } | Request::Lease { .. } | Request::Leases { .. } | Request::Queue { .. } => true,
+            Request::Get { .. }
+            | Request::Lease { .. }
+            | Request::Leases { .. }
+            | Request::Queue { .. } => true,
             Request::Scan(_) | Request::Watch(_) | Request::Lock(_) | Request::Pinned { .. } => {
                 false
             }

@@ -7,8 +7,8 @@ use ringwood_protocol::Time;
 
 use crate::commit::home_shard;
 use crate::model::{
-    Condition, Event, Item, KeyRange, Lease, LeaseId, LeasePage, PinnedRead, QueueRequest, ReadMode, Record,
-    Revision, RowPage, Scan, ShardId, Transaction, Verdict,
+    Condition, Event, Item, KeyRange, Lease, LeaseId, LeasePage, PinnedRead, QueueRequest,
+    ReadMode, Record, Revision, RowPage, Scan, ShardId, Transaction, Verdict,
 };
 use crate::shard::ShardRequest;
 
@@ -80,7 +80,7 @@ impl Request {
         match call {
             ShardRequest::Get { key, mode } => Some(Self::Get { key, mode }),
             ShardRequest::Lease { lease, keep_alive } => Some(Self::Lease { lease, keep_alive }),
-ShardRequest::Leases { from, limit } => Some(Self::Leases { from, limit }),
+            ShardRequest::Leases { from, limit } => Some(Self::Leases { from, limit }),
             ShardRequest::Transact { transaction } if !transaction.has_programs() => {
                 Some(Self::Transact(transaction))
             }
