@@ -13,9 +13,11 @@ use ringwood_node::Namespace;
 use ringwood_types::Ring;
 
 use crate::cipher::Cipher;
+use crate::cuts::Cuts;
 use crate::document::{self, Document, Envelope};
 use crate::error::{Error, Result};
 use crate::id::BackupId;
+use crate::injected_bugs::{InjectedBug, is_injected};
 use crate::layout;
 use crate::manifest::{ClusterSettings, Manifest, NamespaceEntry, Origin, PartIndex, Plan};
 use crate::store::{self, Store};
@@ -241,10 +243,11 @@ pub async fn commit(
     settings: Option<ClusterSettings>,
     now: UnixMillis,
 ) -> Result<Manifest> {
-    commit_with_origin(store, id, Origin::default(), namespaces, settings, now).await
+    let (origin, cuts) = (Origin::default(), &Cuts::default());
+    commit_with_origin(store, id, origin, cuts, namespaces, settings, now).await
 }
 
-/// Completes a backup whose partitions have all been uploaded, by writing its manifest.
+/// Completes a backup whose partitions have all been uploaded from `cuts`, by writing its manifest.
 ///
 /// # Errors
 /// [`Error::Missing`] if a partition has no part index, [`Error::Withdrawn`] if the backup has been
@@ -253,6 +256,7 @@ pub async fn commit_with_origin(
     store: &impl Store,
     id: &BackupId,
     origin: Origin,
+    cuts: &Cuts,
     namespaces: &[Arc<Namespace>],
     settings: Option<ClusterSettings>,
     now: UnixMillis,
@@ -274,7 +278,7 @@ pub async fn commit_with_origin(
             .map(|one| describe(one, settings.as_ref())))
         .collect(),
         settings: settings.map(|all| all.json),
-        parts: uploaded_parts(store, &plan).await?,
+        parts: Vec::new(),
         uploaded_bytes: 0,
         stored_bytes: 0,
         collections: BTreeSet::new(),
@@ -282,15 +286,7 @@ pub async fn commit_with_origin(
         largest_values: BTreeMap::new(),
         origin,
     };
-    for names in manifest.parts.clone().chunks(PARTS_IN_MEMORY) {
-        let reads: Vec<_> = names
-            .iter()
-            .map(|name| PartIndex::read(store, name))
-            .collect();
-        for index in store::run_all(reads).await? {
-            add_part(&mut manifest, &index);
-        }
-    }
+    add_parts(store, &plan, cuts, &mut manifest).await?;
     write(store, &plan, &layout::manifest(id), &manifest).await?;
     // Without its plan the backup is not listed, and prune may have deleted its objects.
     match store::exists(store, &layout::plan(id)).await? {
@@ -310,20 +306,43 @@ pub async fn withdraw(store: &impl Store, id: &BackupId) -> Result<()> {
     store::delete(store, &layout::plan(id)).await
 }
 
-/// Returns one part index for each partition. If a partition was uploaded twice, either is valid.
-async fn uploaded_parts(store: &impl Store, plan: &Plan) -> Result<Vec<String>> {
+/// Adds one part index for each partition. If a partition was uploaded twice from its share of `cuts`,
+/// either is valid.
+async fn add_parts(
+    store: &impl Store,
+    plan: &Plan,
+    cuts: &Cuts,
+    manifest: &mut Manifest,
+) -> Result<()> {
     let folder = format!("{}/{}", layout::PARTS, plan.id);
-    let names = store::list(store, &folder).await?.into_iter();
+    let names = store::list(store, &folder).await?.into_iter().rev();
     // INVARIANT backup-5: an index that was not written with the plan's key is ignored.
     let names = names.filter(|name| layout::key(name) == plan.key.as_deref());
-    let parts = names.filter_map(|name| Some((u32::from(layout::partition(&name)?.get()), name)));
-    let mut parts: BTreeMap<u32, String> = parts.collect();
+    let uploaded = Vec::from_iter(names.filter_map(|name| Some((layout::partition(&name)?, name))));
+    let (shares, mut parts) = (cuts.share_ids(plan.partitions), BTreeMap::new());
+    for chunk in uploaded.chunks(PARTS_IN_MEMORY) {
+        let reads: Vec<_> = chunk
+            .iter()
+            .map(|(_, name)| PartIndex::read(store, name))
+            .collect();
+        for (index, (partition, name)) in store::run_all(reads).await?.iter().zip(chunk) {
+            // INVARIANT backup-4
+            let is_current =
+                index.share == shares.of(*partition) || is_injected(InjectedBug::CutsMixed);
+            let number = u32::from(partition.get());
+            if is_current && number < plan.partitions && !parts.contains_key(&number) {
+                add_part(manifest, index);
+                parts.insert(number, name.clone());
+            }
+        }
+    }
     let take = |partition| {
         parts.remove(&partition).ok_or_else(|| Error::Missing {
             object: format!("{folder}/{partition:05}-*"),
         })
     };
-    (0..plan.partitions).map(take).collect()
+    manifest.parts = (0..plan.partitions).map(take).collect::<Result<_>>()?;
+    Ok(())
 }
 
 fn describe(namespace: &Namespace, settings: Option<&ClusterSettings>) -> NamespaceEntry {

@@ -4,6 +4,11 @@
 //! to its node again and again, and passes the responses back. Each request renews the task's
 //! lease. A node stops a task whose lease has lapsed, so the partition of a silent node can be
 //! assigned again after that time without two nodes writing the same keys.
+//!
+//! During an upload, the dispatcher also asks its owner for the [shared cuts](crate::cuts). A new cut
+//! reopens every partition whose share it changes.
+
+pub(crate) mod message;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,8 +16,11 @@ use std::time::Duration;
 use ringwood_protocol::Time;
 use ringwood_types::{NodeId, PartitionId};
 
-use crate::message::Report;
-use crate::progress::Progress;
+use self::message::Report;
+use crate::cuts::{Cuts, Pin, ShareId, ShareIds};
+use crate::error::Error;
+use crate::injected_bugs::{InjectedBug, is_injected};
+use crate::progress::{Progress, Tally};
 
 /// How long a node continues a task without a request from the leader.
 pub const LEASE: Duration = Duration::from_secs(5);
@@ -27,6 +35,8 @@ const NODE_PAUSE: Duration = Duration::from_secs(3);
 /// A phase fails if it makes no progress for this long. By then the cluster has declared a dead node
 /// permanently failed, with the default settings.
 pub const STALL_LIMIT: Duration = Duration::from_secs(15 * 60);
+/// An upload fails once it has lost this many cuts of one namespace under one leader.
+const LOST_CUTS_MAX: u32 = 32;
 
 /// The assignment of partitions in one phase of a job.
 #[derive(Debug)]
@@ -45,6 +55,15 @@ pub struct Dispatcher {
     began: (Time, u64),
     last_progress: Time,
     failure: Option<String>,
+    shares: ShareIds,
+    /// The namespaces that need a cut. No partition is assigned meanwhile.
+    uncut: BTreeSet<u32>,
+    /// The number of cuts that each namespace has lost.
+    lost_cuts: BTreeMap<u32, u32>,
+    /// The assigned partitions whose shares have changed since their tasks began.
+    outdated: BTreeSet<PartitionId>,
+    /// The work of each partition that has finished under this dispatcher.
+    tallies: BTreeMap<PartitionId, Tally>,
 }
 
 impl Dispatcher {
@@ -61,8 +80,70 @@ impl Dispatcher {
             began: (now, progress.tally.bytes),
             last_progress: now,
             failure: None,
+            shares: progress.cuts.share_ids(progress.partitions),
+            uncut: BTreeSet::new(),
+            lost_cuts: BTreeMap::new(),
+            outdated: BTreeSet::new(),
+            tallies: BTreeMap::new(),
             progress,
         }
+    }
+
+    /// Has the tasks of an upload share one cut of each of these namespaces. This has no effect once a
+    /// partition is finished, because that work would be repeated.
+    pub fn share_cuts(&mut self, mut namespaces: Vec<u32>) {
+        if self.progress.partitions_done() == 0 {
+            namespaces.retain(|id| !self.progress.cuts.0.contains_key(id));
+            self.uncut.extend(namespaces);
+        }
+    }
+
+    /// Returns a namespace of which the caller must take a cut, for [`on_cut`](Self::on_cut).
+    #[must_use]
+    pub fn wanted_cut(&self) -> Option<u32> {
+        self.uncut.first().copied()
+    }
+
+    /// Handles an attempt to take a cut. Workers read the cuts from the ledger, so the caller should
+    /// store the progress next.
+    pub fn on_cut(&mut self, now: Time, namespace: u32, result: Result<Vec<Pin>, Error>) {
+        match result {
+            Ok(pins) => self.replace_cut(now, namespace, pins),
+            Err(error) if error.is_transient() => self.progress.problem = Some(error.to_string()),
+            Err(error) => self.failure = Some(error.to_string()),
+        }
+    }
+
+    fn replace_cut(&mut self, now: Time, namespace: u32, pins: Vec<Pin>) {
+        self.uncut.remove(&namespace);
+        self.progress.cuts.0.insert(namespace, pins);
+        self.progress.problem.take_if(|_| self.failed.is_empty());
+        let shares = self.progress.cuts.share_ids(self.progress.partitions);
+        // INVARIANT backup-4
+        for partition in shares.differences(&self.shares) {
+            self.furthest.remove(&partition);
+            if self.assigned.contains_key(&partition) {
+                self.outdated.insert(partition);
+            } else if self.progress.is_finished(partition) {
+                let tally = self.tallies.remove(&partition).unwrap_or_default();
+                self.progress.reopen(partition, tally);
+                self.waiting.insert(partition, now);
+            }
+        }
+        self.shares = shares;
+    }
+
+    /// Returns the cuts that the caller must keep alive, or `None` if no partition needs one any more.
+    #[must_use]
+    pub fn cuts_in_use(&self) -> Option<&Cuts> {
+        let is_needed = (self.shares.partitions()).any(|one| !self.progress.is_finished(one));
+        is_needed.then_some(&self.progress.cuts)
+    }
+
+    /// Returns the share that the task of a partition must read.
+    #[must_use]
+    pub fn share(&self, partition: PartitionId) -> ShareId {
+        self.shares.of(partition)
     }
 
     /// Assigns a partition to `node` if it has capacity. A partition for which `is_local` holds is
@@ -75,13 +156,16 @@ impl Dispatcher {
     ) -> Option<PartitionId> {
         let tasks = self.assigned.values().filter(|(one, _)| *one == node);
         let is_paused = self.paused_nodes.get(&node).is_some_and(|&end| now < end);
-        if is_paused || tasks.count() >= TASKS_PER_NODE {
+        if is_paused || tasks.count() >= TASKS_PER_NODE || !self.uncut.is_empty() {
             return None;
         }
         let ready = self.waiting.iter().filter(|&(_, &from)| from <= now);
-        // The longest wait goes first, so that failing partitions do not starve the others.
-        let (&partition, _) = ready.min_by_key(|&(&one, &from)| (from, !is_local(one)))?;
+        // Shared cuts go first, so that their snapshots are released early. Then the longest wait goes
+        // first, so that failing partitions do not starve the others.
+        let (&partition, _) = ready
+            .min_by_key(|&(&one, &from)| (self.share(one).is_empty(), from, !is_local(one)))?;
         self.waiting.remove(&partition);
+        self.outdated.remove(&partition);
         self.assigned.insert(partition, (node, 0));
         Some(partition)
     }
@@ -93,6 +177,11 @@ impl Dispatcher {
             return false;
         };
         match report {
+            _ if self.outdated.contains(&partition)
+                && !is_injected(InjectedBug::OutdatedTaskCounts) =>
+            {
+                self.requeue(now, partition)
+            }
             Report::Running { bytes } => {
                 *reported = bytes;
                 // An attempt that repeats the work of a failed one is no progress.
@@ -106,6 +195,7 @@ impl Dispatcher {
                 self.assigned.remove(&partition);
                 self.furthest.remove(&partition);
                 self.progress.finish(partition, tally);
+                self.tallies.insert(partition, tally);
                 self.last_progress = now;
                 self.failed.remove(&partition);
                 self.progress.problem.take_if(|_| self.failed.is_empty());
@@ -115,8 +205,27 @@ impl Dispatcher {
                 is_transient: true,
             } => self.retry(now, partition, RETRY_PAUSE, cause),
             Report::Failed { cause, .. } => self.failure = Some(cause),
+            Report::CutLost { namespace, cause } => {
+                self.requeue(now, partition);
+                self.on_cut_lost(namespace, cause);
+            }
         }
         false
+    }
+
+    fn on_cut_lost(&mut self, namespace: u32, cause: String) {
+        let lost = self.lost_cuts.entry(namespace).or_default();
+        *lost += u32::from(self.uncut.insert(namespace));
+        if *lost >= LOST_CUTS_MAX {
+            self.failure = Some(format!("gave up after {lost} snapshots: {cause}"));
+        }
+        self.progress.problem = Some(cause);
+    }
+
+    /// Takes back a partition whose node is not at fault.
+    fn requeue(&mut self, now: Time, partition: PartitionId) {
+        self.assigned.remove(&partition);
+        self.waiting.insert(partition, now);
     }
 
     /// Handles a request that got no response. The node may still be working on the partition.
@@ -167,7 +276,6 @@ impl Dispatcher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::progress::Tally;
 
     const A: NodeId = NodeId::new(1);
     const B: NodeId = NodeId::new(2);
@@ -224,6 +332,21 @@ mod tests {
             dispatcher.on_report(at(60), partition, done(1));
             assert_eq!(dispatcher.progress(at(60)).problem.is_some(), has_problem);
         }
+    }
+
+    #[test]
+    fn upload_that_keeps_losing_its_cut_fails() {
+        let mut dispatcher = Dispatcher::new(Progress::new(1), at(0));
+        dispatcher.share_cuts(vec![7]);
+        while dispatcher.outcome(at(0)).is_none() {
+            assert_eq!(dispatcher.assign(at(0), A, |_| true), None);
+            let (namespace, cause) = (dispatcher.wanted_cut().unwrap(), "lost".to_owned());
+            dispatcher.on_cut(at(0), namespace, Ok(Vec::new()));
+            let partition = dispatcher.assign(at(0), A, |_| true).unwrap();
+            dispatcher.on_report(at(0), partition, Report::CutLost { namespace, cause });
+        }
+        let failure = Err("gave up after 32 snapshots: lost".into());
+        assert_eq!(dispatcher.outcome(at(0)), Some(failure));
     }
 
     #[test]

@@ -149,8 +149,13 @@ pub enum Error {
     },
 
     /// A shard of this strong namespace has lost its snapshot of the cut.
-    #[error("a shard of the strong namespace {0:?} changed its leader while it was being read")]
-    CutLost(String),
+    #[error("a shard of the strong namespace {name:?} lost its snapshot in a restart or a move")]
+    CutLost {
+        /// The id of the namespace.
+        namespace: u32,
+        /// Its name.
+        name: String,
+    },
 
     /// A chunk of a large value does not exist.
     #[error(
@@ -183,7 +188,7 @@ impl Error {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Store { is_transient, .. } | Self::Cluster { is_transient, .. } => *is_transient,
-            Self::CutLost(_) | Self::Revoked => true,
+            Self::CutLost { .. } | Self::Revoked => true,
             _ => false,
         }
     }

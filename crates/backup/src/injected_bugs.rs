@@ -23,6 +23,10 @@ pub enum InjectedBug {
     CommittingBackupDiscarded,
     /// The backups of a series are ordered by their times.
     OrderedByClock,
+    /// A manifest lists a part index that was read from an earlier cut.
+    CutsMixed,
+    /// A task that began before a new cut finishes its partition.
+    OutdatedTaskCounts,
 }
 
 #[cfg(feature = "plant")]

@@ -15,6 +15,7 @@ use ringwood_node::Namespace;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Entry;
+use crate::cuts::Cuts;
 use crate::id::{BackupId, ClusterTag};
 use crate::manifest::Origin;
 use crate::prune::Retention;
@@ -140,6 +141,7 @@ impl Ledger {
     /// Ends the running job, and returns it.
     pub fn end(&mut self, now: UnixMillis, outcome: Outcome) -> Option<&Job> {
         let mut job = self.running.take()?;
+        job.progress.cuts = Cuts::default();
         let has_failed = matches!(outcome, Outcome::Failed(_));
         if let Some(schedule) = &mut self.schedule
             && has_failed

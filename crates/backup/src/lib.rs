@@ -17,10 +17,11 @@
 //! | `source` | Reads the data that is backed up |
 //! | `upload`, `restore`, `verify` | The work on one partition |
 //! | `strong` | Reads and writes strong namespaces |
+//! | `cuts` | Divides the shards of a strong namespace among the partitions |
 //! | [`marks`] | Records in the target that a backup is damaged or is being restored |
 //! | `prune` | Selects old backups, and removes them with their unreferenced objects |
 //! | [`ledger`] | The replicated record of the running job and the schedule |
-//! | `dispatcher`, `message`, `progress` | Assigns partitions to nodes, and tracks them |
+//! | `dispatcher`, `progress` | Assigns partitions to nodes, and tracks them |
 //!
 //! # Invariants
 //! - `backup-1` (26): a partition is read at a quorum, after the backup began. The backup holds
@@ -38,6 +39,7 @@
 
 pub mod catalog;
 mod cipher;
+mod cuts;
 mod dispatcher;
 mod document;
 mod error;
@@ -49,7 +51,6 @@ mod layout;
 pub mod ledger;
 mod manifest;
 pub mod marks;
-mod message;
 mod progress;
 mod prune;
 mod replicas;
@@ -67,19 +68,23 @@ pub mod plant {
     pub use crate::injected_bugs::{InjectedBug, inject};
 }
 
+pub use cuts::{Cuts, Pin, Share, ShareId};
+pub use dispatcher::message::{Report, Request, Task};
 pub use dispatcher::{Dispatcher, LEASE, STALL_LIMIT};
 pub use document::FORMAT;
 pub use error::{Error, Result};
 pub use id::{BackupId, ClusterTag, InvalidId};
 pub use manifest::{ClusterSettings, Manifest, NamespaceEntry, Origin, Plan};
-pub use message::{Report, Request, Task};
 pub use progress::{Progress, Tally};
 pub use prune::{Pruned, Retention, prune};
 pub use replicas::{Replicas, RequestError};
 pub use restore::{clear_partition, restore_partition};
 pub use source::Source;
 pub use store::{Fetched, Store, StoreError};
-pub use strong::CutPage;
+pub use strong::read::{
+    CollectionPins, CutCursor, CutPage, HOLD_INTERVAL, hold_cuts, namespaces_to_share,
+    take_shared_cut,
+};
 pub use upload::upload_partition;
 #[cfg(fuzzing)]
 pub use verify::fuzz;

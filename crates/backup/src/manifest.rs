@@ -11,6 +11,7 @@ use ringwood_types::{PartitionId, Ring};
 use serde::{Deserialize, Serialize};
 
 use crate::cipher::Cipher;
+use crate::cuts::ShareId;
 use crate::document::{Document, Envelope};
 use crate::error::{Error, Result};
 use crate::id::{BackupId, ClusterTag};
@@ -211,6 +212,9 @@ pub(crate) struct PartIndex {
     /// The highest generation of each strong namespace in this partition, by namespace id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) generations: BTreeMap<u32, u16>,
+    /// Identifies the shards of shared cuts that the partition holds.
+    #[serde(default, skip_serializing_if = "ShareId::is_empty")]
+    pub(crate) share: ShareId,
     /// The ids of the namespaces that have a collection in any layer, even a deleted one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) collections: BTreeSet<u32>,

@@ -5,6 +5,8 @@ use std::ops::AddAssign;
 use ringwood_types::PartitionId;
 use serde::{Deserialize, Serialize};
 
+use crate::cuts::{Cuts, Share};
+
 /// An amount of completed work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
@@ -40,6 +42,9 @@ pub struct Progress {
     pub bytes_per_second: u64,
     /// The latest error that is being retried.
     pub problem: Option<String>,
+    /// The cuts from which the partitions of a backup are read, including all finished ones.
+    #[serde(skip_serializing_if = "Cuts::is_empty")]
+    pub cuts: Cuts,
 }
 
 impl Progress {
@@ -58,6 +63,15 @@ impl Progress {
         self.finished.iter().map(|word| word.count_ones()).sum()
     }
 
+    /// Returns the shards of shared cuts that a partition holds.
+    #[must_use]
+    pub fn share(&self, partition: PartitionId) -> Share {
+        self.cuts
+            .shares(self.partitions)
+            .remove(&partition)
+            .unwrap_or_default()
+    }
+
     /// Estimates the remaining time, assuming that all partitions have the same size.
     #[must_use]
     pub fn seconds_left(&self) -> Option<u64> {
@@ -70,10 +84,21 @@ impl Progress {
 
     pub(crate) fn unfinished(&self) -> impl Iterator<Item = PartitionId> {
         let all = (0..self.partitions).filter_map(|number| u16::try_from(number).ok());
-        all.map(PartitionId::new).filter(|&partition| {
-            let (word, bit) = position(partition);
-            self.finished.get(word).is_none_or(|word| word & bit == 0)
-        })
+        all.map(PartitionId::new)
+            .filter(|&partition| !self.is_finished(partition))
+    }
+
+    pub(crate) fn is_finished(&self, partition: PartitionId) -> bool {
+        let (word, bit) = position(partition);
+        self.finished.get(word).is_some_and(|word| word & bit != 0)
+    }
+
+    /// Takes back a finished partition with its `tally`. Its uploaded bytes still count.
+    pub(crate) fn reopen(&mut self, partition: PartitionId, tally: Tally) {
+        let (word, bit) = position(partition);
+        self.finished[word] &= !bit;
+        self.tally.keys -= tally.keys;
+        self.tally.bytes -= tally.bytes;
     }
 
     pub(crate) fn finish(&mut self, partition: PartitionId, tally: Tally) {

@@ -9,6 +9,7 @@ use ringwood_node::{Execution, Namespace, Node, NodeError, Reply};
 use ringwood_protocol::quorum::Level;
 use ringwood_strong::{client, model};
 
+use crate::cuts::Share;
 use crate::error::{Error, Result};
 
 /// The level at which a backup reads and a restore writes.
@@ -40,6 +41,11 @@ pub trait Replicas: Sync {
         _request: client::Request,
     ) -> impl Future<Output = Result<client::Response, NodeError>> + Send {
         async { Err(model::Error::invalid("this node runs no strong namespaces").into()) }
+    }
+
+    /// Returns the shards of shared cuts that this task uploads.
+    fn share(&self) -> &Share {
+        Share::EMPTY
     }
 
     /// Records progress of `bytes`, and waits as long as the throttle requires.

@@ -7,15 +7,15 @@ use bytes::Bytes;
 use ringwood_node::large::Manifest as ValueManifest;
 use ringwood_node::{Namespace, NodeError, Page, Reply, Scan};
 use ringwood_protocol::quorum::Level;
-use ringwood_strong::client::{ScanCursor, WatchCursor};
 use ringwood_strong::model::{Item, RowPage};
 use ringwood_types::PartitionId;
 
+use crate::cuts::Share;
 use crate::error::Result;
 use crate::injected_bugs::{InjectedBug, is_injected};
 use crate::large;
 use crate::replicas::{Backoff, LEVEL, Replicas, RequestError, request_len};
-use crate::strong::{self, CutPage};
+use crate::strong::read::{self, CollectionPins, CutCursor, CutPage};
 
 /// The maximum number of keys in a page.
 const PAGE_ENTRIES: usize = 1000;
@@ -26,6 +26,11 @@ pub trait Source: Sync {
     type CutCursor: Send;
     /// Names the cut of a strong namespace, for reading the rows of its collections.
     type Cut: Send + Sync;
+
+    /// Returns the shards of shared cuts to which [`read_cut`](Self::read_cut) is limited.
+    fn assigned(&self) -> &Share {
+        Share::EMPTY
+    }
 
     /// Returns all namespaces.
     fn namespaces(&self) -> Vec<Arc<Namespace>>;
@@ -39,7 +44,7 @@ pub trait Source: Sync {
     ) -> impl Future<Output = Result<Page>> + Send;
 
     /// Returns the page of a strong namespace that follows the page with this `cursor`. Without a
-    /// cursor, it takes a new cut.
+    /// cursor, it starts at the [assigned](Self::assigned) shards, or else takes a new cut.
     fn read_cut(
         &self,
         namespace: &Arc<Namespace>,
@@ -73,8 +78,12 @@ pub trait Source: Sync {
 
 /// A running cluster is read at a quorum (INVARIANT backup-1).
 impl<R: Replicas> Source for R {
-    type CutCursor = ScanCursor;
-    type Cut = WatchCursor;
+    type CutCursor = CutCursor;
+    type Cut = CollectionPins;
+
+    fn assigned(&self) -> &Share {
+        self.share()
+    }
 
     fn namespaces(&self) -> Vec<Arc<Namespace>> {
         self.node().namespace_admin().all()
@@ -97,9 +106,9 @@ impl<R: Replicas> Source for R {
     async fn read_cut(
         &self,
         namespace: &Arc<Namespace>,
-        cursor: Option<ScanCursor>,
-    ) -> Result<CutPage<ScanCursor>> {
-        let page = strong::read_page(self, namespace, cursor).await?;
+        cursor: Option<CutCursor>,
+    ) -> Result<CutPage> {
+        let page = read::read_page(self, namespace, cursor).await?;
         let lens = (page.items.iter()).map(|item| item.key.len() + item.record.value.len());
         self.pace(lens.sum::<usize>() as u64).await?;
         Ok(page)
@@ -108,11 +117,11 @@ impl<R: Replicas> Source for R {
     async fn read_rows(
         &self,
         namespace: &Arc<Namespace>,
-        cut: &WatchCursor,
+        cut: &CollectionPins,
         item: &Item,
         after: Option<Bytes>,
     ) -> Result<RowPage> {
-        let page = strong::read_rows(self, namespace, cut, item, after).await?;
+        let page = read::read_rows(self, namespace, cut, item, after).await?;
         let lens = page.rows.iter().map(|(row, value)| row.len() + value.len());
         self.pace(lens.sum::<usize>() as u64).await?;
         Ok(page)

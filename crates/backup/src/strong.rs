@@ -1,151 +1,28 @@
-//! Reads a strong namespace at one cut, and writes restored keys to one.
-//!
-//! One task uploads all shards of a namespace, as part of one partition of the backup. Every attempt
-//! takes its own cut, so the tasks of a backup need no agreement, and a partition that is uploaded
-//! twice is still valid in either version (`backup-4`).
+//! Writes restored keys to a strong namespace. `read` has the other direction.
+
+pub(crate) mod read;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use ringwood_node::{Namespace, NodeError, Outcome};
-use ringwood_protocol::topology::Generation;
 use ringwood_redis::remote::{self, Restore};
-use ringwood_strong::client::{Request, Response, ScanCursor, ScanRequest, WatchCursor};
-use ringwood_strong::model::{
-    self, Expiry, Item, KeyRange, OpResult, Operation, PinnedRead, Put, ReadMode, RowPage, Scan,
-    Transaction,
-};
-use ringwood_types::PartitionId;
+use ringwood_strong::client::{Request, Response};
+use ringwood_strong::model::{Expiry, Item, OpResult, Operation, Put, Transaction};
 
-use crate::error::{Error, Result};
-use crate::replicas::{Backoff, Replicas, RequestError, is_dropped, request_len};
+use crate::error::Result;
+use crate::replicas::{Backoff, Replicas, RequestError};
 use crate::segment::Record;
 
-/// The maximum number of keys in a page.
-const PAGE_ITEMS: u32 = 1000;
 /// A record of more bytes is written alone, so that no batch exceeds the size of a transaction.
 const BATCHED_LEN_MAX: u64 = 1 << 20;
-
-/// One page of a strong namespace. All pages of one scan show the same cut.
-#[derive(Clone, Debug)]
-pub struct CutPage<C, K = WatchCursor> {
-    /// The keys in ascending order.
-    pub items: Vec<Item>,
-    /// The position of the next page, or `None` on the last page.
-    pub cursor: Option<C>,
-    /// The highest generation of the namespace's shards.
-    pub generation: Generation,
-    /// The cut, from which the rows of the page's collections are read. `None` if the namespace has
-    /// been dropped.
-    pub cut: Option<K>,
-}
 
 /// Returns whether a key belongs in a backup. A leased key does not, because the lease that would
 /// delete it is not restored. Neither does a collection that a restore has not finished.
 pub(crate) fn is_kept(item: &Item) -> bool {
     let record = &item.record;
     record.lease.is_none() && !(record.collection.is_some() && record.value.is_empty())
-}
-
-/// Returns the partition of a backup that holds all keys of a strong namespace.
-pub(crate) fn partition_of(namespace: &Namespace, partitions: u32) -> PartitionId {
-    let number = namespace.id().get() % partitions.max(1);
-    PartitionId::new(u16::try_from(number).unwrap_or_default())
-}
-
-/// Reads one page, with retries. The first page takes the cut. A namespace that has been dropped has
-/// no keys.
-pub(crate) async fn read_page(
-    replicas: &impl Replicas,
-    namespace: &Arc<Namespace>,
-    cursor: Option<ScanCursor>,
-) -> Result<CutPage<ScanCursor>> {
-    let request = Request::Scan(ScanRequest {
-        scan: Scan {
-            range: KeyRange::ALL,
-            reverse: false,
-            keys_only: false,
-            limit: PAGE_ITEMS,
-            len_max: u32::try_from(request_len(replicas)).unwrap_or(u32::MAX),
-        },
-        mode: ReadMode::Leader,
-        cursor,
-        snapshot: true,
-    });
-    let page = match read(replicas, namespace, request).await? {
-        Some(Response::Page(page)) => page,
-        Some(_) => return Err(RequestError::unexpected_reply().during(reading(namespace))),
-        None => {
-            return Ok(CutPage {
-                items: Vec::new(),
-                cursor: None,
-                generation: Generation::FIRST,
-                cut: None,
-            });
-        }
-    };
-    let revisions = page.watch.revisions().iter();
-    let generations = revisions.map(|(_, at)| Generation::of_index(at.get()));
-    Ok(CutPage {
-        generation: generations.max().unwrap_or_default(),
-        items: page.items,
-        cursor: page.cursor,
-        cut: Some(page.watch),
-    })
-}
-
-/// Reads the rows of the collection `item` that follow the row `after`, with retries.
-pub(crate) async fn read_rows(
-    replicas: &impl Replicas,
-    namespace: &Arc<Namespace>,
-    cut: &WatchCursor,
-    item: &Item,
-    after: Option<Bytes>,
-) -> Result<RowPage> {
-    let Some(collection) = item.record.collection else {
-        return Ok(RowPage::default());
-    };
-    let request = Request::Pinned {
-        cut: cut.clone(),
-        shard: (replicas.node().strong_layout(namespace).sharding).of_key(&item.key),
-        read: PinnedRead::Rows {
-            id: collection.id,
-            after,
-            len_max: u32::try_from(request_len(replicas)).unwrap_or(u32::MAX),
-        },
-    };
-    match read(replicas, namespace, request).await? {
-        Some(Response::Rows(page)) => Ok(page),
-        Some(_) => Err(RequestError::unexpected_reply().during(reading(namespace))),
-        // The upload must start again, or it would store a part of the collection.
-        None => Err(Error::CutLost(namespace.name().to_owned())),
-    }
-}
-
-/// Reads from a cut, with retries. Returns `None` if the namespace has been dropped.
-async fn read(
-    replicas: &impl Replicas,
-    namespace: &Arc<Namespace>,
-    request: Request,
-) -> Result<Option<Response>> {
-    let mut backoff = Backoff::default();
-    loop {
-        let error = match replicas.strong(namespace, request.clone()).await {
-            Ok(response) => return Ok(Some(response)),
-            Err(_) if is_dropped(replicas, namespace) => return Ok(None),
-            Err(NodeError::Strong(model::Error::PinLost)) => {
-                return Err(Error::CutLost(namespace.name().to_owned()));
-            }
-            Err(error) => request_error(error),
-        };
-        (backoff.after(replicas, error.during(reading(namespace)))).await?;
-    }
-}
-
-fn reading(namespace: &Namespace) -> String {
-    format!("read the strong namespace {:?}", namespace.name())
 }
 
 /// Writes the records of a backup to a strong namespace, in their order.

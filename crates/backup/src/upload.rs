@@ -11,10 +11,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_node::Namespace;
 use ringwood_redis::collection::Shape;
-use ringwood_strong::model::Item;
+use ringwood_strong::model::{Item, ShardId};
 use ringwood_types::PartitionId;
 
 use crate::cipher::Cipher;
+use crate::cuts;
 use crate::document;
 use crate::error::{Error, Result};
 use crate::injected_bugs::{InjectedBug, is_injected};
@@ -51,8 +52,14 @@ pub async fn upload_partition(
     let mut known = LargeValues::new();
     for _ in 0..NEW_CUTS_MAX {
         match upload_once(store, source, plan, partition, &mut known).await {
+            // Only the leader of the job can replace a shared cut.
+            Err(error @ Error::CutLost { namespace, .. })
+                if source.assigned().pins(namespace).is_some() =>
+            {
+                return Err(error);
+            }
             // A value whose chunk is gone may have been replaced.
-            Err(error @ (Error::CutLost(_) | Error::ChunkMissing { .. })) => {
+            Err(error @ (Error::CutLost { .. } | Error::ChunkMissing { .. })) => {
                 tracing::warn!(%error, %partition, "uploading the partition again from a new cut");
             }
             result => return result,
@@ -115,13 +122,17 @@ async fn upload_changes(
         large: Vec::new(),
         index,
     };
+    upload.index.share = source.assigned().id();
     upload.base_head = upload.base.next().await?;
     let mut namespaces = source.namespaces();
     namespaces.sort_unstable_by_key(|namespace| namespace.id());
     for namespace in &namespaces {
+        let id = namespace.id().get();
         if !namespace.policy().is_strong() {
             upload.add_eventual(source, namespace).await?;
-        } else if strong::partition_of(namespace, plan.partitions) == partition {
+        } else if source.assigned().pins(id).is_some()
+            || cuts::partition_of(id, ShardId::default(), plan.partitions) == partition
+        {
             upload.add_strong(source, namespace).await?;
         }
     }
@@ -175,7 +186,7 @@ impl<S: Store> Upload<'_, S> {
         }
     }
 
-    /// Adds all keys of a strong namespace.
+    /// Adds the keys that a strong namespace has in this partition.
     async fn add_strong(&mut self, source: &impl Source, namespace: &Arc<Namespace>) -> Result<()> {
         let mut cursor = None;
         loop {
@@ -193,8 +204,8 @@ impl<S: Store> Upload<'_, S> {
                     if collection.kind >= Shape::Stream.kind() {
                         self.index.extended_kinds.insert(namespace.id().get());
                     }
-                    if let Some(cut) = page.cut.as_ref().filter(|_| collection.elements_len > 0) {
-                        self.add_rows(source, namespace, cut, item).await?;
+                    if collection.elements_len > 0 {
+                        self.add_rows(source, namespace, &page.cut, item).await?;
                     }
                 }
             }

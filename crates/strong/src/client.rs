@@ -22,7 +22,7 @@ mod watch;
 
 use ringwood_protocol::Time;
 
-use crate::model::{Error, ShardId};
+use crate::model::{Error, PinnedRead, ShardId};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use batch::Batch;
@@ -108,6 +108,11 @@ impl Client {
                 let revision = cut.select(layout, &[shard])?[&shard];
                 forward(ShardRequest::ReadPinned { read, revision })
             }
+            Request::Snapshot { revision, read, .. } => forward(match read {
+                // Every release understands this form.
+                PinnedRead::Keys { scan } => ShardRequest::ScanPinned { scan, revision },
+                read => ShardRequest::ReadPinned { read, revision },
+            }),
             Request::Queue { request, .. } => {
                 request.validate()?;
                 forward(ShardRequest::Queue { request })
@@ -196,8 +201,7 @@ pub(crate) fn forwarded(response: ShardResponse) -> Outcome {
             lease,
             remaining_ms,
         }),
-        ShardResponse::Page { .. } | ShardResponse::Events { .. } => {
-            Err(Error::mismatched_response())
-        }
+        ShardResponse::Page { page } => Ok(Response::ShardPage(page)),
+        ShardResponse::Events { .. } => Err(Error::mismatched_response()),
     }
 }

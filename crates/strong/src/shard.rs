@@ -18,7 +18,8 @@
 //! | `plain` | The short path for a get or a put of one key |
 //! | `queues` | The order of the clients that wait for a lock, an element or a claim |
 //! | `direct` | Reads on other threads |
-//! | `turn`, `timers`, `pins`, `deletions` | The leader's log and memory; the host of [`commit`](crate::commit) |
+//! | `pins` | The snapshots of scans and backups |
+//! | `turn`, `timers`, `deletions` | The leader's log and memory; the host of [`commit`](crate::commit) |
 //!
 //! # Invariants
 //! - `shard-1`: no response leaves before every entry that it depends on is committed. A response
@@ -291,11 +292,9 @@ impl Shard {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let leader = self.committer.iter().flat_map(|committer| {
-            let Tenure { timers, pins, .. } = &self.tenure;
             [
                 committer.next_deadline(),
-                timers.next_deadline(),
-                pins.next_deadline(),
+                self.tenure.timers.next_deadline(),
                 self.tenure.queues.next_deadline(),
                 match &self.tenure.staging {
                     None => self.tenure.pacing.next_deadline(),
@@ -305,7 +304,8 @@ impl Shard {
                 },
             ]
         });
-        leader.chain([self.tasks.next_deadline()]).flatten().min()
+        let any_role = [self.tasks.next_deadline(), self.state.pins.next_deadline()];
+        leader.chain(any_role).flatten().min()
     }
 
     /// Runs the timers that are due.
@@ -330,10 +330,10 @@ impl Shard {
         self.state.locks().len()
     }
 
-    /// Returns whether the leader holds a pinned snapshot.
+    /// Returns whether this replica holds a pinned snapshot.
     #[must_use]
     pub fn has_pins(&self) -> bool {
-        self.tenure.pins.next_deadline().is_some()
+        !self.state.pins.is_empty()
     }
 
     /// Reads the whole state at the applied revision, and returns its hash. Replicas with the same

@@ -8,6 +8,7 @@ mod damage;
 mod encryption;
 mod format;
 mod large;
+mod parallel;
 mod pruning;
 mod retention;
 mod round_trip;

@@ -6,10 +6,12 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use ringwood_backup::{CutPage, Result, Source, catalog, upload_partition};
+use ringwood_backup::{
+    CollectionPins, CutCursor, CutPage, Result, Source, catalog, upload_partition,
+};
 use ringwood_node::large::Manifest;
 use ringwood_node::{Mode, Namespace, Page, Policy};
-use ringwood_strong::client::{Request, Response, ScanCursor, WatchCursor};
+use ringwood_strong::client::{Request, Response};
 use ringwood_strong::model::{Expiry, Item, Operation, Put, Record, RowPage, Transaction};
 use ringwood_types::PartitionId;
 
@@ -29,7 +31,7 @@ fn node_with_namespace() -> Single {
     node
 }
 
-fn transact(node: &Single, operations: impl IntoIterator<Item = Operation>) {
+pub(crate) fn transact(node: &Single, operations: impl IntoIterator<Item = Operation>) {
     let request = Request::Transact(Transaction {
         then: Vec::from_iter(operations),
         ..Transaction::default()
@@ -43,7 +45,7 @@ fn put(key: impl ToString, value: &'static str) -> Operation {
     Operation::put(key.to_string().into(), value.into())
 }
 
-fn records(node: &Single) -> BTreeMap<Bytes, Record> {
+pub(crate) fn records(node: &Single) -> BTreeMap<Bytes, Record> {
     let namespace = node.node.namespace("s").unwrap();
     let (mut records, mut cursor) = (BTreeMap::new(), None);
     loop {
@@ -96,8 +98,8 @@ struct Disturbed {
 }
 
 impl Source for Disturbed {
-    type CutCursor = ScanCursor;
-    type Cut = WatchCursor;
+    type CutCursor = CutCursor;
+    type Cut = CollectionPins;
 
     fn namespaces(&self) -> Vec<Arc<Namespace>> {
         self.node.namespaces()
@@ -115,8 +117,8 @@ impl Source for Disturbed {
     async fn read_cut(
         &self,
         namespace: &Arc<Namespace>,
-        cursor: Option<ScanCursor>,
-    ) -> Result<CutPage<ScanCursor>> {
+        cursor: Option<CutCursor>,
+    ) -> Result<CutPage> {
         if cursor.is_some() && !self.is_done.swap(true, Relaxed) {
             transact(&self.node, (0..KEYS).map(|key| put(key, "new")));
             if self.loses_snapshot {
@@ -129,7 +131,7 @@ impl Source for Disturbed {
     async fn read_rows(
         &self,
         namespace: &Arc<Namespace>,
-        cut: &WatchCursor,
+        cut: &CollectionPins,
         item: &Item,
         after: Option<Bytes>,
     ) -> Result<RowPage> {

@@ -43,7 +43,7 @@ pub(crate) fn of_strong(namespace: NamespaceId, request: &client::Request) -> Wo
             ..
         } => (keys_of(transaction), transaction.size()),
         Strong::Scan(page) => ((page.scan.limit as usize).min(10 * RANGE_KEYS), 0),
-        Strong::Pinned { .. } => (RANGE_KEYS, 0),
+        Strong::Pinned { .. } | Strong::Snapshot { .. } => (RANGE_KEYS, 0),
         Strong::Lease { .. } | Strong::Watch(_) | Strong::Lock(_) | Strong::Queue { .. } => {
             return Work::LIVENESS;
         }
@@ -71,6 +71,7 @@ pub(crate) fn response_len(response: &client::Response) -> usize {
     match response {
         Strong::Record { record, .. } => record.as_ref().map_or(0, |one| one.value.len()),
         Strong::Verdict(verdict) => verdict.results.iter().map(OpResult::value_len).sum(),
+        Strong::ShardPage(page) => page.items.iter().map(|one| one.record.value.len()).sum(),
         Strong::Page(page) => page.items.iter().map(|one| one.record.value.len()).sum(),
         _ => 0,
     }

@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ringwood_backup::{Error, LEASE, Replicas, Report, RequestError, Task};
+use ringwood_backup::ledger::Job;
+use ringwood_backup::{Error, LEASE, Replicas, Report, RequestError, Share};
 use ringwood_node::{Durability, Execution, Namespace, Node, NodeError, Reply};
 use ringwood_strong::client;
 use tokio::sync::watch;
@@ -92,12 +93,14 @@ impl Throttle {
     }
 }
 
-/// The cluster as one task sees it.
+/// The cluster as one task, or the leader of its job, sees it.
 pub(super) struct TaskReplicas<'a> {
     pub(super) backend: &'a Backend,
     pub(super) ledger: &'a LedgerRegister,
-    pub(super) task: Task,
-    pub(super) assignment: &'a Arc<Assignment>,
+    pub(super) job: &'a Job,
+    pub(super) share: &'a Share,
+    /// `None` for the leader, which needs no lease.
+    pub(super) assignment: Option<&'a Assignment>,
     pub(super) throttle: &'a Throttle,
 }
 
@@ -130,26 +133,32 @@ impl Replicas for TaskReplicas<'_> {
         .await
     }
 
+    fn share(&self) -> &Share {
+        self.share
+    }
+
     async fn pace(&self, bytes: u64) -> Result<(), Error> {
         let until = self.throttle.charge(bytes);
         if until > Instant::now() {
             sleep_until(until).await;
         }
-        self.assignment.bytes.fetch_add(bytes, Relaxed);
+        if let Some(assignment) = self.assignment {
+            assignment.bytes.fetch_add(bytes, Relaxed);
+        }
         // Let flushes and compactions catch up, as the writes of clients do.
         if let Some(delay) = self
             .node()
             .write_delay()
-            .filter(|_| self.task.phase.writes_keys())
+            .filter(|_| self.job.phase.writes_keys())
         {
             sleep(delay).await;
         }
         let known = self.ledger.read().await.map_err(|_| Error::Revoked)?;
         let is_current = known
             .ledger
-            .job_in(self.task.job, self.task.phase)
+            .job_in(self.job.number, self.job.phase)
             .is_some();
-        match is_current && !self.assignment.has_lapsed() {
+        match is_current && !self.assignment.is_some_and(Assignment::has_lapsed) {
             true => Ok(()),
             false => Err(Error::Revoked),
         }

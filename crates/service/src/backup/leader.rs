@@ -10,12 +10,14 @@ use futures_util::stream::FuturesUnordered;
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Phase, Work};
 use ringwood_backup::{
-    ClusterTag, Dispatcher, LEASE, Report, Request, STALL_LIMIT, Task, catalog, marks, prune,
+    ClusterTag, Dispatcher, HOLD_INTERVAL, LEASE, Report, Request, STALL_LIMIT, Share, ShareId,
+    Task, catalog, hold_cuts, marks, namespaces_to_share, prune, take_shared_cut,
 };
 use ringwood_node::Cluster;
 use ringwood_types::{NodeId, PartitionId};
-use tokio::time::{Instant, interval_at, sleep, timeout};
+use tokio::time::{Instant, interval, interval_at, sleep, timeout};
 
+use super::assignment::{TaskReplicas, Throttle};
 use super::members::Members;
 use super::namespaces::RestoredNamespaces;
 use super::operations::Backups;
@@ -219,9 +221,16 @@ impl PhaseRunner<'_> {
                 let origin =
                     self.ledger
                         .origin(self.job, &catalog::list(&target).await?, &own, &namespaces);
-                let manifest =
-                    catalog::commit_with_origin(&target, id, origin, &namespaces, settings, now)
-                        .await?;
+                let manifest = catalog::commit_with_origin(
+                    &target,
+                    id,
+                    origin,
+                    &job.progress.cuts,
+                    &namespaces,
+                    settings,
+                    now,
+                )
+                .await?;
                 job.series = manifest.origin.series;
                 // The workers also counted the namespaces that were dropped in the meantime.
                 job.progress.tally.keys = manifest.namespaces.iter().map(|one| one.keys).sum();
@@ -274,6 +283,19 @@ impl PhaseRunner<'_> {
         let backend = &*self.runtime.backend;
         let time = || backend.replication.time(Instant::now());
         let mut dispatcher = Dispatcher::new(self.job.progress.clone(), time());
+        if self.job.phase == Phase::Upload {
+            dispatcher.share_cuts(namespaces_to_share(&backend.node));
+        }
+        let replicas = &TaskReplicas {
+            backend,
+            ledger: &self.runtime.ledger,
+            job: self.job,
+            share: Share::EMPTY,
+            assignment: None,
+            throttle: &Throttle::new(self.job.rate),
+        };
+        let (mut cutting, mut holding) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut hold_ticks = interval(HOLD_INTERVAL);
         let mut nodes = self.workers().await;
         let mut requests = FuturesUnordered::new();
         let mut ticks = interval_at(Instant::now() + TICK, PROGRESS_INTERVAL);
@@ -282,21 +304,34 @@ impl PhaseRunner<'_> {
                 latest.send_replace(dispatcher.progress(time()));
                 return outcome;
             }
+            if let Some(id) = dispatcher.wanted_cut().filter(|_| cutting.is_empty()) {
+                cutting.push(async move { (id, take_shared_cut(replicas, id).await) });
+            }
             for &node in &nodes {
                 let is_local = |partition| self.reads_locally(node, partition);
                 while let Some(partition) = dispatcher.assign(time(), node, is_local) {
-                    requests.push(self.request(node, partition));
+                    requests.push(self.request(node, partition, dispatcher.share(partition)));
                 }
             }
             tokio::select! {
                 Some((node, partition, response)) = requests.next() => match response {
                     Ok(report) => {
                         if dispatcher.on_report(time(), partition, report) {
-                            requests.push(self.request(node, partition));
+                            requests.push(self.request(node, partition, dispatcher.share(partition)));
                         }
                     }
                     Err(cause) => dispatcher.on_silence(time(), partition, cause),
                 },
+                Some((namespace, result)) = cutting.next() => {
+                    dispatcher.on_cut(time(), namespace, result);
+                    latest.send_replace(dispatcher.progress(time()));
+                }
+                _ = hold_ticks.tick() => {
+                    if let Some(cuts) = dispatcher.cuts_in_use().cloned() {
+                        holding.push(async move { hold_cuts(replicas, &cuts).await });
+                    }
+                }
+                Some(()) = holding.next() => {}
                 _ = ticks.tick() => {
                     nodes = self.workers().await;
                     latest.send_replace(dispatcher.progress(time()));
@@ -330,18 +365,24 @@ impl PhaseRunner<'_> {
         &self,
         node: NodeId,
         partition: PartitionId,
+        share: ShareId,
     ) -> (NodeId, PartitionId, Result<Report, String>) {
         let task = Task {
             job: self.job.number,
             phase: self.job.phase,
             partition,
         };
+        let request = match share.is_empty() {
+            true => Request::Work { task },
+            false => Request::WorkOnShare { task, share },
+        };
         let members = Members(self.runtime);
-        let mut response = members
-            .send(node, Request::Work { task }, RESPONSE_TIMEOUT)
-            .await;
+        let mut response = members.send(node, request, RESPONSE_TIMEOUT).await;
         if let Ok(Report::Failed { cause, .. }) = &mut response {
             *cause = members.attribute(node, &*cause);
+        }
+        if let Ok(Report::CutLost { cause, .. }) = &response {
+            tracing::warn!(cause, "the backup reads a namespace again from a new cut");
         }
         let response = response.map_err(|failure| members.attribute(node, failure));
         (node, partition, response)

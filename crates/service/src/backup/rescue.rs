@@ -201,7 +201,7 @@ impl Directories {
         Ok(CutPage {
             items,
             generation: rest.generation(),
-            cut: Some(rest.elements()),
+            cut: rest.elements(),
             cursor: (len >= PAGE_LEN).then_some(rest),
         })
     }

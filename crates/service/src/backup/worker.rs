@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Phase, Restore, Work};
 use ringwood_backup::{
-    Error, Manifest, Plan, Report, Request, Tally, Task, catalog, clear_partition, marks,
+    Error, Manifest, Plan, Report, Request, ShareId, Tally, Task, catalog, clear_partition, marks,
     restore_partition, upload_partition, verify_partition, verify_restorable,
 };
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
@@ -29,11 +29,14 @@ const RESPONSE_DELAY: Duration = Duration::from_secs(1);
 /// How often a new task checks whether this node has applied its job.
 const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The task of an earlier cut may still run when its partition is assigned again.
+type Assignments = BTreeMap<(Task, ShareId), Arc<Assignment>>;
+
 /// The tasks of this node.
 pub(super) struct Worker {
     backend: Arc<Backend>,
     ledger: Arc<LedgerRegister>,
-    assignments: Mutex<BTreeMap<Task, Arc<Assignment>>>,
+    assignments: Mutex<Assignments>,
     session: tokio::sync::Mutex<Option<Arc<Session>>>,
 }
 
@@ -72,7 +75,8 @@ impl Worker {
     pub(super) async fn handle(self: &Arc<Self>, request: Request) -> Report {
         match request {
             Request::Probe { url, backup } => report(self.probe(&url, backup).await),
-            Request::Work { task } => self.poll(task).await,
+            Request::Work { task } => self.poll(task, ShareId::default()).await,
+            Request::WorkOnShare { task, share } => self.poll(task, share).await,
             Request::CheckKey { key } => {
                 report(keys::check(&self.backend, key.as_deref()).map(|()| Tally::default()))
             }
@@ -97,11 +101,13 @@ impl Worker {
     }
 
     /// Starts or renews a task, and waits briefly for its result.
-    async fn poll(self: &Arc<Self>, task: Task) -> Report {
+    async fn poll(self: &Arc<Self>, task: Task, share: ShareId) -> Report {
         let assignment = {
             let mut assignments = self.assignments();
             assignments.retain(|_, assignment| !assignment.has_lapsed());
-            let assignment = assignments.entry(task).or_insert_with(|| self.spawn(task));
+            let assignment = assignments
+                .entry((task, share))
+                .or_insert_with(|| self.spawn(task, share));
             assignment.renew();
             Arc::clone(assignment)
         };
@@ -109,34 +115,36 @@ impl Worker {
         let _ = timeout(RESPONSE_DELAY, result.wait_for(Option::is_some)).await;
         let result = result.borrow().clone();
         if result.is_some() {
-            self.assignments().remove(&task);
+            self.assignments().remove(&(task, share));
         }
         result.unwrap_or_else(|| Report::Running {
             bytes: assignment.bytes(),
         })
     }
 
-    fn assignments(&self) -> std::sync::MutexGuard<'_, BTreeMap<Task, Arc<Assignment>>> {
+    fn assignments(&self) -> std::sync::MutexGuard<'_, Assignments> {
         self.assignments
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn spawn(self: &Arc<Self>, task: Task) -> Arc<Assignment> {
+    fn spawn(self: &Arc<Self>, task: Task, share: ShareId) -> Arc<Assignment> {
         let assignment = Arc::new(Assignment::new());
         let (worker, shared) = (Arc::clone(self), Arc::clone(&assignment));
         spawn(async move {
             let result = tokio::select! {
-                result = worker.work(task, &shared) => result,
+                result = worker.work(task, share, &shared) => result,
                 () = shared.lapse() => Err(Error::Revoked.into()),
             };
-            shared.result.send_replace(Some(report(result)));
+            shared
+                .result
+                .send_replace(Some(result.unwrap_or_else(|error| report(Err(error)))));
         });
         assignment
     }
 
-    async fn work(&self, task: Task, assignment: &Arc<Assignment>) -> Result<Tally> {
-        let job = timeout(RESPONSE_DELAY * 2, self.applied_job(task)).await;
+    async fn work(&self, task: Task, share: ShareId, assignment: &Assignment) -> Result<Report> {
+        let job = timeout(RESPONSE_DELAY * 2, self.applied_job(task, share)).await;
         let job = job.map_err(|_| {
             ServiceError::new(Code::Unavailable, "the node has not received the job yet")
         })??;
@@ -147,8 +155,9 @@ impl Worker {
         let replicas = TaskReplicas {
             backend: &self.backend,
             ledger: &self.ledger,
-            task,
-            assignment,
+            job: &job,
+            share: &job.progress.share(task.partition),
+            assignment: Some(assignment),
             throttle: &session.throttle,
         };
         let (target, partition) = (&session.target, task.partition);
@@ -179,18 +188,30 @@ impl Worker {
         if let (Err(error), Some(manifest)) = (&result, &session.manifest) {
             marks::record_damage(target, manifest, partition, error).await;
         }
-        Ok(result?)
+        match result {
+            Err(error @ Error::CutLost { namespace, .. }) if !share.is_empty() => {
+                Ok(Report::CutLost {
+                    namespace,
+                    cause: error.to_string(),
+                })
+            }
+            result => Ok(Report::Done { tally: result? }),
+        }
     }
 
-    /// Waits until this node has applied the topology in which the job is in the task's phase.
+    /// Waits until this node has applied the topology in which the job is in the task's phase, and its
+    /// partition has this share.
     ///
-    /// INVARIANT backup-1: the node then knows every namespace that existed when the job began.
-    async fn applied_job(&self, task: Task) -> Result<Job> {
+    /// INVARIANT backup-1: the node then knows every namespace that existed when the job began, and
+    /// every namespace of the share.
+    async fn applied_job(&self, task: Task, share: ShareId) -> Result<Job> {
         let (job, epoch) = loop {
             let known = self.ledger.read().await?;
             match known.ledger.job_in(task.job, task.phase) {
-                Some(job) => break (job.clone(), known.epoch),
-                None => sleep(APPLY_POLL_INTERVAL).await,
+                Some(job) if job.progress.share(task.partition).id() == share => {
+                    break (job.clone(), known.epoch);
+                }
+                _ => sleep(APPLY_POLL_INTERVAL).await,
             }
         };
         self.backend.wait_for_epoch(epoch).await;

@@ -7,8 +7,8 @@ use ringwood_protocol::Time;
 
 use crate::commit::home_shard;
 use crate::model::{
-    Event, Item, KeyRange, Lease, LeaseId, LeasePage, PinnedRead, QueueRequest, ReadMode, Record,
-    Revision, RowPage, Scan, ShardId, Transaction, Verdict,
+    Event, Item, KeyRange, Lease, LeaseId, LeasePage, Page, PinnedRead, QueueRequest, ReadMode,
+    Record, Revision, RowPage, Scan, ShardId, Transaction, Verdict,
 };
 
 use super::cursor::{RangeToken, ScanCursor, WatchCursor};
@@ -69,6 +69,16 @@ pub enum Request {
         /// The shard.
         shard: ShardId,
         /// The read.
+        read: PinnedRead,
+    },
+    /// Like [`Pinned`](Self::Pinned), for a caller that has only a part of the cut. The shard may have
+    /// split since.
+    Snapshot {
+        /// The shard.
+        shard: ShardId,
+        /// The revision that the cut has pinned in that shard.
+        revision: Revision,
+        /// The read. The response to [`PinnedRead::Keys`] is [`Response::ShardPage`].
         read: PinnedRead,
     },
 }
@@ -136,6 +146,8 @@ pub enum Response {
     Events(WatchPage),
     /// Some rows of a collection.
     Rows(RowPage),
+    /// Some keys of the snapshot of one shard.
+    ShardPage(Page),
     /// The end of a request for the wait queues.
     Turn {
         /// Whether it is the waiter's turn.
@@ -198,7 +210,9 @@ impl Layout {
                 sharding.of_lease(*lease)
             }
             Request::Lock(lock) => sharding.of_key(&lock.key),
-            Request::Queue { shard, .. } | Request::Pinned { shard, .. } => *shard,
+            Request::Queue { shard, .. }
+            | Request::Pinned { shard, .. }
+            | Request::Snapshot { shard, .. } => *shard,
             Request::Scan(page) => self.only_shard_of(&page.scan.range).unwrap_or_default(),
             Request::Watch(watch) => self.only_shard_of(&watch.range).unwrap_or_default(),
         }

@@ -56,7 +56,7 @@ impl Driver {
             false => self.settings.ticks(self.settings.balance_delay).max(1),
         };
         let mut transfers = Vec::new();
-        // A transfer releases the pinned snapshots, so a running backup would have to start again.
+        // The successor may lack the pinned snapshots, and a running backup would then start again.
         // A slow leader accepts that: regular scans would otherwise keep it in place for ever.
         let is_movable = |one: &&Group| {
             is_urgent || !one.has_pins() || self.is_slow(health, one.id(), healthy_ticks)

@@ -64,9 +64,9 @@ pub const IDEMPOTENCY_KEY_LEN_MAX: usize = 255;
 /// How long a shard replays the result of a transaction that has an idempotency key.
 pub const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(600);
 
-/// How long a leader keeps a [pinned](super::Operation::Pin) snapshot that no scan uses.
+/// How long a replica keeps a [pinned](super::Operation::Pin) snapshot that no scan uses.
 pub const PIN_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The maximum number of pinned snapshots of one shard. A further pin releases the least recently
-/// used one.
+/// used one. Backups may hold as many again.
 pub const PINS_MAX: usize = 8;

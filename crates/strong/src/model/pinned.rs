@@ -1,10 +1,11 @@
-//! Reads of a pinned snapshot other than scans: the contents of collections, for backups and exports.
+//! Reads of a pinned snapshot, for backups and exports.
 
 use bytes::Bytes;
 use ringwood_wire::{encoded_fields, encoded_variants};
 
 use super::collection::CollectionId;
 use super::range::KeyRange;
+use super::read::Scan;
 use super::transaction::Transaction;
 
 /// A read of the snapshot that a leader has [pinned](super::Operation::Pin).
@@ -19,11 +20,18 @@ pub enum PinnedRead {
     },
     /// Runs a read-only `transaction` that lies within the shard. It sees overdue keys.
     Transact { transaction: Transaction },
+    /// Reads one page of keys. A limit of 0 only keeps the snapshot alive.
+    Keys { scan: Scan },
+    /// Keeps the snapshot alive for a backup, and protects it from being displaced by the snapshots of
+    /// scans. It needs peer protocol 13.
+    Hold,
 }
 
 encoded_variants!(PinnedRead {
     1 => Rows { id, after, len_max },
     2 => Transact { transaction },
+    3 => Keys { scan },
+    4 => Hold {},
 });
 
 impl PinnedRead {
@@ -32,6 +40,8 @@ impl PinnedRead {
         match self {
             Self::Rows { after, .. } => after.as_ref().map_or(0, Bytes::len),
             Self::Transact { transaction } => transaction.size(),
+            Self::Keys { scan } => scan.range.size(),
+            Self::Hold => 0,
         }
     }
 }

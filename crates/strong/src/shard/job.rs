@@ -169,6 +169,10 @@ fn read_pinned(
             })?;
             Ok(ShardResponse::Rows { page: rows.page })
         }
+        PinnedRead::Keys { scan } => read_page(view, scan).map(|page| ShardResponse::Page { page }),
+        PinnedRead::Hold => Ok(ShardResponse::Rows {
+            page: RowPage::default(),
+        }),
         PinnedRead::Transact { transaction } if transaction.is_read_only() => {
             let body = |draft: &mut Draft<'_>| evaluate::transact(draft, transaction);
             let evaluated = Draft::evaluate(view, environment, body);

@@ -21,6 +21,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::deletions::Deletions;
 use super::interface::StateStore;
 use super::overlay::{EntryRows, Overlay, Row, Truncation};
+use super::pins::{Marker, Pins};
 use super::view::{Extent, Frozen, View, malformed};
 use crate::commit::LockSet;
 use crate::format::{Command, Effect, Effects, PreparedRow, Progress, Slot, Table, record_header};
@@ -52,6 +53,7 @@ pub(super) struct State {
     locks: BTreeMap<Bytes, LockSet>,
     /// Empty unless this replica leads.
     pub(super) deletions: Deletions,
+    pub(super) pins: Pins,
 }
 
 /// Which entries a view includes.
@@ -112,6 +114,7 @@ impl State {
             proposed_usage: Usage::default(),
             stored_usage: usage,
             deletions: Deletions::default(),
+            pins: Pins::default(),
         })
     }
 
@@ -193,6 +196,7 @@ impl State {
     /// Forgets the uncommitted entries, which another leader may replace (`shard-2`).
     pub(super) fn drop_proposals(&mut self) {
         self.proposals.clear();
+        self.pins.drop_after(self.applied);
         (self.proposed_usage, self.deletions) = Default::default();
         if !is_planted(Plant::OverlayKept) {
             self.proposed = Overlay::default();
@@ -205,6 +209,7 @@ impl State {
         entry: Option<&Arc<[u8]>>,
     ) -> Result<(), Error> {
         let own = self.proposals.pop_front_if(|(next, _)| *next == revision);
+        let is_own = own.is_some();
         let effects = match (own, entry) {
             (Some((_, effects)), _) => {
                 self.proposed_usage -= effects.usage;
@@ -215,7 +220,11 @@ impl State {
         };
         for effect in &effects.changes {
             if let Some(change) = lock_change(effect) {
-                self.change_locks(change?);
+                let change = change?;
+                match Marker::of_row_key(&change.0) {
+                    Some(marker) if !is_own => self.apply_marker(marker),
+                    _ => self.change_locks(change),
+                }
             }
         }
         for effect in effects.changes {
@@ -247,6 +256,17 @@ impl State {
         }
         self.usage += entry.usage;
         self.applied = revision;
+    }
+
+    /// Takes or keeps the snapshot that the leader has marked. The marker's entry is not applied yet.
+    #[cold]
+    fn apply_marker(&mut self, marker: Marker) {
+        // INVARIANT pins-1: the engine of a former sole voter may hold later entries.
+        if marker.revision == self.applied && self.writing <= self.applied {
+            let state = self.freeze(Through::Applied, Extent::All, self.applied);
+            self.pins.insert(None, self.applied, state);
+        }
+        self.pins.on_marker(marker);
     }
 
     fn change_locks(&mut self, (key, locks): LockChange) {

@@ -10,7 +10,7 @@ use super::draft::{Changes, Draft, Environment, Evaluated};
 use super::interface::{Barrier, Context, Output};
 use super::meter::Meter;
 use super::pacing::Pacing;
-use super::pins::Pins;
+use super::pins::Marker;
 use super::queues::Queues;
 use super::request::{RequestId, ShardResponse};
 use super::staging::{self, Staging};
@@ -32,7 +32,6 @@ pub(super) struct Tenure {
     /// The revision at which the leader began.
     pub(super) began: Revision,
     pub(super) timers: Timers,
-    pub(super) pins: Pins,
     pub(super) queues: Queues,
     pub(super) pacing: Pacing,
     pub(super) staging: Option<Staging>,
@@ -109,9 +108,13 @@ impl Turn<'_> {
 
     /// Carries out the changes of an evaluation. Returns the revision of their entry, if they need
     /// one.
-    pub(super) fn accept(&mut self, changes: Changes) -> Option<Revision> {
+    pub(super) fn accept(&mut self, mut changes: Changes) -> Option<Revision> {
         if changes.pins {
-            self.pin();
+            let marker = self.pin();
+            match changes.effects.is_empty() && !changes.is_write {
+                true => self.append_marker(marker),
+                false => marker.add_to(&mut changes.effects),
+            }
         }
         self.state.deletions.add(changes.deleted);
         let needs_entry = changes.is_write || !changes.effects.is_empty();
@@ -181,14 +184,24 @@ impl Turn<'_> {
         evaluated.ok()
     }
 
-    fn pin(&mut self) {
+    /// Pins the present state, and returns the marker that the next entry must carry.
+    fn pin(&mut self) -> Marker {
         let Context {
             now, last_index, ..
         } = self.context;
         let state = self
             .state
             .freeze(Through::Proposed, Extent::All, last_index);
-        self.tenure.pins.insert(now.monotonic, last_index, state);
+        self.state
+            .pins
+            .insert(Some(now.monotonic), last_index, state)
+    }
+
+    #[cold]
+    pub(super) fn append_marker(&mut self, marker: Marker) {
+        let mut effects = Effects::default();
+        marker.add_to(&mut effects);
+        self.append(effects, false);
     }
 
     const fn barrier(&self, release: Release) -> Barrier {
@@ -252,7 +265,7 @@ impl Host for Turn<'_> {
         // The resolve entry is smaller, because it has no locks.
         self.environment(false).check_entry(effects.size())?;
         if changes.pins {
-            self.pin();
+            self.pin().add_to(&mut effects);
         }
         // The locks keep readers out until the resolve, so the deletions can be noted early.
         self.state.deletions.add(changes.deleted);

@@ -162,8 +162,16 @@ impl<'a> Cluster<'a> {
                 let origin = self
                     .ledger
                     .origin(job, &catalog::list(store).await?, &own, &all);
-                let manifest =
-                    catalog::commit_with_origin(store, id, origin, &all, None, self.now).await?;
+                let manifest = catalog::commit_with_origin(
+                    store,
+                    id,
+                    origin,
+                    &Default::default(),
+                    &all,
+                    None,
+                    self.now,
+                )
+                .await?;
                 job.series = manifest.origin.series;
             }
             // A load reads the same objects. Its writes do not affect the target.

@@ -30,7 +30,7 @@ impl Shards {
         }
     }
 
-    /// Replaces the driver, which loses its snapshots as a leader change does.
+    /// Replaces the driver, which loses its snapshots as a restart does.
     pub(crate) fn restart(&mut self) {
         *self = Self::new(&self.node);
     }

@@ -76,11 +76,16 @@ impl Server<'_> {
         job: impl FnOnce(u64, Arc<Frozen>) -> Job,
     ) {
         let now = self.turn.context.now.monotonic;
-        let Some(state) = self.turn.tenure.pins.renew(now, revision) else {
+        let Some(state) = self.turn.state.pins.renew(now, revision) else {
             // Only the real leader can tell that the pin is lost.
             let barrier = Barrier::Confirmed(Revision::NONE);
             return self.turn.respond(id, Err(Error::PinLost), barrier);
         };
+        if !self.turn.tenure.pacing.holds_writes()
+            && let Some(marker) = self.turn.state.pins.due_marker(now, revision)
+        {
+            self.turn.append_marker(marker);
+        }
         let task = self.tasks.create(Some((id, deadline)), Work::PinnedScan);
         self.turn.out.push(Output::Run(job(task.ticket, state)));
         self.tasks.park(task, Wait::Page);

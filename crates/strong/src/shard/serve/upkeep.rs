@@ -30,13 +30,13 @@ impl Server<'_> {
                 self.turn.respond(id, Err(error), Barrier::None);
             }
         }
+        self.turn.state.pins.release_idle(now.monotonic);
         let Some(committer) = &mut self.committer else {
             return;
         };
         committer.wake(now, &mut self.turn);
         self.advance_staging();
         self.turn.tenure.queues.wake(now.monotonic);
-        self.turn.tenure.pins.release_idle(now.monotonic);
         for _ in 0..LEASES_PER_CALL_MAX {
             let Some(lease) = self.turn.tenure.timers.pop_due_lease(now) else {
                 break;

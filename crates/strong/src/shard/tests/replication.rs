@@ -119,20 +119,11 @@ fn evaluation_that_needs_the_disk_runs_again_after_a_job() {
 }
 
 #[test]
-fn pinned_snapshot_stays_until_it_is_idle_or_the_leader_changes() {
+fn pinned_snapshot_stays_until_it_is_idle() {
     let mut shard = Replicas::new();
     shard.run(put("a", "")).unwrap();
     shard.stored_tables();
     shard.run(put("b", "")).unwrap();
-    let pin = |shard: &mut Replicas| {
-        let revisions = vec![shard.last()];
-        assert_eq!(
-            shard.run(Operation::Pin),
-            Ok(OpResult::Pinned { revisions })
-        );
-        let (scan, revision) = (first(5), shard.last());
-        ShardRequest::ScanPinned { scan, revision }
-    };
     let scan = pin(&mut shard);
     let range = KeyRange::ALL;
     shard
@@ -148,10 +139,72 @@ fn pinned_snapshot_stays_until_it_is_idle_or_the_leader_changes() {
     }
     shard.wait(60_000);
     assert_eq!(shard.ask(true, scan).0, Err(Error::PinLost));
+}
 
+#[test]
+fn pins_1_new_leader_serves_the_same_snapshot_while_it_is_in_use() {
+    let mut shard = Replicas::new();
+    shard.run(put("a", "")).unwrap();
     let scan = pin(&mut shard);
-    shard.elect();
-    assert_eq!(shard.ask(true, scan).0, Err(Error::PinLost));
+    shard.run(put("b", "")).unwrap();
+    let pass = |shard: &mut Replicas, millis| {
+        shard.commit();
+        shard.call(false, Shard::wake);
+        shard.wait(millis);
+        shard.call(false, Shard::wake);
+    };
+    for _ in 0..2 {
+        for _ in 0..3 {
+            pass(&mut shard, 40_000);
+            assert_eq!(keys(&page(shard.ask(true, scan.clone()).0).unwrap()), ["a"]);
+        }
+        shard.commit();
+        shard.elect();
+    }
+    for _ in 0..2 {
+        pass(&mut shard, 60_000);
+    }
+    assert!(!shard.leader.has_pins() && !shard.follower.has_pins());
+}
+
+#[test]
+fn pins_1_snapshot_of_uncommitted_entries_ends_with_the_tenure() {
+    let mut shard = Replicas::new();
+    shard.run(put("uncommitted", "")).unwrap();
+    let scan = pin(&mut shard);
+    for _ in 0..2 {
+        shard.elect();
+        assert_eq!(shard.ask(true, scan.clone()).0, Err(Error::PinLost));
+    }
+}
+
+#[test]
+fn snapshots_of_scans_do_not_displace_a_held_one_on_any_replica() {
+    let mut shard = Replicas::new();
+    let (read, revision) = (crate::model::PinnedRead::Hold, shard.last());
+    let held = pin(&mut shard);
+    shard
+        .ask(true, ShardRequest::ReadPinned { read, revision })
+        .0
+        .unwrap();
+    let scans = Vec::from_iter((0..=crate::model::limits::PINS_MAX).map(|_| pin(&mut shard)));
+    for _ in 0..2 {
+        shard.ask(true, held.clone()).0.unwrap();
+        assert_eq!(shard.ask(true, scans[0].clone()).0, Err(Error::PinLost));
+        shard.commit();
+        shard.elect();
+    }
+}
+
+/// Pins the state, and returns a scan of that snapshot.
+fn pin(shard: &mut Replicas) -> ShardRequest {
+    let (scan, revision) = (first(5), shard.last());
+    let revisions = vec![revision];
+    assert_eq!(
+        shard.run(Operation::Pin),
+        Ok(OpResult::Pinned { revisions })
+    );
+    ShardRequest::ScanPinned { scan, revision }
 }
 
 #[test]

@@ -8,13 +8,16 @@
 //! Request   1 Probe: URL text | flag, [backup id text]
 //!           2 Work: job varint | phase u8 | partition u16
 //!           3 CheckKey: flag, [key id text]
+//!           4 WorkOnShare: the fields of Work | share id u64
 //! Report    1 Running: bytes varint | 2 Done: keys, bytes, uploaded bytes: varint each
 //!           3 Failed: cause text | is transient
+//!           4 CutLost: namespace id | cause text
 //! ```
 
 use ringwood_types::PartitionId;
 use ringwood_wire::{Kind, RpcRequest, encoded_fields, encoded_variants};
 
+use crate::cuts::ShareId;
 use crate::ledger::Phase;
 use crate::progress::Tally;
 
@@ -51,6 +54,14 @@ pub enum Request {
         /// The id of the key. With `None`, the job writes a plain backup, so the node must have no key.
         key: Option<String>,
     },
+    /// Like [`Work`](Self::Work), for the upload of a partition that holds shards of shared cuts. It is
+    /// sent only in a cluster that supports parallel backups.
+    WorkOnShare {
+        /// The task.
+        task: Task,
+        /// The share that the worker's copy of the ledger must show.
+        share: ShareId,
+    },
 }
 
 /// The response to a [`Request`].
@@ -72,6 +83,13 @@ pub enum Report {
         cause: String,
         /// Whether another attempt may succeed.
         is_transient: bool,
+    },
+    /// The task of a [`Request::WorkOnShare`] has failed, and needs a new cut.
+    CutLost {
+        /// The id of the namespace.
+        namespace: u32,
+        /// The cause, in words.
+        cause: String,
     },
 }
 
@@ -95,11 +113,13 @@ encoded_variants!(Request {
     1 => Probe { url, backup },
     2 => Work { task },
     3 => CheckKey { key },
+    4 => WorkOnShare { task, share },
 });
 encoded_variants!(Report {
     1 => Running { bytes },
     2 => Done { tally },
     3 => Failed { cause, is_transient },
+    4 => CutLost { namespace, cause },
 });
 encoded_variants!(Phase {
     1 => Upload {},
