@@ -26,7 +26,7 @@ mod watch;
 
 use ringwood_protocol::Time;
 
-use crate::model::{Error, Revision, ShardId, Sharding};
+use crate::model::{Error, PinnedRead, Revision, ShardId, Sharding};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use batch::Batch;
@@ -115,6 +115,7 @@ impl Client {
             Request::Get { .. }
             | Request::Lease { .. }
             | Request::Leases { .. }
+            | Request::Snapshot { .. }
             | Request::Queue { .. } => true,
             Request::Scan(_) | Request::Watch(_) | Request::Lock(_) | Request::Pinned { .. } => {
                 false
@@ -171,6 +172,11 @@ impl Client {
                 let revision = cut.require(layout, shard)?;
                 forward(ShardRequest::ReadPinned { read, revision })
             }
+            Request::Snapshot { revision, read, .. } => forward(match read {
+                // Every release understands this form.
+                PinnedRead::Keys { scan } => ShardRequest::ScanPinned { scan, revision },
+                read => ShardRequest::ReadPinned { read, revision },
+            }),
             Request::Queue { request, .. } => {
                 request.validate()?;
                 forward(ShardRequest::Queue { request })
@@ -281,8 +287,7 @@ pub(crate) fn forwarded(response: ShardResponse) -> Outcome {
             lease,
             remaining_ms,
         }),
-        ShardResponse::Page { .. } | ShardResponse::Events { .. } => {
-            Err(Error::mismatched_response())
-        }
+        ShardResponse::Page { page } => Ok(Response::ShardPage(page)),
+        ShardResponse::Events { .. } => Err(Error::mismatched_response()),
     }
 }

@@ -7,7 +7,7 @@ use ringwood_protocol::Time;
 
 use crate::commit::home_shard;
 use crate::model::{
-    Condition, Event, Item, KeyRange, Lease, LeaseId, LeasePage, PinnedRead, QueueRequest,
+    Condition, Event, Item, KeyRange, Lease, LeaseId, LeasePage, Page, PinnedRead, QueueRequest,
     ReadMode, Record, Revision, RowPage, Scan, ShardId, Transaction, Verdict,
 };
 use crate::shard::ShardRequest;
@@ -70,6 +70,16 @@ pub enum Request {
         /// The shard.
         shard: ShardId,
         /// The read.
+        read: PinnedRead,
+    },
+    /// Like [`Pinned`](Self::Pinned), for a caller that has only a part of the cut. The shard may have
+    /// split since.
+    Snapshot {
+        /// The shard.
+        shard: ShardId,
+        /// The revision that the cut has pinned in that shard.
+        revision: Revision,
+        /// The read. The response to [`PinnedRead::Keys`] is [`Response::ShardPage`].
         read: PinnedRead,
     },
 }
@@ -152,6 +162,8 @@ pub enum Response {
     Events(WatchPage),
     /// Some rows of a collection.
     Rows(RowPage),
+    /// Some keys of the snapshot of one shard.
+    ShardPage(Page),
     /// The end of a request for the wait queues.
     Turn {
         /// Whether it is the waiter's turn.
@@ -214,7 +226,9 @@ impl Layout {
                 sharding.of_lease(*lease)
             }
             Request::Lock(lock) => sharding.of_key(&lock.key),
-            Request::Queue { shard, .. } | Request::Pinned { shard, .. } => *shard,
+            Request::Queue { shard, .. }
+            | Request::Pinned { shard, .. }
+            | Request::Snapshot { shard, .. } => *shard,
             Request::Scan(page) => self.home_of_range(&page.scan.range),
             Request::Watch(watch) => self.home_of_range(&watch.range),
         }
