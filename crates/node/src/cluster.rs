@@ -84,6 +84,7 @@ pub use report::{NodeReport, ReportRequest};
 pub use rollback_check::StartupBlocker;
 pub use shards::{
     CopyCondition, CopyReport, GroupSurvey, HomeChange, HomeObstacle, ShardsReport, ShardsRequest,
+    growth,
 };
 
 use admission::Admission;

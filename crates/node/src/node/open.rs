@@ -31,7 +31,7 @@ use crate::config::{ClusterParams, NodeConfig};
 use crate::error::OpenError;
 use crate::identity::boot_ids::BootIds;
 use crate::identity::watermark::Watermarks;
-use crate::identity::{FormatUpgrades, Identity};
+use crate::identity::{FormatUpgrades, Identity, NodeFormat};
 use crate::request::limits::Limits;
 use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
@@ -162,7 +162,7 @@ impl Node {
         // unflushed state, so they never serve such state, whatever the node format.
         if is_standalone
             && has_shards
-            && let Err(error) = node.shared.upgrade_format_for_shards()
+            && let Err(error) = node.shared.upgrade_format_for_shards(NodeFormat::Batches)
         {
             tracing::warn!(%error, "cannot upgrade the format of the data directory; retrying at the next start");
         }
