@@ -52,6 +52,9 @@ pub const LEASE_KEYS_MAX: usize = 10_000;
 /// The maximum number of leases in one shard. The leader keeps a timer for each.
 pub const LEASES_MAX: usize = 100_000;
 
+/// The maximum number of leases in one page of their list.
+pub const LEASE_PAGE_MAX: u16 = 1000;
+
 /// The maximum time to live of a lease, in seconds: one year.
 pub const LEASE_SECONDS_MAX: u32 = 365 * 24 * 60 * 60;
 
@@ -61,9 +64,9 @@ pub const IDEMPOTENCY_KEY_LEN_MAX: usize = 255;
 /// How long a shard replays the result of a transaction that has an idempotency key.
 pub const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(600);
 
-/// How long a leader keeps a [pinned](super::Operation::Pin) snapshot that no scan uses.
+/// How long a replica keeps a [pinned](super::Operation::Pin) snapshot that no scan uses.
 pub const PIN_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The maximum number of pinned snapshots of one shard. A further pin releases the least recently
-/// used one.
+/// used one. Backups may hold as many again.
 pub const PINS_MAX: usize = 8;

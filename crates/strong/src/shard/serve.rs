@@ -31,7 +31,7 @@ use super::view::Extent;
 use super::{evaluate, expiry, idempotency, plain, staging};
 use crate::commit::{self, Committer, LockSet};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, Revision, Transaction};
+use crate::model::{Error, PinnedRead, Revision, Transaction};
 use crate::program::Halt;
 
 /// The maximum number of entries that one request appends to delete overdue keys. Beyond them the
@@ -89,11 +89,15 @@ impl Server<'_> {
                 return self.read_pinned(id, deadline, revision, job);
             }
             ShardRequest::ReadPinned { read, revision } => {
+                if matches!(read, PinnedRead::Hold) {
+                    self.turn.state.pins.hold(revision);
+                }
                 let environment = self.turn.environment(false);
                 let job = |ticket, state| Job::pinned(ticket, state, read, environment);
                 return self.read_pinned(id, deadline, revision, job);
             }
             ShardRequest::Lease { lease, keep_alive } => Work::Lease { lease, keep_alive },
+            ShardRequest::Leases { from, limit } => self.select_leases(from, limit),
             ShardRequest::Queue { request } => Work::Queue(request),
             ShardRequest::Events { .. } => {
                 let error = Error::invalid("events are read from the log, not from the shard");
@@ -178,6 +182,7 @@ impl Server<'_> {
             Work::Scan(work) => self.scan(run, work),
             Work::PinnedScan => Err(Wait::Page),
             Work::Lease { lease, keep_alive } => self.lease(run, *lease, *keep_alive),
+            Work::Leases { ids, next } => self.leases(run, ids, *next),
             Work::Part { attempt, part } => self.load_part(run, *attempt, part),
             Work::Queue(request) => self.queue(run, request),
             Work::EndLease(lease) => self.end_lease(run, *lease),
