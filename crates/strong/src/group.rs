@@ -303,10 +303,11 @@ impl Group {
             .flat_map(Replica::active_learners)
     }
 
-    /// Returns whether the shard has pinned a snapshot, which a change of the leader would lose.
+    /// Returns whether the shard has a pinned snapshot or a running split, which a change of the leader
+    /// could lose.
     #[must_use]
-    pub fn has_pins(&self) -> bool {
-        self.replica().is_some_and(Replica::has_pins)
+    pub fn should_keep_leader(&self) -> bool {
+        self.replica().is_some_and(Replica::should_keep_leader)
     }
 
     /// Returns a summary of the group on this node.

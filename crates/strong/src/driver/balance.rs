@@ -56,10 +56,10 @@ impl Driver {
             false => self.settings.ticks(self.settings.balance_delay).max(1),
         };
         let mut transfers = Vec::new();
-        // The successor may lack the pinned snapshots, and a running backup would then start again.
+        // The successor would restart a split, and also a backup if it lacks the pinned snapshot.
         // A slow leader accepts that: regular scans would otherwise keep it in place for ever.
         let is_movable = |one: &&Group| {
-            is_urgent || !one.has_pins() || self.is_slow(health, one.id(), healthy_ticks)
+            is_urgent || !one.should_keep_leader() || self.is_slow(health, one.id(), healthy_ticks)
         };
         for group in self.hosted.led().filter(is_movable).map(Group::id) {
             if !self.balancer.cooling.contains_key(&group) {

@@ -7,6 +7,7 @@ use super::super::interface::{Config, CopyState, FollowerStatus, Status};
 use super::Replica;
 use crate::log::{self, Member};
 use crate::model::Error;
+use crate::shard::Role;
 
 impl Replica {
     /// Returns the leader's node, unless it has been silent for too long.
@@ -75,8 +76,9 @@ impl Replica {
         learners.map(|one| one.id.node)
     }
 
-    pub(in super::super) fn has_pins(&self) -> bool {
+    pub(in super::super) fn should_keep_leader(&self) -> bool {
         self.storage.shard.has_pins()
+            || matches!(self.storage.shard.standing().role, Role::Splitting(_))
     }
 
     pub(in super::super) fn digest(&self) -> Result<u64, Error> {

@@ -280,6 +280,13 @@ impl Server<'_> {
             }
             handover.on_sealed(now, self.turn.context.last_index);
         }
+        self.feed_children(&mut handover);
+        self.turn.tenure.split.handover.insert(handover).report(now)
+    }
+
+    /// Starts the next step of the copy, and sends the imports that are due.
+    fn feed_children(&mut self, handover: &mut Handover) {
+        let now = self.turn.context.now.monotonic;
         // A partly published write can have elements without their head.
         let ticket = self.tasks.new_ticket();
         if !self.turn.tenure.is_publishing()
@@ -291,8 +298,18 @@ impl Server<'_> {
                 .out
                 .push(Output::Run(Job::copy(ticket, state, step)));
         }
-        handover.send(now, self.turn.out);
-        self.turn.tenure.split.handover.insert(handover).report(now)
+        while let Some((to, message, revision)) = handover.poll_import(now) {
+            // INVARIANT split-2
+            let barrier = match is_planted(Plant::ImportUncommitted) {
+                true => Barrier::None,
+                false => Barrier::Observed(revision),
+            };
+            self.turn.out.push(Output::Send {
+                to,
+                message,
+                barrier,
+            });
+        }
     }
 
     fn seal(&mut self, children: (ShardId, ShardId)) {

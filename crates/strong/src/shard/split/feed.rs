@@ -13,7 +13,6 @@ use crate::commit::{Message, Receipt};
 use crate::format::{Effects, Origin, Stage};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Revision, ShardId};
-use crate::shard::interface::{Barrier, Output};
 
 /// The bounds of the pause before an import is sent again.
 const RESEND_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -70,25 +69,16 @@ impl Feed {
         }
     }
 
-    /// Sends the oldest import, if it is new or its receipt is overdue.
-    pub(super) fn send(&mut self, now: Time, out: &mut Vec<Output>) {
-        let Some((origin, effects)) = self.queue.front().filter(|_| self.send_at <= now) else {
-            return;
-        };
+    /// Returns the oldest import, if it is new or its receipt is overdue, and the revision of its rows.
+    pub(super) fn poll(&mut self, now: Time) -> Option<(ShardId, Message, Revision)> {
+        let (origin, effects) = self.queue.front().filter(|_| self.send_at <= now)?;
         let pause = (now.since(self.confirmed_at) / 2).clamp(RESEND_PAUSE_MIN, RESEND_PAUSE_MAX);
         self.send_at = now.after(pause);
-        out.push(Output::Send {
-            to: self.child,
-            message: Message::Import {
-                origin: origin.to_vec().into(),
-                effects: effects.clone(),
-            },
-            // INVARIANT split-2
-            barrier: match is_planted(Plant::ImportUncommitted) {
-                true => Barrier::None,
-                false => Barrier::Observed(origin.through),
-            },
-        });
+        let message = Message::Import {
+            origin: origin.to_vec().into(),
+            effects: effects.clone(),
+        };
+        Some((self.child, message, origin.through))
     }
 
     /// Returns whether `receipt` confirms the import in flight.

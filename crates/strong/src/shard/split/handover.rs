@@ -11,11 +11,10 @@ use ringwood_protocol::topology::AbortReason;
 use super::copier::{Changed, Copier, Step};
 use super::feed::Feed;
 use super::standing::{Division, Report};
-use crate::commit::Receipt;
+use crate::commit::{Message, Receipt};
 use crate::format::{Effects, Origin, Stage};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Revision, ShardId};
-use crate::shard::interface::Output;
 
 /// A complete copy takes a step at least this often, which shows that the children still respond.
 const IDLE_STEP: Duration = Duration::from_millis(100);
@@ -216,8 +215,12 @@ impl Handover {
         self.failure.get_or_insert(reason);
     }
 
-    pub(in crate::shard) fn send(&mut self, now: Time, out: &mut Vec<Output>) {
-        self.feeds.iter_mut().for_each(|feed| feed.send(now, out));
+    /// Returns the next import to send: the child, the message, and the revision of its rows.
+    pub(in crate::shard) fn poll_import(
+        &mut self,
+        now: Time,
+    ) -> Option<(ShardId, Message, Revision)> {
+        self.feeds.iter_mut().find_map(|feed| feed.poll(now))
     }
 
     /// Returns the report that the metadata group should get now.
