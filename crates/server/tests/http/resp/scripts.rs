@@ -173,7 +173,7 @@ async fn concurrent_calls_of_one_script_run_once_and_get_their_own_replies() {
     }
     redis.call("SUBSCRIBE c").await;
     // The long replies do not fit into a shared program.
-    for len in [1, 2, 3, 5000, 4] {
+    for len in (1..=18).chain([5000, 4]) {
         for (n, client) in clients.iter_mut().enumerate() {
             client
                 .write(encode(&format!("EVALSHA {digest} 0 {n} {len}")))
@@ -185,5 +185,19 @@ async fn concurrent_calls_of_one_script_run_once_and_get_their_own_replies() {
         }
     }
     assert!(redis.call("PING").await.starts_with("[pong"));
-    assert_eq!(clients[0].call("GET n").await, "50");
+    assert_eq!(clients[0].call("GET n").await, "200");
+    // The calls of a batch share a log entry, and so a revision.
+    let mut http = crate::client::Client::connect(server.address).await;
+    let key = http
+        .call("GET", "/v1/namespaces/redis/kv", &[], b"")
+        .await
+        .json();
+    let revision = |name| {
+        key["items"][0][name]
+            .as_str()
+            .unwrap()
+            .parse::<u64>()
+            .unwrap()
+    };
+    assert!(revision("revision") - revision("create_revision") < 199);
 }

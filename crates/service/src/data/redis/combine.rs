@@ -6,7 +6,7 @@
 //! authorized its own command, and audits its own reply.
 //!
 //! The calls of one loaded script by callers with the same rights gather in the same way. A script that
-//! meets a limit fails its whole program, so its calls share one only until that has happened.
+//! meets a limit fails its whole program, so that halves the size of its batches for a while.
 //!
 //! # Invariants
 //! - `combine-1`: a command runs again on its own only if the sender knows that it had no effect.
@@ -45,6 +45,8 @@ const GATHER_MAX: Duration = Duration::from_millis(2);
 const DEADLINE_SLACK: Duration = Duration::from_millis(50);
 /// The combiner forgets all scripts when it knows this many.
 const SCRIPTS_MAX: usize = 1024;
+/// The batches of a script may double in size after this many calls without a failure.
+const CALLS_PER_DOUBLING: u32 = 2048;
 
 type LineKey = (NamespaceId, Subject);
 
@@ -69,8 +71,15 @@ type Answer = Result<Option<Bytes>>;
 #[derive(Default)]
 pub(super) struct Combiner {
     lines: Mutex<BTreeMap<LineKey, Line>>,
-    /// The scripts that have run, and whether their calls may share a program.
-    scripts: Mutex<BTreeMap<LineKey, bool>>,
+    /// The scripts that have run.
+    scripts: Mutex<BTreeMap<LineKey, Sharing>>,
+}
+
+/// Limits the number of calls of one script that share a program.
+struct Sharing {
+    calls_max: usize,
+    /// The number of calls since the limit has changed.
+    calls: u32,
 }
 
 #[derive(Default)]
@@ -134,12 +143,13 @@ impl Combiner {
             Subject::of(command, context, protocol),
         );
         let script_key = script::is_call(command).then(|| key.clone());
-        let may_share = script_key
-            .as_ref()
-            .map_or(Some(true), |key| self.scripts().get(key).copied());
-        let role = match may_share {
-            Some(true) => self.join(key, command, context.deadline.expires_at()),
-            Some(false) => return Ok(None),
+        let members_max = match &script_key {
+            Some(key) => self.scripts().get_mut(key).map(Sharing::count_call),
+            None => Some(MEMBERS_MAX),
+        };
+        let role = match members_max {
+            Some(0) => return Ok(None),
+            Some(max) => self.join(key, command, context.deadline.expires_at(), max),
             None => Role::Trial,
         };
         let (place, members) = match role {
@@ -174,7 +184,7 @@ impl Combiner {
         let mut output =
             ran.and_then(|ran| ran.output.ok_or_else(ServiceError::unexpected_write_reply));
         if let Some(key) = script_key {
-            self.note_script(key, output.as_ref().err());
+            self.note_script(key, 1 + members.len(), output.as_ref().err());
         }
         if let Ok(output) = &mut output {
             notify::publish(strong, context, output);
@@ -182,14 +192,14 @@ impl Combiner {
         distribute(output, members)
     }
 
-    /// Records the outcome of a program that consisted of calls of one script.
-    fn note_script(&self, key: LineKey, error: Option<&ServiceError>) {
-        let may_share = match error {
-            None => true,
+    /// Records the outcome of a program that consisted of `calls` calls of one script.
+    fn note_script(&self, key: LineKey, calls: usize, error: Option<&ServiceError>) {
+        let calls_max = match error {
+            None => 1 + MEMBERS_MAX,
             Some(error)
                 if error.needed_room.is_some() || errors::may_concern_one_command(error) =>
             {
-                false
+                (calls / 2).max(1)
             }
             Some(_) => return,
         };
@@ -197,10 +207,17 @@ impl Combiner {
         if scripts.len() == SCRIPTS_MAX {
             scripts.clear();
         }
-        *scripts.entry(key).or_insert(true) &= may_share;
+        let new = || Sharing {
+            calls_max,
+            calls: 0,
+        };
+        let sharing = scripts.entry(key).or_insert_with(new);
+        if calls_max < sharing.calls_max {
+            *sharing = new();
+        }
     }
 
-    fn join(&self, key: LineKey, command: &Command, due: Instant) -> Role<'_> {
+    fn join(&self, key: LineKey, command: &Command, due: Instant, members_max: usize) -> Role<'_> {
         let mut lines = self.lines();
         let line = lines.entry(key.clone()).or_default();
         if let Some((shared, _)) = line.gathering
@@ -208,7 +225,7 @@ impl Combiner {
         {
             let ((answer, receiver), command) = (oneshot::channel(), command.clone());
             line.members.push(Member { command, answer });
-            if line.members.len() == MEMBERS_MAX {
+            if line.members.len() >= members_max {
                 line.close();
             }
             return Role::Member(receiver);
@@ -232,8 +249,19 @@ impl Combiner {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn scripts(&self) -> MutexGuard<'_, BTreeMap<LineKey, bool>> {
+    fn scripts(&self) -> MutexGuard<'_, BTreeMap<LineKey, Sharing>> {
         self.scripts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Sharing {
+    /// Counts a call, and returns the most members that its batch may have.
+    fn count_call(&mut self) -> usize {
+        self.calls += 1;
+        if self.calls == CALLS_PER_DOUBLING {
+            (self.calls, self.calls_max) = (0, (2 * self.calls_max).min(1 + MEMBERS_MAX));
+        }
+        self.calls_max - 1
     }
 }
 
@@ -317,6 +345,26 @@ fn sender_lost() -> ServiceError {
 mod tests {
     use super::*;
 
+    #[test]
+    fn batches_of_a_script_shrink_after_a_failure_and_grow_again() {
+        let (combiner, binding, has_scope) = (Combiner::default(), Bytes::new(), false);
+        let key = (NamespaceId::new(1), Subject::Script { binding, has_scope });
+        let members_max = || combiner.scripts().get_mut(&key).unwrap().count_call();
+        let refused = ServiceError::new(Code::QuotaExceeded, "full");
+        for (calls, error, expected) in [
+            (1, None, 63),
+            (20, Some(&refused), 9),
+            (5, None, 9),
+            (1, Some(&refused), 0),
+        ] {
+            combiner.note_script(key.clone(), calls, error);
+            assert_eq!(members_max(), expected);
+        }
+        let mut limits = Vec::from_iter((0..8 * CALLS_PER_DOUBLING).map(|_| members_max()));
+        limits.dedup();
+        assert_eq!(limits, [0, 1, 3, 7, 15, 31, 63]);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn combine_1_member_runs_again_only_if_it_had_no_effect() {
         let (combiner, due) = (Combiner::default(), Instant::now());
@@ -325,7 +373,14 @@ mod tests {
             key: "k".into(),
             is_resp3: false,
         };
-        let join = || combiner.join((NamespaceId::new(1), subject.clone()), &command, due);
+        let join = || {
+            combiner.join(
+                (NamespaceId::new(1), subject.clone()),
+                &command,
+                due,
+                MEMBERS_MAX,
+            )
+        };
         let refused = ServiceError::new(Code::QuotaExceeded, "full");
         for (output, expected) in [
             (Ok(vec!["1".into(), "2".into()]), Ok(Some(Bytes::from("2")))),
