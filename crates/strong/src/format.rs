@@ -18,7 +18,7 @@ mod staged;
 mod table;
 
 pub(crate) use command::Command;
-pub use effects::{Effect, Effects};
+pub use effects::{Effect, Effects, Patch};
 pub(crate) use rows::{
     Deadline, DecisionRow, Expiring, LeaseRow, PreparedRow, RequestRow, lease_key,
     lease_member_key, lease_of_key, record_header,

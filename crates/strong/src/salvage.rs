@@ -184,7 +184,7 @@ impl Replay {
                     self.keys.changed.clear();
                     self.keys.is_cleared = true;
                 }
-                Effect::Truncate { .. } | Effect::DropElements { .. } => {}
+                Effect::Truncate { .. } | Effect::DropElements { .. } | Effect::Undo { .. } => {}
                 Effect::Row {
                     table: Table::Elements,
                     key,

@@ -55,8 +55,17 @@ impl Node {
     /// As [`require`](Self::require), or the errors of a synced write.
     pub fn enable_extended_redis(&self) -> Result<(), NodeError> {
         self.require(Feature::ExtendedRedis)?;
-        // Unlike `upgrade_format`, this leaves the dot journal of a standalone node off.
-        let (node, format) = (&self.shared, NodeFormat::ExtendedRedis);
+        self.raise_format(NodeFormat::ExtendedRedis)
+    }
+
+    /// Raises the format for [`Feature::ReversibleStrings`], which the cluster must support.
+    pub(crate) fn enable_reversible_strings(&self) -> Result<(), NodeError> {
+        self.raise_format(NodeFormat::Splits)
+    }
+
+    /// Unlike `upgrade_format`, this leaves the dot journal of a standalone node off.
+    fn raise_format(&self, format: NodeFormat) -> Result<(), NodeError> {
+        let node = &self.shared;
         let (db, system) = (node.store.db(), node.store.system());
         Ok(node.format.raise(&node.identity, db, system, format)?)
     }

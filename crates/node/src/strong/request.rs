@@ -217,10 +217,13 @@ impl Node {
         transaction: &mut Transaction,
     ) -> Result<(), NodeError> {
         let string_len_max = self.string_len_max(namespace);
+        let has_history = !namespace.policy().history().is_zero();
+        let logs_undo = has_history && self.supports(Feature::ReversibleStrings);
         match (transaction.is_read_only(), string_len_max) {
             (true, 0) => self.require(Feature::Programs)?,
             (false, 0) => self.enable_programs()?,
             (true, _) => {}
+            (false, _) if logs_undo => self.enable_reversible_strings()?,
             // Any write may store a chunked string, or be staged.
             (false, _) => self.enable_extended_redis()?,
         }
@@ -234,7 +237,8 @@ impl Node {
             if let Operation::Run { program } = operation {
                 program.value_len_max = value_len_max as u64;
                 program.string_len_max = string_len_max;
-                program.may_join = string_len_max > 0 && namespace.policy().history().is_zero();
+                program.may_join = string_len_max > 0 && (logs_undo || !has_history);
+                program.logs_undo = logs_undo;
                 program.default_ttl_ms = default_ttl.map(|seconds| seconds.saturating_mul(1000));
             }
         }

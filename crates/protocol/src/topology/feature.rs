@@ -60,6 +60,8 @@ pub enum Feature {
     ParallelBackups,
     /// A request changes the expiry of a key and keeps its value.
     Expire,
+    /// A partial change of a string logs the replaced bytes for watches, instead of the whole value.
+    ReversibleStrings,
 }
 
 impl Feature {
@@ -79,7 +81,11 @@ impl Feature {
             Self::ConditionalReads | Self::BatchedLog => 10,
             Self::Scheduling => 11,
             Self::ExtendedRedis => 12,
-            Self::Splits | Self::OwnerlessSiblings | Self::ParallelBackups | Self::Expire => 13,
+            Self::Splits
+            | Self::OwnerlessSiblings
+            | Self::ParallelBackups
+            | Self::Expire
+            | Self::ReversibleStrings => 13,
         }
     }
 
@@ -99,9 +105,11 @@ impl Feature {
             Self::ConditionalReads | Self::BatchedLog => "0.11.0",
             Self::Scheduling => "0.13.0",
             Self::ExtendedRedis => "0.14.0",
-            Self::Splits | Self::OwnerlessSiblings | Self::ParallelBackups | Self::Expire => {
-                "0.15.0"
-            }
+            Self::Splits
+            | Self::OwnerlessSiblings
+            | Self::ParallelBackups
+            | Self::Expire
+            | Self::ReversibleStrings => "0.15.0",
         }
     }
 }
@@ -129,6 +137,7 @@ impl fmt::Display for Feature {
             Self::OwnerlessSiblings => "a write of siblings without a live replica",
             Self::ParallelBackups => "a parallel backup of shards",
             Self::Expire => "changing the expiry of a key",
+            Self::ReversibleStrings => "a partial write of a watched string",
         })
     }
 }

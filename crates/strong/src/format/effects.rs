@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringwood_wire::{Encoded, Malformed, Reader, Writer, encoded_variants};
+use ringwood_wire::{Encoded, Malformed, Reader, Writer, encoded_fields, encoded_variants};
 
 use super::table::Table;
 use crate::model::{Change, CollectionId, DeleteCause, Event, KeyRange, Record, Revision, Usage};
@@ -45,7 +45,24 @@ pub enum Effect {
     DropElements { id: CollectionId },
     /// Deletes the rows of `table` from the key `from` on. It precedes the entry's other effects.
     Truncate { table: Table, from: Bytes },
+    /// Changes no row. Watches restore the previous value of the string `id` from `patches`, which are
+    /// `None` if they were too large to log.
+    Undo {
+        id: CollectionId,
+        patches: Option<Vec<Patch>>,
+    },
 }
+
+/// A part of the value that a string had before an entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Patch {
+    /// The position in the string, in bytes.
+    pub offset: u64,
+    /// The old bytes.
+    pub bytes: Bytes,
+}
+
+encoded_fields!(Patch { offset, bytes });
 
 encoded_variants!(Effect {
     1 => Put { key, record },
@@ -53,6 +70,7 @@ encoded_variants!(Effect {
     3 => Row { table, key, value },
     4 => DropElements { id },
     5 => Truncate { table, from },
+    20 => Undo { id, patches },
 });
 
 impl Effect {
@@ -68,6 +86,10 @@ impl Effect {
             Self::Row { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len) + 11,
             Self::DropElements { .. } => 15,
             Self::Truncate { from, .. } => from.len() + 6,
+            Self::Undo { patches, .. } => patches
+                .iter()
+                .flatten()
+                .fold(20, |len, patch| len + patch.bytes.len() + 14),
         }
     }
 
@@ -77,7 +99,7 @@ impl Effect {
         match self {
             Self::Put { key, .. } | Self::Delete { key, .. } => Some((Table::Keys, key)),
             Self::Row { table, key, .. } => Some((*table, key)),
-            Self::DropElements { .. } | Self::Truncate { .. } => None,
+            Self::DropElements { .. } | Self::Truncate { .. } | Self::Undo { .. } => None,
         }
     }
 }

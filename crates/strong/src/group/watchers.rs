@@ -8,6 +8,11 @@
 //!
 //! An entry that clears the shard does not list the keys that it deletes. A poll that meets one fails
 //! as if the history had been compacted up to it.
+//!
+//! An entry that changes a part of a string lacks its value. A waiting poll ends before that entry, and
+//! the job of the next poll restores the value.
+
+mod strings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,6 +61,8 @@ pub(super) struct Collector {
     len: usize,
     /// The last revision that has been examined.
     through: Revision,
+    /// Whether the entry after `through` is left to the job of the next poll.
+    needs_job: bool,
 }
 
 /// The result of the job that reads a poll's backlog.
@@ -70,6 +77,7 @@ impl Collector {
             events: Vec::new(),
             len: 0,
             through: after,
+            needs_job: false,
         }
     }
 
@@ -86,7 +94,8 @@ impl Collector {
             ..Default::default()
         };
         // The log may keep earlier entries for a replay, but the history ends at the floor.
-        let floor = log::revision(store.record(slot, &options)?.floor.index);
+        let record = store.record(slot, &options)?;
+        let floor = log::revision(record.floor.index);
         if self.through < floor.min(last) {
             if is_planted(Plant::EventLostAtFloor) {
                 self.through = floor.min(last);
@@ -96,14 +105,25 @@ impl Collector {
         }
         let range = (log::index(self.through), log::index(last));
         let entries = store.entries(slot, range, SCAN_LEN_MAX, &options)?;
+        let source = strings::Source {
+            store,
+            slot,
+            options: &options,
+            stored: record.applied.position.index,
+            read_len: 0.into(),
+        };
         for entry in &entries.ok_or_else(|| log::unreadable("the log has a gap"))? {
             if !self.is_full() {
                 let floor = log::revision(entry.index);
                 let events = events_of(entry)?.ok_or(Error::HistoryCompacted { floor })?;
-                for event in &events {
-                    self.add(event);
+                for mut event in events {
+                    if self.range.contains(&event.key) {
+                        source.restore(&mut event)?;
+                        self.add(&event);
+                    }
                 }
                 self.pass(floor);
+                self.needs_job = source.read_len.get() > SCAN_LEN_MAX;
             }
         }
         if is_planted(Plant::ProgressBeforeEvents) {
@@ -113,7 +133,20 @@ impl Collector {
     }
 
     const fn is_full(&self) -> bool {
-        !self.events.is_empty() && self.len >= self.len_max
+        self.needs_job || !self.events.is_empty() && self.len >= self.len_max
+    }
+
+    /// Returns whether the poll has no reason to wait for further entries.
+    const fn is_ready(&self) -> bool {
+        self.needs_job || !self.events.is_empty()
+    }
+
+    /// Takes no events from the entry of `event` on, if that event matches.
+    fn stop_before(&mut self, event: &Event) {
+        if event.revision > self.through && self.range.contains(&event.key) {
+            self.pass(log::revision(log::index(event.revision).previous()));
+            self.needs_job = true;
+        }
     }
 
     /// Takes the next event if it matches, unless the events of earlier entries are large enough.
@@ -193,7 +226,7 @@ impl Watchers {
         }
         backlog.events.append(&mut poll.events.events);
         poll.events.events = backlog.events;
-        if poll.until <= now || !poll.events.events.is_empty() {
+        if poll.until <= now || poll.events.is_ready() {
             self.respond(id, poll, responses);
         } else {
             self.insert(id, poll);
@@ -216,13 +249,23 @@ impl Watchers {
             self.fail(|poll| poll.events.through < floor, &error, responses);
             return Ok(());
         };
+        for event in events
+            .iter()
+            .filter(|one| strings::missing_value(one).is_some())
+        {
+            for id in self.index.candidates(&event.key) {
+                if let Some(poll) = self.polls.get_mut(&id) {
+                    poll.events.stop_before(event);
+                }
+            }
+        }
         for event in &events {
             for id in self.index.candidates(&event.key) {
                 let Some(poll) = self.polls.get_mut(&id) else {
                     continue;
                 };
                 poll.events.add(event);
-                let is_woken = poll.until > Time::ZERO && !poll.events.events.is_empty();
+                let is_woken = poll.until > Time::ZERO && poll.events.is_ready();
                 if is_woken && self.due.remove(&(poll.until, id)) {
                     poll.until = Time::ZERO;
                     self.due.insert((poll.until, id));
@@ -296,12 +339,14 @@ impl Watchers {
     }
 }
 
+fn effects_of(entry: &Entry) -> Result<Effects, Error> {
+    let encoded = Command::effects_of(entry)?;
+    encoded.map_or(Ok(Effects::default()), |one| log::decode("log entry", one))
+}
+
 /// Returns the events of an entry, or `None` if it clears the shard.
 fn events_of(entry: &Entry) -> Result<Option<Vec<Event>>, Error> {
-    let Some(effects) = Command::effects_of(entry)? else {
-        return Ok(Some(Vec::new()));
-    };
-    let effects: Effects = log::decode("log entry", effects)?;
+    let effects = effects_of(entry)?;
     let revision = log::revision(entry.index);
     Ok((!effects.clears()).then(|| effects.into_events(revision, &KeyRange::ALL).collect()))
 }

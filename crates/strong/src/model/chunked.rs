@@ -13,7 +13,7 @@
 use bytes::Bytes;
 use ringwood_wire::{Encoded, Reader, Writer};
 
-use super::collection::Kind;
+use super::collection::{CollectionId, Kind};
 use super::error::Error;
 use super::limits;
 use super::record::Record;
@@ -38,6 +38,21 @@ impl Chunked {
     #[must_use]
     pub const fn row(number: usize) -> [u8; 8] {
         (number as u64).to_be_bytes()
+    }
+
+    /// Returns the string and the offset of the chunk that has `row_key` in the elements table.
+    pub(crate) fn locate(row_key: &[u8]) -> Option<(CollectionId, u64)> {
+        let (id, row) = CollectionId::of_row_key(row_key)?;
+        let number = u64::from_be_bytes(row.try_into().ok()?);
+        Some((id, number.checked_mul(Self::CHUNK_LEN as u64)?))
+    }
+
+    /// Returns all bytes of the chunk that is stored as `row`.
+    pub(crate) fn padded(row: Option<&[u8]>) -> [u8; Self::CHUNK_LEN] {
+        let (row, mut chunk) = (row.unwrap_or_default(), [0; Self::CHUNK_LEN]);
+        let len = row.len().min(Self::CHUNK_LEN);
+        chunk[..len].copy_from_slice(&row[..len]);
+        chunk
     }
 }
 

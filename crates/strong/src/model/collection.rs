@@ -36,13 +36,23 @@ impl Encoded for Kind {
 pub struct CollectionId {
     /// The entry that created the collection, or that prepared its creation.
     pub revision: Revision,
-    /// The number of collections that this entry created earlier.
+    /// The number of collections that this entry created earlier. The two highest bits are flags.
     pub number: u32,
 }
 
 encoded_fields!(CollectionId { revision, number });
 
 impl CollectionId {
+    /// The flag in the number of a [reversible](Self::is_reversible) string.
+    pub(crate) const REVERSIBLE: u32 = 1 << 30;
+
+    /// Returns whether this is a chunked string whose changes log the bytes that they replace, for as
+    /// long as it [is joined](super::Chunked::is_joined).
+    #[must_use]
+    pub const fn is_reversible(self) -> bool {
+        self.number & Self::REVERSIBLE != 0
+    }
+
     /// Returns the key of the element `row` in the elements table. The empty row gives the prefix of
     /// all elements.
     #[must_use]

@@ -28,21 +28,27 @@ pub struct Program {
     /// nor [is large](super::Transaction::may_be_large).
     pub string_len_max: u32,
     /// Whether the program may store [joined](super::Chunked::is_joined) strings. Their log entries lack
-    /// the value, so the accepting node sets it only if clients cannot watch the namespace. It needs a
+    /// the value, so a namespace that clients can watch also needs `logs_undo`. It needs a
     /// `string_len_max` above 0.
     pub may_join: bool,
+    /// Whether joined strings must be [reversible](super::CollectionId::is_reversible). It needs peer
+    /// protocol 13.
+    pub logs_undo: bool,
 }
 
 /// The flags in the encoding of a program. Before peer protocol 12, there is only the first.
 const READ_ONLY: u8 = 1;
 const HAS_STRING_LIMIT: u8 = 2;
+const LOGS_UNDO: u8 = 4;
 
 impl Encoded for Program {
     fn write(&self, to: &mut Writer) {
         let has_limit = self.string_len_max > 0;
         self.shard.write(to);
         self.code.write(to);
-        to.u8(u8::from(self.is_read_only) * READ_ONLY + u8::from(has_limit) * HAS_STRING_LIMIT);
+        to.u8(u8::from(self.is_read_only) * READ_ONLY
+            + u8::from(has_limit) * HAS_STRING_LIMIT
+            + u8::from(self.logs_undo) * LOGS_UNDO);
         (self.commands, (self.value_len_max, self.default_ttl_ms)).write(to);
         if has_limit {
             to.u32(self.string_len_max);
@@ -54,7 +60,7 @@ impl Encoded for Program {
         let (shard, code) = Encoded::read(from)?;
         let flags = from
             .u8()
-            .filter(|&flags| flags <= READ_ONLY + HAS_STRING_LIMIT)?;
+            .filter(|&flags| flags <= READ_ONLY + HAS_STRING_LIMIT + LOGS_UNDO)?;
         let (commands, (value_len_max, default_ttl_ms)) = Encoded::read(from)?;
         Some(Self {
             shard,
@@ -68,6 +74,7 @@ impl Encoded for Program {
                 _ => from.u32().filter(|&len| len > 0)?,
             },
             may_join: flags & HAS_STRING_LIMIT != 0 && from.bool()?,
+            logs_undo: flags & LOGS_UNDO != 0,
         })
     }
 }
@@ -85,6 +92,7 @@ impl Program {
             default_ttl_ms: None,
             string_len_max: 0,
             may_join: false,
+            logs_undo: false,
         }
     }
 }

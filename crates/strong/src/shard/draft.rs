@@ -9,6 +9,7 @@
 
 mod evict;
 mod store;
+mod strings;
 mod undo;
 mod writes;
 
@@ -25,8 +26,8 @@ use super::view::View;
 use crate::commit::{LockMode, LockSet};
 use crate::format::{Effects, LeaseRow, Table, lease_key};
 use crate::model::{
-    Chunked, DeleteCause, Error, KeyRange, LeaseId, Limit, Record, Revision, ShardId, Sharding,
-    Usage, limits,
+    Chunked, DeleteCause, Error, KeyRange, Kind, LeaseId, Limit, Record, Revision, ShardId,
+    Sharding, Usage, limits,
 };
 use crate::program::{Halt, Interpreter, ROW_WORK};
 
@@ -136,6 +137,8 @@ pub(super) struct Draft<'a> {
     range_keys: usize,
     /// The number of collection ids that this draft has used.
     collections: u32,
+    /// Whether the draft may have created, changed or removed a chunked string.
+    has_chunked: bool,
 }
 
 /// The totals of a draft's writes.
@@ -167,6 +170,7 @@ impl<'a> Draft<'a> {
             kept: None,
             range_keys: 0,
             collections: 0,
+            has_chunked: false,
         };
         let result = body(&mut draft).and_then(|value| Ok((value, draft.take_changes()?)));
         let (result, changes) = match result {
@@ -456,6 +460,8 @@ impl<'a> Draft<'a> {
         self.lock_key(key, LockMode::Exclusive);
         self.tally.is_write = true;
         self.tally.usage += change;
+        self.has_chunked |= before.is_some_and(|before| before.kind == Kind::CHUNKED)
+            || after.as_ref().is_ok_and(Record::is_chunked);
         let mut new = Box::new(KeyChange { before, after });
         let replaced = match self.writes.keys.entry(key.clone()) {
             Entry::Vacant(entry) => {
@@ -498,10 +504,17 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    fn take_changes(&mut self) -> Result<Changes, Limit> {
+    fn take_changes(&mut self) -> Result<Changes, Halt> {
+        let undo = match self.has_chunked {
+            true => Some(self.undo_of_strings()?),
+            false => None,
+        };
         let mut changes = std::mem::take(&mut self.changes);
         let writes = std::mem::take(&mut self.writes);
         changes.deleted = writes.finish(&self.environment, &mut changes.effects);
+        if let Some(undo) = undo {
+            strings::add_undo(&mut changes.effects, undo);
+        }
         changes.effects.usage = self.tally.usage;
         changes.is_write = self.tally.is_write;
         changes.grows |= self.tally.grows;

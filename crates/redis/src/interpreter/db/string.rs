@@ -1,8 +1,7 @@
 //! [`OpenString`]: reads and changes parts of a string, whether it is plain or chunked.
 //!
-//! A string is chunked if it exceeds the limit for plain values. A watch event must have the value of a
-//! shorter string, and a log entry has only the changed chunks. A shorter string is therefore chunked only
-//! in a namespace without history, once a command changes a part of it above [`REWRITE_LEN_MAX`].
+//! A string is chunked if it exceeds the limit for plain values. A shorter string above
+//! [`REWRITE_LEN_MAX`] is chunked once a command changes a part of it, if the store allows that.
 
 #[cfg(test)]
 mod tests;

@@ -253,3 +253,46 @@ async fn event_has_the_whole_value_after_a_partial_change_of_a_redis_string() {
         assert_eq!(found.strip_prefix(&value), Some(end), "{command}");
     }
 }
+
+#[tokio::test]
+async fn strings_1_live_and_late_watches_get_each_value_of_a_chunked_string() {
+    let server = Running::with(crate::resp::config()).await;
+    let strong = Strong::create(server.address, "redis", json!({})).await;
+    let mut redis = crate::resp::Redis::connect(server.resp_address).await;
+    let mut live = strong.watch("key=a").await;
+    let mut value = "x".repeat(200_000);
+    redis.call(&format!("SET a {value}")).await;
+    live.events(1).await;
+    let cursor = live.cursor.clone();
+    let mut values = Vec::new();
+    for (step, letter) in ('a'..='l').enumerate() {
+        let part = letter.to_string().repeat(1 + step * 1777 % 5000);
+        let offset = match step % 3 {
+            0 => value.len(),
+            _ => 195_000 + step * 3001 % 5000,
+        };
+        value.replace_range(offset..value.len().min(offset + part.len()), &part);
+        redis.call(&format!("SETRANGE a {offset} {part}")).await;
+        assert!(text(&live.events(1).await[0]["value"]) == value, "{step}");
+        values.push(value.clone());
+    }
+    let logged = metric(server.address, "ringwood_strong_history_bytes").await;
+    assert!((400_000..700_000).contains(&logged), "{logged}");
+    // The string moves, outgrows the limit for plain values, changes again and disappears.
+    for command in [
+        "RENAME a b",
+        "SETRANGE b 2000000 y",
+        "SETRANGE b 0 y",
+        "DEL b",
+    ] {
+        redis.call(command).await;
+        // Writes of this size make the shard store its state.
+        for key in 0..3 {
+            redis.call(&format!("SET {key} {}", value.repeat(4))).await;
+        }
+        let mut late = strong.watch(&format!("key=a&cursor={cursor}")).await;
+        for (event, value) in late.events(values.len()).await.iter().zip(&values) {
+            assert!(text(&event["value"]) == *value, "{command}");
+        }
+    }
+}

@@ -48,7 +48,7 @@ impl Draft<'_> {
         };
         let output = interpreter.run(&program.code, &mut store)?;
         self.undo = UndoLog::default();
-        if !program.may_join && self.tally.is_write {
+        if self.has_chunked && (!program.may_join || program.logs_undo) {
             self.store_joined_as_plain()?;
         }
         self.tally.grows &= self.tally.usage.bytes >= 0;
@@ -65,13 +65,14 @@ impl Draft<'_> {
         }
     }
 
-    /// Stores the joined strings that the draft has written as plain values, so that their events have
-    /// the value. Such strings come from a backup, or from a time when the namespace kept no history.
+    /// Stores the joined strings that are not reversible as plain values, so that their events have
+    /// the value. Such strings come from an earlier release, or from a time when the namespace kept no history.
     fn store_joined_as_plain(&mut self) -> Result<(), Halt> {
         let mut joined = Vec::new();
         for (key, change) in &self.writes.keys {
             if let Ok(record) = &change.after
                 && record.is_joined()
+                && record.collection.is_some_and(|one| !one.id.is_reversible())
             {
                 joined.push((key.clone(), record.clone()));
             }
@@ -404,9 +405,13 @@ impl ShardStore<'_, '_> {
     /// The entry after `last` holds or prepares the effects of this draft, so the id is unique. A long
     /// evaluation has [its own numbers](Draft::use_upper_collection_ids).
     const fn new_collection(&mut self, kind: Kind) -> Collection {
+        let flag = match kind {
+            Kind::CHUNKED if self.program.logs_undo => CollectionId::REVERSIBLE,
+            _ => 0,
+        };
         let id = CollectionId {
             revision: self.draft.environment.last.next(),
-            number: self.draft.collections,
+            number: self.draft.collections | flag,
         };
         self.draft.collections += 1;
         Collection {

@@ -61,6 +61,12 @@ impl From<&Record> for Footprint {
     }
 }
 
+impl Footprint {
+    pub(super) fn reversible_id(&self) -> Option<CollectionId> {
+        Some(self.collection?.id).filter(|id| id.is_reversible())
+    }
+}
+
 impl KeyChange {
     /// Returns an upper bound on the size of the effects of this change of `key`, in bytes.
     pub(super) fn size(&self, key: &[u8]) -> usize {
