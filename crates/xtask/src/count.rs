@@ -8,8 +8,8 @@
 //! `budgets` counts the requests of real nodes, including replicated ones.
 
 mod budgets;
-mod callgrind;
-mod clients;
+pub(crate) mod callgrind;
+pub(crate) mod clients;
 
 use std::fs;
 use std::path::{Path, PathBuf};

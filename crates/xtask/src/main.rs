@@ -23,6 +23,7 @@ mod scale;
 mod screens;
 mod server;
 mod sim;
+mod sizes;
 mod suite;
 mod surface;
 mod system;
@@ -77,6 +78,8 @@ enum Chore {
     Consensus(consensus::Arguments),
     /// Simulate single protocols on large clusters.
     Scale(scale::Arguments),
+    /// Measure a billion keys, 24 nodes, sustained overwrites or a rotating disk.
+    Sizes(sizes::Arguments),
     /// Simulate whole clusters from seeds.
     Sim(sim::Arguments),
     /// Import a real directory tree while the server is killed repeatedly.
@@ -155,6 +158,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::Consensus(arguments) => consensus::run(&root(), &arguments),
         Chore::Sim(arguments) => sim::run(&root(), &arguments),
         Chore::Scale(arguments) => scale::run(&root(), &arguments),
+        Chore::Sizes(arguments) => sizes::run(&root(), &arguments),
         Chore::KillTest(arguments) => system::kill_test::run(&root(), &arguments),
         Chore::RingTest(arguments) => system::ring_test::run(&root(), &arguments),
         Chore::StrongTest(arguments) => system::ring_test::strong::run(&root(), &arguments),

@@ -10,6 +10,7 @@ pub(crate) mod idle_test;
 pub(crate) mod kill_test;
 pub(crate) mod large_test;
 pub(crate) mod memory_test;
+pub(crate) mod mount;
 pub(crate) mod partition_test;
 pub(crate) mod region_test;
 pub(crate) mod ring_test;

@@ -4,11 +4,9 @@
 //! background work. Callgrind slows the nodes, so batches are larger than at full speed, and timers
 //! fire more often per request. Other work on the machine increases both effects.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::net::SocketAddr;
-use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
@@ -23,13 +21,8 @@ use crate::system::ring_test::Urls;
 use crate::{binary, http};
 
 const REQUESTS: u64 = 10_000;
+const CONNECTIONS: usize = 60;
 const RECORDS_METRIC: &str = "ringwood_engine_records_written_total ";
-/// Runs the `ringwood` in its own directory, and writes the profiles there.
-const WRAPPER: &str = r#"#!/bin/sh
-here=$(dirname "$0")
-exec valgrind --quiet --tool=callgrind --fair-sched=yes --instr-atstart=no \
-    --callgrind-out-file="$here/%p" "$here/ringwood" "$@"
-"#;
 
 #[derive(clap::Args)]
 pub(super) struct BudgetArguments {
@@ -156,11 +149,7 @@ struct Nodes {
 impl Nodes {
     fn start(binary: &Path, workload: &Workload) -> Result<Self> {
         let directory = tempfile::tempdir()?;
-        symlink(binary.canonicalize()?, directory.path().join("ringwood"))?;
-        let wrapper = directory.path().join("wrapper");
-        fs::write(&wrapper, WRAPPER)?;
-        fs::set_permissions(&wrapper, Permissions::from_mode(0o755))?;
-
+        let wrapper = callgrind::wrap(binary, directory.path())?;
         let (mut servers, mut addresses, mut seed) = (Vec::new(), Vec::new(), None);
         for index in 0..workload.nodes {
             let redis = ports::free_address()?;
@@ -215,16 +204,16 @@ impl Nodes {
             })
         };
         send(Operation::Put, KEYS)?;
-        self.control("--instr=on")?;
+        callgrind::control(&self.servers, "--instr=on")?;
         send(Operation::Put, REQUESTS / 2)?;
         send(Operation::Get, KEYS)
     }
 
     fn measure(&mut self, operation: Operation) -> Result<Sample> {
         let before = self.records()?;
-        self.control("--zero")?;
+        callgrind::control(&self.servers, "--zero")?;
         self.send(operation, REQUESTS)?;
-        self.control("--dump")?;
+        callgrind::control(&self.servers, "--dump")?;
         self.dumps += 1;
         let nodes = self.last_profiles().map(|path| callgrind::read(&path));
         Ok(Sample {
@@ -244,20 +233,8 @@ impl Nodes {
     }
 
     fn send(&self, operation: Operation, requests: u64) -> Result<()> {
-        clients::send(&self.addresses, self.protocol, operation, requests)
-    }
-
-    fn control(&self, flag: &str) -> Result<()> {
-        let pids = self.servers.iter().map(|server| server.pid().to_string());
-        let output = Command::new("callgrind_control")
-            .arg(flag)
-            .args(pids)
-            .output()?;
-        ensure!(
-            output.status.success(),
-            "callgrind_control {flag}: {output:?}"
-        );
-        Ok(())
+        let connections = self.addresses.repeat(CONNECTIONS / self.addresses.len());
+        clients::send(&connections, self.protocol, operation, requests)
     }
 
     /// Returns the number of records that the engines have written so far.

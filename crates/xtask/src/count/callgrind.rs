@@ -1,11 +1,21 @@
-//! Reads the totals of a Callgrind profile.
+//! Runs nodes under Callgrind, and reads the totals of their profiles.
 
 use std::collections::HashMap;
-use std::fs;
-use std::path::Path;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::server::Server;
+
+/// Runs the `ringwood` in its own directory, and writes the profiles there.
+const WRAPPER: &str = r#"#!/bin/sh
+here=$(dirname "$0")
+exec valgrind --quiet --tool=callgrind --fair-sched=yes --instr-atstart=no \
+    --callgrind-out-file="$here/%p" "$here/ringwood" "$@"
+"#;
 /// The entry points of glibc and of mimalloc.
 const ALLOCATORS: [&str; 9] = [
     "mi_malloc",
@@ -24,14 +34,37 @@ const TASK_POLL: &str = "tokio::runtime::task::raw::poll";
 
 /// The counts of one profile.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Totals {
-    pub(super) instructions: u64,
-    pub(super) allocations: u64,
-    pub(super) clock_reads: u64,
-    pub(super) wake_ups: u64,
+pub(crate) struct Totals {
+    pub(crate) instructions: u64,
+    pub(crate) allocations: u64,
+    pub(crate) clock_reads: u64,
+    pub(crate) wake_ups: u64,
 }
 
-pub(super) fn read(path: &Path) -> Result<Totals> {
+/// Returns a program that runs `binary` under Callgrind. Its profiles are `directory/PID.NUMBER`.
+pub(crate) fn wrap(binary: &Path, directory: &Path) -> Result<PathBuf> {
+    symlink(binary.canonicalize()?, directory.join("ringwood"))?;
+    let wrapper = directory.join("wrapper");
+    fs::write(&wrapper, WRAPPER)?;
+    fs::set_permissions(&wrapper, Permissions::from_mode(0o755))?;
+    Ok(wrapper)
+}
+
+/// Sends a command, such as `--dump`, to the Callgrind of each server.
+pub(crate) fn control(servers: &[Server], flag: &str) -> Result<()> {
+    let pids = servers.iter().map(|server| server.pid().to_string());
+    let output = Command::new("callgrind_control")
+        .arg(flag)
+        .args(pids)
+        .output()?;
+    ensure!(
+        output.status.success(),
+        "callgrind_control {flag}: {output:?}"
+    );
+    Ok(())
+}
+
+pub(crate) fn read(path: &Path) -> Result<Totals> {
     let profile = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     // Function names may be invalid UTF-8.
     parse(&String::from_utf8_lossy(&profile))

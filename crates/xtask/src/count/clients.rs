@@ -12,14 +12,13 @@ use anyhow::{Context, Result, anyhow, ensure};
 use sha2::{Digest, Sha256};
 
 /// Any run of this many requests uses every key once.
-pub(super) const KEYS: u64 = 2_000;
+pub(crate) const KEYS: u64 = 2_000;
 /// The step between consecutive keys. It is coprime to [`KEYS`].
 const STRIDE: u64 = 1_237;
-const CONNECTIONS: usize = 60;
 const VALUE_LEN: usize = 1_000;
 
 #[derive(Clone, Copy)]
-pub(super) enum Protocol {
+pub(crate) enum Protocol {
     /// The key is appended to `path`.
     Http {
         path: &'static str,
@@ -28,13 +27,13 @@ pub(super) enum Protocol {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Operation {
+pub(crate) enum Operation {
     Get,
     Put,
 }
 
-/// Sends `requests` requests over connections to all `addresses`. Fails unless all succeed.
-pub(super) fn send(
+/// Sends `requests` requests over one connection for each of `addresses`. Fails unless all succeed.
+pub(crate) fn send(
     addresses: &[SocketAddr],
     protocol: Protocol,
     operation: Operation,
@@ -60,7 +59,7 @@ pub(super) fn send(
         }
     };
     thread::scope(|scope| {
-        let addresses = addresses.iter().cycle().take(CONNECTIONS);
+        let addresses = addresses.iter();
         let threads: Vec<_> = addresses.map(|to| scope.spawn(|| client(*to))).collect();
         let mut results = threads.into_iter().map(|thread| thread.join());
         results.try_for_each(|result| result.map_err(|_| anyhow!("a client panicked"))?)

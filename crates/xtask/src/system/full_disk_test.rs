@@ -8,10 +8,8 @@
 //! root.
 
 use std::collections::BTreeMap;
-use std::env;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -20,11 +18,10 @@ use serde_json::{Value, json};
 use ureq::Agent;
 
 use super::encryption::{Encryption, Mode};
+use super::mount::{self, Mounted};
 use crate::server::Server;
 use crate::{binary, http};
 
-/// The environment variable that marks the process inside the mount namespace.
-const INSIDE: &str = "FULL_DISK_TEST_INSIDE";
 /// The limit on a response body, larger than any value.
 const BODY_MAX: u64 = 1 << 26;
 /// How long to retry after status 429 or 503.
@@ -60,8 +57,8 @@ pub(crate) struct Arguments {
 
 /// Runs the test, and prints its figures as JSON.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    if env::var_os(INSIDE).is_none() {
-        return enter_namespace();
+    if !mount::is_in_namespace() {
+        return mount::enter_namespace();
     }
     let binary = arguments.binary.path(root)?;
     let directory = tempfile::tempdir()?;
@@ -93,66 +90,6 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         figures.push(of_size);
     }
     println!("{:#}", Value::from(figures));
-    Ok(())
-}
-
-/// Runs this program again in a private mount namespace.
-fn enter_namespace() -> Result<()> {
-    let status = Command::new("unshare")
-        .args(["--mount", "--propagation", "private", "--"])
-        .arg(env::current_exe()?)
-        .args(env::args_os().skip(1))
-        .env(INSIDE, "1")
-        .status()
-        .context("unshare does not start")?;
-    ensure!(
-        status.success(),
-        "failed (to mount file systems takes root)"
-    );
-    Ok(())
-}
-
-/// A mounted file system of a fixed size, unmounted on drop.
-struct Mounted {
-    at: PathBuf,
-}
-
-impl Mounted {
-    fn new(directory: &Path, kind: &str, megabytes: u64) -> Result<Self> {
-        let at = directory.join(format!("{megabytes}"));
-        fs::create_dir(&at)?;
-        let bytes = megabytes * 1_000_000;
-        match kind {
-            "tmpfs" => {
-                let size = format!("size={bytes}");
-                command("mount", &["-t", "tmpfs", "-o", &size, "tmpfs"], &at)?;
-            }
-            "ext4" => {
-                let image = directory.join(format!("{megabytes}.image"));
-                fs::File::create(&image)?.set_len(bytes)?;
-                command("mkfs.ext4", &["-q", "-m", "0"], &image)?;
-                let image = image.to_str().context("a path in UTF-8")?;
-                command("mount", &["-o", "loop", image], &at)?;
-            }
-            other => bail!("{other} is not known: ext4 or tmpfs"),
-        }
-        Ok(Self { at })
-    }
-}
-
-impl Drop for Mounted {
-    fn drop(&mut self) {
-        let _ = command("umount", &[], &self.at);
-    }
-}
-
-fn command(program: &str, arguments: &[&str], last: &Path) -> Result<()> {
-    let status = Command::new(program)
-        .args(arguments)
-        .arg(last)
-        .status()
-        .with_context(|| format!("{program} does not start"))?;
-    ensure!(status.success(), "{program} failed on {}", last.display());
     Ok(())
 }
 

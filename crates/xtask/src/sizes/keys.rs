@@ -1,0 +1,181 @@
+//! One node with up to a billion keys.
+//!
+//! The driver loads each size into its own directory, and resumes an interrupted load. A real server
+//! then overwrites keys in all partitions, is killed, and starts with an empty page cache. One client
+//! reads random keys over HTTP, and checks each value.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::{Instant, SystemTime};
+
+use anyhow::{Context, Result, ensure};
+use ringwood_testkit::usage;
+use serde_json::{Value, json};
+
+use super::device;
+use super::driver::{self, Driver};
+use crate::draw::Draw;
+use crate::server::Server;
+use crate::{binary, http, process};
+
+/// The driver stores a key's number modulo this prime.
+const VALUES: u64 = 9973;
+/// These overwrites nearly fill a memtable of 256 MiB, which the start after the kill must replay.
+const OVERWRITES_MAX: u64 = 2_000_000;
+const BATCH_KEYS: usize = 5000;
+
+#[derive(clap::Args)]
+pub(super) struct Arguments {
+    /// Keep the stores in this directory. A billion keys need 30 GB.
+    directory: PathBuf,
+    /// The numbers of keys.
+    #[arg(long, value_delimiter = ',', default_value = "10000000,100000000,1000000000",
+        value_parser = clap::value_parser!(u32).range(1..))]
+    keys: Vec<u32>,
+    /// Number of gets in each phase.
+    #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(1..))]
+    gets: u32,
+    /// The server's `storage.memory_budget`.
+    #[arg(long, default_value = "4GiB")]
+    memory_budget: String,
+    #[command(flatten)]
+    binary: binary::Choice,
+    #[command(flatten)]
+    driver: driver::Source,
+}
+
+pub(super) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
+    let (binary, driver) = (arguments.binary.path(root)?, arguments.driver.build(root)?);
+    let settings = [format!("storage.memory_budget={}", arguments.memory_budget)];
+    for &keys in &arguments.keys {
+        let directory = arguments.directory.join(keys.to_string());
+        let load_rate = load(&driver, &directory, keys)?;
+        let mut server = Server::start_with(&binary, &directory, &settings)?;
+        let mut client = Client::new(keys.into(), arguments.gets)?;
+        client.overwrite(&server)?;
+        server.kill()?;
+        device::evict(server.data_dir())?;
+        server.restart()?;
+        let metric = "ringwood_table_entries{keyspace=\"data\"}";
+        let entries: u64 = http::metric(server.url(), metric)?;
+        ensure!(
+            entries >= keys.into(),
+            "the tables hold only {entries} of {keys} keys"
+        );
+        let figures = json!({
+            "keys": keys,
+            "loaded_per_second": load_rate.round(),
+            "disk_bytes": process::bytes_below(server.data_dir()),
+            "start_after_kill_ms": server.last_start().as_millis(),
+            "first_gets": client.measure(&server, 0)?,
+            "later_gets": client.measure(&server, 0)?,
+            "missing_gets": client.measure(&server, keys.into())?,
+            "peak_memory_mib": usage::peak_rss_kib(server.pid())? >> 10,
+        });
+        println!("{figures}");
+        server.stop()?;
+    }
+    Ok(())
+}
+
+/// Completes the load, and returns the keys per second over all of its runs.
+fn load(driver: &Driver, directory: &Path, keys: u32) -> Result<f64> {
+    let (running, finished) = (
+        directory.join("loading.jsonl"),
+        directory.join("loaded.jsonl"),
+    );
+    if !finished.exists() {
+        eprintln!(
+            "loading; each partition adds a line to {}",
+            running.display()
+        );
+        fs::create_dir_all(directory)?;
+        let progress = File::options().create(true).append(true).open(&running)?;
+        let mut command = driver.command(&directory.join("data"), "load", &[keys]);
+        process::stdout(command.stdout(progress))?;
+        fs::rename(running, &finished)?;
+    }
+    let progress = fs::read_to_string(finished)?;
+    let steps: Vec<Value> = progress.lines().flat_map(serde_json::from_str).collect();
+    let sum = |field: &str| -> f64 { steps.iter().filter_map(|step| step[field].as_f64()).sum() };
+    Ok(sum("keys") / sum("seconds"))
+}
+
+struct Client {
+    keys: u64,
+    gets: u32,
+    /// The keys whose number is a multiple of this are overwritten.
+    stride: u64,
+    /// Distinguishes these overwrites from those of earlier runs.
+    run: u64,
+    draw: Draw,
+}
+
+impl Client {
+    fn new(keys: u64, gets: u32) -> Result<Self> {
+        let run = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
+        Ok(Self {
+            keys,
+            gets,
+            stride: (keys / OVERWRITES_MAX).max(5),
+            run,
+            draw: Draw(run),
+        })
+    }
+
+    fn expected(&self, key: u64) -> Option<String> {
+        (key < self.keys).then(|| match key % self.stride {
+            0 => self.run.to_string(),
+            _ => format!("{:04}", key % VALUES),
+        })
+    }
+
+    fn overwrite(&self, server: &Server) -> Result<()> {
+        let item = |key| format!(r#"{{"op":"put","key":"{key:016}","value":"{}"}}"#, self.run);
+        let keys = Vec::from_iter((0..self.keys).step_by(self.stride.try_into()?));
+        for batch in keys.chunks(BATCH_KEYS) {
+            let items = Vec::from_iter(batch.iter().map(item)).join(",");
+            let body = format!(r#"{{"items":[{items}]}}"#);
+            let reply = http::call("POST", server.url(), "/v1/batch?encoding=utf8", &body)?;
+            // Parsing the results would take longer than the server needs for the batch.
+            ensure!(
+                reply.rfind(r#""failed":0"#).is_some(),
+                "a batch failed: {reply:.500}"
+            );
+        }
+        Ok(())
+    }
+
+    /// Reads random keys from `first` on, one at a time.
+    fn measure(&mut self, server: &Server, first: u64) -> Result<Value> {
+        let reads = || device::counters(server.data_dir()).map(|device| device.reads);
+        let (reads_before, bytes_before) = (reads()?, read_bytes(server)?);
+        let (agent, mut micros) = (http::agent(), Vec::new());
+        for _ in 0..self.gets {
+            let (key, began) = (first + self.draw.below(self.keys), Instant::now());
+            let mut response = agent.get(format!("{}/kv/{key:016}", server.url())).call()?;
+            let (status, body) = (response.status(), response.body_mut().read_to_string()?);
+            micros.push(began.elapsed().as_micros());
+            let is_right = self
+                .expected(key)
+                .map_or(status == 404, |value| value == body);
+            ensure!(is_right, "key {key} has the wrong value: {status} {body}");
+        }
+        micros.sort_unstable();
+        Ok(json!({
+            "p50_us": micros[micros.len() / 2],
+            "p99_us": micros[micros.len() * 99 / 100],
+            "device_reads_each": (reads()? - reads_before) as f64 / f64::from(self.gets),
+            "read_bytes_each": (read_bytes(server)? - bytes_before) / u64::from(self.gets),
+        }))
+    }
+}
+
+/// Returns the bytes that devices have read for the server.
+fn read_bytes(server: &Server) -> Result<u64> {
+    let io = fs::read_to_string(format!("/proc/{}/io", server.pid()))?;
+    let count = io
+        .lines()
+        .find_map(|line| line.strip_prefix("read_bytes: "));
+    Ok(count.context("the kernel has no I/O accounting")?.parse()?)
+}
