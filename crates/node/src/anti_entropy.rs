@@ -15,6 +15,7 @@ pub(crate) mod scrub;
 pub(crate) mod streaming;
 
 pub use progress::{InboundStream, RepairBacklog, StreamTotals};
+pub(crate) use scrub::history as scrub_history;
 pub use scrub::{Scrub, ScrubOutcome, ScrubRequest, ScrubResponse, ScrubSession, ScrubStep};
 pub use streaming::{
     Fingerprints, PullRequest, PullResponse, PulledChunk, ReplicaStatus, StatusRequest,

@@ -28,7 +28,7 @@ mod stream_progress;
 mod tests;
 mod tombstone_gc;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringwood_protocol::Time;
@@ -94,6 +94,11 @@ impl Scheduler {
             shared: BTreeSet::new(),
             surveyed: (None, now),
         }
+    }
+
+    /// Takes the ages of the clean scrubs that earlier boots have recorded.
+    pub(crate) fn resume_scrubs(&mut self, now: Time, ages: BTreeMap<PartitionId, Duration>) {
+        self.scrubs.resume(now, ages);
     }
 
     /// Processes one input. `topology` is `None` until the node has received one.
@@ -166,7 +171,11 @@ impl Scheduler {
                 gaps,
                 unhealthy,
             } => self.repairs.on_shipping(cx, lag, gaps, unhealthy),
-            Input::Scrubbed(result) => self.scrubs.on_span(now, result, self.throughput),
+            Input::Scrubbed(result) => {
+                if let Some(record) = self.scrubs.on_span(now, result, self.throughput) {
+                    self.outbox.push(record);
+                }
+            }
             Input::Purged(span) => self.tombstone_gc.on_span(now, span, self.throughput),
         }
         self.route_repair_events(now);
@@ -211,24 +220,23 @@ impl Scheduler {
     /// repaired, or `None` if one has not been repaired since the node started.
     pub(crate) fn repair_age(&self, now: Time, topology: Option<&Topology>) -> Option<Duration> {
         let completed = self.repairs.completed();
-        self.oldest(now, topology, |id| completed.get(&id).copied())
+        self.oldest(topology, |id| Some(now.since(*completed.get(&id)?)))
     }
 
     /// Returns the longest time for which a replicated partition of this node has not been
-    /// scrubbed, or `None` if one has not been scrubbed since the node started.
+    /// scrubbed, or `None` if one has no known scrub.
     pub(crate) fn scrub_age(&self, now: Time, topology: Option<&Topology>) -> Option<Duration> {
-        self.oldest(now, topology, |id| self.scrubs.completed_at(id))
+        self.oldest(topology, |id| self.scrubs.age(now, id))
     }
 
     fn oldest(
         &self,
-        now: Time,
         topology: Option<&Topology>,
-        completed_at: impl Fn(PartitionId) -> Option<Time>,
+        age: impl Fn(PartitionId) -> Option<Duration>,
     ) -> Option<Duration> {
         let mut partitions = shared_partitions(topology, self.me, None).into_iter();
         partitions.try_fold(Duration::ZERO, |oldest, partition| {
-            Some(oldest.max(now.since(completed_at(partition)?)))
+            Some(oldest.max(age(partition)?))
         })
     }
 

@@ -18,6 +18,7 @@
 //! - `scrub-2` (10): a replica reads its own versions of a key before it requests those of the
 //!   other replicas. All of them had seen the deletion of any version that it had purged by then.
 
+pub(crate) mod history;
 mod initiator;
 mod merkle_tree;
 mod message;

@@ -34,6 +34,7 @@ use super::sole_voter::SoleVoter;
 use super::view_publisher::ViewPublisher;
 use super::{Cluster, TICK};
 use crate::anti_entropy::scheduler::Scheduler;
+use crate::anti_entropy::scrub_history;
 use crate::bootstrap_state::{BootstrapState, FIRST_EPOCH};
 use crate::config::{ClusterParams, NodeConfig};
 use crate::error::OpenError;
@@ -210,6 +211,8 @@ impl Cluster {
             settings,
             next_tick: now.after(TICK),
         };
+        let scrubbed = scrub_history::ages(&node.shared.store);
+        cluster.anti_entropy.resume_scrubs(now, scrubbed);
         cluster.run_until_idle(now);
         Ok(cluster)
     }

@@ -14,6 +14,7 @@ use super::node_info::NodeInfo;
 use super::outbox::{Outbox, PendingRpc, StatusPurpose};
 use super::peers::Peers;
 use crate::anti_entropy::scheduler::{self, Scheduler};
+use crate::anti_entropy::scrub_history;
 use crate::bootstrap_state::BootstrapState;
 use crate::error::OpenError;
 use crate::metadata::{self, Metadata};
@@ -128,6 +129,13 @@ impl Context {
                     Effect::DeliverHints { number, queue }
                 }
                 scheduler::Effect::Scrub { partition, after } => Effect::Scrub { partition, after },
+                scheduler::Effect::RecordScrub {
+                    partition,
+                    is_clean,
+                } => {
+                    scrub_history::record(&self.node.shared.store, partition, is_clean);
+                    continue;
+                }
                 scheduler::Effect::Purge {
                     partition,
                     stable,

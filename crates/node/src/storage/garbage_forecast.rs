@@ -3,11 +3,12 @@
 //!
 //! Tombstones and expired versions can be purged only after a repair, and periodic repairs are ten
 //! minutes apart. Each write of a tombstone or of an expiring value is therefore counted here. When
-//! a quarter of a partition is dead, the scheduler repairs it ahead of its turn.
+//! a quarter of a partition is dead, the scheduler repairs it ahead of its turn. A large partition
+//! with hardly any dead records is scanned once a day instead of after every repair.
 //!
 //! The counts are estimates and are not stored. A purge reads every record and replaces them with
 //! exact ones, and every partition is repaired and purged after a start. They affect only the time
-//! of a repair, never the versions that may be purged.
+//! of a repair or a purge, never the versions that may be purged.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -18,6 +19,12 @@ use ringwood_types::{Kind, Object, PartitionCount, PartitionId};
 
 /// A partition is due when one record or byte in this many is dead.
 const DEAD_ONE_IN: u64 = 4;
+/// A purge is skipped while less than one record and byte in this many is dead.
+const NEGLIGIBLE_ONE_IN: u64 = 100;
+/// A partition with fewer bytes is cheap to scan, so its purges are never skipped.
+const SKIPPED_LEN_MIN: u64 = 1 << 20;
+/// The longest time without a scan. The counts miss some garbage, such as restored tombstones.
+const SKIPPED_MILLIS_MAX: u64 = 24 * 3600 * 1000;
 /// No partition is due until all due partitions together have this many dead bytes.
 const DEAD_LEN_MIN: u64 = 64 << 10;
 /// The minimum time between two searches for partitions that are due.
@@ -85,6 +92,10 @@ pub(crate) struct GarbageForecast {
 struct Forecast {
     /// All records that the last purge found.
     scanned: Amount,
+    /// When the last purge reached the end of the partition, if it did.
+    scanned_at: Option<UnixMillis>,
+    /// Whether a key with several siblings has one that is deleted or expires.
+    has_dying_siblings: bool,
     dead: Amount,
     /// Records that will expire, grouped by rounded expiry time, with the latest time of each group.
     expiring: BTreeMap<UnixMillis, (UnixMillis, Amount)>,
@@ -115,10 +126,22 @@ impl GarbageForecast {
         }
     }
 
+    /// Notes an object that was written or scanned. Dead siblings count towards the limit of their
+    /// key, so their purge is never skipped.
+    pub(super) fn on_object(&self, partition: PartitionId, object: &Object) {
+        let mut siblings = object.siblings().iter();
+        if siblings.len() > 1
+            && siblings.any(|one| one.kind == Kind::Tombstone || one.deadline.is_some())
+        {
+            self.lock(partition).has_dying_siblings = true;
+        }
+    }
+
     /// Discards the counts of a partition, before a purge counts all of its records again.
     pub(super) fn reset(&self, partition: PartitionId) {
         let mut forecast = self.lock(partition);
-        (forecast.scanned, forecast.dead) = Default::default();
+        (forecast.scanned, forecast.scanned_at, forecast.dead) = Default::default();
+        forecast.has_dying_siblings = false;
         forecast.expiring.clear();
     }
 
@@ -132,6 +155,21 @@ impl GarbageForecast {
         let mut forecast = self.lock(partition);
         forecast.scanned.add(Amount::record(len));
         forecast.count(len, lifetime, || now);
+    }
+
+    /// Records that a purge has read the whole partition.
+    pub(super) fn on_scan_end(&self, partition: PartitionId, now: UnixMillis) {
+        self.lock(partition).scanned_at = Some(now);
+    }
+
+    /// Returns whether a purge would read much and remove almost nothing.
+    pub(super) fn is_negligible(&self, partition: PartitionId, now: UnixMillis) -> bool {
+        let mut forecast = self.lock(partition);
+        forecast.expire(now);
+        (forecast.scanned_at).is_some_and(|at| now.abs_diff(at) < SKIPPED_MILLIS_MAX)
+            && forecast.scanned.len >= SKIPPED_LEN_MIN
+            && !forecast.has_dying_siblings
+            && !forecast.has_dead(NEGLIGIBLE_ONE_IN)
     }
 
     /// Subtracts the records that a purge has removed.
@@ -162,7 +200,7 @@ impl GarbageForecast {
         {
             let mut forecast = self.lock(partition);
             forecast.expire(now);
-            if !forecast.is_worth_purging() {
+            if !forecast.has_dead(DEAD_ONE_IN) {
                 forecast.futile_requests = 0;
                 continue;
             }
@@ -215,11 +253,10 @@ impl Forecast {
     }
 
     /// Records count as well as bytes, because a tombstone is smaller than the value it replaces.
-    fn is_worth_purging(&self) -> bool {
+    fn has_dead(&self, one_in: u64) -> bool {
         let Self { dead, scanned, .. } = self;
         dead.records > 0
-            && (dead.records * DEAD_ONE_IN >= scanned.records
-                || dead.len * DEAD_ONE_IN >= scanned.len)
+            && (dead.records * one_in >= scanned.records || dead.len * one_in >= scanned.len)
     }
 
     fn may_request(&self, time: Duration) -> bool {
@@ -260,6 +297,19 @@ mod tests {
         write(&forecast, 1, Lifetime::Until(100_000));
         write(&forecast, 1000, Lifetime::Until(u64::MAX));
         assert_eq!(requests(&forecast, 0..120), [100]);
+    }
+
+    #[test]
+    fn large_partition_is_skipped_until_a_hundredth_is_dead_or_a_day_has_passed() {
+        let forecast = scanned();
+        (0..1000).for_each(|_| forecast.on_scan(PARTITION, (LEN, Lifetime::Unlimited), 0));
+        let is_skipped = |now| forecast.is_negligible(PARTITION, now);
+        assert!(!is_skipped(0), "the scan has not ended");
+        forecast.on_scan_end(PARTITION, 0);
+        write(&forecast, 19, Lifetime::Ended);
+        assert!(is_skipped(0) && !is_skipped(SKIPPED_MILLIS_MAX));
+        write(&forecast, 1, Lifetime::Until(5000));
+        assert!(is_skipped(4999) && !is_skipped(5000));
     }
 
     #[test]

@@ -17,8 +17,9 @@ use std::sync::Arc;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability, ReadOptions, ReadTier, Ticket};
 use ringwood_protocol::causality::{Received, Session};
-use ringwood_types::{Dot, Epoch, Version};
+use ringwood_types::{Dot, Epoch, RecordHead, Version};
 
+use super::garbage_forecast::Lifetime;
 use super::partition_store::PartitionStore;
 use super::replica_write::{Rejection, ReplicatedVersion};
 use super::seen_clock::SeenClock;
@@ -198,6 +199,13 @@ impl<'a> PageImporter<'a> {
                 let record = &[arrival.record];
                 let batch = &mut changes.batch;
                 batch.put_parts(store.data.id(), key, record, arrival.deadline)?;
+                let is_tombstone = RecordHead::is_tombstone_stored(arrival.record);
+                let lifetime = Lifetime::of_record(is_tombstone, arrival.deadline);
+                store.forecast(
+                    self.stream.partition,
+                    key.len() + arrival.record.len(),
+                    lifetime,
+                );
                 changes.written.push((one.key, arrival.version));
             }
             None => changes.batch.delete(store.data.id(), key)?,

@@ -69,7 +69,7 @@ impl PartitionStore {
     }
 
     /// Scans one span of a partition, starting after `after`, and purges the versions that `stable`
-    /// allows. Blocks on disk I/O.
+    /// allows. Skips a large partition that holds almost no garbage. Blocks on disk I/O.
     pub(crate) fn purge(
         &self,
         partition: PartitionId,
@@ -80,6 +80,9 @@ impl PartitionStore {
     ) -> Result<PurgeProgress, NodeError> {
         let now = self.majority.for_deletion(now);
         if after.is_none() {
+            if self.garbage.is_negligible(partition, now) {
+                return Ok(PurgeProgress::default());
+            }
             self.garbage.reset(partition);
         }
         let snapshot = self.db.snapshot();
@@ -111,6 +114,9 @@ impl PartitionStore {
         self.walk(namespaces, partition, after, &snapshot, visit)?;
         removed.add(self.purge_keys(partition, dead, stable, now)?);
         self.garbage.on_purge(partition, removed);
+        if purged.len < SPAN_LEN {
+            self.garbage.on_scan_end(partition, now);
+        }
         Ok(PurgeProgress {
             keys: removed.records,
             purged_len: removed.len,
@@ -170,6 +176,7 @@ impl PartitionStore {
     ) -> Result<(bool, Lifetime), NodeError> {
         if Object::is_stored(iter.value()) {
             let object = decode(partition, &Bytes::from_owner(iter.pin_value()))?;
+            self.garbage.on_object(partition, &object);
             let has_dead = object.siblings().iter().any(|one| one.is_dead(now));
             return Ok((has_dead, Lifetime::of_object(&object)));
         }

@@ -295,6 +295,7 @@ impl PartitionStore {
         if let Some((_, partition, _)) = split(key.as_ref()) {
             let len = key.as_ref().len() + record.len();
             self.forecast(partition, len, Lifetime::of_object(object));
+            self.garbage.on_object(partition, object);
         }
         Ok(())
     }

@@ -68,6 +68,21 @@ fn while_it_lets_go<T>(
     answer
 }
 
+#[test]
+fn large_partition_is_scanned_again_only_for_enough_garbage() {
+    let (cluster, partition) = with_a_key();
+    let keys = (0..).map(|number| format!("key{number}"));
+    let keys = keys.filter(|key| cluster.partition_of(key.as_bytes()) == partition);
+    let keys = Vec::from_iter(keys.take(150));
+    let value: &str = "v".repeat(8000).leak();
+    keys.iter().for_each(|key| set(&cluster, &[], key, value));
+    assert_eq!(cluster.purge(0, partition), 0);
+    for (key, purged) in keys.iter().zip([0, 2]) {
+        delete(&cluster, &[], key);
+        assert_eq!(cluster.purge(0, partition), purged);
+    }
+}
+
 /// The read cannot tell whether the key was missing before the cleanup.
 #[test]
 fn read_racing_with_cleanup_does_not_report_a_missing_key() {

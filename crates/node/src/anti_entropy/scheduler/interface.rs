@@ -100,6 +100,11 @@ pub(crate) enum Effect {
         partition: PartitionId,
         after: Option<PartitionKey>,
     },
+    /// Store whether a partition's scrub was clean, for [`Scheduler::resume_scrubs`](super::Scheduler::resume_scrubs).
+    RecordScrub {
+        partition: PartitionId,
+        is_clean: bool,
+    },
     /// Purge the tombstones that `stable` covers, in the span that follows the key `after`.
     Purge {
         partition: PartitionId,

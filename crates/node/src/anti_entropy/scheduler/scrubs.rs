@@ -2,6 +2,9 @@
 //!
 //! A scrub starts after a complete repair of its partition. The replicas then differ little, apart
 //! from the losses that the scrub is meant to find.
+//!
+//! A start does not repeat the clean scrubs of the last day. A node with much data would otherwise
+//! read all of it again, and one that restarts often would never reach its last partitions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,11 +13,14 @@ use ringwood_protocol::Time;
 use ringwood_protocol::streaming::Failure;
 use ringwood_types::PartitionId;
 
+use super::interface::Effect;
 use crate::anti_entropy::scrub::ScrubOutcome;
 use crate::storage::PartitionKey;
 
 /// The time until the next scrub of a partition in which nothing was restored.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// A scrub that reads fewer bytes is cheap to repeat, so its end is not recorded.
+const RECORDED_LEN_MIN: u64 = 1 << 20;
 /// Scrubs and tombstone GC each read at the streaming throughput divided by this number.
 pub(super) const THROUGHPUT_DIVISOR: u32 = 8;
 
@@ -31,6 +37,9 @@ pub(super) struct Scrubs {
     queue: VecDeque<PartitionId>,
     is_running: bool,
     paused_until: Time,
+    /// The ages that the scrubs of earlier boots had at `resumed_at`.
+    earlier: BTreeMap<PartitionId, Duration>,
+    resumed_at: Time,
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +54,10 @@ struct Scrub {
 }
 
 impl Scrubs {
+    pub(super) fn resume(&mut self, now: Time, ages: BTreeMap<PartitionId, Duration>) {
+        (self.earlier, self.resumed_at) = (ages, now);
+    }
+
     /// Requests a scrub of the partition after its next repair.
     pub(super) fn request(&mut self, partition: PartitionId) {
         let scrub = self.partitions.entry(partition).or_default();
@@ -53,16 +66,24 @@ impl Scrubs {
 
     /// Queues the partition if it is due. It has just been repaired from all of its other replicas.
     pub(super) fn on_repaired(&mut self, now: Time, partition: PartitionId) {
-        let scrub = self.partitions.entry(partition).or_default();
+        let scrub = self.partitions.entry(partition).or_insert_with(|| {
+            let due = |&age| self.resumed_at.after(SCRUB_INTERVAL.saturating_sub(age));
+            Scrub {
+                due: self.earlier.get(&partition).map_or(Time::ZERO, due),
+                ..Scrub::default()
+            }
+        });
         if scrub.due <= now && !self.queue.contains(&partition) {
             self.queue.push_back(partition);
         }
     }
 
-    /// Returns when the last scrub of the partition ended.
-    pub(super) fn completed_at(&self, partition: PartitionId) -> Option<Time> {
-        let (ended, _) = self.partitions.get(&partition)?.last?;
-        Some(ended)
+    /// Returns the time since the last scrub of the partition ended.
+    pub(super) fn age(&self, now: Time, partition: PartitionId) -> Option<Duration> {
+        match self.partitions.get(&partition).and_then(|scrub| scrub.last) {
+            Some((ended, _)) => Some(now.since(ended)),
+            None => Some(*self.earlier.get(&partition)? + now.since(self.resumed_at)),
+        }
     }
 
     pub(super) fn keys_disputed(&self) -> u64 {
@@ -84,28 +105,33 @@ impl Scrubs {
         Some((partition, scrub.round.up_to.clone()))
     }
 
-    /// Records the result of a span.
+    /// Records the result of a span. Returns the record to store if the span ends a scrub.
     pub(super) fn on_span(
         &mut self,
         now: Time,
         result: Result<ScrubOutcome, Failure>,
         throughput: u64,
-    ) {
+    ) -> Option<Effect> {
         self.is_running = false;
         // A failed scrub stays due, and is queued again by the next repair.
         let (Some(partition), Ok(span)) = (self.queue.pop_front(), result) else {
-            return;
+            return None;
         };
         self.paused_until = now.after(pause_after(span.len, throughput));
         let scrub = self.partitions.entry(partition).or_default();
+        scrub.round.len += span.len;
         scrub.round.restored += span.restored;
         scrub.round.disputed += span.disputed;
         scrub.round.up_to = span.up_to;
         if scrub.round.up_to.is_some() {
-            return self.queue.push_front(partition);
+            self.queue.push_front(partition);
+            return None;
         }
         let ScrubOutcome {
-            restored, disputed, ..
+            len,
+            restored,
+            disputed,
+            ..
         } = std::mem::take(&mut scrub.round);
         // Disputes that a second round finds again are left to the operator.
         let before = scrub.last.replace((now, disputed));
@@ -115,6 +141,11 @@ impl Scrubs {
         } else if is_settled && !scrub.is_requested {
             scrub.due = now.after(SCRUB_INTERVAL);
         }
+        let is_clean = restored == 0 && disputed == 0 && !scrub.is_requested;
+        (len >= RECORDED_LEN_MIN).then_some(Effect::RecordScrub {
+            partition,
+            is_clean,
+        })
     }
 }
 
@@ -142,6 +173,42 @@ mod tests {
         let mut scrubs = Scrubs::default();
         let rounds = [1, 2, 2, 2].map(|disputed| round(&mut scrubs, disputed, |_| {}));
         assert_eq!(rounds, [true, true, true, false]);
+    }
+
+    #[test]
+    fn scrub_of_an_earlier_boot_is_repeated_after_a_day_or_on_request() {
+        let hours = |count: u64| Duration::from_secs(3600 * count);
+        for (waited, is_requested, begins) in [(3, false, false), (4, false, true), (0, true, true)]
+        {
+            let (mut scrubs, now) = (Scrubs::default(), Time::ZERO.after(hours(waited)));
+            scrubs.resume(Time::ZERO, [(PARTITION, hours(20))].into());
+            if is_requested {
+                scrubs.request(PARTITION);
+            }
+            scrubs.on_repaired(now, PARTITION);
+            assert_eq!(scrubs.next(now).is_some(), begins);
+            assert_eq!(scrubs.age(now, PARTITION), Some(hours(20 + waited)));
+        }
+    }
+
+    #[test]
+    fn scrub_with_findings_is_not_recorded_as_clean() {
+        for (restored, disputed, expected) in [(0, 0, true), (1, 0, false), (0, 1, false)] {
+            let mut scrubs = Scrubs::default();
+            scrubs.on_repaired(Time::ZERO, PARTITION);
+            let found = ScrubOutcome {
+                up_to: None,
+                len: RECORDED_LEN_MIN,
+                restored,
+                disputed,
+            };
+            let Some(Effect::RecordScrub { is_clean, .. }) =
+                scrubs.on_span(Time::ZERO, Ok(found), 1)
+            else {
+                panic!("the scrub was not recorded");
+            };
+            assert_eq!(is_clean, expected);
+        }
     }
 
     #[test]
