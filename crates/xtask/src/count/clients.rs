@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use sha2::{Digest, Sha256};
@@ -39,17 +39,40 @@ pub(crate) fn send(
     operation: Operation,
     requests: u64,
 ) -> Result<()> {
-    let (next, value) = (AtomicU64::new(0), value());
-    let client = |address: SocketAddr| {
+    let next = AtomicU64::new(0);
+    run(addresses, protocol, operation, |_, _| {
+        Some(next.fetch_add(1, Ordering::Relaxed)).filter(|&number| number < requests)
+    })
+}
+
+/// Like [`send`], but each connection sends `rounds` requests, one at the start of each `period`.
+pub(crate) fn send_paced(
+    addresses: &[SocketAddr],
+    protocol: Protocol,
+    operation: Operation,
+    (rounds, period): (u32, Duration),
+) -> Result<()> {
+    let began = Instant::now();
+    run(addresses, protocol, operation, |connection, round| {
+        thread::sleep((period * round).saturating_sub(began.elapsed()));
+        (round < rounds).then(|| u64::from(round) * addresses.len() as u64 + connection)
+    })
+}
+
+/// `next` maps a connection and its count of requests to the number of its next request.
+fn run(
+    addresses: &[SocketAddr],
+    protocol: Protocol,
+    operation: Operation,
+    next: impl Fn(u64, u32) -> Option<u64> + Sync,
+) -> Result<()> {
+    let value = value();
+    let client = &|connection, address: SocketAddr| {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(120)))?;
         let mut stream = BufReader::new(stream);
-        loop {
-            let number = next.fetch_add(1, Ordering::Relaxed);
-            if number >= requests {
-                return Ok(());
-            }
+        for number in (0..).map_while(|sent| next(connection, sent)) {
             let key = format!("k{:08}", number * STRIDE % KEYS);
             let request = protocol.request(operation, address, &key, &value);
             stream.get_mut().write_all(request.as_bytes())?;
@@ -57,10 +80,13 @@ pub(crate) fn send(
             let is_right = operation == Operation::Put || body == value.as_bytes();
             ensure!(is_right, "{key} has the wrong value");
         }
+        Ok(())
     };
     thread::scope(|scope| {
-        let addresses = addresses.iter();
-        let threads: Vec<_> = addresses.map(|to| scope.spawn(|| client(*to))).collect();
+        let addresses = (0..).zip(addresses);
+        let threads: Vec<_> = addresses
+            .map(|(index, to)| scope.spawn(move || client(index, *to)))
+            .collect();
         let mut results = threads.into_iter().map(|thread| thread.join());
         results.try_for_each(|result| result.map_err(|_| anyhow!("a client panicked"))?)
     })

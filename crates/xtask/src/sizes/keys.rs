@@ -33,7 +33,7 @@ pub(super) struct Arguments {
         value_parser = clap::value_parser!(u32).range(1..))]
     keys: Vec<u32>,
     /// Number of gets in each phase.
-    #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     gets: u32,
     /// The server's `storage.memory_budget`.
     #[arg(long, default_value = "4GiB")]

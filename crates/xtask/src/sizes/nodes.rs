@@ -1,17 +1,17 @@
 //! The cost of quorum requests as a cluster of real processes grows.
 //!
-//! Every node has the same number of client connections, and the clients do not route by key. The
-//! cluster runs at full speed first, and then under Callgrind. All nodes share one machine, so a
-//! larger cluster runs longer and fires more timers per request. The cost of an idle period is
-//! therefore measured too, and subtracted.
+//! Every node gets the same bursts of requests, from clients that do not route by key. One node runs
+//! under Callgrind, because two dozen would overload a small machine. All nodes do the same work, so
+//! its instructions per client request estimate those of the whole cluster. The cost of an idle
+//! period of equal length is subtracted.
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{slice, thread};
 
-use anyhow::Result;
-use ringwood_testkit::{usage, wait};
+use anyhow::{Context, Result};
+use ringwood_testkit::wait;
 use serde_json::json;
 
 use crate::count::callgrind;
@@ -21,7 +21,9 @@ use crate::{binary, http};
 
 const PATIENCE: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_secs(3);
-const IDLE: Duration = Duration::from_secs(10);
+/// The time between two bursts.
+const PERIOD: Duration = Duration::from_millis(500);
+const PROTOCOL: Protocol = Protocol::Http { path: "/kv/" };
 /// Callgrind makes every request slow.
 const SETTINGS: [&str; 2] = ["tracing.slow_threshold=1m", "limits.request_timeout=1m"];
 
@@ -31,15 +33,12 @@ pub(super) struct Arguments {
     #[arg(long, value_delimiter = ',', default_value = "3,6,12,24",
         value_parser = clap::value_parser!(u16).range(3..))]
     nodes: Vec<u16>,
-    /// Connections per node, each with one request in flight.
+    /// Connections per node, each with one request in a burst.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
     connections: u16,
-    /// Gets, and puts, per node.
-    #[arg(long, default_value_t = 1000)]
-    requests: u64,
-    /// Skip the run under Callgrind.
-    #[arg(long)]
-    no_instructions: bool,
+    /// Bursts of gets, and of puts.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
+    bursts: u32,
     #[command(flatten)]
     binary: binary::Choice,
 }
@@ -49,164 +48,164 @@ pub(super) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     for &count in &arguments.nodes {
         let directory = tempfile::tempdir()?;
         let directory = directory.path();
+        let mut servers = Server::cluster(&binary, directory, count, &SETTINGS.map(String::from))?;
+        settle(&servers[0])?;
+        let address = |server: &Server| server.url().trim_start_matches("http://").parse();
+        let addresses: Result<Vec<SocketAddr>, _> = servers.iter().map(address).collect();
+        let connections = addresses?.repeat(arguments.connections.into());
+        let fill = || clients::send(&connections[..count.into()], PROTOCOL, Operation::Put, KEYS);
+        wait::retry(PATIENCE, POLL, fill)?;
+
+        let mut sampled = servers.pop().context("the cluster is empty")?;
+        sampled.stop()?;
+        sampled.replace_binary(&callgrind::wrap(&binary, directory)?);
+        sampled.restart()?;
         let mut cluster = Cluster {
-            servers: Server::cluster(&binary, directory, count, &SETTINGS.map(String::from))?,
-            arguments,
+            sampled,
+            others: servers,
+            connections,
+            directory,
+            dumps: 0,
         };
-        cluster.balance()?;
-        cluster.send(Operation::Put, KEYS)?;
-        cluster.measure("cpu_us", |_, server| {
-            Ok(usage::processor_time(server.pid())?.as_secs_f64() * 1e6)
+        cluster.warm_up()?;
+        let idle = cluster.cost_of(|_| {
+            thread::sleep(PERIOD * arguments.bursts);
+            Ok(())
         })?;
-        if !arguments.no_instructions {
-            cluster.count_instructions(&binary, directory)?;
+        for (operation, name) in [(Operation::Get, "get"), (Operation::Put, "put")] {
+            let measure = || cluster.cost_of(|cluster| cluster.send(operation, arguments.bursts));
+            let busy = wait::retry(PATIENCE, POLL, measure)?;
+            report(
+                name,
+                &busy,
+                &idle,
+                f64::from(arguments.bursts) * f64::from(arguments.connections),
+            );
         }
     }
     Ok(())
 }
 
+/// Waits until the nodes have equal shares, and the repairs that follow a move or a start have ended.
+fn settle(server: &Server) -> Result<Duration> {
+    wait::until(PATIENCE, POLL, "moves and repairs have ended", || {
+        let status = http::ask(server.url(), "/v1/cluster")?;
+        let is_balanced = status["moves"] == 0 && status["rebalance_pending"] == false;
+        Ok(is_balanced
+            && status["repair_age_seconds"].as_u64() > Some(30)
+            && status["scrub_age_seconds"].is_u64())
+    })
+}
+
+/// Prints the cost per request. Each node has received `requests`.
+fn report(name: &str, busy: &Cost, idle: &Cost, requests: f64) {
+    let nodes = busy.nodes.len();
+    let mean = |of: fn(&Work) -> f64| busy.nodes.iter().map(of).sum::<f64>() / nodes as f64;
+    let busiest = busy
+        .nodes
+        .iter()
+        .map(|node| node.engine_operations)
+        .fold(0.0, f64::max);
+    let net = busy.instructions - idle.instructions / idle.seconds * busy.seconds;
+    let figures = json!({
+        "nodes": nodes,
+        "request": name,
+        "seconds": busy.seconds.round(),
+        "instructions": (net / requests).round(),
+        "idle_instructions_per_second": (idle.instructions / idle.seconds).round(),
+        "replica_requests": mean(|node| node.replica_requests) / requests,
+        "messages": mean(|node| node.messages) / requests,
+        "busiest_over_mean": busiest / mean(|node| node.engine_operations),
+        "sampled_over_mean": busy.nodes[0].engine_operations / mean(|node| node.engine_operations),
+    });
+    println!("{figures}");
+}
+
 struct Cluster<'a> {
-    servers: Vec<Server>,
-    arguments: &'a Arguments,
+    /// The node that runs under Callgrind.
+    sampled: Server,
+    others: Vec<Server>,
+    connections: Vec<SocketAddr>,
+    directory: &'a Path,
+    /// The number of profiles that Callgrind has written.
+    dumps: u32,
+}
+
+struct Cost {
+    seconds: f64,
+    /// The instructions of the sampled node.
+    instructions: f64,
+    /// The work of each node, starting with the sampled one.
+    nodes: Vec<Work>,
 }
 
 impl Cluster<'_> {
-    fn balance(&self) -> Result<()> {
-        let url = self.servers[0].url();
-        wait::until(PATIENCE, POLL, "all nodes have equal shares", || {
-            let members = http::ask(url, "/v1/cluster/nodes")?;
-            let rows = members["nodes"].as_array().into_iter().flatten();
-            let shares = rows.filter_map(|row| row["partitions"].as_u64());
-            Ok(shares.clone().max() <= shares.min().map(|least| least + 1))
-        })?;
-        self.settle()
-    }
-
-    fn settle(&self) -> Result<()> {
-        wait::until(PATIENCE, POLL, "moves and repairs have ended", || {
-            let status = http::ask(self.servers[0].url(), "/v1/cluster")?;
-            // Moves and restarts cause a repair every few seconds until the replicas have converged.
-            Ok(status["moves"] == 0 && status["repair_age_seconds"].as_u64() > Some(30))
-        })
-        .map(drop)
-    }
-
-    fn count_instructions(&mut self, binary: &Path, directory: &Path) -> Result<()> {
-        let wrapper = callgrind::wrap(binary, directory)?;
-        for server in &mut self.servers {
-            server.stop()?;
-            server.replace_binary(&wrapper);
-            server.restart()?;
-        }
-        callgrind::control(&self.servers, "--instr=on")?;
-        // Callgrind translates the code on first use, which can exceed a deadline.
+    /// Callgrind translates the code on first use, which can exceed a deadline.
+    fn warm_up(&self) -> Result<()> {
+        self.control("--instr=on")?;
         for operation in [Operation::Put, Operation::Get] {
-            wait::retry(PATIENCE, POLL, || self.send(operation, KEYS))?;
+            wait::retry(PATIENCE, POLL, || self.send(operation, 4))?;
         }
-        self.settle()?;
-        let mut totals = vec![(0, 0); self.servers.len()];
-        self.measure("instructions", |index, server| {
-            callgrind::control(std::slice::from_ref(server), "--dump")?;
-            let (dumps, total) = &mut totals[index];
-            *dumps += 1;
-            let profile = directory.join(format!("{}.{dumps}", server.pid()));
-            *total += callgrind::read(&profile)?.instructions;
-            Ok(*total as f64)
+        settle(&self.sampled).map(drop)
+    }
+
+    fn cost_of(&mut self, load: impl Fn(&Self) -> Result<()>) -> Result<Cost> {
+        let before = self.work()?;
+        self.control("--zero")?;
+        let began = Instant::now();
+        load(self).inspect_err(|error| eprintln!("a request failed: {error:#}"))?;
+        self.control("--dump")?;
+        self.dumps += 1;
+        let profile = format!("{}.{}", self.sampled.pid(), self.dumps);
+        Ok(Cost {
+            seconds: began.elapsed().as_secs_f64(),
+            instructions: callgrind::read(&self.directory.join(profile))?.instructions as f64,
+            nodes: (self.work()?.iter().zip(&before))
+                .map(|(now, then)| now.since(then))
+                .collect(),
         })
     }
 
-    /// Prints the figures of gets and puts. `meter` returns the total cost of one node so far.
-    fn measure(
-        &self,
-        unit: &str,
-        mut meter: impl FnMut(usize, &Server) -> Result<f64>,
-    ) -> Result<()> {
-        let mut read = || -> Result<Vec<Reading>> {
-            let servers = self.servers.iter().enumerate();
-            servers
-                .map(|(index, server)| Reading::new(server, meter(index, server)?))
-                .collect()
-        };
-        let mut last = read()?;
-        let mut growth = || -> Result<Vec<Growth>> {
-            let before = std::mem::replace(&mut last, read()?);
-            Ok(last
-                .iter()
-                .zip(&before)
-                .map(|(now, then)| now.since(then))
-                .collect())
-        };
-        thread::sleep(IDLE);
-        let idle = growth()?;
-        let nodes = self.servers.len();
-        let requests = self.arguments.requests * nodes as u64;
-        for (operation, name) in [(Operation::Get, "get"), (Operation::Put, "put")] {
-            self.send(operation, requests)?;
-            let busy = growth()?;
-            let each = |of: fn(&Growth) -> f64| busy.iter().map(of).sum::<f64>() / requests as f64;
-            let net = (busy.iter().zip(&idle))
-                .map(|(busy, idle)| busy.cost - idle.cost / idle.seconds * busy.seconds);
-            let total: f64 = net.clone().sum();
-            let figures = json!({
-                "nodes": nodes,
-                "request": name,
-                "unit": unit,
-                "cost": (total / requests as f64).round(),
-                "cost_with_idle": each(|node| node.cost).round(),
-                "busiest_over_mean": net.fold(0.0, f64::max) * nodes as f64 / total,
-                "replica_requests": each(|node| node.replica_requests),
-                "messages": each(|node| node.messages),
-            });
-            println!("{figures}");
-        }
-        Ok(())
+    fn work(&self) -> Result<Vec<Work>> {
+        [&self.sampled]
+            .into_iter()
+            .chain(&self.others)
+            .map(Work::read)
+            .collect()
     }
 
-    fn send(&self, operation: Operation, requests: u64) -> Result<()> {
-        let address = |server: &Server| server.url().trim_start_matches("http://").parse();
-        let addresses: Result<Vec<SocketAddr>, _> = self.servers.iter().map(address).collect();
-        let connections = addresses?.repeat(self.arguments.connections.into());
-        clients::send(
-            &connections,
-            Protocol::Http { path: "/kv/" },
-            operation,
-            requests,
-        )
+    fn send(&self, operation: Operation, bursts: u32) -> Result<()> {
+        clients::send_paced(&self.connections, PROTOCOL, operation, (bursts, PERIOD))
+    }
+
+    fn control(&self, flag: &str) -> Result<()> {
+        callgrind::control(slice::from_ref(&self.sampled), flag)
     }
 }
 
 /// The counters of one node.
-struct Reading {
-    at: Instant,
-    cost: f64,
+struct Work {
+    /// Lookups and written records.
+    engine_operations: f64,
     /// Requests to replicas on other nodes.
     replica_requests: f64,
     /// The batches that carried those requests. Responses are not counted.
     messages: f64,
 }
 
-/// The difference between two [`Reading`]s.
-struct Growth {
-    seconds: f64,
-    cost: f64,
-    replica_requests: f64,
-    messages: f64,
-}
-
-impl Reading {
-    fn new(server: &Server, cost: f64) -> Result<Self> {
+impl Work {
+    fn read(server: &Server) -> Result<Self> {
+        let total = |name| http::metric::<f64>(server.url(), &format!("ringwood_{name}_total"));
         Ok(Self {
-            at: Instant::now(),
-            cost,
-            replica_requests: http::metric(server.url(), "ringwood_peer_batched_requests_total")?,
-            messages: http::metric(server.url(), "ringwood_peer_batches_total")?,
+            engine_operations: total("engine_gets")? + total("engine_records_written")?,
+            replica_requests: total("peer_batched_requests")?,
+            messages: total("peer_batches")?,
         })
     }
 
-    fn since(&self, earlier: &Self) -> Growth {
-        Growth {
-            seconds: (self.at - earlier.at).as_secs_f64(),
-            cost: self.cost - earlier.cost,
+    fn since(&self, earlier: &Self) -> Self {
+        Self {
+            engine_operations: self.engine_operations - earlier.engine_operations,
             replica_requests: self.replica_requests - earlier.replica_requests,
             messages: self.messages - earlier.messages,
         }
