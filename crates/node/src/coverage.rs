@@ -53,6 +53,8 @@ states! {
     IntentDelivered,
     /// A replica rejects an intent at or below its intent floor.
     IntentObsolete,
+    /// The senior replica finds the receipt of an intent, and does not apply it again.
+    ReceiptFound,
     /// A minter drops a hint for another region.
     RegionHintDropped,
     /// A minter finds that repair has delivered its dropped or lost hints to another region.

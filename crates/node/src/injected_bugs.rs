@@ -57,6 +57,16 @@ pub enum Plant {
     HeldIntentNotReported,
     /// Rule 24: an intent gets the time of its delivery.
     IntentMintedAtDelivery,
+    /// Rule 25: the senior replica applies an intent although the key has its receipt.
+    ReceiptIgnored,
+    /// Rule 25: a version drops the receipts of the versions that it supersedes.
+    ReceiptNotInherited,
+    /// Rule 25: every replica applies multi-value intents.
+    AnyReplicaAppliesIntents,
+    /// Rule 25: a write does not supersede the intents that its context names.
+    NamedIntentSurvives,
+    /// Rule 25: a write becomes an intent although a replica may have applied it.
+    DoubtfulWriteHeld,
     /// The hint for another region is written in a later log record than its version.
     RegionHintWrittenLate,
     /// A hint that does not fit in the queue for another region raises no repair flag.

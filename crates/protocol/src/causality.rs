@@ -18,6 +18,7 @@
 //! | [`settle`] | Incarnation GC | 14 |
 //! | [`start`] | Recovery after an unclean start | 22 |
 //! | [`scrub`] | Restoring lost versions | 23 |
+//! | [`receipts`] | Applying a multi-value intent only once | 25 |
 //!
 //! The functions return the changes to write. The caller holds the partition's lock and writes data
 //! and clocks in one log record. Storage layout, replica placement and messaging are also the
@@ -37,6 +38,7 @@ pub mod injected_bugs;
 mod injected_bugs;
 pub mod mint;
 pub mod purge;
+pub mod receipts;
 pub mod scrub;
 pub mod settle;
 pub mod start;

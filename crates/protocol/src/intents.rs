@@ -1,4 +1,4 @@
-//! Ownerless writes: sloppy last-write-wins writes for which no replica is available (rule 24).
+//! Ownerless writes: sloppy writes for which no replica is available (rules 24 and 25).
 //!
 //! Only a replica may assign a dot. If no replica responds, the coordinator stores the write on
 //! other nodes as an *intent*: the keys, the values and a timestamp, but no dot. Each *holder* later
@@ -8,13 +8,16 @@
 //! earlier intent. The *intent floor* is a time up to which all intents have been delivered.
 //! Replicas reject intents at or below the floor, and purge no tombstone above it.
 //!
+//! A sibling or an increment must not be applied twice. One replica therefore applies all
+//! multi-value intents of a partition, and leaves [receipts](crate::causality::receipts).
+//!
 //! | Module | Subject |
 //! |---|---|
 //! | [`write`](mod@write) | Stores an intent on enough holders |
 //! | [`delivery`] | Schedules the delivery of the intents that a node holds |
 //! | [`floor`] | Collects the promises of all holders, and raises the intent floor |
 //!
-//! `models/ownerless` checks the rule exhaustively.
+//! `models/ownerless` and `models/receipts` check the rules exhaustively.
 
 pub mod delivery;
 pub mod floor;
@@ -28,8 +31,16 @@ use crate::replicas::ReplicaSet;
 /// The reason why a sloppy write failed although it needs no replica in principle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OwnerlessFailure {
-    /// The namespace keeps siblings, counters or sets.
+    /// The namespace keeps siblings, counters or sets, and some member runs an earlier release.
     Siblings,
+    /// The write depends on the stored versions of a multi-value key.
+    NeedsVersions,
+    /// The write is an increment with an id or an actor.
+    NeedsActor,
+    /// The context of the write names too many intents.
+    ContextTooLong,
+    /// A replica may have applied the multi-value write, and an intent would repeat it.
+    InDoubt,
     /// The partition has a single replica, which keeps no tombstones.
     SoleReplica,
     /// Some member runs an earlier release, or the members have not all responded yet.
@@ -47,7 +58,13 @@ impl fmt::Display for OwnerlessFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("no replica accepted the write, and ")?;
         match self {
-            Self::Siblings => f.write_str("other nodes can hold only last-write-wins writes"),
+            Self::Siblings => f.write_str(
+                "other nodes can hold only last-write-wins writes until every member runs version 0.15.0 or later",
+            ),
+            Self::NeedsVersions => f.write_str("other nodes cannot hold a write that depends on the stored value"),
+            Self::NeedsActor => f.write_str("other nodes cannot hold an increment that has an id or an actor"),
+            Self::ContextTooLong => f.write_str("its context covers too many writes that were made without a replica"),
+            Self::InDoubt => f.write_str("other nodes cannot hold it, because a silent replica may have applied it"),
             Self::SoleReplica => f.write_str(
                 "other nodes cannot hold writes for a partition with one replica in their region",
             ),

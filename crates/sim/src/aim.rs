@@ -34,6 +34,16 @@ impl Plant {
             Self::Node(NodePlant::HeldIntentNotReported | NodePlant::IntentMintedAtDelivery) => {
                 mix = with_outages(mix);
             }
+            Self::Node(
+                NodePlant::ReceiptIgnored
+                | NodePlant::ReceiptNotInherited
+                | NodePlant::AnyReplicaAppliesIntents,
+            ) => {
+                mix = with_sibling_outages(mix, ConflictPolicy::PnCounter);
+            }
+            Self::Node(NodePlant::NamedIntentSurvives | NodePlant::DoubtfulWriteHeld) => {
+                mix = with_sibling_outages(mix, ConflictPolicy::Siblings);
+            }
             Self::Node(NodePlant::IntentFloorNotReported) => {
                 mix = with_holder(mix, Aim::HolderIsolated);
             }
@@ -162,6 +172,17 @@ fn with_outages(mix: Mix) -> Mix {
         clients: 6,
         faults_for: 30 * SECOND,
         ..mix.without_faults()
+    }
+}
+
+/// Like [`with_outages`], for multi-value keys with the policy `kept`.
+fn with_sibling_outages(mix: Mix, kept: ConflictPolicy) -> Mix {
+    Mix {
+        kept,
+        keys: 2,
+        ttl: 0.0,
+        faults_for: 20 * SECOND,
+        ..with_outages(mix).with_ownerless_siblings()
     }
 }
 

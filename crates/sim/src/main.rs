@@ -49,6 +49,10 @@ struct Arguments {
     /// to eight nodes and 45 seconds. With --strong, it lasts 25 seconds and also moves the home.
     #[arg(long, conflicts_with_all = ["backups", "hot_key", "nodes"])]
     regions: bool,
+    /// Write siblings, sets and counters while all their replicas are down. This changes the defaults
+    /// to five or six nodes and 30 seconds.
+    #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "progress", "large"])]
+    ownerless_siblings: bool,
     /// Also create and revoke tokens.
     #[arg(long, conflicts_with = "strong")]
     tokens: bool,
@@ -80,6 +84,9 @@ impl Arguments {
         }
         if self.large {
             mix = mix.with_large_values();
+        }
+        if self.ownerless_siblings {
+            mix = mix.with_ownerless_siblings();
         }
         if self.regions {
             mix = mix.with_regions();

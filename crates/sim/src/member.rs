@@ -237,6 +237,8 @@ impl Member {
         let Some(node) = self.unless_faulty(Node::open(self.config.clone())) else {
             return;
         };
+        // The workload allows them in the runs that have `Mix::ownerless_siblings`.
+        node.intents().allow_multi_value(false);
         if let [founder, voters @ ..] = &std::mem::take(&mut self.founders)[..] {
             let founded = Cluster::found(&node, founder.clone(), voters, PREVIOUS_PROTOCOL);
             founded.expect("faults have not begun");

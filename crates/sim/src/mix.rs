@@ -123,6 +123,9 @@ pub struct Mix {
     pub page_skips_max: usize,
     /// Whether nodes run the background tasks that enable ownerless writes.
     pub ownerless: bool,
+    /// Whether multi-value writes become intents too. It is never drawn from the seed; see
+    /// [`Mix::with_ownerless_siblings`].
+    pub ownerless_siblings: bool,
     /// Mean time between outages of all replicas of a key; 0 for none.
     pub outage_every: Moment,
     /// Whether the cluster runs backups and prunes. It is never drawn from the seed; see
@@ -217,6 +220,22 @@ impl Mix {
             keys_rest: false,
             ttl: 0.0,
             faults_for: 5 * SECOND,
+            ..self
+        }
+    }
+
+    /// Returns this configuration with sloppy multi-value writes, and outages of all their replicas.
+    #[must_use]
+    pub fn with_ownerless_siblings(self) -> Self {
+        Self {
+            ownerless: true,
+            ownerless_siblings: true,
+            sloppy: true,
+            members: self.members.clamp(5, 6),
+            outage_every: 6 * SECOND,
+            faults_for: 30 * SECOND,
+            // Intents may have to wait for the incarnation GC of their senior replica.
+            healing_for: self.healing_for + 60 * SECOND,
             ..self
         }
     }
@@ -371,6 +390,7 @@ impl Mix {
             page_skips_max: random.index(3),
             ownerless: random.chance(0.5),
             outage_every: often(&random, 0.5, 5 * SECOND, 20 * SECOND),
+            ownerless_siblings: false,
             backups: false,
             store_failures: 0.0,
             tokens: false,

@@ -61,6 +61,18 @@ fn bugs_in_nodes_are_detected() {
 }
 
 #[test]
+fn bugs_in_ownerless_siblings_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Node::ReceiptIgnored, ANY, 30, 0),
+        (Node::ReceiptNotInherited, ANY, 30, 0),
+        (Node::AnyReplicaAppliesIntents, ANY, 100, 0),
+        (Node::NamedIntentSurvives, ANY, 30, 0),
+        (Node::DoubtfulWriteHeld, ANY, 100, 0),
+    ];
+    assert_detected(Plant::Node, cases);
+}
+
+#[test]
 fn bugs_in_turns_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::LaneAnswersBeforeSync, ANY, 200, 0),

@@ -159,6 +159,14 @@ fn a_repair_that_comes_too_early_meets_the_purge_fence() {
     println!("seed {}", (0..200).position(meets).unwrap());
 }
 
+#[test]
+fn multi_value_intents_are_delivered_repeatedly() {
+    assert_probe(
+        |mix| *mix = mix.clone().with_ownerless_siblings(),
+        CoverageProbe::ReceiptFound,
+    );
+}
+
 fn with_moves(mix: &mut Mix) {
     (mix.spares, mix.change_every, mix.pause_every) = (2, SECOND, 4 * SECOND);
 }

@@ -6,6 +6,7 @@ use std::io;
 use anyhow::Result;
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
+use ringwood_api::error::{Code, Outcome as WriteOutcome};
 use ringwood_api::json::{CountBody, SetBody, SetReply};
 use ringwood_client::blocking::Wait;
 use serde_json::json;
@@ -102,7 +103,10 @@ impl Counter {
                     id: idempotency_key.clone(),
                     ..CountBody::default()
                 };
-                client.calls().increment(key, &body).wait()?
+                match client.calls().increment(key, &body).wait() {
+                    Err(error) if is_unreadable(&error) => return report_stored(key, format),
+                    result => result?,
+                }
             }
             Self::Delete { key, idempotency } => {
                 let mut delete = client.calls().delete_counter(key);
@@ -156,7 +160,10 @@ impl Set {
         };
         let call = client.calls().change_set(&key, &change);
         match format {
-            Format::Json => output::json(&mut io::stdout(), &call.with_json().wait()?)?,
+            Format::Json => match call.with_json().wait() {
+                Err(error) if is_unreadable(&error) => return report_stored(&key, format),
+                result => output::json(&mut io::stdout(), &result?)?,
+            },
             Format::Table => {
                 // An older server ignores the preference, and must then return the set.
                 let response = call.undecoded().prefer_minimal().wait()?;
@@ -168,6 +175,25 @@ impl Set {
         }
         Ok(Outcome::Done)
     }
+}
+
+/// Returns whether a change was stored, but too few replicas are available to read its result.
+fn is_unreadable(error: &ringwood_client::Error) -> bool {
+    error.is(Code::InsufficientReplicas) && error.outcome() == WriteOutcome::Applied
+}
+
+fn report_stored(key: &str, format: Format) -> Result<Outcome> {
+    if format == Format::Json {
+        output::json(
+            &mut io::stdout(),
+            &json!({ "key": key, "status": "stored" }),
+        )?;
+    }
+    output::note(
+        format,
+        "stored the change; its result can be read when the replicas return",
+    );
+    Ok(Outcome::Done)
 }
 
 /// Prints a set page by page. Each page has its own causal context.

@@ -26,6 +26,14 @@ fn last_node_accepts_writes_across_a_restart_and_delivers_them() {
         let is_enabled = |node| metric(node, "ringwood_ownerless_writes_enabled") == Some(1.0);
         nodes.iter().all(is_enabled)
     });
+    for (name, conflicts) in [
+        ("carts", "siblings"),
+        ("counters", "pn-counter"),
+        ("sets", "or-set"),
+    ] {
+        let create = ["namespace", "create", name, "--conflicts", conflicts];
+        nodes[0].run(&create).assert_ok();
+    }
     let found = nodes[0]
         .run(&["-o", "json", "cluster", "where", "key"])
         .json();
@@ -38,6 +46,10 @@ fn last_node_accepts_writes_across_a_restart_and_delivers_them() {
     nodes.swap(0, (0..4).find(|index| !is_replica(index)).unwrap());
     let [survivor, replicas @ ..] = &mut nodes;
 
+    wait_until("the survivor knows the namespaces", || {
+        survivor.run(&["namespace", "list"]).out.contains("sets")
+    });
+    survivor.run(&["counter", "add", "key", "1"]).assert_ok();
     replicas.iter_mut().for_each(Server::kill);
     assert_ne!(survivor.run(&["put", "key", "strict"]).code, 0);
     for command in [&["put", "key", "first"][..], &["delete", "key"]] {
@@ -48,6 +60,17 @@ fn last_node_accepts_writes_across_a_restart_and_delivers_them() {
     wait_until("the restarted node accepts a write", || {
         sloppy(survivor, &["put", "key", "last"]).code == 0
     });
+    let put = ["-n", "carts", "-o", "json", "put", "key"];
+    let milk = sloppy(survivor, &[&put[..], &["milk"]].concat()).json();
+    let replace = ["milk, tea", "--context", milk["context"].as_str().unwrap()];
+    for command in [
+        &[&put[..], &replace].concat()[..],
+        &["counter", "add", "key", "20"],
+        &["counter", "add", "key", "300"],
+        &["set", "add", "key", "red"],
+    ] {
+        sloppy(survivor, command).assert_ok();
+    }
     survivor.kill();
 
     survivor.begin_restart();
@@ -58,4 +81,12 @@ fn last_node_accepts_writes_across_a_restart_and_delivers_them() {
     wait_until("the replicas have the last write", || {
         replicas[0].run(&["get", "key", "--consistency", "all"]).out == "last"
     });
+    for (command, expected) in [
+        (&["-n", "carts", "get"][..], "milk, tea"),
+        (&["counter", "get"], "321\n"),
+        (&["set", "get"], "red\n"),
+    ] {
+        let command = [command, &["key", "--consistency", "all"]].concat();
+        wait_until(expected, || replicas[0].run(&command).out == expected);
+    }
 }

@@ -1,11 +1,12 @@
 //! The background work of ownerless writes, and the limits that they put on other work.
 //!
-//! An *intent* is a sloppy last-write-wins write that other nodes hold because no replica was
+//! An *intent* is a sloppy write that other nodes hold because no replica was
 //! available. [`ringwood_protocol::intents`] describes the protocol. [`Intents::next_task`] starts
 //! the deliveries of this node's intents. On one node it also polls all data nodes for the promises
 //! that raise the intent floor, above which no tombstone is purged.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringwood_env::UnixMillis;
@@ -70,6 +71,12 @@ impl Intents<'_> {
     #[must_use]
     pub fn is_enabled(self) -> bool {
         self.node.shared.hints.intents.marks().floor > Hlc::ZERO
+    }
+
+    /// Sets whether this coordinator turns multi-value writes into intents, which it does by default.
+    /// The simulator turns that off to run a node like one whose cluster is not fully upgraded.
+    pub fn allow_multi_value(self, is_allowed: bool) {
+        (self.node.shared.intents.is_lww_only).store(!is_allowed, Ordering::Relaxed);
     }
 
     /// Returns the number, size and age of this node's intents, and the delay of tombstone GC.

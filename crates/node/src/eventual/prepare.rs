@@ -166,8 +166,10 @@ fn key_op(
     op: KeyOp,
 ) -> Result<Prepared, NodeError> {
     let stored = || match op {
-        KeyOp::Write { .. } => (node.shared).stored_targets((&location.0, location.1), consistency),
-        _ => None,
+        KeyOp::Write { .. } | KeyOp::MultiValue { .. } => {
+            (node.shared).stored_targets((&location.0, location.1), consistency)
+        }
+        KeyOp::Read(_) => None,
     };
     let Some(targets) = node.placement().targets(location.1).or_else(stored) else {
         return Err(NodeError::NoView);

@@ -6,6 +6,7 @@
 //! data and assigns no dots, and replicas reject requests from earlier epochs.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use arc_swap::ArcSwapOption;
 use ringwood_protocol::intents::delivery::Deliveries;
 use ringwood_protocol::intents::floor::Collector;
 use ringwood_protocol::quorum::ReplicaTargets;
-use ringwood_protocol::topology::View;
-use ringwood_types::{Epoch, Hlc, PartitionId};
+use ringwood_protocol::topology::{Feature, View};
+use ringwood_types::{Epoch, Hlc, NodeId, PartitionId};
 
 use super::NodeInner;
 use crate::namespace::Namespace;
@@ -25,6 +26,8 @@ use crate::request::Consistency;
 pub(crate) struct IntentState {
     /// Used only while the node has no view.
     pub(crate) stored_view: ArcSwapOption<View>,
+    /// See [`Intents::allow_multi_value`](crate::Intents::allow_multi_value).
+    pub(crate) is_lww_only: AtomicBool,
     schedule: Mutex<Schedule>,
 }
 
@@ -55,7 +58,18 @@ impl NodeInner {
         self.view.load_full().or_else(stored)
     }
 
-    /// Returns the replicas for a last-write-wins write on a node that has no view. Only a sloppy
+    /// Returns whether this node may turn multi-value writes into intents.
+    pub(crate) fn takes_multi_value_intents(&self) -> bool {
+        !self.intents.is_lww_only.load(Ordering::Relaxed)
+            && (self.intent_view()).is_some_and(|view| view.supports(Feature::OwnerlessSiblings))
+    }
+
+    /// Returns the senior replica of a partition in [`NodeInner::intent_view`].
+    pub(crate) fn senior(&self, partition: PartitionId) -> Option<NodeId> {
+        self.intent_view()?.senior(partition)
+    }
+
+    /// Returns the replicas for a write on a node that has no view. Only a sloppy
     /// write may use the stored view.
     pub(crate) fn stored_targets(
         &self,
@@ -63,7 +77,10 @@ impl NodeInner {
         consistency: Consistency,
     ) -> Option<ReplicaTargets> {
         let is_sloppy = consistency.sloppy.unwrap_or(namespace.policy().sloppy);
-        self.intent_targets(partition).filter(|_| is_sloppy)
+        let is_supported =
+            !namespace.policy().conflicts.keeps_siblings() || self.takes_multi_value_intents();
+        self.intent_targets(partition)
+            .filter(|_| is_sloppy && is_supported)
     }
 
     /// Returns the replicas of a partition in [`NodeInner::intent_view`], with their health.

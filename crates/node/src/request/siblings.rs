@@ -6,6 +6,8 @@
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
+use ringwood_protocol::causality::receipts::{IntentName, read_context, without_marks};
+use ringwood_protocol::intents::OwnerlessFailure;
 use ringwood_types::{
     CausalHistory, ContextToken, Dot, Hlc, Incarnation, Kind, Object, PartitionId, Sibling,
     Version, counter,
@@ -15,7 +17,8 @@ use crate::cursor::Secret;
 use crate::error::NodeError;
 use crate::namespace::{ConflictPolicy, Namespace};
 use crate::request::context_token;
-use crate::storage::{Draft, Entry};
+use crate::storage::large::is_manifest;
+use crate::storage::{Draft, Entry, RECEIPTS_MAX};
 
 /// A validated write to a multi-value key.
 #[derive(Clone, Debug)]
@@ -69,6 +72,23 @@ impl MultiValueWrite {
         conflicts.counts() || is_delete && (is_strict && self.context.is_none() || is_set_removal)
     }
 
+    /// Checks that the write can be stored as an intent (`docs/internals/causality.md`, rule 25).
+    pub(crate) fn check_ownerless(
+        &self,
+        conflicts: ConflictPolicy,
+    ) -> Result<(), OwnerlessFailure> {
+        let names = self.context.iter().flat_map(IntentName::all_in);
+        match &self.operation {
+            _ if names.count() >= RECEIPTS_MAX => Err(OwnerlessFailure::ContextTooLong),
+            Operation::Put { content_type, .. } if !is_manifest(Some(content_type)) => Ok(()),
+            Operation::Delete if !self.reads_first(conflicts, true) => Ok(()),
+            Operation::Increment(_, None) if self.id.is_none() => Ok(()),
+            // An earlier attempt may have been counted, and its id may expire before the delivery.
+            Operation::Increment(..) => Err(OwnerlessFailure::NeedsActor),
+            _ => Err(OwnerlessFailure::NeedsVersions),
+        }
+    }
+
     /// Checks the write against `known`, the versions that the coordinator has read.
     ///
     /// # Errors
@@ -99,10 +119,14 @@ impl MultiValueWrite {
     pub(crate) fn draft(&self, conflicts: ConflictPolicy, known: Option<&Object>) -> Draft {
         let read = match (known, &self.context) {
             (None, read) => read.clone(),
-            (Some(known), None) => Some(known.context()),
+            (Some(known), None) => Some(read_context(known.context())),
             // A set's context lists the versions of its elements, but not the versions that those
             // superseded.
-            (Some(known), Some(read)) => Some(known.context_of_those(|one| read.covers(one.dot()))),
+            (Some(known), Some(read)) => {
+                let mut found = read_context(known.context_of_those(|one| read.covers(one.dot())));
+                IntentName::all_in(read).for_each(|name| name.add_to(&mut found));
+                Some(found)
+            }
         };
         let is_delete = matches!(self.operation, Operation::Delete);
         // Adding an element again supersedes the stored versions of that element.
@@ -135,6 +159,7 @@ impl MultiValueWrite {
             sibling,
             replaces_all,
             id: self.id,
+            intent: None,
             actor: match self.operation {
                 Operation::Increment(_, actor) => actor,
                 _ => None,
@@ -185,7 +210,12 @@ pub(crate) fn entries(
     object: &Object,
     now: UnixMillis,
 ) -> (ContextToken, Vec<Entry>) {
-    let context = context_token::issue(secret, namespace, partition, key, object.context());
+    let context = match namespace.policy().conflicts.counts() {
+        // The delete of a counter reads the receipts itself.
+        true => without_marks(&object.context()).into_owned(),
+        false => read_context(object.context()),
+    };
+    let context = context_token::issue(secret, namespace, partition, key, context);
     let location = (namespace.id(), partition);
     let siblings = visible(object, now);
     let entry = |one: &Sibling| Entry::of_sibling(location, one, context.clone());

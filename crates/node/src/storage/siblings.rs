@@ -3,24 +3,27 @@
 //! Concurrent writes to such a key are all kept. The key is stored as one record with every version
 //! that has not been superseded, so each change is a read-modify-write. This module assigns
 //! versions, stores replicated records, and provides the per-key steps of anti-entropy and
-//! tombstone GC (`docs/internals/causality.md`, rules 1, 2, 4, 6, 9 and 18).
+//! tombstone GC (`docs/internals/causality.md`, rules 1, 2, 4, 6, 9, 18 and 25).
 //!
 //! # Invariants
 //! - `siblings-1` (8): only one write to a key is in flight at a time. The next write waits until
 //!   the previous one is visible and builds on it, so no version is lost.
 
+mod draft;
+
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability, MAX_VALUE_LEN, ReadOptions, ReadTier, Ticket};
 use ringwood_protocol::causality::{
-    Answer, CausalState, Conflict, Delivery, Session, mint::NotMinted,
+    Answer, CausalState, Conflict, Delivery, Session, receipts::Receipts,
 };
 use ringwood_protocol::quorum::REPLICAS_MAX;
 use ringwood_types::{
-    Epoch, Incarnation, Kind, Object, PartitionId, Record, RecordHead, Sibling, Version, counter,
+    Epoch, Hlc, Kind, Object, PartitionId, Record, RecordHead, Sibling, Version, counter,
 };
 
 use super::garbage_forecast::Lifetime;
+use super::hint_store::IntentStore;
 use super::increment_ids::{RETENTION_MS, increment_id_key};
 use super::large::is_manifest;
 use super::partition_store::PartitionStore;
@@ -33,32 +36,23 @@ use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
 
+pub use draft::Draft;
+pub(crate) use draft::RECEIPTS_MAX;
+
 /// Maximum total size in bytes of a key's values after a write. If all replicas accept concurrent
 /// writes up to this size, the merged siblings still fit in one record.
 pub(crate) const LEN_MAX: usize = MAX_VALUE_LEN / (REPLICAS_MAX + 2);
-
-/// A write to a multi-value key before the origin replica has assigned its version.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Draft {
-    /// The new sibling, whose version is a placeholder. Its causal history is the client's context.
-    /// For an increment, the value is the amount to add.
-    pub sibling: Sibling,
-    /// Whether the write supersedes all siblings that the origin replica holds.
-    pub replaces_all: bool,
-    /// The id of an increment. It is applied only once while the origin replica retains the id
-    /// (`docs/internals/causality.md`, rule 21).
-    pub id: Option<u128>,
-    /// The only incarnation that may apply the increment, because no other one has its id.
-    pub actor: Option<Incarnation>,
-}
 
 /// The result of assigning a version to a [`Draft`].
 pub(crate) enum DraftOutcome {
     /// The write is queued with this version. The object is the key's state once the ticket
     /// completes.
     Minted(Ticket, Version, Object),
-    /// The increment was already applied with this version. The object is the key's current state.
+    /// The increment or the intent was already applied, no later than this version. The object is the
+    /// key's current state.
     Duplicate(Version, Object),
+    /// The draft is an intent at or below the intent floor. Nothing was changed.
+    Obsolete,
     /// See [`StoreOutcome::RetryAfter`].
     RetryAfter(Ticket),
 }
@@ -71,7 +65,7 @@ impl PartitionStore {
         namespace: &Namespace,
         (partition, key): (PartitionId, &[u8]),
         (draft, encode): (&Draft, EncodeStore<'_, Object>),
-        epoch: Epoch,
+        (epoch, intents): (Epoch, &IntentStore),
         now: UnixMillis,
         tier: ReadTier,
     ) -> Result<DraftOutcome, Rejection> {
@@ -86,6 +80,11 @@ impl PartitionStore {
                 &draft.sibling.value,
                 tier,
             )?;
+        }
+        // ORDER: the floor is read under the partition lock, which a purge also takes.
+        let floor = intents.marks().floor;
+        if draft.intent.is_some_and(|intent| intent.time <= floor) {
+            return Ok(DraftOutcome::Obsolete);
         }
         let key = StoredKey::new(namespace.id(), partition, key);
         let seen = guard.seen(partition);
@@ -109,11 +108,20 @@ impl PartitionStore {
             let version = decode_increment_version(&counted.value)?;
             return Ok(DraftOutcome::Duplicate(version, held));
         }
-        // ORDER: a repeated increment was applied, so it must not be reported as refused.
-        self.check_lag()?;
         let latest = held.latest().map(|latest| latest.version);
+        if let Some(latest) = latest
+            && draft.was_delivered(&held, floor)?
+        {
+            sometimes!(ReceiptFound);
+            return Ok(DraftOutcome::Duplicate(latest, held));
+        }
+        // ORDER: a repeated increment was applied, so it must not be reported as refused. An intent
+        // has been acknowledged too.
+        if draft.intent.is_none() {
+            self.check_lag()?;
+        }
         let version = guard.sibling(partition, latest, now);
-        let sibling = build_sibling(draft, version, &held, known.clocks())?;
+        let sibling = draft.build(version, &held, known.clocks(), floor)?;
         let is_delete = sibling.kind == Kind::Tombstone;
         let object = known.clocks().minted(&held, sibling);
         let mut batch = Batch::new();
@@ -121,7 +129,7 @@ impl PartitionStore {
             batch = batch.allow_on_full_disk();
         }
         let known = known.with([version.dot]);
-        match guard.is_alone() {
+        match guard.is_alone() && !guards_intent(&object, now, floor) {
             // INVARIANT store-1: no other node can hold an older version, so purge at once.
             true => {
                 let now = self.majority.for_deletion(now);
@@ -253,6 +261,9 @@ impl PartitionStore {
         now: UnixMillis,
         batch: &mut Batch,
     ) -> Result<Option<Version>, NodeError> {
+        if guards_intent(held, now, stable.horizon) {
+            return Ok(None);
+        }
         // The tombstone of a counter has a value, which lists the increments that it removes.
         let is_counter = |one: &Sibling| one.kind != Kind::Live && !one.value.is_empty();
         let stable = match held.siblings().iter().any(is_counter) {
@@ -329,40 +340,9 @@ fn decode_increment_version(stored: &[u8]) -> Result<Version, Rejection> {
     }
 }
 
-/// Builds the sibling that a draft becomes, and enforces the limits on siblings.
-fn build_sibling(
-    draft: &Draft,
-    version: Version,
-    held: &Object,
-    clocks: &CausalState,
-) -> Result<Sibling, Rejection> {
-    let mut sibling = Sibling {
-        version,
-        ..draft.sibling.clone()
-    };
-    if sibling.kind == Kind::Counted {
-        let by = counter::draft_amount(&draft.sibling).ok_or(Rejection::Malformed)?;
-        let dot = version.dot;
-        let value = counter::increment(held, dot.incarnation, dot.counter, by);
-        sibling.value = value.ok_or(Rejection::Overflow)?.into();
-        return Ok(sibling);
-    }
-    let context = (!draft.replaces_all).then(|| sibling.past.clone());
-    let last = version.dot.counter - 1;
-    let past = clocks.past(context, held, draft.replaces_all, last);
-    sibling.past = past.map_err(|not_minted| match not_minted {
-        NotMinted::TooManySiblings | NotMinted::ContextTooLong => Rejection::TooManyVersions,
-        _ => Rejection::Malformed,
-    })?;
-    if sibling.value.len() > LEN_MAX {
-        let (len, limit) = (sibling.value.len(), LEN_MAX);
-        return Err(NodeError::ValueTooLarge { len, limit }.into());
-    }
-    let stays = |one: &&Sibling| !sibling.past.covers(one.dot());
-    let concurrent = held.siblings().iter().filter(stays);
-    let concurrent: usize = concurrent.map(|one| one.value.len()).sum();
-    match concurrent + sibling.value.len() > LEN_MAX {
-        true => Err(Rejection::TooManyVersions),
-        false => Ok(sibling),
-    }
+/// Returns whether a dead sibling has the receipt of an intent that is later than `horizon`. That
+/// intent may still arrive, so the sibling must not be purged (rule 25).
+fn guards_intent(object: &Object, now: UnixMillis, horizon: Hlc) -> bool {
+    let dead = object.siblings().iter().filter(|one| one.is_dead(now));
+    dead.collect::<Receipts>().latest() > horizon
 }

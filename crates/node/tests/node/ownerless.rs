@@ -178,9 +178,9 @@ fn failures_report_their_cause_and_outcome() {
     let policy = policy_with(ConflictPolicy::Siblings);
     let namespace = outage.cluster.nodes[3].create("carts", policy);
     outage.down = REPLICAS;
-    let request = put_request(namespace, put("key", "value"));
+    let request = delete_request(namespace, bytes("key"), None);
     let siblings = outage.run(3, Level::Quorum, request);
-    assert_fails(siblings, Outcome::NotApplied, "only last-write-wins");
+    assert_fails(siblings, Outcome::NotApplied, "depends on the stored value");
     let request = outage.put_request(3, "key", "value");
     let strict = outage.run_as(3, Consistency::default(), request);
     assert_fails(strict, Outcome::NotApplied, "no eligible replica");

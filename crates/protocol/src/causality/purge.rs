@@ -13,6 +13,7 @@ use ringwood_types::{Dot, DotSet, Hlc, Incarnation, Object, Sibling, Version, co
 
 use super::CausalState;
 use super::injected_bugs::Plant;
+use super::receipts::without_marks;
 
 /// Number of (counter, time) pairs kept per origin. One is not enough, because the newest pair of a
 /// busy origin is never stable.
@@ -137,11 +138,13 @@ impl PeerClocks {
 }
 
 impl CausalState {
-    /// Returns whether a multi-value version may be purged.
+    /// Returns whether a multi-value version may be purged. If it has receipts, the caller must also
+    /// wait until the horizon has reached them (rule 25).
     #[must_use]
     pub fn may_purge(&self, sibling: &Sibling, now_ms: u64, stable: &DotSet) -> bool {
         let is_known = stable.covers(sibling.dot())
-            && (stable.covers_past(&sibling.past) || self.planted.has(Plant::PurgedByDotAlone));
+            && (stable.covers_past(&without_marks(&sibling.past))
+                || self.planted.has(Plant::PurgedByDotAlone));
         sibling.is_dead(now_ms) && (is_known || self.planted.has(Plant::PurgedAtOnce))
     }
 

@@ -51,6 +51,8 @@ struct ViewPartition {
     members_since: Epoch,
     /// Whether a former replica's incarnation is not closed yet, so that its writes may still arrive.
     accepts_late_writes: bool,
+    /// The index of the [senior replica](View::senior) in `replicas`.
+    senior: Option<u8>,
 }
 
 /// The routing table for one epoch.
@@ -179,6 +181,19 @@ impl View {
         partition.replicas.nodes() == [node] && !partition.accepts_late_writes
     }
 
+    /// Returns the *senior replica*, which alone applies multi-value intents (rule 25).
+    ///
+    /// It has the oldest incarnation of the partition. After that incarnation ends, the partition has
+    /// no senior replica until incarnation GC has pruned it. The successor then has all its receipts.
+    ///
+    /// # Panics
+    /// As [`replicas`](Self::replicas).
+    #[must_use]
+    pub fn senior(&self, partition: PartitionId) -> Option<NodeId> {
+        let partition = &self.partitions[partition.index()];
+        Some(partition.replicas.nodes()[usize::from(partition.senior?)])
+    }
+
     /// Returns the partition's incarnations that are undergoing incarnation GC.
     #[must_use]
     pub fn retired(&self, partition: PartitionId) -> &[RetiredIncarnation] {
@@ -298,6 +313,12 @@ impl ViewPartition {
                 RetirementStage::Closed | RetirementStage::Settled { .. }
             )
         };
+        let left = moves.and_then(|moves| moves.left);
+        let listed = partition.members().chain(&left).map(|one| one.incarnation);
+        let listed = listed.chain(partition.gone.iter().map(|gone| gone.incarnation));
+        // The first node's incarnation is random, and all others are issued in ascending order.
+        let oldest = listed.min_by_key(|&one| (one != topology.first_incarnation, one));
+        let senior = (partition.members()).position(|one| Some(one.incarnation) == oldest);
         Self {
             // INVARIANT regions-1: a filling region is not read and mints nothing.
             replicas: replicas.with_regions(|node| {
@@ -305,6 +326,7 @@ impl ViewPartition {
                 (region, topology.regions().is_filling(region))
             }),
             incarnations,
+            senior: senior.and_then(|index| u8::try_from(index).ok()),
             members_since: partition.members_since,
             // The incarnation of a replica that has left is retired only after its cleanup.
             accepts_late_writes: moves.is_some_and(|moves| moves.left.is_some())

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
-use ringwood_node::{ConflictPolicy, Namespace, ReplicaAcks, Request};
+use ringwood_node::{ConflictPolicy, KeyReply, Namespace, ReplicaAcks, Reply, Request};
 use ringwood_types::Incarnation;
 
 use super::consistency::RequestedConsistency;
@@ -56,6 +56,8 @@ pub enum Counter {
     },
     /// The counter was never incremented, or was deleted.
     Missing(Missing),
+    /// The increment is stored as an intent. The sum is unknown, because the replicas are unavailable.
+    Held(ReplicaAcks),
 }
 
 impl<'a> Counters<'a> {
@@ -120,6 +122,7 @@ impl<'a> Counters<'a> {
             .write(&mut deadline, options, request)
             .await
         {
+            Ok((Reply::Key(KeyReply::Stored { answered, .. }), _)) => Ok(Counter::Held(answered)),
             Ok((reply, _)) => Counter::new(Lookup::from_reply(reply)?, next_actor),
             // Only the actor knows whether an earlier attempt with this id was counted, and it may
             // be among the unreachable replicas (`docs/internals/causality.md`, rule 21).

@@ -91,7 +91,8 @@ impl<'a> Sets<'a> {
             .map(drop)
     }
 
-    /// Changes a set like [`Sets::apply`], and returns the first page of the resulting set.
+    /// Changes a set like [`Sets::apply`], and returns the first page of the resulting set. Returns
+    /// `None` if other nodes hold the change, because the replicas are unavailable.
     ///
     /// # Errors
     /// The errors of [`Sets::apply`], or those of [`Sets::get`] with the outcome `applied`.
@@ -102,21 +103,25 @@ impl<'a> Sets<'a> {
         key: &SetKey,
         change: &SetBody,
         options: WriteOptions,
-    ) -> Result<SetReply> {
+    ) -> Result<Option<SetReply>> {
         let mut context = *context;
-        let namespace = self
+        let (namespace, is_held) = self
             .write(&mut context, namespace, key, change, options)
             .await?;
+        if is_held {
+            return Ok(None);
+        }
         match self
             .read(&context, namespace, key, None, None, options.consistency)
             .await
         {
-            Ok(set) => Ok(set.unwrap_or_default()),
+            Ok(set) => Ok(Some(set.unwrap_or_default())),
             Err(error) => Err(error.with_outcome(Outcome::Applied)),
         }
     }
 
-    /// Writes a change and returns the namespace. Backpressure may extend the deadline of `context`.
+    /// Writes a change and returns the namespace, and whether a part of the change is an intent.
+    /// Backpressure may extend the deadline of `context`.
     async fn write(
         self,
         context: &mut RequestContext<'_>,
@@ -124,7 +129,7 @@ impl<'a> Sets<'a> {
         key: &SetKey,
         change: &SetBody,
         options: WriteOptions,
-    ) -> Result<Arc<Namespace>> {
+    ) -> Result<(Arc<Namespace>, bool)> {
         let items = key.writes(change)?;
         let namespace = Namespaces::new(self.backend)
             .for_write(context, namespace, SETS)
@@ -139,8 +144,10 @@ impl<'a> Sets<'a> {
                 options,
             )
             .await?;
+        let is_held = (results.items.iter().flatten())
+            .any(|item| matches!(item, ItemResult::Written(done) if done.acks.counts().0 == 0));
         require_all(results.items)?;
-        Ok(namespace)
+        Ok((namespace, is_held))
     }
 
     /// Reads one page of a set.

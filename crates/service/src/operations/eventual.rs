@@ -51,6 +51,6 @@ guarded!(Sets {
         Target::namespace(namespace.unwrap_or(SETS.name)).key(key.as_bytes());
     SetChange: fn change(
         namespace: Option<&str>, key: &SetKey, change: &SetBody, options: WriteOptions
-    ) -> SetReply,
+    ) -> Option<SetReply>,
         Target::namespace(namespace.unwrap_or(SETS.name)).key(key.as_bytes());
 });

@@ -11,10 +11,12 @@ use ringwood_types::{NodeId, Routing};
 
 use super::checks::contents::check_contents;
 use super::control::ControlPlane;
+use super::eventual::kept;
 use super::health::is_healthy;
 use super::state::Sim;
 use super::workload::{Context, Workload};
 use super::{Event, World, key_name};
+use crate::history::FIRST_KEPT;
 use crate::member::Member;
 use crate::mix::Aim;
 use crate::queue::{MILLI, Moment, SECOND};
@@ -332,8 +334,12 @@ fn cut_off_replicas(sim: &mut Sim, lasts: Moment) {
     let Some(view) = nodes.find_map(|node| node.view()) else {
         return;
     };
-    let key = key_name(sim.random.below(sim.mix.keys));
-    let (_, replicas) = view.route(&key, Routing::WholeKey);
+    let key = sim.random.below(sim.mix.keys);
+    let (_, replicas) = match (sim.mix.ownerless_siblings, sim.mix.kept.has_sets()) {
+        (false, _) => view.route(&key_name(key), Routing::WholeKey),
+        (true, false) => view.route(&kept::name(FIRST_KEPT + key), Routing::WholeKey),
+        (true, true) => view.route(&kept::name(FIRST_KEPT + key), Routing::Before(0)),
+    };
     let is_replica = |&at: &usize| {
         let up = sim.nodes[at].up.as_ref();
         up.is_some_and(|up| replicas.contains(up.cluster.id()))

@@ -1,7 +1,8 @@
 //! The background work of ownerless writes, as coordinators (`docs/internals/causality.md`, rule 24).
 //!
 //! A task either delivers a page of intents or asks some nodes for their promises. A delivery is a
-//! quorum write in which the origin keeps the intent's timestamp.
+//! quorum write in which the origin keeps the intent's timestamp. The origin of a multi-value intent
+//! is the partition's senior replica (rule 25).
 //!
 //! # Invariants
 //! - `intent-task-1` (1): an intent is deleted only when as many replicas store it as its write
@@ -17,11 +18,14 @@ use ringwood_protocol::intents::delivery_level;
 use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::write::{self, Conflict, Outcome};
 use ringwood_protocol::quorum::{Attempt, Nodes, ReplicaTargets, Write};
-use ringwood_types::{Hlc, NodeId, PartitionId};
+use ringwood_types::{Hlc, NamespaceId, NodeId, PartitionId};
 use ringwood_wire::Encoded;
 
-use super::{Coordinator, Effect, QuorumWrite, RequestKind, Tag};
-use crate::eventual::replica::{GroupRequest, PeerReply, PeerRequest, WriteGroup};
+use super::{Coordinator, Effect, QuorumWrite, RequestKind, Tag, Writes};
+use crate::eventual::replica::{
+    GroupRequest, KeyRequest, PeerReply, PeerRequest, ReplicaRequest, WriteGroup,
+};
+use crate::injected_bugs::{Plant, is_planted};
 use crate::node::Node;
 use crate::storage::hint_store::{IntentId, StoredIntent};
 
@@ -58,6 +62,45 @@ struct Delivery {
     has_failed: bool,
 }
 
+/// The content of a stored intent.
+struct HeldIntent {
+    namespace: NamespaceId,
+    writes: Writes,
+    /// The timestamp of the last write.
+    last: Hlc,
+    copies: u8,
+}
+
+impl HeldIntent {
+    fn decode(stored: &[u8]) -> Option<Self> {
+        match PeerRequest::decode(stored).ok()? {
+            PeerRequest::Group(GroupRequest {
+                namespace,
+                writes,
+                request: WriteGroup::Hold { last, copies },
+                ..
+            }) => Some(Self {
+                namespace,
+                writes: Writes::Group(writes),
+                last,
+                copies,
+            }),
+            PeerRequest::Key(KeyRequest {
+                namespace,
+                key,
+                request: ReplicaRequest::HoldSibling { draft, copies },
+                ..
+            }) => Some(Self {
+                namespace,
+                last: draft.intent?.time,
+                writes: Writes::of_draft(key, draft),
+                copies,
+            }),
+            _ => None,
+        }
+    }
+}
+
 impl IntentTask {
     /// Starts the delivery of a page of intents to the replicas in `targets`.
     pub(crate) fn deliver(
@@ -69,13 +112,22 @@ impl IntentTask {
         let mut task = Self::new(node, now);
         (task.partition, task.page_len) = (Some(partition), page.len());
         for (id, stored) in page {
-            match task.begin_write(&stored, targets, now) {
-                Some(write) => task.deliveries.push(Delivery {
+            let Some(intent) = HeldIntent::decode(&stored) else {
+                tracing::error!(
+                    "deleting a stored intent that is corrupt; other nodes may hold a copy"
+                );
+                task.delivered.push(id);
+                continue;
+            };
+            // This node knew the namespace when it accepted the intent, so an unknown one was dropped.
+            if task.node.shared.catalog.find_id(intent.namespace).is_err() {
+                task.delivered.push(id);
+            } else if let Some(write) = task.begin_write(intent, (partition, targets), now) {
+                task.deliveries.push(Delivery {
                     id: Some(id),
                     write: Some(write),
                     has_failed: false,
-                }),
-                None => task.delivered.push(id),
+                });
             }
         }
         task.advance(0..task.deliveries.len());
@@ -119,28 +171,19 @@ impl IntentTask {
         }
     }
 
-    /// Returns the write that delivers a stored intent, or `None` if it has no destination.
+    /// Returns the write that delivers an intent, or `None` if it must wait for a senior replica.
     fn begin_write(
         &self,
-        stored: &[u8],
-        targets: ReplicaTargets,
+        intent: HeldIntent,
+        (partition, targets): (PartitionId, ReplicaTargets),
         now: Time,
     ) -> Option<QuorumWrite> {
-        let Ok(PeerRequest::Group(GroupRequest {
+        let HeldIntent {
             namespace,
-            partition,
             writes,
-            request: WriteGroup::Hold { last, copies },
-            ..
-        })) = PeerRequest::decode(stored)
-        else {
-            tracing::error!(
-                "deleting a stored intent that is corrupt; other nodes may hold a copy"
-            );
-            return None;
-        };
-        // This node knew the namespace when it accepted the intent, so an unknown one was dropped.
-        self.node.shared.catalog.find_id(namespace).ok()?;
+            last,
+            copies,
+        } = intent;
         let level = delivery_level(copies, &targets.replicas().local());
         let request = write::Request {
             me: self.node.identity().node,
@@ -156,7 +199,13 @@ impl IntentTask {
             deadline: self.deadline,
             seed: last.to_bits(),
         };
-        let machine = Write::new(request, write::Tuning::default(), now);
+        let tuning = write::Tuning::default();
+        let machine = match writes {
+            Writes::MultiValue { .. } if !is_planted(Plant::AnyReplicaAppliesIntents) => {
+                Write::by(self.node.shared.senior(partition)?, request, tuning, now)
+            }
+            _ => Write::new(request, tuning, now),
+        };
         Some(QuorumWrite::of_intent(
             machine,
             (namespace, partition),

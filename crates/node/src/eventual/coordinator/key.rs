@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
+use ringwood_protocol::intents::OwnerlessFailure;
 use ringwood_protocol::quorum::write::Conflict;
 use ringwood_protocol::quorum::{
     Level, Nodes, REPLICAS_MAX, ReplicaSet, ReplicaTargets, Write, read, write,
@@ -31,7 +32,7 @@ use crate::node::slow_peers::OpClass;
 use crate::request::siblings::MultiValueWrite;
 use crate::request::{Consistency, Reply};
 
-use ownerless::{OwnerlessWrite, Takeover};
+use ownerless::{OwnerlessWrite, Stalled, Takeover};
 
 /// How long a read that spans regions waits before it asks a further replica. The default is
 /// shorter than a round trip between regions, so every such read would ask all replicas.
@@ -136,7 +137,8 @@ impl PreparedKeyOp {
             consistency,
             op,
         } = self;
-        let cx = Context {
+        let mut cx = Context {
+            obstacle: None,
             replicas: *targets.replicas(),
             node,
             namespace,
@@ -156,6 +158,14 @@ impl PreparedKeyOp {
             KeyOp::MultiValue { key, change } => {
                 let conflicts = cx.namespace.policy().conflicts;
                 let is_strict = consistency.write.of(REPLICAS_MAX) != Ok(1);
+                if cx.is_sloppy() {
+                    cx.obstacle = match cx.node.shared.takes_multi_value_intents() {
+                        true => change.check_ownerless(conflicts).err(),
+                        false => Some(OwnerlessFailure::Siblings),
+                    };
+                    takeover =
+                        (cx.obstacle.is_none()).then(|| Takeover::new(now, deadline, Hlc::ZERO));
+                }
                 let next_write = NextWrite { key, change };
                 match next_write.change.reads_first(conflicts, is_strict) {
                     true => {
@@ -198,7 +208,7 @@ pub struct KeyCoordinator {
     phase: Phase,
     /// The write to start when the preceding read completes.
     next: Option<Box<NextWrite>>,
-    /// Set while a sloppy last-write-wins write may become an ownerless write.
+    /// Set while a sloppy write may become an ownerless write.
     takeover: Option<Takeover>,
     /// The counter's state before an increment, used to compute the total for the reply.
     counter_before: Option<Object>,
@@ -215,12 +225,22 @@ struct Context {
     deadline: Time,
     /// The replicas of the latest attempt, in all regions.
     replicas: ReplicaSet,
+    /// The reason why a sloppy multi-value write cannot become an intent.
+    obstacle: Option<OwnerlessFailure>,
 }
 
 /// A write to a multi-value key that has not started yet.
 struct NextWrite {
     key: Bytes,
     change: MultiValueWrite,
+}
+
+impl NextWrite {
+    /// Returns the data to write. `known` is the result of the preceding read, if there is one.
+    fn writes(&self, cx: &Context, known: Option<&Object>) -> Writes {
+        let draft = self.change.draft(cx.namespace.policy().conflicts, known);
+        Writes::of_draft(self.key.clone(), Box::new(draft))
+    }
 }
 
 /// The boxes keep a coordinator cheap to move.
@@ -308,11 +328,15 @@ impl Context {
 
     /// Chooses the origin replica for an increment with an idempotency id. This is the actor that
     /// the client named, if any. Otherwise rendezvous hashing gives every coordinator of a region
-    /// the same choice while the replica set is unchanged.
+    /// the same choice while the replica set is unchanged. A write that supersedes an intent goes to
+    /// the senior replica.
     fn choose_origin(&self, writes: &Writes) -> Option<NodeId> {
         let Writes::MultiValue { draft, .. } = writes else {
             return None;
         };
+        if draft.needs_senior() {
+            return self.node.shared.senior(self.partition);
+        }
         let id = draft.id?.to_le_bytes();
         let actors = self.node.placement().actors(self.partition).ok()?;
         let local = self.replicas.local();
@@ -333,12 +357,7 @@ impl Context {
         known: Option<&Object>,
         now: Time,
     ) -> Box<QuorumWrite> {
-        let conflicts = self.namespace.policy().conflicts;
-        let writes = Writes::MultiValue {
-            key: next_write.key.clone(),
-            draft: Box::new(next_write.change.draft(conflicts, known)),
-            object: Bytes::new(),
-        };
+        let writes = next_write.writes(self, known);
         self.write(targets, writes, Hlc::ZERO, now)
     }
 }
@@ -359,18 +378,24 @@ impl Coordinator for KeyCoordinator {
 
     fn wake(&mut self, now: Time) {
         self.now = now;
+        if let Some(takeover) = &mut self.takeover
+            && takeover.at.take_if(|at| *at <= now).is_some()
+        {
+            let stalled = match (&self.phase, &self.next) {
+                (Phase::Write(write), _) => Stalled::write(write),
+                (Phase::Read(read), Some(next)) => Some(Stalled::read(&self.cx, read, next)),
+                _ => None,
+            };
+            if let Some(ownerless) =
+                stalled.and_then(|one| self.cx.take_over(one, takeover.context, now))
+            {
+                self.phase = Phase::Ownerless(Box::new(ownerless));
+                return;
+            }
+        }
         match &mut self.phase {
             Phase::Read(read) => read.wake(now),
-            Phase::Write(write) => {
-                if let Some(takeover) = &mut self.takeover
-                    && takeover.at.take_if(|at| *at <= now).is_some()
-                    && let Some(ownerless) = self.cx.take_over(write, takeover.context, now)
-                {
-                    self.phase = Phase::Ownerless(Box::new(ownerless));
-                } else {
-                    write.wake(now);
-                }
-            }
+            Phase::Write(write) => write.wake(now),
             Phase::Ownerless(write) => write.wake(now),
         }
     }
@@ -411,7 +436,11 @@ impl Coordinator for KeyCoordinator {
                         if let Err(error) = next_write.change.check_known(&cx.namespace, &known) {
                             return Some(Effect::Reply(Err(error)));
                         }
-                        let Some(targets) = cx.node.placement().targets(cx.partition) else {
+                        let location = (&*cx.namespace, cx.partition);
+                        let stored = || cx.node.shared.stored_targets(location, cx.consistency);
+                        let Some(targets) =
+                            cx.node.placement().targets(cx.partition).or_else(stored)
+                        else {
                             return Some(Effect::Reply(Err(NodeError::NoView)));
                         };
                         let write = cx.multi_value_write(targets, &next_write, Some(&known), *now);
@@ -419,14 +448,29 @@ impl Coordinator for KeyCoordinator {
                         *phase = Phase::Write(write);
                         continue;
                     }
-                    effect => effect.map(|outcome| cx.read_reply(read, outcome)),
+                    Effect::Reply(refused) if next.is_some() => {
+                        let next_write = next.take().expect("checked by the guard");
+                        let stalled = Stalled::read(cx, read, &next_write);
+                        let obstacle = cx.check_ownerless(&stalled).and_then(Result::err);
+                        if takeover.take().is_some()
+                            && ownerless::is_unavailable(&refused)
+                            && let Some(ownerless) = cx.take_over(stalled, Hlc::ZERO, *now)
+                        {
+                            *phase = Phase::Ownerless(Box::new(ownerless));
+                            continue;
+                        }
+                        let obstacle = obstacle.filter(|_| ownerless::is_unavailable(&refused));
+                        Effect::Reply(cx.read_reply(read, refused, obstacle))
+                    }
+                    effect => effect.map(|outcome| cx.read_reply(read, outcome, None)),
                 },
                 Phase::Write(write) => {
                     let effect = write.poll_effect()?;
                     if let Effect::Reply(outcome) = &effect
                         && let Some(Takeover { context, .. }) = takeover.take()
                         && ownerless::is_unminted(outcome)
-                        && let Some(ownerless) = cx.take_over(write, context, *now)
+                        && let Some(stalled) = Stalled::write(write)
+                        && let Some(ownerless) = cx.take_over(stalled, context, *now)
                     {
                         *phase = Phase::Ownerless(Box::new(ownerless));
                         continue;
@@ -447,15 +491,13 @@ impl Coordinator for KeyCoordinator {
     }
 
     fn next_deadline(&self) -> Option<Time> {
-        match &self.phase {
-            Phase::Read(read) => read.next_deadline(),
-            Phase::Write(write) => {
-                let takeover = self.takeover.and_then(|takeover| takeover.at);
-                let deadline = write.next_deadline()?;
-                Some(takeover.map_or(deadline, |at| at.min(deadline)))
-            }
-            Phase::Ownerless(write) => write.next_deadline(),
-        }
+        let deadline = match &self.phase {
+            Phase::Read(read) => read.next_deadline()?,
+            Phase::Write(write) => write.next_deadline()?,
+            Phase::Ownerless(write) => return write.next_deadline(),
+        };
+        let takeover = self.takeover.and_then(|takeover| takeover.at);
+        Some(takeover.map_or(deadline, |at| at.min(deadline)))
     }
 
     fn are_requests_overdue(&self, now: Time) -> bool {

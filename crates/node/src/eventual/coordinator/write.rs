@@ -66,6 +66,12 @@ pub(crate) enum Writes {
 }
 
 impl Writes {
+    /// Describes a multi-value write that has not been minted.
+    pub(super) const fn of_draft(key: Bytes, draft: Box<Draft>) -> Self {
+        let object = Bytes::new();
+        Self::MultiValue { key, draft, object }
+    }
+
     /// Returns the total size of the values in bytes.
     pub(crate) fn value_len(&self) -> usize {
         match self {
@@ -130,12 +136,12 @@ impl QuorumWrite {
     pub(super) fn of_intent(
         machine: Write,
         location: (NamespaceId, PartitionId),
-        writes: Arc<[(Bytes, Payload)]>,
+        writes: Writes,
         last: Hlc,
     ) -> Self {
         Self {
             intent_time: Some(last),
-            ..Self::of_writes(machine, location, Writes::Group(writes))
+            ..Self::of_writes(machine, location, writes)
         }
     }
 
@@ -371,10 +377,11 @@ impl Coordinator for QuorumWrite {
                 epoch,
                 above,
                 limit,
-                guest_for: _, // A node that is not a replica refuses to mint.
+                guest_for,
             } => {
                 self.earlier_limit = self.unanswered_limit();
-                self.last_mint = Some((attempt, limit));
+                // A node that is not a replica refuses to mint.
+                self.last_mint = guest_for.is_none().then_some((attempt, limit));
                 let request = self.mint(epoch, above, limit);
                 let tag = Tag::new(to, attempt, RequestKind::Mint);
                 Effect::Send { to, tag, request }

@@ -30,6 +30,8 @@ pub(super) enum Role {
     /// Mints multi-value writes. Their order does not depend on the replica's clock, so a
     /// rebuilding replica qualifies too.
     Owner,
+    /// Mints multi-value intents, and the writes that supersede them (rule 25).
+    Senior,
     /// Stores versions that another replica minted.
     Holder,
     /// Serves reads.
@@ -60,7 +62,7 @@ pub(super) fn fence(
     let is_early = epoch > here;
     let has_role = match role {
         // The request waits for its epoch, because the coordinator may be ahead of all replicas.
-        Role::Minter | Role::Owner | Role::Reader if is_early => {
+        Role::Minter | Role::Owner | Role::Senior | Role::Reader if is_early => {
             return Err(Rejection::UnknownEpoch);
         }
         // INVARIANT quorum-4: the later epoch may have opened this region. A replica that stores
@@ -69,6 +71,11 @@ pub(super) fn fence(
             return Err(Rejection::UnknownEpoch);
         }
         Role::Minter => replicas.minters().as_slice().contains(&me),
+        Role::Senior => {
+            let is_senior = view.and_then(|view| view.senior(partition)) == Some(me);
+            (is_senior || is_planted(Plant::AnyReplicaAppliesIntents))
+                && replicas.minters().as_slice().contains(&me)
+        }
         Role::Owner => {
             let (in_sync, rebuilding) = (replicas.minters(), replicas.rebuilding());
             let mut owners = in_sync.as_slice().iter().chain(rebuilding.as_slice());
@@ -170,7 +177,7 @@ pub(super) fn is_well_formed(namespace: &Namespace, request: &ReplicaRequest) ->
         ReplicaRequest::Mint { .. }
         | ReplicaRequest::Confirm(_)
         | ReplicaRequest::ReadIfNewer(_) => !keeps_siblings,
-        ReplicaRequest::MintSibling(draft) => {
+        ReplicaRequest::MintSibling(draft) | ReplicaRequest::HoldSibling { draft, .. } => {
             let counts = namespace.policy().conflicts.counts();
             let is_put = draft.sibling.kind == Kind::Live;
             keeps_siblings

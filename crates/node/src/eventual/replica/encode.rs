@@ -2,7 +2,7 @@
 //!
 //! # Format
 //! ```text
-//! PeerRequest   tag u8; with tags 1 to 4, 10, 30 and 31: epoch varint | namespace u32 | key bytes
+//! PeerRequest   tag u8; with tags 1 to 4, 10, 23, 24, 30 and 31: epoch varint | namespace u32 | key bytes
 //!               1 Mint a put     above u64 | limit u64 | Deadline | content type: length u8, text | value to the end
 //!               2 Mint a delete  above u64 | limit u64
 //!               3 Store          Deadline | record to the end
@@ -17,6 +17,8 @@
 //!               20 Hold an intent  as 7 up to the writes, then: last time u64 | copies u8
 //!               21 Mint an intent  as 7 up to the writes, then: last time u64
 //!               22 Promise       fence u64 | floor u64 | drained epoch varint
+//!               23 Mint a multi-value intent  nonce u64 | time u64 | as 10
+//!               24 Hold a multi-value intent  copies u8 | as 23
 //!               30 Confirm       version
 //!               31 Read if newer version
 //!               writes: count u32, (key bytes, flag, [Deadline | content type: length u8, text | value bytes]) …
@@ -36,7 +38,8 @@
 //! ```
 //! A trailing value or record has no length prefix. It extends to the end of the frame. Tags
 //! from 20 on need peer protocol 4, and are sent only when every member supports it. Tag 30 is
-//! sent only to another region. Tag 31 needs peer protocol 10 on every member.
+//! sent only to another region. Tag 31 needs peer protocol 10 on every member, and tags 23 and 24
+//! need protocol 13.
 //!
 //! # Invariants
 //! - `replica-encode-1`: any byte string decodes to exactly one message or is rejected. Keys and

@@ -206,7 +206,9 @@ impl Executor<'_> {
         if let ReplicaRequest::Mint { payload, .. } = &request.request {
             check_payload(&self.shared.limits, request.namespace, payload)?;
         }
-        if let ReplicaRequest::MintSibling(draft) = &request.request {
+        if let ReplicaRequest::MintSibling(draft) = &request.request
+            && draft.intent.is_none()
+        {
             let (content_type, len) = (&draft.sibling.content_type, draft.sibling.value.len());
             check_value_len(&self.shared.limits, request.namespace, content_type, len)?;
         }
@@ -219,6 +221,10 @@ impl Executor<'_> {
         let me = self.shared.identity.node;
         let role = match request.request {
             ReplicaRequest::Mint { .. } => Role::Minter,
+            ReplicaRequest::HoldSibling { ref draft, .. } => {
+                return self.hold_sibling(request, partition, draft).map(Some);
+            }
+            ReplicaRequest::MintSibling(ref draft) if draft.needs_senior() => Role::Senior,
             ReplicaRequest::MintSibling(_) => Role::Owner,
             ReplicaRequest::Store { .. } | ReplicaRequest::Confirm(_) => Role::Holder,
             ReplicaRequest::Read | ReplicaRequest::ReadIfNewer(_) => {
@@ -255,6 +261,7 @@ impl Executor<'_> {
                 let stored = store.store_object(&namespace, version, epoch, self.now, self.tier);
                 stored.map(Executed::from)
             }
+            ReplicaRequest::HoldSibling { .. } => unreachable!("a holder needs no role"),
             ReplicaRequest::Read => self.read(&namespace, key, None),
             ReplicaRequest::ReadIfNewer(known) => self.read(&namespace, key, Some(*known)),
             ReplicaRequest::Confirm(version) => self.confirm(&namespace, key, *version, epoch),
@@ -290,7 +297,7 @@ impl Executor<'_> {
             }
         }
         match request.request {
-            WriteGroup::Hold { last, .. } => self.hold_intent(request, last).map(Some),
+            WriteGroup::Hold { last, .. } => self.hold_group(request, last).map(Some),
             WriteGroup::MintIntent { last } => {
                 self.fence(partition, epoch, Role::Minter)?;
                 self.mint_intent(&namespace, request, last).map(Some)
@@ -327,10 +334,11 @@ impl Executor<'_> {
         draft: (&Draft, EncodeStore<'_, Object>),
         epoch: Epoch,
     ) -> Result<Executed, Rejection> {
-        let store = &self.shared.store;
-        let drafted = store.mint_sibling(namespace, key, draft, epoch, self.now, self.tier)?;
+        let (store, fences) = (&self.shared.store, (epoch, &self.shared.hints.intents));
+        let drafted = store.mint_sibling(namespace, key, draft, fences, self.now, self.tier)?;
         Ok(match drafted {
             DraftOutcome::RetryAfter(ticket) => Executed::Behind(ticket),
+            DraftOutcome::Obsolete => Executed::Reply(PeerReply::Obsolete),
             DraftOutcome::Duplicate(version, object) => {
                 let object = object.to_vec().into();
                 Executed::Reply(PeerReply::MintedSibling { version, object })

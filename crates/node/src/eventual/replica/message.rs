@@ -102,10 +102,10 @@ impl PeerRequest {
     #[must_use]
     pub const fn is_mint(&self) -> bool {
         match self {
-            Self::Key(inner) => matches!(
-                inner.request,
-                ReplicaRequest::Mint { .. } | ReplicaRequest::MintSibling(_)
-            ),
+            Self::Key(inner) => match &inner.request {
+                ReplicaRequest::MintSibling(draft) => draft.intent.is_none(),
+                request => matches!(request, ReplicaRequest::Mint { .. }),
+            },
             Self::Group(inner) => matches!(inner.request, WriteGroup::Mint { .. }),
             Self::Range(_) | Self::StoreHint(_) | Self::Promise(_) => false,
         }
@@ -129,6 +129,7 @@ impl PeerRequest {
     pub(crate) const fn needs_view(&self) -> bool {
         match self {
             Self::Group(inner) => !matches!(inner.request, WriteGroup::Hold { .. }),
+            Self::Key(inner) => !matches!(inner.request, ReplicaRequest::HoldSibling { .. }),
             Self::Promise(_) => false,
             _ => true,
         }
@@ -175,8 +176,16 @@ pub enum ReplicaRequest {
         limit: Hlc,
     },
     /// Assigns a version to a multi-value write and stores it. The response is
-    /// [`PeerReply::MintedSibling`].
+    /// [`PeerReply::MintedSibling`]. An intent may be sent repeatedly, and may be
+    /// [`PeerReply::Obsolete`].
     MintSibling(Box<Draft>),
+    /// Like [`WriteGroup::Hold`], for a multi-value write.
+    HoldSibling {
+        /// The write, with the name of the intent.
+        draft: Box<Draft>,
+        /// The number of replicas that must store the write before the intent is deleted.
+        copies: u8,
+    },
     /// Stores a version that another replica minted. The response is [`PeerReply::Stored`].
     Store {
         /// The encoded record.

@@ -40,7 +40,7 @@ pub(in crate::grpc) async fn update(
         return Ok(pb::UpdateSetResponse { page: None });
     }
     let set = sets.change(&context, name, &key, &change, options).await?;
-    let page = Some(page(set));
+    let page = set.map(page);
     Ok(pb::UpdateSetResponse { page })
 }
 

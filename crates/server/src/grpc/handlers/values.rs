@@ -282,6 +282,7 @@ fn eventual_counter(state: Counter) -> (Option<pb::Counter>, Option<pb::ReplicaR
         Counter::Found { value, actor, acks } => {
             (Some(counter(value, actor)), Some(replicas(&acks)))
         }
+        Counter::Held(acks) => (None, Some(replicas(&acks))),
         Counter::Missing(missing) => (None, Some(replicas(&missing.acks))),
     }
 }

@@ -23,6 +23,8 @@ pub(crate) struct Description {
     /// The response body under `/api/v1`, if it differs.
     pub(crate) compat_reply: Shape,
     pub(crate) status: &'static str,
+    /// Whether an ownerless write has the status 202 and no body.
+    pub(crate) may_be_held: bool,
     pub(crate) query: &'static str,
     pub(crate) headers: &'static str,
     /// The query parameters and request headers that only strong namespaces accept.
@@ -38,6 +40,7 @@ pub(crate) const DEFAULTS: Description = Description {
     compat_body: Shape::Nothing,
     compat_reply: Shape::Nothing,
     status: "200",
+    may_be_held: false,
     query: "",
     headers: "",
     strong_only: "read max_stale_ms min_revision snapshot lease Idempotency-Key",

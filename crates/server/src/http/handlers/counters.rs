@@ -25,7 +25,8 @@ actions! {
     POST "/v1/counters/{key}" "/v1/namespaces/{ns}/counters/{key}" => increment,
         "counter_count" Write CounterIncrement, body: optional_json::<CountBody>(),
         reply: json::<CounterReply>(), query: "key64 r w sloppy durability ttl", strong_only: "ttl",
-        headers: "If-Match If-None-Match Idempotency-Key", reply_headers: COUNTER_REPLY;
+        headers: "If-Match If-None-Match Idempotency-Key", reply_headers: COUNTER_REPLY,
+        may_be_held: true;
     /// Delete a counter
     DELETE "/v1/counters/{key}" "/v1/namespaces/{ns}/counters/{key}" => delete,
         "counter_delete" Write CounterDelete, reply: json::<WriteReply>(),
@@ -35,7 +36,7 @@ actions! {
 async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.named_namespace()?, call.key()?);
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
-    replies::counter(keys.get_counter(&call.context, &key, options).await?)
+    replies::counter(call, keys.get_counter(&call.context, &key, options).await?)
 }
 
 async fn increment(call: &mut Call<'_>) -> Result<FullResponse> {
@@ -58,7 +59,7 @@ async fn increment(call: &mut Call<'_>) -> Result<FullResponse> {
     };
     let default_id = default_id.map(Bytes::copy_from_slice);
     let incremented = writer.increment(&call.context, key, Increment { by, id, actor }, default_id);
-    replies::increment(incremented.await?, ignored)
+    replies::increment(call, incremented.await?, ignored)
 }
 
 async fn delete(call: &mut Call<'_>) -> Result<FullResponse> {

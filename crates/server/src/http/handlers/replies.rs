@@ -5,13 +5,14 @@
 
 use hyper::StatusCode;
 use hyper::header::HeaderName;
-use ringwood_api::error::Code;
+use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{
     CompatDeleteReply, CompatNotFound, CounterReply, Encoding, EntryReply, ItemReply, KeyText,
     PageReply, WriteStatus,
 };
 use ringwood_env::UnixMillis;
 use ringwood_node::PageEntry;
+use ringwood_service::ServiceError;
 use ringwood_service::data::PerMode::{Eventual, Strong};
 use ringwood_service::data::{
     Applied, BatchResults, Batched, Counter, Fetched, FetchedCounter, Incremented, ItemResult,
@@ -22,6 +23,7 @@ use ringwood_strong::model::{Item, OpResult};
 use super::call::Call;
 use super::ignored::Ignored;
 use crate::http::action::Dialect;
+use crate::http::request::client_hints::is_from_sdk;
 use crate::http::request::preconditions::{self, Etag, Verdict};
 use crate::http::response::headers::add_replicas;
 use crate::http::response::json::{self, LazyText};
@@ -198,9 +200,14 @@ pub(super) fn batch(
 }
 
 /// Encodes the result of reading a counter.
-pub(super) fn counter(fetched: FetchedCounter) -> Result<FullResponse> {
+pub(super) fn counter(call: &Call<'_>, fetched: FetchedCounter) -> Result<FullResponse> {
     match fetched {
         Eventual(Counter::Missing(missing)) => Err(Problem::key_not_found(&missing)),
+        Eventual(Counter::Held(acks)) => {
+            let mut response = held(call)?;
+            add_replicas(response.headers_mut(), &acks);
+            Ok(response)
+        }
         Eventual(Counter::Found { value, actor, acks }) => {
             let mut response = json::ok(&CounterReply { value });
             let headers = response.headers_mut();
@@ -219,10 +226,14 @@ pub(super) fn counter(fetched: FetchedCounter) -> Result<FullResponse> {
 }
 
 /// Encodes the result of an increment.
-pub(super) fn increment(incremented: Incremented, ignored: Ignored) -> Result<FullResponse> {
+pub(super) fn increment(
+    call: &Call<'_>,
+    incremented: Incremented,
+    ignored: Ignored,
+) -> Result<FullResponse> {
     match incremented {
         Eventual(state) => {
-            let mut response = counter(Eventual(state))?;
+            let mut response = counter(call, Eventual(state))?;
             ignored.report(&mut response);
             Ok(response)
         }
@@ -232,4 +243,16 @@ pub(super) fn increment(incremented: Incremented, ignored: Ignored) -> Result<Fu
             Ok(records::with_write_headers(response, &done))
         }
     }
+}
+
+/// Responds to a change of a counter or a set that is stored as an intent, and so has no result.
+///
+/// The methods of the SDKs must return the result, so they get an error with the outcome `applied`.
+pub(super) fn held(call: &Call<'_>) -> Result<FullResponse> {
+    if !is_from_sdk(call.headers) {
+        return Ok(empty(StatusCode::ACCEPTED));
+    }
+    let detail = "the change is stored, but its result cannot be read until the replicas return; do not repeat it";
+    let error = ServiceError::new(Code::InsufficientReplicas, detail);
+    Err(error.with_outcome(Outcome::Applied).into())
 }

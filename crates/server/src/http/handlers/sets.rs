@@ -6,6 +6,7 @@ use ringwood_service::data::{Missing, SetKey};
 
 use super::call::Call;
 use super::ignored::Ignored;
+use super::replies;
 use crate::http::request::json::parse;
 use crate::http::request::params;
 use crate::http::request::prefer::Return;
@@ -20,7 +21,7 @@ actions! {
     POST "/v1/sets/{key}" "/v1/namespaces/{ns}/sets/{key}" => change,
         "set_change" Write SetChange, body: json::<SetBody>(), reply: json::<SetReply>(),
         query: "key64 r w sloppy durability", headers: "Ringwood-Context Prefer",
-        reply_headers: "Preference-Applied";
+        reply_headers: "Preference-Applied", may_be_held: true;
 }
 
 async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
@@ -61,11 +62,13 @@ async fn change(call: &mut Call<'_>) -> Result<FullResponse> {
             .await?;
         empty(StatusCode::NO_CONTENT)
     } else {
-        json::ok(
-            &sets
-                .change(context, namespace, &key, &change, options)
-                .await?,
-        )
+        match sets
+            .change(context, namespace, &key, &change, options)
+            .await?
+        {
+            Some(set) => json::ok(&set),
+            None => replies::held(call)?,
+        }
     };
     response
         .headers_mut()

@@ -45,6 +45,10 @@ pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static
         let about = "Success, for a request with `Prefer: return=minimal`";
         all.push(("204", response(method, about, Shape::Nothing, headers)));
     }
+    if operation.row.may_be_held {
+        let about = "Other nodes hold the sloppy write until its replicas return";
+        all.push(("202", response(method, about, Shape::Nothing, headers)));
+    }
     if operation.has_ranges(method) {
         let headers = format!("{headers} Content-Range");
         let about = "The requested byte range";

@@ -37,6 +37,12 @@ impl ClientHints {
     }
 }
 
+/// Returns whether a request comes from one of the SDKs or the command line. Their released versions
+/// have no `User-Agent` of their own, but send these headers.
+pub(crate) fn is_from_sdk(headers: &KnownHeaders<'_>) -> bool {
+    headers.timeout.is_some() || headers.epoch.is_some()
+}
+
 /// Rejects an invalid timeout, and one that leaves no time for the request.
 #[inline]
 pub(crate) fn check(headers: &KnownHeaders<'_>) -> Result<()> {

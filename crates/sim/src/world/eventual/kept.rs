@@ -12,7 +12,7 @@ use ringwood_types::Incarnation;
 
 use super::expiring::build_put;
 use super::submit::{submit, told};
-use super::{Eventual, Prepared};
+use super::{Eventual, Prepared, record_applied};
 use crate::client::with_rests;
 use crate::history::{FIRST_KEPT, Kept, Kind, Known, OpId, Shown, Told};
 use crate::world::control::ControlPlane;
@@ -38,6 +38,7 @@ impl Eventual {
         if let Some(open) = self.uncertain[client].take_if(|_| kind == Kind::Count)
             && let kept = &sim.history.kept[&open]
             && (kept.actor.is_some() || sim.mix.replicas_stay())
+            && !sim.mix.ownerless_siblings
             && sim.promises.well.is_none()
             && sim.random.chance(0.8)
         {
@@ -57,11 +58,12 @@ impl Eventual {
         let has_context = has_context && sim.random.chance(0.8);
         let known = self.contexts.get(&(client, key)).filter(|_| has_context);
         let by = sim.random.below(9).cast_signed() - 4;
+        let names_actor = counts && !sim.mix.replicas_stay() && !sim.mix.ownerless_siblings;
         let kept = Kept {
             read: known.cloned(),
             by,
             first: next,
-            actor: counter_actor(sim, key).filter(|_| counts && !sim.mix.replicas_stay()),
+            actor: counter_actor(sim, key).filter(|_| names_actor),
             shown: None,
         };
         (key, kind, kept)
@@ -91,7 +93,18 @@ impl Eventual {
             }
         };
         let mut shown: BTreeSet<OpId> = BTreeSet::new();
-        if counts {
+        if let KeyReply::Stored {
+            version, answered, ..
+        }
+        | KeyReply::Deleted {
+            version, answered, ..
+        } = &reply
+            && answered.counts().0 == 0
+        {
+            sim.history.terms_mut(id).sloppy = true;
+            record_applied(sim, id, *version, answered.hints());
+            shown.insert(id);
+        } else if counts {
             let text = entries.first().map_or(&b"0"[..], |entry| entry.value());
             let Ok(sum) = String::from_utf8_lossy(text).parse() else {
                 let what = format!("a counter returned {text:?}, which is not a number");
@@ -165,6 +178,7 @@ fn counter_actor(sim: &Sim, key: u64) -> Option<Incarnation> {
 pub(super) fn prepare_multi_value(sim: &Sim, node: &Node, id: OpId) -> Result<Prepared, Told> {
     let (op, kept) = (sim.history.op(id), &sim.history.kept[&id]);
     let namespace = node.namespace(NAMESPACE).map_err(|error| told(&error))?;
+    node.intents().allow_multi_value(sim.mix.ownerless_siblings);
     let key = name(op.key);
     let context = kept.read.as_ref().map(|known| known.token.clone());
     let durability = None;
@@ -191,7 +205,9 @@ pub(super) fn prepare_multi_value(sim: &Sim, node: &Node, id: OpId) -> Result<Pr
             actor: kept.actor,
             #[cfg(feature = "plant")]
             actor: planted::alter_actor(sim, kept.actor),
-            id: Some(Bytes::copy_from_slice(&kept.first.0.to_le_bytes())),
+            // An increment with an id never becomes an intent.
+            id: (!sim.mix.ownerless_siblings)
+                .then(|| Bytes::copy_from_slice(&kept.first.0.to_le_bytes())),
             durability,
         },
         Kind::Get | Kind::Scan => Request::Get { namespace, key },

@@ -231,7 +231,9 @@ impl PreparedBatch {
     pub(super) fn targets(&self, part: &Part) -> Option<ReplicaTargets> {
         let location = (&*self.namespace, part.partition);
         let stored = || match part.op {
-            PartOp::Writes(_) => (self.node.shared).stored_targets(location, self.consistency),
+            PartOp::Writes(_) | PartOp::MultiValue { .. } => {
+                (self.node.shared).stored_targets(location, self.consistency)
+            }
             _ => None,
         };
         self.node

@@ -1,25 +1,32 @@
-//! Takes over a sloppy last-write-wins write that no replica has minted, and stores it on other
-//! nodes as an intent (`docs/internals/causality.md`, rule 24).
+//! Takes over a sloppy write that no replica has minted, and stores it on other
+//! nodes as an intent (`docs/internals/causality.md`, rules 24 and 25).
 //!
 //! The takeover happens when every replica has failed, or when none has responded within
 //! [`REPLICA_TIMEOUT`]. An unanswered mint request may still take effect. The intent is later than
-//! the limit of that request, so it supersedes such a version.
+//! the limit of that request, so it supersedes such a version. A multi-value intent would add to it,
+//! so a multi-value write is taken over only if no replica can have minted it.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ringwood_protocol::Time;
+use ringwood_protocol::causality::receipts::IntentName;
 use ringwood_protocol::intents::write::{self as machine, Input, IntentWrite};
 use ringwood_protocol::intents::{OwnerlessFailure, are_allowed, holders_needed};
-use ringwood_protocol::quorum::{Attempt, Failure, Health, write};
+use ringwood_protocol::quorum::{Attempt, Failure, Health, read, write};
 use ringwood_protocol::topology::{Feature, NodeRole, NodeState, View};
-use ringwood_types::{Dot, Hlc, Incarnation, NodeId, Version};
+use ringwood_types::{Dot, Epoch, Hlc, Incarnation, NodeId, Version};
 
-use super::Context;
+use super::{Context, NextWrite};
 use crate::error::{NodeError, Outcome, QuorumFailure};
-use crate::eventual::coordinator::{Coordinator, Effect, QuorumWrite, RequestKind, Tag, Writes};
-use crate::eventual::replica::{GroupRequest, Payload, PeerReply, PeerRequest, WriteGroup};
+use crate::eventual::coordinator::{
+    Coordinator, Effect, KeyState, QuorumRead, QuorumWrite, RequestKind, Tag, Writes,
+};
+use crate::eventual::replica::{
+    GroupRequest, KeyRequest, PeerReply, PeerRequest, ReplicaRequest, WriteGroup,
+};
+use crate::injected_bugs::{Plant, is_planted};
 use crate::request::Reply;
 use crate::storage::ReplicaAcks;
 
@@ -51,11 +58,52 @@ pub(super) fn is_unminted(outcome: &write::Outcome) -> bool {
     matches!(outcome, NotApplied { why } | Unknown { why, .. } if *why == write::WriteFailure::NobodyMints)
 }
 
+/// Returns whether a read has failed because too few replicas responded.
+pub(super) fn is_unavailable(outcome: &read::Outcome<KeyState>) -> bool {
+    use read::ReadFailure::{Deadline, Impossible};
+    matches!(outcome, read::Outcome::Refused { why, .. } if !matches!(why, Impossible(_) | Deadline))
+}
+
+/// A write that no replica has confirmed.
+pub(super) struct Stalled {
+    writes: Writes,
+    failures: Vec<(NodeId, Failure)>,
+    /// The latest timestamp that an unanswered mint request may have assigned.
+    limit: Option<Hlc>,
+    spans_regions: bool,
+    /// Whether a replica may still respond in time.
+    is_waiting: bool,
+}
+
+impl Stalled {
+    /// Describes a quorum write, unless it has been minted.
+    pub(super) fn write(write: &QuorumWrite) -> Option<Self> {
+        (!write.is_minted()).then(|| Self {
+            writes: write.writes().clone(),
+            failures: write.failures().collect(),
+            limit: write.unanswered_limit(),
+            spans_regions: write.replicas().spans_regions(),
+            is_waiting: write.next_deadline().is_some(),
+        })
+    }
+
+    /// Describes a write whose preceding read has not succeeded.
+    pub(super) fn read(cx: &Context, read: &QuorumRead, next: &NextWrite) -> Self {
+        Self {
+            writes: next.writes(cx, None),
+            failures: read.failures().collect(),
+            limit: None,
+            spans_regions: read.replicas().spans_regions(),
+            is_waiting: read.next_deadline().is_some(),
+        }
+    }
+}
+
 /// A write that is being stored as an intent.
 pub(super) struct OwnerlessWrite {
     machine: IntentWrite,
     writes: Writes,
-    intent: GroupRequest,
+    intent: PeerRequest,
     /// The timestamp of the last write.
     last: Hlc,
     needed: usize,
@@ -66,13 +114,19 @@ pub(super) struct OwnerlessWrite {
 }
 
 impl Context {
-    /// Checks whether `write` may continue as an ownerless write, and returns the view to use.
+    /// Returns the reason why `write` cannot continue as an ownerless write, if the client should
+    /// see it.
+    pub(super) fn obstacle_of(&self, write: &QuorumWrite) -> Option<OwnerlessFailure> {
+        self.check_ownerless(&Stalled::write(write)?)?.err()
+    }
+
+    /// Checks whether a write may continue as an ownerless write, and returns the view to use.
     ///
     /// Returns `None` if the replicas are available and have rejected the write for a reason of
     /// their own, such as a full disk or overload. The client must see that reason.
     pub(super) fn check_ownerless(
         &self,
-        write: &QuorumWrite,
+        stalled: &Stalled,
     ) -> Option<Result<Arc<View>, OwnerlessFailure>> {
         use Failure::{DiskFailed, Fenced, NoResponse, Refused, Unreachable};
         let is_outage = |(_, failure)| {
@@ -81,16 +135,21 @@ impl Context {
                 Unreachable | NoResponse | Refused | DiskFailed | Fenced(_)
             )
         };
-        if !self.is_sloppy() || write.is_minted() || !write.failures().all(is_outage) {
+        if !self.is_sloppy() || !stalled.failures.iter().copied().all(is_outage) {
             return None;
         }
-        // Intents stay in the local region, so they cannot satisfy a level that needs every region.
-        if write.replicas().spans_regions() {
+        // Intents stay in the local region, so they cannot satisfy a level that needs every region. A
+        // write at a local level spans regions if its origin must be a remote senior replica.
+        if stalled.spans_regions && self.consistency.write.spans_regions() {
             return None;
         }
         let view = self.node.shared.intent_view()?;
-        Some(if self.namespace.policy().conflicts.keeps_siblings() {
-            Err(OwnerlessFailure::Siblings)
+        let may_repeat =
+            matches!(stalled.writes, Writes::MultiValue { .. }) && stalled.limit.is_some();
+        Some(if let Some(obstacle) = self.obstacle {
+            Err(obstacle)
+        } else if may_repeat && !is_planted(Plant::DoubtfulWriteHeld) {
+            Err(OwnerlessFailure::InDoubt)
         } else if !are_allowed(&self.node.placement().replicas_in(&view, self.partition)) {
             Err(OwnerlessFailure::SoleReplica)
         } else if !view.supports(Feature::OwnerlessWrites) {
@@ -100,32 +159,34 @@ impl Context {
         })
     }
 
-    /// Starts an ownerless write in place of `write`, if that is allowed.
+    /// Starts an ownerless write in place of `stalled`, if that is allowed.
     pub(super) fn take_over(
         &self,
-        write: &QuorumWrite,
+        stalled: Stalled,
         context: Hlc,
         now: Time,
     ) -> Option<OwnerlessWrite> {
-        let view = self.check_ownerless(write)?.ok()?;
+        let view = self.check_ownerless(&stalled)?.ok()?;
+        let Stalled {
+            mut writes,
+            failures,
+            limit,
+            is_waiting,
+            ..
+        } = stalled;
         self.namespace.check_alive().ok()?;
         let replicas = self.node.placement().replicas_in(&view, self.partition);
         if replicas.spans_regions() && self.consistency.write.spans_regions() {
             return None;
         }
         let copies = holders_needed(self.consistency.write, &replicas.local())?;
-        let failures: Vec<_> = write.failures().collect();
         let candidates = self.candidates(&view, &failures);
         let needed = usize::from(copies);
         // A replica may still respond, which is better than a certain failure.
-        if candidates.len() < needed && write.next_deadline().is_some() {
+        if candidates.len() < needed && is_waiting {
             return None;
         }
-        let group: Arc<[(Bytes, Payload)]> = match write.writes() {
-            Writes::Key(key, payload) => Arc::new([(key.clone(), payload.clone())]),
-            Writes::Group(writes) => Arc::clone(writes),
-            Writes::MultiValue { .. } => return None,
-        };
+        let count = write_count(&writes);
         let shared = &self.node.shared;
         // INVARIANT clocks-1.
         if (shared.store.peer_time()).is_too_far_ahead(shared.store.own_time()) {
@@ -133,14 +194,13 @@ impl Context {
         }
         let wall = shared.store.peer_time().correct_if_behind(self.node.now());
         let tie_breaker = Hlc::at(wall).later(shared.random.next_u64() % TIE_BREAKERS);
-        let times = (context.max(tie_breaker), group.len());
+        let times = (context.max(tie_breaker), count);
         let own = shared.store.intent_time(self.partition, times, wall).ok()?;
         // The limit may lie in the future. The write waits for it, so that no clock runs ahead.
-        let limit = write.unanswered_limit();
         let above = limit
             .unwrap_or_default()
             .max(shared.hints.intents.marks().fence);
-        let last = own.max(above.later(group.len() as u64));
+        let last = own.max(above.later(count as u64));
         let wait = Duration::from_millis(last.millis() - own.millis());
         if now.after(wait) >= self.deadline {
             return None;
@@ -154,18 +214,48 @@ impl Context {
         };
         Some(OwnerlessWrite {
             machine: IntentWrite::new(request, now),
-            writes: write.writes().clone(),
-            intent: GroupRequest {
-                epoch: replicas.epoch(),
-                namespace: self.namespace.id(),
-                partition: self.partition,
-                writes: group,
-                request: WriteGroup::Hold { last, copies },
-            },
+            intent: self.hold_request(&mut writes, replicas.epoch(), last, copies),
+            writes,
             last,
             needed,
             failures,
             is_in_doubt: limit.is_some(),
+        })
+    }
+
+    /// Builds the request that stores `writes` on a holder. A multi-value write gets its name.
+    fn hold_request(
+        &self,
+        writes: &mut Writes,
+        epoch: Epoch,
+        last: Hlc,
+        copies: u8,
+    ) -> PeerRequest {
+        let namespace = self.namespace.id();
+        let writes: Arc<[_]> = match writes {
+            Writes::Key(key, payload) => Arc::new([(key.clone(), payload.clone())]),
+            Writes::Group(writes) => Arc::clone(writes),
+            Writes::MultiValue { key, draft, .. } => {
+                let nonce = NonZeroU64::MIN | self.node.shared.random.next_u64();
+                draft.intent = Some(IntentName { nonce, time: last });
+                // A set addition must not supersede the additions that are made while it waits.
+                draft.replaces_all = false;
+                let (key, draft) = (key.clone(), draft.clone());
+                let request = ReplicaRequest::HoldSibling { draft, copies };
+                return PeerRequest::Key(KeyRequest {
+                    epoch,
+                    namespace,
+                    key,
+                    request,
+                });
+            }
+        };
+        PeerRequest::Group(GroupRequest {
+            epoch,
+            namespace,
+            partition: self.partition,
+            writes,
+            request: WriteGroup::Hold { last, copies },
         })
     }
 
@@ -204,14 +294,21 @@ impl Context {
                 // The dot is assigned at delivery. Incarnation 0 stands for "not assigned".
                 let dot = Dot {
                     incarnation: Incarnation::new(0),
-                    counter: write.intent.writes.len() as u64,
+                    counter: write_count(&write.writes) as u64,
                 };
                 let version = Version {
                     time: write.last,
                     dot,
                 };
                 let acks = ReplicaAcks::new(Vec::new(), self.replicas.local().nodes().len());
-                return self.applied_reply(&write.writes, version, None, acks.with_hints(copies));
+                let acks = acks.with_hints(copies);
+                let Writes::MultiValue { key, draft, .. } = &write.writes else {
+                    return self.applied_reply(&write.writes, version, None, acks);
+                };
+                let mut context = draft.sibling.past.clone();
+                (draft.intent.iter()).for_each(|name| name.add_to(&mut context));
+                let reply = self.sibling_reply(key, (&draft.sibling, version), context, acks);
+                return Ok(Reply::Key(reply));
             }
             machine::Outcome::Unknown { copies } => (Outcome::Unknown, copies),
             machine::Outcome::NotStored if write.is_in_doubt => (Outcome::Unknown, 0),
@@ -255,7 +352,7 @@ impl OwnerlessWrite {
             machine::Effect::Store(to) => Effect::Send {
                 to,
                 tag: Tag::new(to, Attempt::default(), RequestKind::Intent),
-                request: PeerRequest::Group(self.intent.clone()),
+                request: self.intent.clone(),
             },
             machine::Effect::Reply(outcome) => Effect::Reply(cx.ownerless_reply(self, outcome)),
         })
@@ -267,5 +364,12 @@ impl OwnerlessWrite {
 
     pub(super) fn bytes_held(&self) -> usize {
         self.writes.value_len()
+    }
+}
+
+fn write_count(writes: &Writes) -> usize {
+    match writes {
+        Writes::Group(writes) => writes.len(),
+        Writes::Key(..) | Writes::MultiValue { .. } => 1,
     }
 }

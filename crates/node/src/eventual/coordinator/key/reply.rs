@@ -4,8 +4,11 @@
 use bytes::Bytes;
 use ringwood_lsm::Slice;
 use ringwood_protocol::causality::mint::SIBLINGS_MAX;
+use ringwood_protocol::intents::OwnerlessFailure;
 use ringwood_protocol::quorum::{Failure, Nodes, RegionId, ReplicaSet, read, write};
-use ringwood_types::{ContextToken, Kind, NodeId, Object, RecordError, Version};
+use ringwood_types::{
+    CausalHistory, ContextToken, Kind, NodeId, Object, RecordError, Sibling, Version,
+};
 
 use super::Context;
 use crate::error::{NodeError, Outcome, QuorumError, QuorumFailure};
@@ -17,11 +20,13 @@ use crate::storage::ReplicaAcks;
 use crate::storage::{Entry, group_versions};
 
 impl Context {
-    /// Builds the reply to a read.
+    /// Builds the reply to a read. If the read precedes a sloppy write, `obstacle` is the reason why
+    /// that write cannot become an intent.
     pub(super) fn read_reply(
         &self,
         read: &QuorumRead,
         outcome: read::Outcome<KeyState>,
+        obstacle: Option<OwnerlessFailure>,
     ) -> Result<Reply, NodeError> {
         match outcome {
             read::Outcome::Read { state, answered } => {
@@ -37,7 +42,7 @@ impl Context {
                 Ok(Reply::Key(reply))
             }
             read::Outcome::Refused { why, answered, .. } => {
-                let why = QuorumFailure::Read(why);
+                let why = obstacle.map_or(QuorumFailure::Read(why), QuorumFailure::Ownerless);
                 let counts = (answered, read.replicas().read_set_len());
                 let causes = (read.failures(), read.short_regions());
                 Err(self.error(why, Outcome::NotApplied, counts, causes))
@@ -119,9 +124,20 @@ impl Context {
         let written = object.get(version.dot);
         let written = written.ok_or(damaged(RecordError::Object))?;
         let context = object.context_of(version.dot).unwrap_or_default();
-        let secret = &self.node.identity().secret;
+        Ok(self.sibling_reply(key, (written, version), context, answered))
+    }
+
+    /// Builds the reply to the put or the delete of a sibling.
+    pub(super) fn sibling_reply(
+        &self,
+        key: &[u8],
+        (written, version): (&Sibling, Version),
+        context: CausalHistory,
+        answered: ReplicaAcks,
+    ) -> KeyReply {
+        let (secret, partition) = (&self.node.identity().secret, self.partition);
         let context = context_token::issue(secret, &self.namespace, partition, key, context);
-        Ok(match written.kind {
+        match written.kind {
             Kind::Tombstone => KeyReply::Deleted {
                 version,
                 context,
@@ -133,7 +149,7 @@ impl Context {
                 deadline: written.deadline,
                 answered,
             },
-        })
+        }
     }
 
     /// Builds the reply to a write.
@@ -158,8 +174,8 @@ impl Context {
         };
         self.node.shared.counters.writes_failed.add(1);
         let counts = write.replicas().coverage(copies.as_slice());
-        let why = match (why, self.check_ownerless(write)) {
-            (write::WriteFailure::NobodyMints, Some(Err(why))) => QuorumFailure::Ownerless(why),
+        let why = match (why, self.obstacle_of(write)) {
+            (write::WriteFailure::NobodyMints, Some(why)) => QuorumFailure::Ownerless(why),
             _ => QuorumFailure::Write(why),
         };
         Err(self.error(

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
+use ringwood_protocol::causality::receipts::IntentName;
 use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_types::{Epoch, Hlc, NamespaceId, Object, Sibling, Version};
 use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer};
@@ -58,7 +59,7 @@ impl Encoded for PeerRequest {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         match from.u8()? {
-            tag @ (1..=4 | 10 | 30 | 31) => KeyRequest::read(tag, from).map(Self::Key),
+            tag @ (1..=4 | 10 | 23 | 24 | 30 | 31) => KeyRequest::read(tag, from).map(Self::Key),
             6 => RangeRequest::read(from).map(Self::Range),
             tag @ (7 | 8 | 20 | 21) => GroupRequest::read(tag, from).map(Self::Group),
             9 => Some(Self::StoreHint(StoreHint {
@@ -86,7 +87,9 @@ impl KeyRequest {
             },
             ReplicaRequest::Store { .. } => 3,
             ReplicaRequest::Read => 4,
+            ReplicaRequest::MintSibling(draft) if draft.intent.is_some() => 23,
             ReplicaRequest::MintSibling(_) => 10,
+            ReplicaRequest::HoldSibling { .. } => 24,
             ReplicaRequest::Confirm(_) => 30,
             ReplicaRequest::ReadIfNewer(_) => 31,
         });
@@ -110,14 +113,10 @@ impl KeyRequest {
                 deadline.write(to);
                 to.put(record);
             }
-            ReplicaRequest::MintSibling(draft) => {
-                to.bool(draft.replaces_all);
-                to.bool(draft.id.is_some());
-                if let Some(id) = draft.id {
-                    to.u128(id);
-                }
-                draft.actor.write(to);
-                to.put(&Object::from(draft.sibling.clone()).to_vec());
+            ReplicaRequest::MintSibling(draft) => write_draft(draft, to),
+            ReplicaRequest::HoldSibling { draft, copies } => {
+                copies.write(to);
+                write_draft(draft, to);
             }
             ReplicaRequest::Read => {}
             ReplicaRequest::Confirm(version) | ReplicaRequest::ReadIfNewer(version) => {
@@ -144,15 +143,11 @@ impl KeyRequest {
                     deadline: Encoded::read(from)?,
                     record: rest(from),
                 },
-                10 => ReplicaRequest::MintSibling(Box::new(Draft {
-                    replaces_all: from.bool()?,
-                    id: match from.bool()? {
-                        true => Some(from.u128()?),
-                        false => None,
-                    },
-                    actor: Encoded::read(from)?,
-                    sibling: read_sibling(&rest(from))?,
-                })),
+                10 | 23 => ReplicaRequest::MintSibling(read_draft(from, tag == 23)?),
+                24 => ReplicaRequest::HoldSibling {
+                    copies: from.u8()?,
+                    draft: read_draft(from, true)?,
+                },
                 30 => ReplicaRequest::Confirm(Version::read(from)?),
                 31 => ReplicaRequest::ReadIfNewer(Version::read(from)?),
                 _ => ReplicaRequest::Read,
@@ -287,6 +282,39 @@ fn read_put(
         content_type: content_type.to_owned(),
         deadline,
     })
+}
+
+fn write_draft(draft: &Draft, to: &mut Writer) {
+    if let Some(intent) = draft.intent {
+        to.u64(intent.nonce.get());
+        intent.time.write(to);
+    }
+    to.bool(draft.replaces_all);
+    to.bool(draft.id.is_some());
+    if let Some(id) = draft.id {
+        to.u128(id);
+    }
+    draft.actor.write(to);
+    to.put(&Object::from(draft.sibling.clone()).to_vec());
+}
+
+fn read_draft(from: &mut Reader<'_>, is_intent: bool) -> Option<Box<Draft>> {
+    Some(Box::new(Draft {
+        intent: match is_intent {
+            true => Some(IntentName {
+                nonce: from.u64()?.try_into().ok()?,
+                time: Hlc::read(from)?,
+            }),
+            false => None,
+        },
+        replaces_all: from.bool()?,
+        id: match from.bool()? {
+            true => Some(from.u128()?),
+            false => None,
+        },
+        actor: Encoded::read(from)?,
+        sibling: read_sibling(&rest(from))?,
+    }))
 }
 
 fn read_sibling(object: &Bytes) -> Option<Sibling> {

@@ -8,6 +8,7 @@ use crate::request::limits::KEY_LEN_MAX;
 use crate::storage::Draft;
 use bytes::Bytes;
 use proptest::prelude::*;
+use ringwood_protocol::causality::receipts::IntentName;
 use ringwood_protocol::intents::floor::{Promise, PromiseRequest};
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::quorum::write::Answer;
@@ -129,18 +130,27 @@ fn key_request() -> impl Strategy<Value = KeyRequest> {
         (
             version(),
             bytes(),
-            any::<(bool, Option<u128>, Option<u64>)>()
+            any::<(bool, Option<u128>, Option<u64>)>(),
+            any::<(Option<u64>, Option<u8>)>()
         )
-            .prop_map(|(version, value, (replaces_all, id, actor))| {
-                let mut sibling = Sibling::tombstone(version, CausalHistory::new());
-                (sibling.kind, sibling.value) = (Kind::Live, value);
-                ReplicaRequest::MintSibling(Box::new(Draft {
-                    sibling,
-                    replaces_all,
-                    id,
-                    actor: actor.map(Incarnation::new),
-                }))
-            }),
+            .prop_map(
+                |(version, value, (replaces_all, id, actor), (nonce, copies))| {
+                    let mut sibling = Sibling::tombstone(version, CausalHistory::new());
+                    (sibling.kind, sibling.value) = (Kind::Live, value);
+                    let (nonce, time) = (nonce.and_then(std::num::NonZeroU64::new), version.time);
+                    let draft = Box::new(Draft {
+                        sibling,
+                        replaces_all,
+                        id,
+                        actor: actor.map(Incarnation::new),
+                        intent: nonce.map(|nonce| IntentName { nonce, time }),
+                    });
+                    match nonce.and(copies) {
+                        Some(copies) => ReplicaRequest::HoldSibling { draft, copies },
+                        None => ReplicaRequest::MintSibling(draft),
+                    }
+                }
+            ),
         mint.prop_map(|(payload, above, limit)| ReplicaRequest::Mint {
             payload,
             above,
@@ -346,4 +356,37 @@ fn encoding_matches_known_bytes() {
     );
     let failed = PeerReply::Failed(Failure::Fenced(Epoch::new(300)));
     assert_eq!(failed.to_vec(), b"\x06\x03\xac\x02");
+}
+
+/// Holders store this request, and replicas store the marks in its history.
+#[test]
+fn stored_multi_value_intent_keeps_its_format() {
+    let word = |number: u64| number.to_le_bytes();
+    let stored = [
+        // Tag, epoch, namespace, key and copies.
+        &b"\x18\x01\x07\0\0\0\x01\0\0\0k\x02"[..],
+        &word(5),
+        &word(6),
+        // Three absent options, and an object with one value that has no version.
+        b"\0\0\0\x01\x03\0\x01\0",
+        &[0; 24],
+        // A history that names one intent, and the value.
+        b"\0\x01",
+        &word(3),
+        b"\x84\x80\x80\x80\x80\x80\x80\x80\xc0\x01\0\x01\0\0\0v",
+    ]
+    .concat();
+    let decoded = PeerRequest::decode(&stored).unwrap();
+    assert_eq!(decoded.to_vec(), stored);
+    let PeerRequest::Key(KeyRequest {
+        request: ReplicaRequest::HoldSibling { draft, copies: 2 },
+        ..
+    }) = decoded
+    else {
+        panic!("unexpected request: {decoded:?}");
+    };
+    let names = IntentName::all_in(&draft.sibling.past).chain(draft.intent);
+    let names = names.map(|name| (name.nonce.get(), name.time.to_bits()));
+    assert_eq!(Vec::from_iter(names), [(3, 4), (5, 6)]);
+    assert_eq!(draft.sibling.value, "v");
 }

@@ -7,28 +7,55 @@ use ringwood_lsm::{Error, ReadTier};
 use ringwood_protocol::intents::are_allowed;
 use ringwood_protocol::intents::floor::{FENCE_LAG_MS, Promise, PromiseRequest};
 use ringwood_protocol::topology::{Feature, NodeRole, NodeState, View};
-use ringwood_types::{Hlc, Version};
+use ringwood_types::{Hlc, PartitionId, Version};
 use ringwood_wire::Encoded;
 
 use super::{Executed, Executor, encode_group_store, refused, to_write};
 use crate::coverage::sometimes;
-use crate::eventual::replica::message::{GroupRequest, PeerReply, PeerRequest};
+use crate::eventual::replica::admission::check_value_len;
+use crate::eventual::replica::message::{GroupRequest, KeyRequest, PeerReply, PeerRequest};
 use crate::namespace::Namespace;
 use crate::storage::hint_store::Marks;
-use crate::storage::{IntentOutcome, Rejection};
+use crate::storage::{Draft, IntentOutcome, Rejection};
 
 impl Executor<'_> {
     /// Stores the writes of `request` as an intent whose last timestamp is `last`.
-    pub(super) fn hold_intent(
+    pub(super) fn hold_group(
         &self,
         request: &GroupRequest,
         last: Hlc,
     ) -> Result<Executed, Rejection> {
-        let (shared, partition) = (self.shared, request.partition);
-        let first = Hlc::from_bits(
-            last.to_bits()
-                .saturating_sub(request.writes.len() as u64 - 1),
+        let first = (last.to_bits()).saturating_sub(request.writes.len() as u64 - 1);
+        let (times, intent) = (
+            (Hlc::from_bits(first), last),
+            PeerRequest::Group(request.clone()),
         );
+        self.hold(&intent, request.partition, times, Feature::OwnerlessWrites)
+    }
+
+    /// Stores `request`, whose write is `draft`, as an intent.
+    pub(super) fn hold_sibling(
+        &self,
+        request: &KeyRequest,
+        partition: PartitionId,
+        draft: &Draft,
+    ) -> Result<Executed, Rejection> {
+        let (content_type, len) = (&draft.sibling.content_type, draft.sibling.value.len());
+        check_value_len(&self.shared.limits, request.namespace, content_type, len)?;
+        let time = draft.intent.ok_or(Rejection::Malformed)?.time;
+        let intent = PeerRequest::Key(request.clone());
+        self.hold(&intent, partition, (time, time), Feature::OwnerlessSiblings)
+    }
+
+    /// Stores an intent with timestamps from `first` to `last`, if the cluster supports `feature`.
+    fn hold(
+        &self,
+        intent: &PeerRequest,
+        partition: PartitionId,
+        (first, last): (Hlc, Hlc),
+        feature: Feature,
+    ) -> Result<Executed, Rejection> {
+        let shared = self.shared;
         // A restored disk has an outdated fence. The true fence is behind the clock by this much.
         let now = shared.store.peer_time().correct_if_behind(self.now);
         if first.millis().saturating_add(FENCE_LAG_MS) <= now
@@ -44,11 +71,11 @@ impl Executor<'_> {
         let is_holder = |view: &View| {
             let me = view.node(shared.identity.node);
             me.is_some_and(|me| me.state == NodeState::Joined && me.role == NodeRole::Data)
-                && view.supports(Feature::OwnerlessWrites)
+                && view.supports(feature)
                 && are_allowed(&shared.placement().replicas_in(view, partition))
         };
         let may_hold = || shared.intent_view().as_deref().is_some_and(is_holder);
-        let encoded = PeerRequest::Group(request.clone()).to_vec();
+        let encoded = intent.to_vec();
         let id = (partition, first, shared.random.next_u64());
         let Some(ticket) = shared.hints.intents.append(id, &encoded, may_hold)? else {
             return Ok(refused());

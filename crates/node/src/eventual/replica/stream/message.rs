@@ -54,6 +54,9 @@ pub(super) fn classify(request: &PeerRequest) -> Option<(Class, usize)> {
                 ReplicaRequest::Mint { payload, .. } => (Class::Writes, payload.value_len()),
                 ReplicaRequest::Store { record, .. } => (Class::Writes, record.len()),
                 ReplicaRequest::Confirm(_) => (Class::Writes, 0),
+                ReplicaRequest::HoldSibling { draft, .. } => {
+                    (Class::Writes, draft.sibling.value.len())
+                }
                 ReplicaRequest::MintSibling(_) => return None,
             };
             (class, request.key.len() + len)

@@ -1,0 +1,144 @@
+//! [`Draft`]: a multi-value write without a version, and the sibling that it becomes.
+//!
+//! The origin replica completes the causal history, passes on the receipts of intents, and enforces
+//! the limits on siblings (`docs/internals/causality.md`, rules 2, 18 and 25).
+
+use ringwood_protocol::causality::CausalState;
+use ringwood_protocol::causality::mint::NotMinted;
+use ringwood_protocol::causality::receipts::{IntentName, Receipts, without_marks};
+use ringwood_types::{CausalHistory, Hlc, Incarnation, Kind, Object, Sibling, Version, counter};
+
+use super::LEN_MAX;
+use crate::error::NodeError;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::storage::replica_write::Rejection;
+
+/// The number of receipts from which the intents of a key wait for the intent floor. Each adds 24
+/// characters to the key's context token.
+pub(crate) const RECEIPTS_MAX: usize = 256;
+/// The same limit for a counter, whose token has no receipts.
+const COUNTER_RECEIPTS_MAX: usize = 1024;
+
+/// A write to a multi-value key before the origin replica has assigned its version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Draft {
+    /// The new sibling, whose version is a placeholder. Its causal history is the client's context.
+    /// For an increment, the value is the amount to add.
+    pub sibling: Sibling,
+    /// Whether the write supersedes all siblings that the origin replica holds.
+    pub replaces_all: bool,
+    /// The id of an increment. It is applied only once while the origin replica retains the id
+    /// (`docs/internals/causality.md`, rule 21).
+    pub id: Option<u128>,
+    /// The only incarnation that may apply the increment, because no other one has its id.
+    pub actor: Option<Incarnation>,
+    /// The name of the write, if it is an intent.
+    pub intent: Option<IntentName>,
+}
+
+impl Draft {
+    /// Returns whether only the senior replica may mint the draft, because it is an intent or
+    /// supersedes one. No other replica knows for certain whether that intent has been applied.
+    pub(crate) fn needs_senior(&self) -> bool {
+        self.intent.is_some() || IntentName::all_in(&self.sibling.past).next().is_some()
+    }
+
+    /// Returns whether the draft is an intent for which `held` has a receipt.
+    ///
+    /// # Errors
+    /// [`Rejection::TooManyVersions`] if the intent must wait until the floor rises above `floor`.
+    pub(super) fn was_delivered(&self, held: &Object, floor: Hlc) -> Result<bool, Rejection> {
+        let Some(intent) = self.intent else {
+            return Ok(false);
+        };
+        let mut receipts: Receipts = held.siblings().iter().collect();
+        if receipts.covers(intent) && !is_planted(Plant::ReceiptIgnored) {
+            return Ok(true);
+        }
+        receipts.compact(floor);
+        let limit = match self.sibling.kind {
+            Kind::Counted => COUNTER_RECEIPTS_MAX,
+            Kind::Live | Kind::Tombstone => RECEIPTS_MAX,
+        };
+        match receipts.has_room(intent, limit) {
+            true => Ok(false),
+            false => Err(Rejection::TooManyVersions),
+        }
+    }
+
+    /// Builds the sibling that the draft becomes beside `held`. `floor` is the intent floor.
+    pub(super) fn build(
+        &self,
+        version: Version,
+        held: &Object,
+        clocks: &CausalState,
+        floor: Hlc,
+    ) -> Result<Sibling, Rejection> {
+        let mut sibling = Sibling {
+            version,
+            ..self.sibling.clone()
+        };
+        let mut receipts = Receipts::of(&self.sibling.past);
+        if sibling.kind == Kind::Counted {
+            let by = counter::draft_amount(&self.sibling).ok_or(Rejection::Malformed)?;
+            let dot = version.dot;
+            let value = counter::increment(held, dot.incarnation, dot.counter, by);
+            sibling.value = value.ok_or(Rejection::Overflow)?.into();
+        } else {
+            sibling.past = self.history(version, held, clocks, &receipts)?;
+            check_len(&sibling, held)?;
+        }
+        for replaced in held.siblings().iter().filter(|one| sibling.replaces(one)) {
+            receipts.merge(&replaced.past);
+        }
+        // A key that never had an intent gets no watermark.
+        let latest = (receipts.latest()).max(self.intent.map_or(Hlc::ZERO, |intent| intent.time));
+        receipts.compact(floor.min(latest));
+        if !is_planted(Plant::ReceiptNotInherited) {
+            receipts.add_to(&mut sibling.past);
+        }
+        if let Some(intent) = self.intent {
+            intent.add_to(&mut sibling.past);
+        }
+        Ok(sibling)
+    }
+
+    /// Returns the versions that a put or a delete supersedes. `known` has the intents of its context.
+    fn history(
+        &self,
+        version: Version,
+        held: &Object,
+        clocks: &CausalState,
+        known: &Receipts,
+    ) -> Result<CausalHistory, Rejection> {
+        let mut context = held.context_of_those(|one| {
+            self.replaces_all || known.lists(one) && !is_planted(Plant::NamedIntentSurvives)
+        });
+        context.merge(&self.sibling.past);
+        let context = without_marks(&context).into_owned();
+        // An intent has been acknowledged, so the number of siblings cannot reject it.
+        if self.intent.is_some() {
+            return Ok(context);
+        }
+        let past = clocks.past(Some(context), held, false, version.dot.counter - 1);
+        past.map_err(|not_minted| match not_minted {
+            NotMinted::TooManySiblings | NotMinted::ContextTooLong => Rejection::TooManyVersions,
+            _ => Rejection::Malformed,
+        })
+    }
+}
+
+/// Checks the size of a new value, alone and together with the siblings that remain.
+fn check_len(sibling: &Sibling, held: &Object) -> Result<(), Rejection> {
+    let (len, limit) = (sibling.value.len(), LEN_MAX);
+    if len > limit {
+        return Err(NodeError::ValueTooLarge { len, limit }.into());
+    }
+    let stays = |one: &&Sibling| !sibling.past.covers(one.dot());
+    let concurrent = held.siblings().iter().filter(stays);
+    let concurrent: usize = concurrent.map(|one| one.value.len()).sum();
+    match concurrent + len > limit {
+        true => Err(Rejection::TooManyVersions),
+        false => Ok(()),
+    }
+}
