@@ -52,6 +52,7 @@ pub use collection::{
     CollectionBody, CollectionReply, CollectionType, Element, ElementEditBody, StreamRecord,
     StreamRecordType,
 };
+pub use compat::classic::{ClassicEntryReply, ClassicPageReply, ClassicWriteReply};
 pub use compat::{BatchEntry, CompatBatchBody, CompatDeleteReply, CompatNotFound, CompatPageReply};
 pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};

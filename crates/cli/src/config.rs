@@ -370,6 +370,7 @@ impl Loaded {
             insecure: self.raw.insecure,
             allowed_hosts: self.raw.http.allowed_hosts.0.clone(),
             allow_from: self.allow_list(Port::Clients)?,
+            api_style: self.raw.http.api_style.into(),
             trusted_proxies: self.trusted_proxies()?,
             tracing: self.tracing()?,
             grace: self.raw.grace.into(),

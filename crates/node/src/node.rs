@@ -188,6 +188,16 @@ impl Node {
         self.shared.store.hybrid_time(now)
     }
 
+    /// Makes this node's later timestamps exceed `time`, unless that is beyond the limit on clock skew.
+    pub fn advance_hybrid_time(&self, time: Hlc) {
+        // All partitions share the clock.
+        let partition = ringwood_types::PartitionId::new(0);
+        let _skew = self
+            .shared
+            .store
+            .intent_time(partition, (time, 1), self.now());
+    }
+
     /// Returns how far this node's time is ahead of most peers, according to their last reports.
     #[must_use]
     pub fn clock_lead(&self) -> Duration {

@@ -24,6 +24,7 @@ mod deprecated;
 
 pub use deprecated::*;
 pub use http::limits::Limits;
+pub use http::request::style::ApiStyle;
 pub use http::request::tokens::Tokens;
 pub use http::router::application;
 pub use http::transport::connection;

@@ -5,6 +5,7 @@
 //! Counters and sets are conflict-free replicated data types (CRDTs) that are built on the key
 //! operations. Their writes pass through `Kv`, which applies write backpressure.
 
+pub mod classic;
 mod consistency;
 mod counters;
 mod kv;

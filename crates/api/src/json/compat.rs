@@ -2,6 +2,8 @@
 //!
 //! Each response here is its `/v1` form with more fields, so a client of `/v1` can read it too.
 
+pub(super) mod classic;
+
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 

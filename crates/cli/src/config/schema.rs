@@ -120,6 +120,8 @@ pub(crate) struct RawHttp {
     /// Host names that clients may use, on any port. IP addresses and `localhost` need no entry.
     /// A list or a comma-separated string.
     pub(super) allowed_hosts: Names,
+    /// Default style of HTTP responses: `native`, or `classic` with numeric versions.
+    pub(super) api_style: ApiStyle,
     /// Networks or addresses of proxies whose `X-Forwarded-For` header names the client, for
     /// `allow_from` and the audit log.
     pub(super) trusted_proxies: Names,
@@ -282,6 +284,26 @@ pub(crate) enum Role {
     Data,
     /// Serves clients and stores no partitions.
     Coordinator,
+}
+
+/// The default style of HTTP responses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ApiStyle {
+    /// Versions are text.
+    #[default]
+    Native,
+    /// Versions are numbers.
+    Classic,
+}
+
+impl From<ApiStyle> for ringwood_server::ApiStyle {
+    fn from(style: ApiStyle) -> Self {
+        match style {
+            ApiStyle::Native => Self::Native,
+            ApiStyle::Classic => Self::Classic,
+        }
+    }
 }
 
 /// Whether a port with a certificate also accepts plain text.

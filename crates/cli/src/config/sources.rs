@@ -14,7 +14,7 @@ use super::environment::Environment;
 use super::error::{ConfigError, explain};
 use super::keys::{Kind, defaults, variable};
 use super::ranges::PARTITIONS_MAX;
-use super::schema::{Raw, Role};
+use super::schema::{ApiStyle, Raw, Role};
 use super::tls_flags::TlsFlags;
 use super::units::Bytes;
 use super::{cgroup, file, paths};
@@ -59,6 +59,10 @@ pub(crate) struct Sources {
     /// Host name that clients may use. IP addresses and localhost need no entry. Can be repeated.
     #[arg(long, value_name = "HOST")]
     pub(crate) allowed_host: Vec<String>,
+
+    /// Style of HTTP responses. The default is native.
+    #[arg(long, value_name = "STYLE", value_enum)]
+    pub(crate) api_style: Option<ApiStyle>,
 
     /// File of bearer tokens, one per line. Clients must send one of them. Required to listen
     /// beyond loopback.
@@ -286,6 +290,11 @@ impl Sources {
             ("insecure", self.insecure.then(|| Value::from(true))),
             ("listen", text(self.listen.clone())),
             ("resp_listen", text(self.resp_listen.clone())),
+            (
+                "http.api_style",
+                self.api_style
+                    .and_then(|style| Value::serialize(style).ok()),
+            ),
             ("http.allowed_hosts", list(&self.allowed_host)),
             (
                 "storage.memory_budget",

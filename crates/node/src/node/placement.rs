@@ -188,6 +188,15 @@ impl PlacementView<'_> {
         move |node| view.region_of(node) == region
     }
 
+    /// Returns the names of the replicas of `key` in all regions, or `None` on a standalone node.
+    #[must_use]
+    pub fn replica_names(self, namespace: &Namespace, key: &[u8]) -> Option<Vec<String>> {
+        let view = self.shared.intent_view()?;
+        let replicas = view.replicas(self.shared.store.partition(namespace, key));
+        let nodes = replicas.nodes().iter().filter_map(|&id| view.node(id));
+        Some(nodes.map(|node| node.name.clone()).collect())
+    }
+
     /// Chooses the incarnation that should apply an increment of `key`. It is in the local region.
     /// A healthy replica is preferred, and then this node. See [`Request::Increment`](crate::Request::Increment).
     #[must_use]

@@ -20,6 +20,7 @@ use super::limits::Limits;
 use super::metrics::Metrics;
 use super::request::allowed_hosts::AllowedHosts;
 use super::request::request_id::RequestIds;
+use super::request::style::ApiStyle;
 use super::request::tokens::Tokens;
 use super::response::FullResponse;
 use super::response::problem::{Problem, Result};
@@ -34,6 +35,7 @@ pub(crate) struct App {
     /// The clients that may send requests through a trusted proxy.
     pub(crate) allow_from: AllowList,
     pub(crate) trusted_proxies: TrustedProxies,
+    pub(crate) api_style: ApiStyle,
     pub(crate) metrics: Metrics,
     /// Limits the log lines about requests that failed with a 5xx status.
     pub(crate) failure_log: LogLimiter,
@@ -67,6 +69,7 @@ impl App {
             request_ids: RequestIds::new(SystemClock.wall()),
             allow_from: AllowList::default(),
             trusted_proxies: TrustedProxies::default(),
+            api_style: ApiStyle::default(),
             metrics: Metrics::new(actions),
             failure_log: LogLimiter::new(),
             limits,

@@ -9,6 +9,7 @@ mod rows;
 mod backups;
 pub(crate) mod batch;
 pub(crate) mod call;
+mod classic;
 mod cluster;
 mod counters;
 mod ignored;

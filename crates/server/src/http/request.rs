@@ -12,4 +12,5 @@ pub(crate) mod query;
 pub(crate) mod ranges;
 pub(crate) mod request_id;
 pub(crate) mod strong;
+pub(crate) mod style;
 pub(crate) mod tokens;

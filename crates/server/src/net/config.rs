@@ -10,6 +10,7 @@ use ringwood_service::trace::TraceConfig;
 
 use crate::http::limits::Limits;
 use crate::http::request::allowed_hosts::is_name;
+use crate::http::request::style::ApiStyle;
 use crate::http::request::tokens::Tokens;
 
 /// The configuration of a server.
@@ -34,6 +35,8 @@ pub struct ServerConfig {
     pub allow_from: AllowList,
     /// The proxies whose `X-Forwarded-For` header names the client.
     pub trusted_proxies: TrustedProxies,
+    /// The style of the responses to requests that choose none.
+    pub api_style: ApiStyle,
     /// The log that records every operation. `None` turns auditing off.
     pub audit: Option<AuditLog>,
     /// The slow log and the export of spans.
@@ -66,6 +69,7 @@ impl Default for ServerConfig {
             insecure: false,
             allow_from: AllowList::default(),
             trusted_proxies: TrustedProxies::default(),
+            api_style: ApiStyle::default(),
             audit: None,
             tracing: TraceConfig::default(),
             limits: Limits::default(),

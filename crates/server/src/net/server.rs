@@ -84,6 +84,7 @@ impl BoundListener {
             watched,
         );
         (app.allow_from, app.trusted_proxies) = (config.allow_from.clone(), config.trusted_proxies);
+        app.api_style = config.api_style;
         app.service.tracer().configure(config.tracing);
         if let Some(address) = resp_address {
             app.service

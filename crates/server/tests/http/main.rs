@@ -8,6 +8,7 @@ mod answers;
 mod backup;
 mod bad_input;
 mod batches;
+mod classic;
 mod client;
 mod cluster;
 mod compat;

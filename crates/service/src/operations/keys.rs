@@ -22,6 +22,7 @@ use crate::admission::{ValueReads, Waiters};
 use crate::auth::{Operation, Target};
 use crate::backend::Backend;
 use crate::context::RequestContext;
+use crate::data::classic::Classic;
 use crate::data::{
     Counters, Fetched, FetchedCounter, Kv, Lookup, PerMode, ReadOptions, RequestedConsistency,
     Scanned, StartedGet, Strong,
@@ -151,6 +152,14 @@ impl<'a> Keys<'a> {
         };
         let fetched = reply.and_then(Lookup::from_reply).map(PerMode::Eventual);
         read.1.finish(fetched)
+    }
+
+    /// Returns the helper for responses in the classic style.
+    #[must_use]
+    pub fn classic(self) -> Classic<'a> {
+        Classic {
+            backend: self.backend,
+        }
     }
 
     /// Passes the gate for an operation on one key of the namespace `name`.

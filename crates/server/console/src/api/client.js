@@ -139,6 +139,7 @@ function init(method, { headers, body, signal, isSlow }) {
     method,
     headers: {
       ...headers,
+      "Ringwood-Api-Style": "native",
       ...(token !== null && { Authorization: `Bearer ${token}` }),
       ...(body !== undefined && { "Content-Type": "application/json" }),
     },

@@ -22,6 +22,8 @@ pub(crate) struct Description {
     pub(crate) compat_body: Shape,
     /// The response body under `/api/v1`, if it differs.
     pub(crate) compat_reply: Shape,
+    /// The body of the 200 response in the classic style, if the action has that style.
+    pub(crate) classic_reply: Option<Shape>,
     pub(crate) status: &'static str,
     /// Whether an ownerless write has the status 202 and no body.
     pub(crate) may_be_held: bool,
@@ -39,6 +41,7 @@ pub(crate) const DEFAULTS: Description = Description {
     reply: Shape::Nothing,
     compat_body: Shape::Nothing,
     compat_reply: Shape::Nothing,
+    classic_reply: None,
     status: "200",
     may_be_held: false,
     query: "",

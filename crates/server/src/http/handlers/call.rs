@@ -7,6 +7,7 @@ use bytes::Bytes;
 use hyper::Method;
 use ringwood_api::error::Code;
 use ringwood_node::Namespace;
+use ringwood_protocol::quorum::Level;
 use ringwood_service::RequestContext;
 use ringwood_service::auth::Operation;
 use ringwood_service::data::{RequestedConsistency, Strong, StrongWrite, WriteOptions};
@@ -23,6 +24,7 @@ use crate::http::request::headers::KnownHeaders;
 use crate::http::request::json::parse_optional;
 use crate::http::request::params::{self, DEFAULT_PAGE_LEN};
 use crate::http::request::query::Query;
+use crate::http::request::style::ApiStyle;
 use crate::http::request::{preconditions, ranges, strong};
 use crate::http::response::problem::{Problem, Result};
 
@@ -90,7 +92,31 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn write_options(&mut self) -> Result<WriteOptions> {
-        params::write_options(self.headers, &mut self.query)
+        let mut options = params::write_options(self.headers, &mut self.query)?;
+        if self.headers.consistency_alias.is_some() {
+            self.imply_sloppy(&mut options.consistency)?;
+        }
+        Ok(options)
+    }
+
+    /// Makes a classic write with `X-Consistency-Level: one` sloppy, unless it has the parameter
+    /// `sloppy` or its namespace is strong.
+    #[cold]
+    fn imply_sloppy(&self, consistency: &mut RequestedConsistency) -> Result<()> {
+        if consistency.write == Some(Level::One)
+            && self.is_classic()?
+            && (self.named_namespace()?).is_none_or(|namespace| !namespace.policy().is_strong())
+        {
+            consistency.sloppy.get_or_insert(true);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the response has the classic style. A write must ask before it starts,
+    /// because an invalid header is an error.
+    #[inline]
+    pub(super) fn is_classic(&self) -> Result<bool> {
+        Ok(self.app.api_style.of_request(self.headers)? == ApiStyle::Classic)
     }
 
     /// Decodes the options of a get or a scan, and rejects all parameters that remain.

@@ -9,7 +9,7 @@ use ringwood_node::{Put, Scan};
 use serde::Deserialize;
 
 use super::call::Call;
-use super::replies;
+use super::{classic, replies};
 use crate::http::action::Dialect;
 use crate::http::request::body::Received;
 use crate::http::request::headers::KnownHeaders;
@@ -26,12 +26,13 @@ actions! {
     /// Scan one page of a key range
     GET "/v1/kv" "/v1/namespaces/{ns}/kv" "/api/v1/kv" "/api/v1/keys" "/api/v1/kv/range" => scan,
         "scan" Read Scan, reply: json::<PageReply>(), compat_reply: json::<CompatPageReply>(),
+        classic_reply: Some(json::<ClassicPageReply>()),
         query: "start end prefix limit cursor reverse keys_only encoding r w sloppy read
             max_stale_ms min_revision snapshot";
     /// Read a key
     GET "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
         "/api/v1/kv/batch" => get,
-        "get" Read Get, reply: json::<EntryReply>(),
+        "get" Read Get, reply: json::<EntryReply>(), classic_reply: Some(json::<ClassicEntryReply>()),
         query: "key64 r w sloppy encoding read max_stale_ms min_revision",
         strong_only: "read min_revision",
         headers: "If-Match If-None-Match", reply_headers: "Ringwood-Replicas Ringwood-Revision";
@@ -39,19 +40,21 @@ actions! {
     PUT "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
         "/api/v1/kv/range" "/api/v1/kv/batch" => put,
         "put" Write Put, body: json::<PutBody>(), reply: json::<WriteReply>(),
+        classic_reply: Some(json::<ClassicWriteReply>()),
         query: "key64 r w sloppy durability ttl encoding lease", headers: KEY_WRITE,
         reply_headers: STRONG_WRITE_REPLY;
     /// Delete a key
     DELETE "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
         "/api/v1/kv/range" "/api/v1/kv/batch" => delete,
         "delete" Write Delete, reply: json::<WriteReply>(),
+        classic_reply: Some(json::<ClassicWriteReply>()),
         compat_reply: json::<CompatDeleteReply>(), query: "key64 r w sloppy durability",
         headers: KEY_WRITE, reply_headers: STRONG_WRITE_REPLY;
 }
 
 async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.named_namespace()?, call.key()?);
-    let encoding = params::encoding(&mut call.query)?;
+    let encoding = params::named_encoding(&mut call.query)?;
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
     let now = call.app.service.now();
     let fetched = keys.get(&call.context, &key, options).await?;
@@ -65,19 +68,28 @@ async fn put(call: &mut Call<'_>) -> Result<FullResponse> {
         ttl: params::ttl(&mut call.query)?,
         ..Put::default()
     };
-    let encoding = params::encoding(&mut call.query)?;
+    let is_classic = call.is_classic()?;
+    let encoding = params::named_encoding(&mut call.query)?;
+    let encoding = encoding.unwrap_or(replies::default_encoding(call, is_classic));
     let writer = call.writer(call.keys(&namespace))?;
     let _received = read_put(call, &mut put, encoding).await?;
     let applied = writer.put(&call.context, put).await?;
-    Ok(replies::write(call, &key, applied))
+    Ok(match is_classic {
+        true => classic::write(call, &namespace, &key, applied),
+        false => replies::write(call, &key, applied),
+    })
 }
 
 async fn delete(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.namespace()?, call.key()?);
     let writer = call.writer(call.keys(&namespace))?;
+    let is_classic = call.is_classic()?;
     let deleted = writer.delete(&call.context, Bytes::copy_from_slice(&key));
     let applied = deleted.await?;
-    Ok(replies::write(call, &key, applied))
+    Ok(match is_classic {
+        true => classic::write(call, &namespace, &key, applied),
+        false => replies::write(call, &key, applied),
+    })
 }
 
 /// Reads the body of a put into `put`. The result holds the body's memory reservation.
@@ -148,8 +160,10 @@ struct Envelope {
 
 async fn scan(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, mut scan) = (call.namespace()?, decode_scan(call)?);
+    let is_classic = call.is_classic()?;
+    let default_encoding = replies::default_encoding(call, is_classic);
     let (limit, keys_only, query) = (scan.limit, scan.keys_only, &mut call.query);
-    let encoding = params::encoding(query)?;
+    let encoding = params::named_encoding(query)?.unwrap_or(default_encoding);
     let snapshot = query.take_strong_only(&["snapshot"], |query| query.take_flag("snapshot"));
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
     let reservation = reserve_page(call.app, &mut scan);
@@ -158,6 +172,7 @@ async fn scan(call: &mut Call<'_>) -> Result<FullResponse> {
     let len = ENTRY_OVERHEAD + reply.items.iter().map(entries::json_len).sum::<usize>();
     let dialect = call.route.dialect;
     let encode = move || match dialect {
+        _ if is_classic => json::respond(StatusCode::OK, &classic::page(reply, limit), len),
         Dialect::Native => json::respond(StatusCode::OK, &reply, len),
         Dialect::Compat => json::respond(StatusCode::OK, &CompatPageReply::new(reply, limit), len),
     };

@@ -41,7 +41,7 @@ actions! {
             Ringwood-Lease Ringwood-Namespace-Id";
     /// Store the request body as a value
     PUT "/kv/{key}" "/v1/namespaces/{ns}/raw/{key}" => put,
-        "raw_put" Write Put, body: Shape::Bytes, status: "204",
+        "raw_put" Write Put, body: Shape::Bytes, status: "204", classic_reply: Some(Shape::Nothing),
         query: "key64 r w sloppy durability ttl lease", headers: KEY_WRITE,
         reply_headers: "ETag Ringwood-Context Ringwood-Expires-At Ringwood-Replicas
             Ringwood-Replica-Nodes Ringwood-Hints Ringwood-Revision Idempotent-Replayed";
@@ -141,6 +141,8 @@ pub(crate) async fn put(call: &mut Call<'_>) -> Result<FullResponse> {
     };
     let writer = call.writer(call.keys(&namespace))?;
     put.content_type = params::content_type(call.headers)?;
+    // The Python and Node.js clients stream to the path with a namespace, and cannot be recognised.
+    let is_classic = call.is_classic()? && call.route.namespace.is_none();
     let value = large::read_value(call, &namespace).await?;
     let applied = match value {
         // `received` keeps its memory reservation until the write is done.
@@ -150,7 +152,11 @@ pub(crate) async fn put(call: &mut Call<'_>) -> Result<FullResponse> {
         }
         RawValue::Large(prefix) => Box::pin(large::upload(call, writer, put, prefix)).await?,
     };
-    Ok(encode::write(call, &applied))
+    let mut response = encode::write(call, &applied);
+    if is_classic {
+        *response.status_mut() = StatusCode::OK;
+    }
+    Ok(response)
 }
 
 async fn delete(call: &mut Call<'_>) -> Result<FullResponse> {

@@ -16,11 +16,12 @@ use ringwood_service::ServiceError;
 use ringwood_service::data::PerMode::{Eventual, Strong};
 use ringwood_service::data::{
     Applied, BatchResults, Batched, Counter, Fetched, FetchedCounter, Incremented, ItemResult,
-    Lookup, Missing, ScanPage, Scanned,
+    Lookup, ScanPage, Scanned,
 };
 use ringwood_strong::model::{Item, OpResult};
 
 use super::call::Call;
+use super::classic;
 use super::ignored::Ignored;
 use crate::http::action::Dialect;
 use crate::http::request::client_hints::is_from_sdk;
@@ -37,31 +38,45 @@ pub(super) fn get(
     call: &Call<'_>,
     key: &[u8],
     fetched: Fetched,
-    encoding: Encoding,
+    named: Option<Encoding>,
     now: UnixMillis,
 ) -> Result<FullResponse> {
+    let is_classic = call.is_classic()?;
+    let not_found = |problem: Box<Problem>| {
+        let error = match call.route.dialect {
+            _ if is_classic => Code::KeyNotFound.as_str(),
+            Dialect::Compat => Code::KeyNotFound.title(),
+            Dialect::Native => return problem,
+        };
+        let (error, key) = (error.to_owned(), key.into());
+        problem.with_fields(&CompatNotFound { error, key })
+    };
     // The response has no `ETag`. With one, a cache would revalidate it and serve an old `ttl`.
     let respond = |etag: Option<&[u8]>, reply: EntryReply<LazyText>| {
         preconditions::evaluate(call.headers, etag).map(|verdict| match verdict {
+            Verdict::Proceed if is_classic => json::ok(&classic::entry(reply)),
             Verdict::Proceed => json::ok(&reply),
             Verdict::NotModified => empty(StatusCode::NOT_MODIFIED),
         })
     };
     // The response omits a large value, so that value need not be text.
-    let encoding = fetched.large().map_or(encoding, |_| Encoding::Base64);
+    let required = named
+        .filter(|_| fetched.large().is_none())
+        .unwrap_or_default();
+    let encoding = named.unwrap_or(default_encoding(call, is_classic));
     match fetched {
-        Eventual(Lookup::Missing(missing)) => Err(not_found(key, &missing, call.route.dialect)),
+        Eventual(Lookup::Missing(missing)) => Err(not_found(Problem::key_not_found(&missing))),
         Eventual(Lookup::Siblings(all)) => respond(None, entries::all(key, all, encoding, now)),
         Eventual(Lookup::Found(entry)) => {
-            check_encoding(entry.value(), encoding)?;
+            check_encoding(entry.value(), required)?;
             let etag = Etag::of(entry.version());
             let reply = entries::single(key, entry, encoding, now);
             respond(Some(etag.as_bytes()), reply)
         }
         Strong(mut state) => {
             let record = state.record.take();
-            let record = record.ok_or_else(|| records::not_found(&state))?;
-            check_encoding(&record.value, encoding)?;
+            let record = record.ok_or_else(|| not_found(records::not_found(&state)))?;
+            check_encoding(&record.value, required)?;
             let (etag, now) = (records::etag(record.revision), call.app.service.now());
             let reply = records::versioned(records::entry(key, record, encoding, now));
             let mut response = respond(Some(etag.as_bytes()), reply)?;
@@ -80,14 +95,11 @@ pub(super) fn check_encoding(value: &[u8], encoding: Encoding) -> Result<()> {
     Ok(())
 }
 
-fn not_found(key: &[u8], missing: &Missing, dialect: Dialect) -> Box<Problem> {
-    let problem = Problem::key_not_found(missing);
-    match dialect {
-        Dialect::Native => problem,
-        Dialect::Compat => problem.with_fields(&CompatNotFound {
-            error: Code::KeyNotFound.title().to_owned(),
-            key: key.into(),
-        }),
+/// Returns the encoding of values in a request that names none.
+pub(super) fn default_encoding(call: &Call<'_>, is_classic: bool) -> Encoding {
+    match call.route.dialect {
+        Dialect::Native if is_classic => Encoding::Utf8,
+        _ => Encoding::Base64,
     }
 }
 

@@ -27,10 +27,18 @@ pub(super) fn request_body(operation: &Operation) -> Option<RequestBody> {
 pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static str, Response)> {
     let (reply, headers) = (operation.row.reply, operation.row.reply_headers);
     let error = |about| response(method, about, Shape::Problem, PROBLEM_HEADERS);
+    // A union of both styles would change the types of generated clients.
+    let success = match operation.row.classic_reply {
+        Some(Shape::Json(name)) => format!(
+            "Success. In the classic style, the body is a `{}`",
+            name(None)
+        ),
+        _ => "Success".to_owned(),
+    };
     let mut all = vec![
         (
             operation.row.status,
-            response(method, "Success", reply, headers),
+            response(method, &success, reply, headers),
         ),
         ("default", error("An error; see the field `code`")),
     ];
@@ -44,6 +52,10 @@ pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static
     if operation.has_minimal_response() {
         let about = "Success, for a request with `Prefer: return=minimal`";
         all.push(("204", response(method, about, Shape::Nothing, headers)));
+    }
+    if matches!(operation.row.classic_reply, Some(Shape::Nothing)) {
+        let about = "Success, in the classic style";
+        all.push(("200", response(method, about, Shape::Nothing, headers)));
     }
     if operation.row.may_be_held {
         let about = "Other nodes hold the sloppy write until its replicas return";

@@ -22,6 +22,8 @@ impl Operation {
         let (mut row, may_be_strong) = (action.description, path.contains("{ns}"));
         row.body = choose(row.body, row.compat_body);
         row.reply = choose(row.reply, row.compat_reply);
+        // A raw put has a classic status only in the default namespace.
+        (row.classic_reply).take_if(|reply| may_be_strong && matches!(reply, Shape::Nothing));
         Self {
             row,
             may_be_strong,
@@ -50,6 +52,7 @@ impl Operation {
         }
         names.extend(self.may_have_long_query().then_some("Ringwood-Query"));
         names.extend(["Ringwood-Timeout-Ms", "Ringwood-Epoch", "X-Request-Id"]);
+        names.extend(self.row.classic_reply.map(|_| "Ringwood-Api-Style"));
         if self.is_data {
             names.extend(["Ringwood-Trace", "traceparent"]);
         }

@@ -114,6 +114,10 @@ fn request_header(name: &str) -> &'static str {
              first result and has no further effect. In an eventual namespace, it is the default \
              `id` of an increment, and other writes ignore it"
         }
+        "Ringwood-Api-Style" => {
+            "`native` or `classic`; the node's `--api-style` is the default. A classic response has \
+             numeric versions, and its values under `/v1` are text by default"
+        }
         "Ringwood-Query" => "With `query_in_header`: a query that is too long for the URL",
         "Prefer" => "`return=minimal` omits the response body, and the read that it needs",
         "Range" => "One byte range of the value, such as `bytes=0-99`",

@@ -19,9 +19,13 @@ pub(super) const TOKEN: &str = "token";
 
 pub(super) fn components(actions: &[Action]) -> Components {
     let rows = actions.iter().map(|action| &action.description);
+    let classic = rows.clone().filter_map(|row| row.classic_reply);
     let bodies = rows.flat_map(|row| [row.body, row.reply, row.compat_body, row.compat_reply]);
     let mut all = Vec::new();
-    for body in bodies.chain([json::<ProblemBody>(), json::<json::Policy>()]) {
+    for body in bodies
+        .chain(classic)
+        .chain([json::<ProblemBody>(), json::<json::Policy>()])
+    {
         if let Shape::Json(collect) | Shape::OptionalJson(collect) | Shape::Lines(collect) = body {
             collect(Some(&mut all));
         }

@@ -45,6 +45,7 @@ head! {
     consistency "ringwood-consistency",
     /// An alias of `Ringwood-Consistency`.
     consistency_alias "x-consistency-level",
+    api_style "ringwood-api-style",
     context "ringwood-context",
     timeout "ringwood-timeout-ms",
     epoch "ringwood-epoch",

@@ -190,9 +190,15 @@ pub(crate) fn content_type(headers: &KnownHeaders<'_>) -> Result<Option<String>>
 
 /// Decodes the parameter `encoding`, which selects the form of values in JSON.
 pub(crate) fn encoding(query: &mut Query<'_>) -> Result<Encoding> {
+    Ok(named_encoding(query)?.unwrap_or_default())
+}
+
+/// Decodes the parameter `encoding`, if the request has it.
+pub(crate) fn named_encoding(query: &mut Query<'_>) -> Result<Option<Encoding>> {
     match query.take("encoding")?.as_deref() {
-        None => Ok(Encoding::default()),
+        None => Ok(None),
         Some(name) => Encoding::from_name(name)
+            .map(Some)
             .ok_or_else(|| invalid_parameter("encoding", "must be base64 or utf8")),
     }
 }
