@@ -232,6 +232,9 @@ impl Mix {
             ownerless_siblings: true,
             sloppy: true,
             members: self.members.clamp(5, 6),
+            // An old cluster often completes its upgrade only after the faults.
+            auto_rebalance: self.auto_rebalance || !self.seed.is_multiple_of(4),
+            keys: self.keys.min(2),
             outage_every: 6 * SECOND,
             faults_for: 30 * SECOND,
             // Intents may have to wait for the incarnation GC of their senior replica.

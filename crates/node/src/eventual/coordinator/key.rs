@@ -173,7 +173,10 @@ impl PreparedKeyOp {
                         next = Some(Box::new(next_write));
                         Phase::Read(cx.read(targets, key, now))
                     }
-                    false => Phase::Write(cx.multi_value_write(targets, &next_write, None, now)),
+                    false => match takeover.and_then(|_| cx.bypass_suspects(&next_write, now)) {
+                        Some(ownerless) => Phase::Ownerless(Box::new(ownerless)),
+                        None => Phase::Write(cx.multi_value_write(targets, &next_write, None, now)),
+                    },
                 }
             }
         };

@@ -159,6 +159,31 @@ impl Context {
         })
     }
 
+    /// Starts an ownerless write at once if no possible origin of a multi-value write is healthy. A
+    /// request to a silent replica would leave the write in doubt, and so prevent a later takeover.
+    pub(super) fn bypass_suspects(&self, next: &NextWrite, now: Time) -> Option<OwnerlessWrite> {
+        let (writes, local) = (next.writes(self, None), self.replicas.local());
+        let fixed = self.choose_origin(&writes);
+        let origins = fixed.as_ref().map_or(local.nodes(), std::slice::from_ref);
+        if origins
+            .iter()
+            .any(|&id| self.node.placement().is_healthy(id))
+        {
+            return None;
+        }
+        let stalled = Stalled {
+            writes,
+            failures: origins
+                .iter()
+                .map(|&id| (id, Failure::Unreachable))
+                .collect(),
+            limit: None,
+            spans_regions: self.replicas.spans_regions(),
+            is_waiting: true,
+        };
+        self.take_over(stalled, Hlc::ZERO, now)
+    }
+
     /// Starts an ownerless write in place of `stalled`, if that is allowed.
     pub(super) fn take_over(
         &self,
