@@ -35,7 +35,9 @@ export function open({ parameters, signal }) {
   function draw() {
     const rank = ORDERS[order] ?? (() => 0);
     const found = shards
-      .filter(({ namespace, leader, state, role }) => filter.matches(namespace, leader, state, role))
+      .filter(({ namespace, leader, state, role }) =>
+        filter.matches(namespace, leader, state, role),
+      )
       .sort((a, b) => rank(b) - rank(a));
     const actions = found.length > ROWS_MAX && muted(`The first ${ROWS_MAX} are shown`);
     const none =
