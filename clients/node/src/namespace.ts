@@ -55,6 +55,7 @@ export interface ScanOptions {
   end?: Data;
   reverse?: boolean;
   keysOnly?: boolean;
+  /** By default, pages double from 100 to 3,200 keys. */
   pageSize?: number;
 }
 
@@ -163,7 +164,7 @@ export class Namespace {
     only(options, "prefix", "start", "end", "reverse", "keysOnly", "pageSize");
     const { prefix, start, end, reverse, keysOnly, pageSize } = options;
     const query = { prefix, start, end, reverse, keys_only: keysOnly, limit: pageSize };
-    return new Scan(this.#executor, () => this.#call("kv").query(query));
+    return new Scan(this.#executor, () => this.#call("kv").query(query), pageSize === undefined);
   }
 
   /** Runs gets, puts and deletes in one request. Check the `error` of each result. */

@@ -9,6 +9,9 @@ import type { Exchange } from "./transport.js";
 
 /** A server sends a line of a watch every five seconds. */
 const SILENCE_MAX_MS = 7_000;
+/** A scan doubles its pages from the server's default, because large pages cost far less per key. */
+const FIRST_PAGE = 100;
+const GROWN_PAGE_MAX = 3_200;
 
 type PageJson = { items: EntryJson[]; cursor: string | null; watch_cursor?: string };
 type LineJson = { events: EventJson[]; cursor: string; error?: Problem };
@@ -20,11 +23,14 @@ export class Scan implements AsyncIterable<Entry> {
   #items: EntryJson[] = [];
   #cursor: string | null | undefined;
   #watchCursor: string | undefined;
+  #size = FIRST_PAGE;
+  #sizeMax: number;
 
   /** @internal */
-  constructor(executor: Executor, call: () => Call) {
+  constructor(executor: Executor, call: () => Call, grows: boolean) {
     this.#executor = executor;
     this.#call = call;
+    this.#sizeMax = grows ? GROWN_PAGE_MAX : FIRST_PAGE;
   }
 
   /** In a strong namespace, once iteration has begun: a watch from here misses no change. */
@@ -36,12 +42,28 @@ export class Scan implements AsyncIterable<Entry> {
     for (;;) {
       for (let item; (item = this.#items.pop());) yield new Entry(item);
       if (this.#cursor === null) return;
-      const { json } = await this.#executor.send<PageJson>(
-        this.#call().query({ cursor: this.#cursor }),
-      );
+      const json = await this.#fetch(this.#cursor);
       this.#items = json.items.reverse();
       this.#cursor = json.cursor;
       this.#watchCursor ??= json.watch_cursor;
+    }
+  }
+
+  async #fetch(cursor: string | undefined): Promise<PageJson> {
+    for (;;) {
+      const size = this.#size;
+      const limit = size > FIRST_PAGE ? size : undefined;
+      try {
+        const { json } = await this.#executor.send<PageJson>(this.#call().query({ cursor, limit }));
+        this.#size = Math.min(2 * size, this.#sizeMax);
+        return json;
+      } catch (error) {
+        this.#size = FIRST_PAGE;
+        const isInvalid = error instanceof RingwoodError && error.code === "PARAMETER_INVALID";
+        if (limit === undefined || !isInvalid) throw error;
+        // The server has a lower limit.
+        this.#size = this.#sizeMax = size / 2;
+      }
     }
   }
 }

@@ -68,6 +68,17 @@ test("a write is not repeated after a long suspension", async (context) => {
   assert.equal(requests.length, 1);
 });
 
+test("a scan grows its pages up to the limit of the server", async (context) => {
+  const [more, last] = ["c", null].map((cursor) => reply({ items: [], cursor }));
+  const script = [more, more, more, problem("PARAMETER_INVALID"), more, last, more, last];
+  const { kv, requests } = await serve(context, script);
+  for (const scan of [kv.scan(), kv.scan({ pageSize: 7 })]) {
+    for await (const entry of scan) assert.fail(entry.key);
+  }
+  const limits = requests.map(({ url }) => url.split("limit=")[1]);
+  assert.deepEqual(limits, [undefined, "200", "400", "800", "400", "400", "7", "7&cursor=c"]);
+});
+
 test("a refused write is not applied", async (context) => {
   const { kv, server } = await serve(context, [], { timeoutMs: 100 });
   await once(server.close(), "close");

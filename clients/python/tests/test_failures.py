@@ -100,6 +100,15 @@ def test_write_is_repeated_only_if_safe(connect, serve, mode, idempotent, script
     assert (outcome, keys) == (expected, keys[:1] * len(script))
 
 
+def test_scan_grows_its_pages_up_to_the_limit_of_the_server(connect, serve) -> None:
+    more, last = (reply({"items": [], "cursor": cursor}) for cursor in ("c", None))
+    server = serve(more, more, more, problem("PARAMETER_INVALID"), more, last, more, last)
+    kv = connect(server.address).namespace("n")
+    assert [*kv.scan(), *kv.scan(page_size=7)] == []
+    limits = [path.partition("limit=")[2] for path, _ in server.requests]
+    assert limits == ["", "200", "400", "800", "400", "400", "7", "7&cursor=c"]
+
+
 def test_write_is_not_repeated_after_a_long_suspension(connect, serve, monkeypatch):
     server = serve(DROP, OK)
     monkeypatch.setattr("ringwood._executor.time", lambda: 3600 * len(server.requests))

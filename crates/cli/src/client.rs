@@ -12,7 +12,7 @@ mod batch;
 mod error;
 mod region;
 mod reply;
-mod scan;
+pub(crate) mod scan;
 
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;

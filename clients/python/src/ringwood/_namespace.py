@@ -141,7 +141,7 @@ class AsyncNamespace:
             call = self._call("kv").query(prefix=prefix, start=start, end=end)
             return call.query(reverse=reverse, keys_only=keys_only, limit=page_size)
 
-        return AsyncScan(self._executor, page)
+        return AsyncScan(self._executor, page, grows=page_size is None)
 
     async def batch(self, ops: Iterable[Op], *, idempotent: bool = False) -> list[OpResult]:
         """Runs gets, puts and deletes in one request. Check the `error` of each result."""

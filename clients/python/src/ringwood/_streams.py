@@ -4,7 +4,7 @@ import json
 from collections import deque
 from collections.abc import Callable
 from time import monotonic
-from typing import Self
+from typing import Any, Self
 
 from ._call import Call
 from ._errors import RingwoodError, closed, from_problem, transient
@@ -14,13 +14,18 @@ from ._monitor import Wait
 
 # A server sends a line of a watch every five seconds.
 SILENCE_MAX = 7
+# A scan doubles its pages from the server's default, because large pages cost far less per key.
+FIRST_PAGE = 100
+GROWN_PAGE_MAX = 3200
 
 
 class AsyncScan:
     """An iterator of entries. After a retryable error, it can continue."""
 
-    def __init__(self, executor: Executor, call: Callable[[], Call]) -> None:
+    def __init__(self, executor: Executor, call: Callable[[], Call], grows: bool = False) -> None:
         self._executor, self._call = executor, call
+        self._size = FIRST_PAGE
+        self._size_max = GROWN_PAGE_MAX if grows else FIRST_PAGE
         self._entries: deque[Entry] = deque()
         self._cursor: str | None = None
         self._is_last_page = False
@@ -38,11 +43,27 @@ class AsyncScan:
         while not self._entries:
             if self._is_last_page:
                 raise StopAsyncIteration
-            page = (await self._executor.send(self._call().query(cursor=self._cursor))).json
+            page = await self._fetch()
             self._entries.extend(map(entry_of_json, page["items"]))
             self._cursor, self._is_last_page = page["cursor"], page["cursor"] is None
             self._watch_cursor = self._watch_cursor or page.get("watch_cursor")
         return self._entries.popleft()
+
+    async def _fetch(self) -> dict[str, Any]:
+        while True:
+            size, self._size = self._size, FIRST_PAGE
+            limit = size if size > FIRST_PAGE else None
+            call = self._call().query(cursor=self._cursor, limit=limit)
+            try:
+                page: dict[str, Any] = (await self._executor.send(call)).json
+            except RingwoodError as error:
+                if limit is None or error.code != "PARAMETER_INVALID":
+                    raise
+                # The server has a lower limit.
+                self._size = self._size_max = size // 2
+            else:
+                self._size = min(2 * size, self._size_max)
+                return page
 
 
 class Resumable:

@@ -10,6 +10,14 @@ use super::{Client, Range, Reply, Result};
 
 /// Page size for listing namespaces.
 const NAMESPACES_PAGE: usize = 1000;
+/// The size up to which a long scan doubles its pages.
+const GROWN_PAGE_MAX: usize = 4000;
+
+/// Returns the size of the page that follows one of `page` keys. Each page makes the server seek in
+/// every partition, so large pages cost less per key.
+pub(crate) fn grown(page: usize) -> usize {
+    GROWN_PAGE_MAX.min(2 * page)
+}
 
 impl Client {
     /// Reads one page of a range, from its start or from `cursor`. The page size is capped at the

@@ -9,6 +9,7 @@ use std::vec;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use ringwood_api::error::Code;
 use serde::Deserialize;
 
 use super::get::load_omitted;
@@ -20,6 +21,11 @@ use crate::scope::Scope;
 
 /// The pause before a stream requests a page again after an error.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The page size that a server uses by default.
+const FIRST_PAGE: usize = 100;
+/// The size up to which a stream doubles its pages. Each page makes the server seek in every
+/// partition, so large pages cost far less per key.
+const GROWN_PAGE_MAX: usize = 3200;
 
 /// A scan in key order. Call [`Scan::stream`] for all entries, or await it for one [`Page`].
 ///
@@ -32,6 +38,9 @@ pub struct Scan {
     parameters: Vec<(&'static str, Bytes)>,
     cursor: Option<String>,
     merge: Option<Merge>,
+    /// The size of a stream's next page, and the size to which it may grow.
+    grown: usize,
+    grown_max: usize,
 }
 
 awaitable!(Scan => Page);
@@ -65,6 +74,8 @@ impl Scan {
             parameters: Vec::new(),
             cursor: None,
             merge: None,
+            grown: FIRST_PAGE,
+            grown_max: GROWN_PAGE_MAX,
         }
     }
 
@@ -96,13 +107,18 @@ impl Scan {
     }
 
     /// In a strong namespace: reads all pages from one snapshot. The scan fails with
-    /// `SNAPSHOT_EXPIRED` if a leader changes or no page is read for a minute.
-    pub fn snapshot(self) -> Self {
+    /// `SNAPSHOT_EXPIRED` if no page is read for a minute, or if a shard's new leader has restarted or
+    /// joined since the first page.
+    pub fn snapshot(mut self) -> Self {
+        // A slow reader could need more than that minute for a larger page.
+        self.grown_max = FIRST_PAGE;
         self.with("snapshot", "true")
     }
 
-    /// Sets the most keys in a page. The default is 100, and the server's default limit is 10,000.
-    pub fn page_size(self, keys: usize) -> Self {
+    /// Sets the most keys in a page. The server's default limit is 10,000. The default is 100, which a
+    /// [stream](Self::stream) without a snapshot doubles with each page, up to 3,200.
+    pub fn page_size(mut self, keys: usize) -> Self {
+        self.grown_max = FIRST_PAGE;
         self.with("limit", keys.to_string())
     }
 
@@ -144,6 +160,9 @@ impl Scan {
         for (name, value) in &self.parameters {
             call.query(name, value);
         }
+        if self.grown > FIRST_PAGE {
+            call.query("limit", self.grown.to_string());
+        }
         if let Some(cursor) = &self.cursor {
             call.query("cursor", cursor);
         }
@@ -155,9 +174,26 @@ impl Scan {
             if is_retry {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
-            let page = self.next_page().await;
+            let page = self.next_growing_page().await;
             (self, page)
         })
+    }
+
+    async fn next_growing_page(&mut self) -> Result<Page> {
+        loop {
+            let page = self.next_page().await;
+            self.grown = match &page {
+                Ok(_) => self.grown_max.min(2 * self.grown),
+                // The server has a lower limit.
+                Err(error) if self.grown > FIRST_PAGE && error.code() == Some(Code::ParameterInvalid) => {
+                    self.grown /= 2;
+                    self.grown_max = self.grown;
+                    continue;
+                }
+                Err(_) => FIRST_PAGE,
+            };
+            return page;
+        }
     }
 
     async fn send(mut self) -> Result<Page> {

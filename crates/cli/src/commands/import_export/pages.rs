@@ -13,6 +13,7 @@ use clap::Args;
 use ringwood_api::error::Code;
 use ringwood_api::json::{EntryReply, PageReply};
 
+use crate::client::scan::grown;
 use crate::client::{Client, ClientError, Range};
 use crate::commands::retry::Retry;
 use crate::outcome::UsageError;
@@ -102,6 +103,7 @@ impl<'a> Pages<'a> {
     pub(crate) fn next(&mut self) -> Result<Option<Vec<EntryReply>>> {
         while !self.done {
             let mut page = self.fetch()?;
+            self.range.page = grown(self.range.page);
             if self.is_behind {
                 page.items.retain(|item| item.key_bytes() > self.last_key);
                 self.is_behind = page.items.is_empty();

@@ -7,11 +7,12 @@ use clap::Args;
 use serde_json::json;
 
 use super::display::{ValueDisplay, warn_of_pattern};
+use crate::client::scan::grown;
 use crate::client::{Client, ClientError, Range};
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
 
-/// Page size of a scan. It balances round trips against memory; the server may allow less.
+/// The size of the first page of a scan. The server may allow less.
 const PAGE: usize = 1000;
 
 /// List a range of keys in order.
@@ -95,8 +96,9 @@ impl Scan {
         let mut out = BufWriter::new(io::stdout().lock());
         let (mut listed, mut cursor) = (0, None);
         while listed < limit {
-            range.page = (limit - listed).min(PAGE);
+            range.page = (limit - listed).min(range.page);
             let page = client.page(&range, cursor.as_deref())?;
+            range.page = grown(range.page);
             listed += page.items.len();
             for mut item in page.items {
                 // A list of keys has one column, so it omits the type of a collection.
@@ -160,9 +162,10 @@ pub(super) fn keys_under(prefix: &str) -> Range {
 
 /// Counts the keys of a range. A key with siblings counts once.
 pub(super) fn count(client: &Client, range: &Range) -> Result<u64, ClientError> {
-    let (mut count, mut cursor) = (0, None);
+    let (mut range, mut count, mut cursor) = (range.clone(), 0, None);
     loop {
-        let page = client.page(range, cursor.as_deref())?;
+        let page = client.page(&range, cursor.as_deref())?;
+        range.page = grown(range.page);
         count += page.items.len() as u64;
         cursor = page.cursor;
         if cursor.is_none() {
