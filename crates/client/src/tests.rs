@@ -6,3 +6,4 @@ mod mock;
 mod regions;
 mod retries;
 mod routing;
+mod scans;

@@ -177,7 +177,7 @@ codes! {
     HistoryCompacted 410 "HISTORY_COMPACTED" false "History compacted"
         "The changes after the watch's cursor have been dropped; scan the keys again and watch from the scan's `watch_cursor`.";
     SnapshotExpired 410 "SNAPSHOT_EXPIRED" false "Snapshot expired"
-        "The snapshot of a scan was unused for too long, or a shard's leader changed; start the scan again.";
+        "The snapshot of a scan was unused for too long, or was lost in a restart; start the scan again.";
     PreconditionFailed 412 "PRECONDITION_FAILED" false "Precondition failed"
         "The key is not in the state that `If-Match`, `If-None-Match` or a fencing token requires.";
     BackupJobRunning 409 "BACKUP_JOB_RUNNING" false "A backup job is running"

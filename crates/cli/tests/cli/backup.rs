@@ -1,6 +1,6 @@
 //! Backup and restore with real processes and `file://` targets.
 //!
-//! `restore`, `retention`, `jobs` and `collections` use one node, `bad_targets` adds damaged and unusable targets, `large` uses three
+//! `restore`, `retention`, `jobs` and `collections` use one node, `bad_targets` adds damaged and unusable targets, `large` and `shards` use three
 //! nodes and `cluster` five. This file has their helpers.
 
 mod bad_targets;
@@ -11,6 +11,7 @@ mod large;
 mod lost_records;
 mod restore;
 mod retention;
+mod shards;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -185,7 +185,9 @@ impl Scan {
             self.grown = match &page {
                 Ok(_) => self.grown_max.min(2 * self.grown),
                 // The server has a lower limit.
-                Err(error) if self.grown > FIRST_PAGE && error.code() == Some(Code::ParameterInvalid) => {
+                Err(error)
+                    if self.grown > FIRST_PAGE && error.code() == Some(Code::ParameterInvalid) =>
+                {
                     self.grown /= 2;
                     self.grown_max = self.grown;
                     continue;
