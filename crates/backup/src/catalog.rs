@@ -275,7 +275,7 @@ pub async fn commit_with_origin(
         auto_rebalance: settings.as_ref().and_then(|all| all.auto_rebalance),
         namespaces: (namespaces
             .iter()
-            .map(|one| describe(one, settings.as_ref())))
+            .map(|one| describe(one, cuts, settings.as_ref())))
         .collect(),
         settings: settings.map(|all| all.json),
         parts: Vec::new(),
@@ -345,8 +345,13 @@ async fn add_parts(
     Ok(())
 }
 
-fn describe(namespace: &Namespace, settings: Option<&ClusterSettings>) -> NamespaceEntry {
+fn describe(
+    namespace: &Namespace,
+    cuts: &Cuts,
+    settings: Option<&ClusterSettings>,
+) -> NamespaceEntry {
     let id = namespace.id().get();
+    let cut = cuts.0.get(&id).filter(|_| namespace.policy().auto_split);
     NamespaceEntry {
         id,
         name: namespace.name().to_owned(),
@@ -354,6 +359,7 @@ fn describe(namespace: &Namespace, settings: Option<&ClusterSettings>) -> Namesp
         keys: 0,
         bytes: 0,
         generation: None,
+        shards: cut.and_then(|pins| pins.len().try_into().ok()),
         home: settings.and_then(|all| all.homes.get(&id).cloned()),
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_env::UnixMillis;
+use ringwood_node::Policy;
 use ringwood_protocol::topology::Generation;
 use ringwood_strong::injected_bugs::{Plant, is_planted};
 use ringwood_types::{PartitionId, Ring};
@@ -169,6 +170,9 @@ pub struct NamespaceEntry {
     /// The highest generation of the shards of a strong namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u16>,
+    /// The number of shards in the shared cut of a namespace that splits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u32>,
     /// The home of a strong namespace in a cluster with regions: a region, or `all`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,
@@ -176,13 +180,15 @@ pub struct NamespaceEntry {
 
 impl NamespaceEntry {
     /// Returns the lowest generation in which a strong namespace may be restored, or `None` if there
-    /// is none. `margin` is an upper bound on the generations that it started after the backup.
+    /// is none. `margin` is an upper bound on the generations that it started after the backup, apart
+    /// from those of splits.
     #[must_use]
     pub fn restored_generation(&self, margin: u16) -> Option<Generation> {
         let stored = self.generation.map_or(Generation::FIRST, Generation::new);
+        let splits = Policy::deserialize(&self.policy).map_or(0, |one| one.split_generations());
         match is_planted(Plant::RestoreReusesGeneration) {
             true => Some(stored),
-            false => stored.after(margin),
+            false => stored.after(margin.saturating_add(splits)),
         }
     }
 }

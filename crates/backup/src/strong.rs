@@ -5,11 +5,11 @@ pub(crate) mod read;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join};
 use ringwood_node::{Namespace, NodeError, Outcome};
 use ringwood_redis::remote::{self, Restore};
 use ringwood_strong::client::{Request, Response};
-use ringwood_strong::model::{Expiry, Item, OpResult, Operation, Put, Transaction};
+use ringwood_strong::model::{self, Expiry, Item, OpResult, Operation, Put, Transaction};
 
 use crate::error::Result;
 use crate::replicas::{Backoff, Replicas, RequestError};
@@ -42,26 +42,21 @@ impl Loader {
         mut records: &[Record],
         next: Option<&Record>,
     ) -> Result<()> {
-        let sharding = replicas.node().strong_layout(namespace).sharding;
         let is_small = |record: &Record| record.bytes() <= BATCHED_LEN_MAX;
         for batch in records.chunk_by(|one, next| is_small(one) && is_small(next)) {
-            // A batch cannot have programs, so each shard gets its own transaction for them.
-            let (mut puts, mut programs) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+            let (mut puts, mut collections) = (Vec::new(), Vec::new());
             for entries in batch.chunk_by(Record::has_key_of) {
                 records = &records[entries.len()..];
                 let following = records.first().or(next);
                 let is_last = following.is_none_or(|record| !record.has_key_of(&entries[0]));
                 if !entries[0].is_of_collection() {
                     puts.extend(put(&entries[0]));
-                } else if let Some(restore) = self.restore(entries, is_last) {
-                    let shard = sharding.of_key(&restore.key);
-                    let program = remote::Request::Restore { restore }.on(shard);
-                    programs.entry(shard).or_default().push(program);
+                } else {
+                    collections.extend(self.restore(entries, is_last));
                 }
             }
-            let requests = programs.into_values().chain([puts]);
-            let writes = requests.map(|operations| write_all(replicas, namespace, operations));
-            join_all(writes).await.into_iter().collect::<Result<()>>()?;
+            let puts = write_all(replicas, namespace, puts);
+            try_join(write_collections(replicas, namespace, collections), puts).await?;
         }
         Ok(())
     }
@@ -101,10 +96,47 @@ async fn write_all(
     while !operations.is_empty()
         && let Err(error) = write_once(replicas, namespace, &mut operations).await
     {
-        let action = format!("write to the strong namespace {:?}", namespace.name());
-        backoff.after(replicas, error.during(action)).await?;
+        backoff
+            .after(replicas, error.during(writing(namespace)))
+            .await?;
     }
     Ok(())
+}
+
+/// Writes parts of collections until all have succeeded. A batch cannot have programs, so each shard
+/// gets its own transaction. Every attempt routes the keys again, because a shard may have split.
+async fn write_collections(
+    replicas: &impl Replicas,
+    namespace: &Arc<Namespace>,
+    mut parts: Vec<Restore>,
+) -> Result<()> {
+    let mut backoff = Backoff::default();
+    loop {
+        let sharding = replicas.node().strong_layout(namespace).sharding;
+        let mut programs = BTreeMap::<_, Vec<_>>::new();
+        for restore in parts.iter().cloned() {
+            let shard = sharding.of_key(&restore.key);
+            programs
+                .entry(shard)
+                .or_default()
+                .push(remote::Request::Restore { restore }.on(shard));
+        }
+        let writes: Vec<_> = (programs.values_mut())
+            .map(|all| write_once(replicas, namespace, all))
+            .collect();
+        let errors = join_all(writes).await.into_iter().filter_map(Result::err);
+        let Some(error) = errors.min_by_key(|error| error.is_transient) else {
+            return Ok(());
+        };
+        parts.retain(|part| !programs[&sharding.of_key(&part.key)].is_empty());
+        backoff
+            .after(replicas, error.during(writing(namespace)))
+            .await?;
+    }
+}
+
+fn writing(namespace: &Namespace) -> String {
+    format!("write to the strong namespace {:?}", namespace.name())
 }
 
 /// Sends `puts` as one request, and removes those that succeed. They are either plain puts, or
@@ -154,7 +186,9 @@ fn put(record: &Record) -> Option<Operation> {
 pub(crate) fn request_error(error: impl Into<NodeError>) -> RequestError {
     let error = error.into();
     RequestError {
-        is_transient: error.retryable() || error.outcome() == Outcome::Unknown,
+        is_transient: error.retryable()
+            || matches!(error, NodeError::Strong(model::Error::Moved))
+            || error.outcome() == Outcome::Unknown,
         cause: error.to_string(),
     }
 }

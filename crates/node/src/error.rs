@@ -495,6 +495,16 @@ pub enum OpenError {
     )]
     LostEntries,
 
+    /// The surviving copies of a shard and of its children do not form a set of serving shards.
+    #[error(
+        "shard {group} was part of a split, and a recovery would discard data that only its copy holds; \
+         nothing was changed. Save all data with `ringwood backup rescue`, and restore that backup"
+    )]
+    InterruptedSplit {
+        /// The shard whose copy would be discarded.
+        group: ringwood_protocol::topology::GroupId,
+    },
+
     /// The store has data, but lacks the node's identity or its catalog of namespaces.
     #[error(
         "{} has lost the node's identity or its list of namespaces, so no node can start from it. \

@@ -5,6 +5,7 @@ pub(crate) mod force_new_cluster;
 mod lost_records;
 pub(crate) mod region_recovery;
 pub(crate) mod reset_clock;
+mod splits;
 pub(crate) mod stopped_cluster;
 pub(crate) mod time_in_use;
 pub(crate) mod user_key;

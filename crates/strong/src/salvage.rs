@@ -2,36 +2,43 @@
 //!
 //! Each shard is read from the copy with the most recent log, as an election among the copies would
 //! choose it. The entries that its state lacks are applied in memory, and its prepared transactions are
-//! resolved by the decisions in the other shards.
+//! resolved by the decisions in the other shards. After a split, [`Sources`] chooses between a parent and
+//! its children.
 //!
 //! If the copies include a majority of each shard's last voters, the result has every acknowledged
 //! write and no partial transaction. An uncommitted decision is then safe to apply, because its
 //! prepare entries were committed before it was appended.
 
 mod elements;
+mod sources;
+#[cfg(test)]
+mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_lsm::{Iter, ReadOptions};
-use ringwood_protocol::topology::Generation;
+use ringwood_protocol::topology::{Generation, Span};
 use ringwood_types::NamespaceId;
 
 use crate::format::{
-    DecisionRow, Effect, Effects, PreparedRow, Progress, Table, decode_record, piece_key,
+    DecisionRow, Effect, Effects, PreparedRow, Progress, SplitRows, Table, decode_record, piece_key,
 };
 use crate::log::{Command, CopyRecord, Store, decode, revision, seek, unreadable};
-use crate::model::{Error, Item, Record, Revision, ShardId};
+use crate::model::{Error, Item, KeyRange, Record, Revision, ShardId, Sharding};
 
 pub use elements::Elements;
 use elements::ShardElements;
+pub use sources::{Evidence, Sources};
 
 /// The keys of one namespace, in ascending order.
 #[derive(Debug)]
 pub struct Salvage {
-    /// The remaining keys of each shard, by the first of them.
-    shards: BTreeMap<Bytes, (Record, ShardKeys)>,
+    /// The remaining keys of each shard, by the first of them. A child precedes its parent.
+    shards: BTreeMap<(Bytes, Reverse<ShardId>), (Record, ShardKeys)>,
+    sharding: Option<Sharding>,
     elements: Arc<Elements>,
     generation: Generation,
 }
@@ -40,9 +47,16 @@ impl Salvage {
     /// Opens the best copy of each shard of `namespace` in `stores`. A shard without a copy has no
     /// keys. This and [`next_item`](Self::next_item) block on disk I/O.
     ///
+    /// `sharding` is `None` if the hash seed is lost. A key that a child has deleted may then return from
+    /// its parent, if the other child is missing.
+    ///
     /// # Errors
     /// [`Error::Storage`].
-    pub fn open(stores: &[&Store], namespace: NamespaceId) -> Result<Self, Error> {
+    pub fn open(
+        stores: &[&Store],
+        namespace: NamespaceId,
+        sharding: Option<Sharding>,
+    ) -> Result<Self, Error> {
         let mut copies = Vec::new();
         for &store in stores {
             let is_wanted = |one: &CopyRecord| {
@@ -55,6 +69,7 @@ impl Salvage {
         let best: BTreeMap<_, _> = copies.iter().map(|one| (one.1.group.shard, one)).collect();
         let mut salvage = Self {
             shards: BTreeMap::new(),
+            sharding,
             elements: Arc::default(),
             generation: copies
                 .last()
@@ -68,11 +83,17 @@ impl Salvage {
             }
             shards.push((ShardId::new(shard), replay));
         }
+        let evidence = Vec::from_iter(shards.iter().map(|(_, replay)| replay.evidence.clone()));
+        let table = salvage.sharding.as_ref().and_then(Sharding::table);
+        let sources = Sources::choose(namespace, table, &evidence);
+        // The decisions of a superseded parent have been counted, because its children do not get them.
+        shards.retain(|(shard, _)| sources.is_read(shard.get()));
         let mut elements = Elements::default();
-        for (shard, replay) in shards {
+        for (shard, mut replay) in shards {
+            replay.keys.superseded = sources.superseded_spans(shard.get());
             let replay = replay.resolve(|index| committed.contains(&(shard, index)))?;
             elements.0.insert(shard, replay.elements);
-            salvage.insert(replay.keys)?;
+            salvage.insert(shard, replay.keys)?;
         }
         salvage.elements = Arc::new(elements);
         Ok(salvage)
@@ -90,23 +111,48 @@ impl Salvage {
         self.generation
     }
 
-    /// Returns the next key, or `None` after the last one.
+    /// Returns the next key with its shard, or `None` after the last one.
     ///
     /// # Errors
     /// [`Error::Storage`].
-    pub fn next_item(&mut self) -> Result<Option<Item>, Error> {
-        let Some((key, (record, rest))) = self.shards.pop_first() else {
-            return Ok(None);
-        };
-        self.insert(rest)?;
-        Ok(Some(Item { key, record }))
+    pub fn next_item(&mut self) -> Result<Option<(ShardId, Item)>, Error> {
+        let mut found: Option<(ShardId, Item)> = None;
+        // Without the hash seed, a parent repeats the keys of its child.
+        while let Some(first) = self.shards.first_entry()
+            && found
+                .as_ref()
+                .is_none_or(|(_, item)| item.key == first.key().0)
+        {
+            let ((key, Reverse(shard)), (record, rest)) = first.remove_entry();
+            self.insert(shard, rest)?;
+            found.get_or_insert((shard, Item { key, record }));
+        }
+        Ok(found)
     }
 
-    fn insert(&mut self, mut keys: ShardKeys) -> Result<(), Error> {
-        if let Some((key, record)) = keys.next()? {
-            self.shards.insert(key, (record, keys));
+    fn insert(&mut self, shard: ShardId, mut keys: ShardKeys) -> Result<(), Error> {
+        while let Some((key, record)) = keys.next()? {
+            let has_key = |span| {
+                self.sharding
+                    .as_ref()
+                    .is_some_and(|all| all.contains(span, &key))
+            };
+            if !keys.superseded.iter().any(has_key) {
+                self.shards.insert((key, Reverse(shard)), (record, keys));
+                break;
+            }
         }
         Ok(())
+    }
+}
+
+impl Evidence {
+    /// Reads the evidence of a complete copy. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn of(store: &Store, copy: &CopyRecord) -> Result<Self, Error> {
+        Ok(Replay::of(store, copy)?.evidence)
     }
 }
 
@@ -118,6 +164,7 @@ struct Replay {
     prepared: BTreeMap<Bytes, Bytes>,
     decisions: BTreeMap<Bytes, Bytes>,
     staged: BTreeMap<Bytes, Bytes>,
+    evidence: Evidence,
 }
 
 impl Replay {
@@ -135,22 +182,34 @@ impl Replay {
                 stored: rows(Table::Keys)?,
                 changed: BTreeMap::new(),
                 is_cleared: false,
+                superseded: Vec::new(),
             },
             elements: ShardElements {
                 state: store.state.clone(),
                 slot: copy.slot,
-                heads: BTreeSet::new(),
+                deleted: Vec::new(),
                 changed: BTreeMap::new(),
             },
             prepared: read_all(rows(Table::Prepared)?)?,
             decisions: read_all(rows(Table::Decisions)?)?,
             staged: read_all(rows(Table::Staged)?)?,
+            evidence: Evidence {
+                group: copy.group,
+                generation: copy.generation,
+                last_term: copy.last.term,
+                last: revision(copy.last.index),
+                settled: revision(copy.applied.position.index),
+                split: SplitRows::default(),
+            },
         };
+        for (key, row) in read_all(rows(Table::Split)?)? {
+            replay.set_split_row(&key, Some(&row), Revision::NONE)?;
+        }
         // INVARIANT log-3
         let lost = store.surviving_entries(copy, store.present_through(copy), usize::MAX)?;
         for entry in lost.into_iter().chain(store.unapplied(copy)?) {
             if let Some(effects) = Command::effects_of(&entry)? {
-                replay.apply(decode("log entry", effects)?, revision(entry.index));
+                replay.apply(decode("log entry", effects)?, revision(entry.index))?;
             }
         }
         // INVARIANT staging-1
@@ -161,20 +220,17 @@ impl Replay {
         if let Some(Progress::Committed { next, count }) = progress {
             for (key, piece) in replay.staged.split_off(&piece_key(next)) {
                 if key < piece_key(count) {
-                    replay.apply(decode("staged write", &piece)?, revision(copy.last.index));
+                    replay.apply(decode("staged write", &piece)?, revision(copy.last.index))?;
                 }
             }
         }
         Ok(replay)
     }
 
-    fn apply(&mut self, effects: Effects, revision: Revision) {
+    fn apply(&mut self, effects: Effects, revision: Revision) -> Result<(), Error> {
         for effect in effects.changes {
             match effect {
                 Effect::Put { key, record } => {
-                    if record.collection.is_some() {
-                        self.elements.heads.insert(key.clone());
-                    }
                     (self.keys.changed).insert(key, Some(record.written_at(revision)));
                 }
                 Effect::Delete { key, .. } => drop(self.keys.changed.insert(key, None)),
@@ -184,7 +240,17 @@ impl Replay {
                     self.keys.changed.clear();
                     self.keys.is_cleared = true;
                 }
-                Effect::Truncate { .. } | Effect::DropElements { .. } | Effect::Undo { .. } => {}
+                Effect::Truncate {
+                    table: Table::Elements,
+                    from: start,
+                } => self.elements.delete(KeyRange { start, end: None }),
+                Effect::Truncate { .. } | Effect::Undo { .. } => {}
+                Effect::DropElements { id } => self.elements.delete(id.rows()),
+                Effect::Row {
+                    table: Table::Split,
+                    key,
+                    value,
+                } => self.set_split_row(&key, value.as_deref(), revision)?,
                 Effect::Row {
                     table: Table::Elements,
                     key,
@@ -204,6 +270,13 @@ impl Replay {
                 }
             }
         }
+        Ok(())
+    }
+
+    fn set_split_row(&mut self, key: &[u8], row: Option<&[u8]>, at: Revision) -> Result<(), Error> {
+        self.evidence.settled = self.evidence.settled.max(at);
+        (self.evidence.split.set(key, row))
+            .ok_or_else(|| unreadable("the record of a split is malformed"))
     }
 
     /// Applies the prepared transactions whose prepare entries are committed, and aborts the others.
@@ -211,7 +284,7 @@ impl Replay {
         for (key, row) in std::mem::take(&mut self.prepared) {
             if let Some(index) = PreparedRow::index_of_key(&key).filter(|&at| is_committed(at)) {
                 let prepared: PreparedRow = decode("prepared transaction", &row)?;
-                self.apply(prepared.effects, index);
+                self.apply(prepared.effects, index)?;
             }
         }
         Ok(self)
@@ -226,6 +299,8 @@ struct ShardKeys {
     is_cleared: bool,
     /// `None` deletes the key.
     changed: BTreeMap<Bytes, Option<Record>>,
+    /// The spans that are read from descendants instead.
+    superseded: Vec<Span>,
 }
 
 impl ShardKeys {
@@ -264,152 +339,4 @@ fn read_all(mut rows: Iter) -> Result<BTreeMap<Bytes, Bytes>, Error> {
         rows.next().map_err(unreadable)?;
     }
     Ok(all)
-}
-
-#[cfg(test)]
-mod tests {
-    use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions, Options};
-    use ringwood_protocol::raft::{Index, Members, Payload, Term};
-    use ringwood_protocol::topology::GroupId;
-    use ringwood_types::{Epoch, Incarnation, NodeId};
-    use ringwood_wire::{Encoded, Writer};
-
-    use super::*;
-    use crate::commit::{AttemptId, Decision, LockSet};
-    use crate::format::record_header;
-    use crate::log::{Applied, Entry, Member, Position, entry_key};
-    use crate::model::DeleteCause;
-
-    const NAMESPACE: NamespaceId = NamespaceId::new(2);
-
-    fn put(key: &'static str, value: &'static str) -> Effects {
-        let record = Record {
-            value: value.into(),
-            ..Record::default()
-        };
-        let key = key.into();
-        Effects {
-            changes: vec![Effect::Put { key, record }],
-            ..Effects::default()
-        }
-    }
-
-    /// Stores a copy with the keys `stored`, and an unapplied log of `term` from index 1.
-    fn store_copy(store: &Store, shard: u16, stored: &[&str], term: u64, log: &[Effects]) {
-        let (slot, mut batch) = (store.allocate(), Batch::new());
-        for key in stored {
-            let row = [
-                record_header(&Record::default(), &mut Writer::new()),
-                b"stored",
-            ]
-            .concat();
-            let key = slot.key(Table::Keys, key.as_bytes());
-            batch.put(store.state.id(), &key, &row).unwrap();
-        }
-        let mut last = Position::default();
-        for effects in log {
-            let data = Command::encode_effects(effects, true, &mut Writer::new());
-            let entry = Entry {
-                index: last.index.next(),
-                term: Term::new(term),
-                payload: Payload::Data(data),
-            };
-            last = Position::of(&entry);
-            let key = entry_key(slot, entry.index);
-            batch.put(store.log.id(), &key, &entry.to_vec()).unwrap();
-        }
-        let member = Member {
-            node: NodeId::new(1),
-            disk: Incarnation::new(1),
-            joined: Index::ZERO,
-        };
-        let record = CopyRecord {
-            slot,
-            group: GroupId {
-                namespace: NAMESPACE,
-                shard,
-            },
-            generation: Generation::FIRST,
-            member,
-            is_complete: true,
-            may_lose_entries: false,
-            term: last.term,
-            vote: None,
-            floor: Position::default(),
-            applied: Applied {
-                position: Position::default(),
-                members: Members::of_voters([member]),
-                epoch: Epoch::default(),
-                changed: Index::ZERO,
-            },
-            last,
-            unflushed: None,
-        };
-        store.put_record(&mut batch, &record);
-        store.db.write(&batch, Durability::Buffered).unwrap();
-    }
-
-    #[test]
-    fn best_logs_are_replayed_and_only_decided_transactions_are_applied() {
-        let directory = tempfile::tempdir().unwrap();
-        let db = Db::open(Options::new(directory.path())).unwrap();
-        let keyspace = |name| {
-            db.create_keyspace(name, KeyspaceOptions::default())
-                .unwrap()
-        };
-        let store = Store::open(db.clone(), keyspace("state"), keyspace("log")).unwrap();
-        let attempt = |sequence| AttemptId {
-            started: 0,
-            home: ShardId::new(0),
-            tenure: Revision::NONE,
-            sequence,
-            retry: 0,
-        };
-        let prepare = |index, effects| {
-            let row = PreparedRow {
-                attempt: attempt(index),
-                locks: LockSet::default(),
-                effects,
-            };
-            let (key, mut entry) = (PreparedRow::key(Revision::new(index)), Effects::default());
-            entry.put_row(Table::Prepared, key, row.to_vec().into());
-            entry
-        };
-        let decision = DecisionRow(Decision {
-            attempt: attempt(1),
-            prepares: vec![(ShardId::new(1), Revision::new(1))],
-        });
-        let mut decide = put("c", "decided");
-        decide.put_row(
-            Table::Decisions,
-            DecisionRow::key(attempt(1)),
-            decision.to_vec().into(),
-        );
-        let (key, cause) = ("e".into(), DeleteCause::Requested);
-        decide.changes.push(Effect::Delete { key, cause });
-        let prepares = [
-            prepare(1, put("b", "decided")),
-            prepare(2, put("d", "aborted")),
-        ];
-        store_copy(&store, 0, &["a", "c", "e"], 2, &[decide]);
-        store_copy(
-            &store,
-            0,
-            &["a"],
-            1,
-            &[put("a", "deposed"), put("z", "deposed")],
-        );
-        store_copy(&store, 1, &["d"], 1, &prepares);
-
-        let mut salvage = Salvage::open(&[&store], NAMESPACE).unwrap();
-        let items = std::iter::from_fn(|| salvage.next_item().unwrap());
-        let found: Vec<_> = items.map(|item| [item.key, item.record.value]).collect();
-        let expected = [
-            ["a", "stored"],
-            ["b", "decided"],
-            ["c", "decided"],
-            ["d", "stored"],
-        ];
-        assert_eq!(found, expected);
-    }
 }

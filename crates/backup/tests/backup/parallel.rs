@@ -182,7 +182,10 @@ fn shards_spread_over_partitions_and_stay_incremental_after_a_backup_by_one_task
         segments(back_up(&node, &store, 0, 0).unwrap()),
         usize::from(SHARDS)
     );
-    assert_eq!(segments(back_up(&node, &store, 0, 0).unwrap()), 0);
+    // The partition that held all keys is now mostly obsolete, so it is compacted once.
+    for expected in [1, 0] {
+        assert_eq!(segments(back_up(&node, &store, 0, 0).unwrap()), expected);
+    }
 }
 
 #[cfg(feature = "plant")]

@@ -316,6 +316,18 @@ impl Policy {
         self.split_bytes.unwrap_or(SPLIT_BYTES_DEFAULT)
     }
 
+    /// Returns the number of generations that splits can use. A restore or a recovery skips them in
+    /// addition to its margin.
+    #[must_use]
+    pub const fn split_generations(&self) -> u16 {
+        use ringwood_protocol::topology::{HASH_DEPTH_MAX, RANGE_DEPTH_MAX};
+        match self.partitioning {
+            Partitioning::Range => RANGE_DEPTH_MAX,
+            Partitioning::Hash if self.auto_split => HASH_DEPTH_MAX,
+            Partitioning::Hash => 0,
+        }
+    }
+
     /// Returns how long a strong namespace keeps its changes for watches.
     #[must_use]
     pub fn history(&self) -> Duration {

@@ -16,7 +16,7 @@
 
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Options};
 use ringwood_protocol::topology::{
-    Generation, Group, NodeRole, NodeState, Partition, Refused, Topology,
+    Generation, Group, NodeRole, NodeState, Partition, Refused, ShardState, Topology,
 };
 use ringwood_strong::log::LOG_KEYSPACE;
 use ringwood_types::{ClusterId, NodeId};
@@ -29,13 +29,14 @@ use crate::identity::{DIRECTORY_KEY, Identity, new_cluster_id};
 use crate::metadata::Metadata;
 use crate::node::SYSTEM;
 use crate::offline::reset_clock::expiry_filters;
+use crate::offline::splits;
 
 const LOST_ENTRIES: &[u8] = b"lost entries";
 
 /// The store of a stopped cluster member, opened exclusively.
 #[derive(Debug)]
 pub struct OfflineMember {
-    db: Db,
+    pub(super) db: Db,
     pub(super) system: Keyspace,
     pub(super) me: NodeId,
     boot_ids: BootIds,
@@ -108,7 +109,9 @@ impl OfflineMember {
             let mut members = group.voters.iter().chain(&group.learners);
             members.any(|member| member.node == self.me)
         };
-        (groups.len(), groups.iter().filter(has_copy).count())
+        let serving =
+            || (groups.iter()).filter(|one| groups.state(one.id).is_some_and(ShardState::serves));
+        (serving().count(), serving().filter(has_copy).count())
     }
 
     /// Returns the number of issued tokens that this node knows. A new cluster keeps them.
@@ -159,11 +162,13 @@ impl OfflineMember {
     /// that only other nodes held is lost.
     ///
     /// # Errors
-    /// [`OpenError::InvalidOption`] for a coordinator or an excessive generation margin, or a failed
-    /// synced write. The new cluster is created atomically.
+    /// [`OpenError::InvalidOption`] for a coordinator or an excessive generation margin,
+    /// [`OpenError::InterruptedSplit`], or a failed synced write. The new cluster is created atomically.
     pub fn force_new_cluster(self) -> Result<ClusterId, OpenError> {
         let (me, cluster, start) = (self.me, self.cluster, self.boot_ids.last_registered());
-        let first = (self.topology.clone()).survived_by(me, cluster, start, self.generation_margin);
+        let old = splits::reconcile(&self.topology, &splits::evidence(&self.db, &self.topology))?;
+        let margin = splits::generation_margin(&old, self.generation_margin);
+        let first = old.survived_by(me, cluster, start, margin);
         let first = first.map_err(|refused| match refused {
             Refused::GenerationsExhausted => OpenError::InvalidOption {
                 option: "generation-margin",

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use ringwood_lsm::{Db, Keyspace, Options, ReadOptions};
-use ringwood_protocol::topology::{GroupId, GroupMember, NodeState};
+use ringwood_protocol::topology::{GroupId, GroupMember, NodeState, Topology};
 use ringwood_strong::format::STATE_KEYSPACE;
 use ringwood_strong::log::{CopyRecord, LOG_KEYSPACE, Store, keyspace_options};
 use ringwood_types::object::{Kind, Object};
@@ -21,7 +21,7 @@ use crate::config::NodeConfig;
 use crate::error::OpenError;
 use crate::identity::Identity;
 use crate::metadata::Metadata;
-use crate::namespace::{ConflictPolicy, Mode, Policy, owner_id};
+use crate::namespace::{ConflictPolicy, Mode, Namespace, Policy, owner_id};
 use crate::node::open::open_keyspace;
 use crate::node::{DATA, SYSTEM};
 use crate::offline::reset_clock::expiry_filters;
@@ -96,8 +96,7 @@ fn mark_shards(
         disk: identity.incarnation,
     };
     for one in namespaces {
-        let namespace = one.id();
-        let groups = (0..one.policy().shard_count()).map(|shard| GroupId { namespace, shard });
+        let groups = group_ids(topology.as_ref(), &one).into_iter();
         for id in groups.filter(|id| !present.contains(id)) {
             if !marked.iter().any(|copy| copy.group == id) {
                 if !has_losses {
@@ -113,6 +112,20 @@ fn mark_shards(
         }
     }
     Ok(lost)
+}
+
+/// Returns the groups of a strong namespace, including filling and retired ones.
+pub(super) fn group_ids(topology: Option<&Topology>, of: &Namespace) -> Vec<GroupId> {
+    let namespace = of.id();
+    match topology
+        .map(Topology::groups)
+        .filter(|all| all.table(namespace).is_some())
+    {
+        Some(groups) => groups.of(namespace).map(|group| group.id).collect(),
+        None => (0..of.policy().shard_count())
+            .map(|shard| GroupId { namespace, shard })
+            .collect(),
+    }
 }
 
 fn lost_identity(path: &Path) -> OpenError {

@@ -14,16 +14,19 @@
 //! # Format
 //! ```text
 //! "ringwood recovery" | format u8 = 1 | region | new cluster id | generation margin u16 |
-//! survivors | last term, last index | snapshot of the old topology | XXH3-64 of all earlier bytes
+//! survivors | last term, last index | snapshot of the old topology |
+//! if the survivors have shards: list of (node, evidence of a copy) | XXH3-64 of all earlier bytes
 //! ```
 
 use ringwood_protocol::raft::{Index, Term};
 use ringwood_protocol::topology::{Node, NodeRole, NodeState, Refused, Topology};
+use ringwood_strong::salvage::Evidence;
 use ringwood_types::{ClusterId, NodeId};
-use ringwood_wire::{Encoded, encoded_fields};
+use ringwood_wire::{Encoded, Reader, encoded_fields};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::force_new_cluster::{OfflineMember, check_no_lost_entries};
+use super::splits;
 use crate::error::OpenError;
 use crate::injected_bugs::with_planted_bug;
 use crate::metadata::MetadataLog;
@@ -35,6 +38,8 @@ const PLAN_HEADER: &[u8] = b"ringwood recovery\x01";
 pub struct RecoveryPlan {
     record: Record,
     topology: Topology,
+    /// The part that each survivor's copies have taken in splits.
+    copies: Vec<(NodeId, Evidence)>,
 }
 
 #[derive(Clone, Debug)]
@@ -91,7 +96,11 @@ impl RecoveryPlan {
     /// Encodes the plan. It contains the cluster's cursor secret and the hashes of its tokens.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        seal_plan(&self.record.to_vec())
+        let mut fields = self.record.to_vec();
+        if !self.copies.is_empty() {
+            fields.extend(Encoded::to_vec(&self.copies));
+        }
+        seal_plan(&fields)
     }
 
     /// Decodes a plan.
@@ -103,9 +112,18 @@ impl RecoveryPlan {
             // INVARIANT recover-3: a damaged copy must not yield another topology under the same id.
             let (sealed, checksum) = bytes.split_last_chunk::<8>()?;
             let sealed = (xxh3_64(sealed).to_le_bytes() == *checksum).then_some(sealed)?;
-            let record = Record::decode(sealed.strip_prefix(PLAN_HEADER)?).ok()?;
+            let mut fields = Reader(sealed.strip_prefix(PLAN_HEADER)?);
+            let record = Record::read(&mut fields)?;
+            let copies = match fields.0 {
+                [] => Vec::new(),
+                rest => Encoded::decode(rest).ok()?,
+            };
             let topology = Topology::from_snapshot(&record.snapshot).ok()?;
-            Some(Self { record, topology })
+            Some(Self {
+                record,
+                topology,
+                copies,
+            })
         };
         decode().ok_or(RecoveryError::Unreadable)
     }
@@ -141,13 +159,20 @@ impl RecoveryPlan {
         names
     }
 
-    fn new_cluster(&self) -> Result<Topology, Refused> {
+    /// Returns the old topology with the splits that the survivors prove. Only a finished plan has
+    /// all of the evidence.
+    fn reconciled(&self) -> Result<Topology, OpenError> {
+        let copies = Vec::from_iter(self.copies.iter().map(|(_, copy)| copy.clone()));
+        splits::reconcile(&self.topology, &copies)
+    }
+
+    fn new_cluster(&self, old: Topology) -> Result<Topology, Refused> {
         let record = &self.record;
-        with_planted_bug(self.topology.clone()).survived_by_region(
+        with_planted_bug(old).survived_by_region(
             &record.region,
             &record.survivors,
             record.cluster,
-            record.generation_margin,
+            splits::generation_margin(&self.topology, record.generation_margin),
         )
     }
 }
@@ -182,6 +207,7 @@ impl OfflineMember {
                 snapshot: self.topology.to_snapshot().into(),
             },
             topology: self.topology.clone(),
+            copies: Vec::new(),
         };
         let earlier = plan.unwrap_or_else(|| own.clone());
         self.check_plan(region, &earlier)?;
@@ -194,12 +220,17 @@ impl OfflineMember {
             survivors.push(self.me);
         }
         let margin = (earlier.record.generation_margin).max(self.generation_margin);
+        let mut copies = earlier.copies.clone();
+        copies.retain(|&(node, _)| node != self.me);
+        let evidence = splits::evidence(&self.db, &self.topology);
+        copies.extend(evidence.into_iter().map(|copy| (self.me, copy)));
         // INVARIANT recover-2
         let mut plan = if is_newest { own } else { earlier };
         // INVARIANT recover-3
         plan.record.cluster = self.cluster;
         (plan.record.survivors, plan.record.generation_margin) = (survivors, margin);
-        plan.new_cluster()?;
+        plan.copies = copies;
+        plan.new_cluster(plan.topology.clone())?;
         Ok(plan)
     }
 
@@ -213,6 +244,7 @@ impl OfflineMember {
         if !plan.record.survivors.contains(&self.me) || self.log_end()? > plan.record.log_end {
             return Err(RecoveryError::NotAdded);
         }
+        plan.reconciled()?;
         Ok(())
     }
 
@@ -228,7 +260,7 @@ impl OfflineMember {
         plan: &RecoveryPlan,
     ) -> Result<ClusterId, RecoveryError> {
         self.check_recovery(region, plan)?;
-        let first = plan.new_cluster()?;
+        let first = plan.new_cluster(plan.reconciled()?)?;
         let mut survivors = (plan.record.survivors.iter()).filter_map(|&id| first.node(id));
         let voter = survivors.find(|node| node.role() == NodeRole::Data);
         self.replace_cluster(voter.ok_or(Refused::LastNode)?.id, &first)?;

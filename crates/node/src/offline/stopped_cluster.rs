@@ -7,6 +7,8 @@
 //! hold values whose tombstones the current replicas have purged, so reading it could bring back
 //! deleted keys (invariant 10). The shards of strong namespaces are chosen by their logs instead.
 
+mod shards;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::PathBuf;
@@ -18,9 +20,8 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Db, Iter, Keyspace, Options, ReadOptions};
 use ringwood_protocol::quorum::read::Joinable;
-use ringwood_protocol::topology::{GroupId, Topology, majority};
+use ringwood_protocol::topology::Topology;
 use ringwood_strong::log::{CopyRecord, Store};
-use ringwood_strong::salvage::Salvage;
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId, Ring};
 
 use crate::error::{NodeError, OpenError};
@@ -172,63 +173,6 @@ impl StoppedCluster {
             found: found.len(),
             is_enough: self.topology().is_none_or(is_enough),
         }
-    }
-
-    /// Counts the copies of every shard of a strong namespace.
-    #[must_use]
-    pub fn shard_copies(&self) -> Vec<Copies> {
-        let strong = (self.namespaces().into_iter()).filter(|one| one.policy().is_strong());
-        let groups = strong.flat_map(|one| {
-            let namespace = one.id();
-            (0..one.policy().shard_count()).map(move |shard| GroupId { namespace, shard })
-        });
-        let stores = self.nodes.iter().filter_map(|node| node.shards.as_ref());
-        // `open` has already read these records without an error.
-        let records = stores.flat_map(|(store, _)| store.copies().unwrap_or_default());
-        let lost = Vec::from_iter(records.filter(CopyRecord::is_lost).map(|one| one.group));
-        groups
-            .map(|group| self.group_copies(group, lost.contains(&group) || self.is_identity_lost()))
-            .collect()
-    }
-
-    fn group_copies(&self, id: GroupId, may_be_lost: bool) -> Copies {
-        let stored = self.nodes.iter().filter_map(|node| node.shards.as_ref());
-        let copies = stored
-            .flat_map(|(_, copies)| copies)
-            .filter(|copy| copy.group == id);
-        let Some(group) = self.topology().and_then(|all| all.groups().get(id)) else {
-            // A standalone node creates a copy only when it starts to serve.
-            let is_enough = !may_be_lost || copies.count() > 0;
-            return Copies {
-                found: usize::from(is_enough),
-                is_enough,
-            };
-        };
-        let votes = |copy: &&CopyRecord| {
-            copy.generation == group.generation && group.voters.contains(&copy.member.host())
-        };
-        let voters = group.voters.len();
-        match (copies.clone().filter(votes).count(), copies.count()) {
-            // An outdated copy is better than none, but never enough.
-            (0, 1..) => Copies {
-                found: 1,
-                is_enough: false,
-            },
-            (found, _) => Copies {
-                found,
-                is_enough: found + majority(voters) > voters,
-            },
-        }
-    }
-
-    /// Returns the keys of a strong namespace. Blocks on disk I/O.
-    ///
-    /// # Errors
-    /// Fails if a directory is corrupt or cannot be read.
-    pub fn salvage(&self, namespace: &Namespace) -> Result<Salvage, NodeError> {
-        let stored = self.nodes.iter().filter_map(|node| node.shards.as_ref());
-        let stores: Vec<&Store> = stored.map(|(store, _)| store).collect();
-        Ok(Salvage::open(&stores, namespace.id())?)
     }
 
     fn replicas(&self, partition: PartitionId) -> impl Iterator<Item = &StoppedNode> {

@@ -331,6 +331,12 @@ impl<'a> RestoredNamespaces<'a> {
                 self.unreadable(&format!("the policy of {:?}", target.name), &cause)
             })?;
         let partitions = self.backend.node.identity().ring.partitions().get();
+        // A namespace that has grown starts near its size, so that one shard need not take all keys.
+        if policy.partitioning == ringwood_node::Partitioning::Hash {
+            let limit = u32::try_from(policy.shard_limit()).unwrap_or(u32::MAX);
+            let depth = entry.and_then(|one| one.shards?.min(limit).checked_ilog2());
+            policy.shards = policy.shards.max(depth.map(|depth| 1 << depth));
+        }
         policy.shards = policy.shards.map(|shards| shards.min(partitions));
         if entry.is_some_and(|one| one.name != target.name) {
             policy.created_by = None;

@@ -3,7 +3,7 @@
 //! The result is an ordinary full backup. Its cut is the time at which the oldest directory was
 //! copied or stopped.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -16,7 +16,7 @@ use ringwood_env::{Clock, SystemClock, UnixMillis};
 use ringwood_lsm::Options;
 use ringwood_node::large::{Manifest as ValueManifest, chunk_key};
 use ringwood_node::{Copies, Namespace, NodeError, Page, StoppedCluster};
-use ringwood_strong::model::{Item, RowPage};
+use ringwood_strong::model::{Item, RowPage, ShardId};
 use ringwood_strong::salvage::{Elements, Salvage};
 use ringwood_types::PartitionId;
 
@@ -166,6 +166,12 @@ struct Directories {
     given_up: Option<Mutex<BTreeSet<u128>>>,
 }
 
+/// The rows of the collections in one page, and the shard of each collection by key.
+struct Collections {
+    elements: Arc<Elements>,
+    shards: BTreeMap<Bytes, ShardId>,
+}
+
 impl Directories {
     /// Returns a chunk if a directory has an intact copy.
     fn chunk(
@@ -189,19 +195,21 @@ impl Directories {
         &self,
         namespace: &Namespace,
         rest: Option<Salvage>,
-    ) -> Result<CutPage<Salvage, Arc<Elements>>, NodeError> {
+    ) -> Result<CutPage<Salvage, Collections>, NodeError> {
         let mut rest = rest.map_or_else(|| self.cluster.salvage(namespace), Ok)?;
         let (mut items, mut len) = (Vec::new(), 0);
+        let (elements, mut shards) = (rest.elements(), BTreeMap::new());
         while len < PAGE_LEN
-            && let Some(item) = rest.next_item()?
+            && let Some((shard, item)) = rest.next_item()?
         {
             len += item.key.len() + item.record.value.len();
+            shards.extend(item.record.collection.map(|_| (item.key.clone(), shard)));
             items.extend((!item.record.is_overdue(self.now)).then_some(item));
         }
         Ok(CutPage {
             items,
             generation: rest.generation(),
-            cut: rest.elements(),
+            cut: Collections { elements, shards },
             cursor: (len >= PAGE_LEN).then_some(rest),
         })
     }
@@ -209,7 +217,7 @@ impl Directories {
 
 impl Source for Directories {
     type CutCursor = Salvage;
-    type Cut = Arc<Elements>;
+    type Cut = Collections;
 
     fn namespaces(&self) -> Vec<Arc<Namespace>> {
         self.cluster.namespaces()
@@ -244,11 +252,7 @@ impl Source for Directories {
         item: &Item,
         after: Option<Bytes>,
     ) -> Result<RowPage, Error> {
-        let shard = match self.cluster.is_identity_lost() {
-            true => cut.find_shard(&item.key),
-            false => Ok(namespace.sharding(self.cluster.ring()).of_key(&item.key)),
-        };
-        let page = shard.and_then(|shard| cut.page(shard, item, after.as_deref(), PAGE_LEN));
+        let page = (cut.elements).page(cut.shards[&item.key], item, after.as_deref(), PAGE_LEN);
         page.map_err(|error| unreadable(namespace, &error.into()))
     }
 

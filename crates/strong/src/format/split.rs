@@ -23,6 +23,8 @@ pub struct SplitRows {
     pub seal: Option<Seal>,
 }
 
+encoded_fields!(SplitRows { origin, seal });
+
 /// The source of a child's rows, and the progress of their import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {

@@ -1,6 +1,6 @@
 //! [`Elements`]: the rows of the collections in the stores of stopped nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ringwood_lsm::{Keyspace, ReadOptions};
@@ -8,12 +8,9 @@ use ringwood_lsm::{Keyspace, ReadOptions};
 use super::row_key;
 use crate::format::{Slot, Table};
 use crate::log::{seek, unreadable};
-use crate::model::{Error, Item, RowPage, ShardId};
+use crate::model::{Error, Item, KeyRange, RowPage, ShardId};
 
 /// The elements tables of the shards of one namespace.
-///
-/// A collection id is never reused, so the rows of a deleted collection are never asked for. The
-/// entries that delete ranges of rows can therefore be ignored.
 #[derive(Debug, Default)]
 pub struct Elements(pub(super) BTreeMap<ShardId, ShardElements>);
 
@@ -22,28 +19,23 @@ pub struct Elements(pub(super) BTreeMap<ShardId, ShardElements>);
 pub(super) struct ShardElements {
     pub(super) state: Keyspace,
     pub(super) slot: Slot,
-    /// The keys of the collections that the changes have written.
-    pub(super) heads: BTreeSet<Bytes>,
+    /// The ranges of stored rows that the changes have deleted. Each consists of whole collections.
+    pub(super) deleted: Vec<KeyRange>,
     /// `None` deletes the row.
     pub(super) changed: BTreeMap<Bytes, Option<Bytes>>,
 }
 
-impl Elements {
-    /// Searches for the shard of the collection `key`, for a caller that lacks the hash seed. Blocks on
-    /// disk I/O.
-    ///
-    /// # Errors
-    /// [`Error::Storage`].
-    pub fn find_shard(&self, key: &[u8]) -> Result<ShardId, Error> {
-        for (&shard, rows) in &self.0 {
-            let stored = rows.state.get(&rows.slot.key(Table::Keys, key));
-            if rows.heads.contains(key) || stored.map_err(unreadable)?.is_some() {
-                return Ok(shard);
-            }
+impl ShardElements {
+    /// Deletes a range of rows. The import of a split may write some of them again.
+    pub(super) fn delete(&mut self, range: KeyRange) {
+        for (_, row) in self.changed.range_mut::<[u8], _>(range.bounds()) {
+            *row = None;
         }
-        Err(unreadable("a collection has no shard"))
+        self.deleted.push(range);
     }
+}
 
+impl Elements {
     /// Returns about `len_max` bytes of the rows that follow the row `after` in the collection `item`
     /// of `shard`. Blocks on disk I/O.
     ///
@@ -66,8 +58,9 @@ impl Elements {
         let mut stored = seek(&rows.state, &start, &end, &ReadOptions::default())?;
         let mut changed = rows.changed.range::<[u8], _>(range.bounds()).peekable();
         let mut builder = RowPage::builder(len_max);
+        let is_stored = !rows.deleted.iter().any(|one| one.contains(&range.start));
         loop {
-            let key = stored.valid().then(|| row_key(&stored));
+            let key = (is_stored && stored.valid()).then(|| row_key(&stored));
             let change = changed.next_if(|(row, _)| key.as_ref().is_none_or(|key| *row <= key));
             let fits = match (change, &key) {
                 (Some((row, value)), _) => builder.push(row, value.as_deref()),

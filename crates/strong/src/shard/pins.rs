@@ -7,8 +7,9 @@
 //!
 //! Snapshots live in memory. A replica that has restarted or joined since the pin does not have it.
 //!
-//! INVARIANT pins-1: all snapshots that are served under one revision have the same content. A deposed
-//! leader drops the snapshots that include its uncommitted entries.
+//! # Invariants
+//! - `pins-1`: all snapshots that are served under one revision have the same content. A deposed
+//!   leader drops the snapshots that include its uncommitted entries.
 //!
 //! # Format
 //! A marker deletes a row of [`Table::Prepared`] that never exists, so releases before 0.15.0 apply it

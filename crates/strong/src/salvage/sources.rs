@@ -1,0 +1,207 @@
+//! [`Sources`]: decides which surviving copies hold the keys of a namespace whose shards have split.
+//!
+//! The surviving metadata cannot decide this alone. It may lack the end of a split, or end with a finish
+//! or an abort that was never committed. A child's copy may also be less complete than its parent's.
+//! The copies therefore supply the evidence. `models/splits/recovery.py` checks these rules.
+//!
+//! # Invariants
+//! - `sources-1`: an active child supersedes its parent, whatever the metadata says. A child logs its
+//!   activation before its first write, and only after a committed finish.
+//! - `sources-2`: any other child has no writes of its own. It supersedes a surviving parent only if the
+//!   metadata shows the finish, and the parent's copy has nothing that the child lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringwood_protocol::raft::Term;
+use ringwood_protocol::topology::{Generation, GroupId, ShardState, ShardTable, Span};
+use ringwood_types::NamespaceId;
+use ringwood_wire::encoded_fields;
+
+use crate::format::{Origin, SplitRows, Stage};
+use crate::model::Revision;
+
+/// The part that one copy has taken in splits, after its whole log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Evidence {
+    pub(super) group: GroupId,
+    pub(super) generation: Generation,
+    pub(super) last_term: Term,
+    pub(super) last: Revision,
+    /// The applied revision, or that of a later entry which sets or removes the seal. Other unapplied
+    /// entries prove nothing, because a deposed leader may have appended them.
+    pub(super) settled: Revision,
+    pub(super) split: SplitRows,
+}
+
+encoded_fields!(Evidence {
+    group,
+    generation,
+    last_term,
+    last,
+    settled,
+    split
+});
+
+/// The best copy of each shard of one namespace, and the choice between parents and children.
+#[derive(Debug)]
+pub struct Sources {
+    /// The table of the metadata, after the splits in `finished`.
+    table: Option<ShardTable>,
+    finished: BTreeSet<u16>,
+    best: BTreeMap<u16, Evidence>,
+    /// The initial shards that have a copy, and the children that supersede their parents.
+    valid: BTreeSet<u16>,
+}
+
+impl Sources {
+    /// Chooses among those `copies` that belong to `namespace`. `table` is from the newest metadata.
+    #[must_use]
+    pub fn choose(namespace: NamespaceId, table: Option<&ShardTable>, copies: &[Evidence]) -> Self {
+        let mut copies =
+            Vec::from_iter(copies.iter().filter(|one| one.group.namespace == namespace));
+        copies.sort_by_key(|one| (one.generation, one.last_term, one.last));
+        let mut sources = Self {
+            table: table.cloned(),
+            finished: BTreeSet::new(),
+            best: copies
+                .into_iter()
+                .map(|one| (one.group.shard, one.clone()))
+                .collect(),
+            valid: BTreeSet::new(),
+        };
+        sources.validate();
+        sources.finish_proven_splits();
+        // A finish that one child proves also holds for its sibling.
+        sources.validate();
+        sources
+    }
+
+    /// Returns the parents whose splits count as finished, although the metadata shows them running.
+    pub fn finished(&self) -> impl Iterator<Item = u16> {
+        self.finished.iter().copied()
+    }
+
+    /// Returns the stage of a shard after those splits, or `None` if the metadata does not know it.
+    #[must_use]
+    pub fn state(&self, shard: u16) -> Option<ShardState> {
+        match &self.table {
+            Some(table) => Some(table.get(shard)?.state),
+            None => self.parent(shard).is_none().then_some(ShardState::Serving),
+        }
+    }
+
+    /// Returns a shard that does not serve, but has the best copy of some keys. A cluster that started
+    /// from the metadata would discard it.
+    #[must_use]
+    pub fn misfit(&self) -> Option<u16> {
+        let serves = |shard| self.state(shard).is_some_and(ShardState::serves);
+        (self.valid.iter().copied()).find(|&shard| !serves(shard) && self.is_read(shard))
+    }
+
+    /// Returns whether the copy of a shard supplies any keys.
+    #[must_use]
+    pub fn is_read(&self, shard: u16) -> bool {
+        self.valid.contains(&shard) && !self.is_superseded(shard)
+    }
+
+    /// Returns whether all keys of a shard have a source, which may be an ancestor or its descendants.
+    #[must_use]
+    pub fn covers(&self, shard: u16) -> bool {
+        self.lineage(shard).any(|one| self.valid.contains(&one)) || self.is_superseded(shard)
+    }
+
+    /// Returns the children for which the best copy of a shard is sealed. They may have later writes.
+    #[must_use]
+    pub fn sealed_for(&self, shard: u16) -> Option<[u16; 2]> {
+        let (lower, upper) = self.best.get(&shard)?.split.seal?.children;
+        Some([lower.get(), upper.get()])
+    }
+
+    /// Returns the parts of a shard that are read from its descendants.
+    pub(super) fn superseded_spans(&self, shard: u16) -> Vec<Span> {
+        let descends = |one: &&u16| self.lineage(**one).skip(1).any(|above| above == shard);
+        let origins = (self.valid.iter().filter(descends)).filter_map(|one| self.origin(*one));
+        origins.map(|origin| origin.span.clone()).collect()
+    }
+
+    /// Visits parents first, because their ids are lower than those of their children.
+    fn validate(&mut self) {
+        for (&shard, copy) in &self.best {
+            let is_valid = match &copy.split.origin {
+                Some(origin) => self.supersedes_parent(shard, origin),
+                None => self.state(shard).is_some() && self.parent(shard).is_none(),
+            };
+            self.valid.extend(is_valid.then_some(shard));
+        }
+    }
+
+    fn supersedes_parent(&self, child: u16, origin: &Origin) -> bool {
+        let parent = origin.parent.get();
+        let is_listed = self
+            .table
+            .as_ref()
+            .is_none_or(|table| table.get(child).is_some());
+        match origin.stage {
+            // INVARIANT sources-1
+            Stage::Active => true,
+            Stage::Copying => false,
+            _ if !self.valid.contains(&parent) => is_listed,
+            // INVARIANT sources-2
+            Stage::Copied if origin.through < self.best[&parent].last => false,
+            Stage::Copied | Stage::Filled => is_listed && self.is_retired(parent),
+        }
+    }
+
+    /// Returns whether the metadata shows the finish of a split, and the parent has not reopened since.
+    fn is_retired(&self, parent: u16) -> bool {
+        let Some(entry) = self.table.as_ref().and_then(|table| table.get(parent)) else {
+            return false;
+        };
+        let (sealed, settled) = (Revision::new(entry.sealed), self.best[&parent].settled);
+        // A forced generation skips revisions, so it may pass the seal without having seen it.
+        let has_passed_seal = settled > sealed && settled.generation() == sealed.generation();
+        let children = entry.state.successors();
+        children.is_some() && (!has_passed_seal || self.sealed_for(parent) == children)
+    }
+
+    fn finish_proven_splits(&mut self) {
+        let Some(table) = &mut self.table else { return };
+        for &child in &self.valid {
+            if let Some((parent, _)) = table
+                .unfinished(child)
+                .filter(|&(parent, _)| parent != child)
+            {
+                // The indexes are unknown, and no copy has passed this seal.
+                table.finish(parent, u64::MAX, [1, 1]);
+                self.finished.insert(parent);
+            }
+        }
+    }
+
+    /// Returns whether descendants supply all keys of a shard.
+    fn is_superseded(&self, shard: u16) -> bool {
+        let children = self.state(shard).and_then(ShardState::successors);
+        let is_supplied =
+            |child| child > shard && (self.valid.contains(&child) || self.is_superseded(child));
+        (children.or_else(|| self.sealed_for(shard)))
+            .is_some_and(|both| both.into_iter().all(is_supplied))
+    }
+
+    /// Returns `shard` and then its ancestors.
+    fn lineage(&self, shard: u16) -> impl Iterator<Item = u16> {
+        std::iter::successors(Some(shard), |&one| {
+            self.parent(one).filter(|&parent| parent < one)
+        })
+    }
+
+    fn parent(&self, shard: u16) -> Option<u16> {
+        let listed = || self.table.as_ref()?.get(shard)?.parent;
+        self.origin(shard)
+            .map(|origin| origin.parent.get())
+            .or_else(listed)
+    }
+
+    fn origin(&self, shard: u16) -> Option<&Origin> {
+        self.best.get(&shard)?.split.origin.as_ref()
+    }
+}
