@@ -92,16 +92,20 @@ impl Client {
         }
         let home = layout.home_of(&request);
         let client = Self::start_at(home, now, layout, request, deadline, has_queues, calls)?;
-        let forwarded = calls.last().filter(|_| client.only_forwards());
-        Ok(
-            match forwarded.and_then(|call| Request::movable(call.request.clone())) {
-                Some(request) => Self(State::Movable(Box::new(Movable {
-                    layout: layout.clone(),
-                    request,
-                }))),
-                None => client,
-            },
-        )
+        Ok(client.movable(layout, calls))
+    }
+
+    /// Makes a client that only forwards the last of `calls` handle a split itself, if it can.
+    #[inline(never)]
+    pub(crate) fn movable(self, layout: &Layout, calls: &[Call]) -> Self {
+        let forwarded = calls.last().filter(|_| self.only_forwards());
+        match forwarded.and_then(|call| Request::movable(call.request.clone())) {
+            Some(request) => Self(State::Movable(Box::new(Movable {
+                layout: layout.clone(),
+                request,
+            }))),
+            None => self,
+        }
     }
 
     /// Returns whether [`start_at`](Self::start_at) suffices for `request`: it has no cursor, and neither

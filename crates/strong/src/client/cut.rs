@@ -55,6 +55,7 @@ impl Cut {
                         sharding.shards().zip(revisions),
                     )));
                 }
+                // The read from a shard that has split waits for this node to learn of the split.
                 self.read_from(sharding.shards(), calls);
             }
             Ok(_) => return Err(Error::mismatched_response()),

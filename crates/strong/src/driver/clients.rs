@@ -121,6 +121,7 @@ impl Clients {
         {
             return calls.add((id, None), group, request, durability, deadline);
         }
+        let client = client.movable(&layout, &self.new_calls);
         self.run(
             id,
             Running::new(client, layout.namespace, deadline, durability),
