@@ -38,10 +38,10 @@ impl Strong {
     /// Returns the load of this lane, and of the shards that it leads.
     #[must_use]
     pub fn load(&self) -> LaneLoad {
-        let statuses = self.driver.groups().map(|one| (one.id(), one.status()));
+        let statuses = self.driver.groups().map(|one| (one, one.status()));
         let led = statuses.filter(|(_, status)| status.role == Some(Role::Leader));
         let shards = led.map(|(group, status)| ShardLoad {
-            group,
+ group: group.id(), is_pinned: group.has_pins(),
             keys: status.usage.keys.try_into().unwrap_or(0),
             bytes: status.usage.bytes.try_into().unwrap_or(0),
             requests: status.requests,

@@ -28,6 +28,8 @@ pub enum SplitObstacle {
     NoSpace,
     #[error("it has too few keys or routing groups to divide")]
     Indivisible,
+#[error("its last split has not divided its load, so one routing group probably dominates it")]
+Dominated,
     #[error("the namespace has reached its limit of shards; raise shards_max")]
     ShardLimit,
     #[error("the cluster has {GROUPS_MAX} shards, or this shard has split too often")]
@@ -105,7 +107,8 @@ impl<'a> Admission<'a> {
             return Err(SplitObstacle::Moving);
         }
         self.check_idle(&parent.hosts)?;
-        let (scales, [lower, upper]) = self.place_children(parent, load.bytes)?;
+let is_uneven = matches!(&load.division, Division::At { median, .. } if boundary != Some(median));
+        let (scales, [lower, upper]) = self.place_children(parent, load.bytes, is_uneven)?;
         let nodes = [&parent.hosts[..], &lower.nodes, &upper.nodes].concat();
         self.check_idle(&nodes)?;
         self.scales = scales;
@@ -153,13 +156,14 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Returns the loads after the split, and the lightest sites that have room for the children.
+    /// Returns the loads after the split, and the lightest sites that have room for the children. In an
+    /// uneven split, the lower child gets nearly all `bytes`, and the upper one gets the new keys.
     fn place_children(
         &self,
         parent: &Group,
-        bytes: u64,
+bytes: u64, is_uneven: bool,
     ) -> Result<(Scales, [Site; 2]), SplitObstacle> {
-        let (survey, half) = (self.survey, bytes / 2);
+        let survey = self.survey;
         let responds = |site: &&Site| {
             site.nodes
                 .iter()
@@ -169,18 +173,18 @@ impl<'a> Admission<'a> {
         sites.clone().next().ok_or(SplitObstacle::Unreachable)?;
         let mut scales = self.scales.clone();
         scales.remove(&Site::of(parent), bytes);
-        let mut place = |taken: &[NodeId]| {
+        let mut place = |part: u64, taken: &[NodeId]| {
             let has_room = |node: &NodeId| {
-                survey.has_room(*node, if taken.contains(node) { bytes } else { half })
+                survey.has_room(*node, if taken.contains(node) { bytes } else { part })
             };
             let roomy = sites.clone().filter(|site| site.nodes.iter().all(has_room));
             let rated = roomy.map(|site| (scales.pressure(site), site));
             let (_, site) = rated.min_by(|a, b| a.0.total_cmp(&b.0))?;
-            scales.add(site, half);
+            scales.add(site, part);
             Some(site.clone())
         };
-        let lower = place(&[]).ok_or(SplitObstacle::NoSpace)?;
-        let upper = place(&lower.nodes).ok_or(SplitObstacle::NoSpace)?;
+        let lower = place(if is_uneven { bytes } else { bytes / 2 }, &[]).ok_or(SplitObstacle::NoSpace)?;
+        let upper = place(bytes / 2, &lower.nodes).ok_or(SplitObstacle::NoSpace)?;
         Ok((scales, [lower, upper]))
     }
 }

@@ -52,6 +52,8 @@ pub struct ShardLoad {
     pub bytes: u64,
     /// A counter of the requests that this leader has served.
     pub requests: u64,
+    /// Whether a scan or a backup holds a snapshot, which a move would end.
+    pub is_pinned: bool,
     /// The keys at which a range shard can split.
     pub division: Division,
 }
@@ -83,6 +85,7 @@ encoded_fields!(ShardLoad {
     keys,
     bytes,
     requests,
+    is_pinned,
     division
 });
 encoded_variants!(Division {

@@ -111,7 +111,8 @@ impl World {
                 keys: 100,
                 bytes,
                 requests,
-                division: Division::Unknown,
+                is_pinned: false,
+division: Division::Unknown,
             });
         }
         reports
