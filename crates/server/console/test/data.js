@@ -257,6 +257,60 @@ export function data(cluster, pageTest) {
     },
   );
 
+  pageTest(
+    "a tree skips large folders, and the list of namespaces counts its keys",
+    "#/data",
+    async (page) => {
+      await cluster.call("POST", "v1/namespaces", { name: "tree" });
+      const names = [
+        ...Array.from({ length: 60 }, (_, index) => `a/${100 + index}`),
+        "a0",
+        "b/c/d",
+        "\xff/x",
+      ];
+      const items = names.map((name) => ({
+        op: "put",
+        key64: Buffer.from(name, "latin1").toString("base64url"),
+        value: "dg==",
+      }));
+      await cluster.call("POST", "v1/namespaces/tree/batch?w=3", { items });
+      await page.reload();
+      await sees(row(page, "tree"), "~63");
+      await page.getByRole("link", { name: "tree" }).click();
+      await page.getByLabel("Layout").selectOption("/");
+      const tree = page.locator(".tree");
+      const open = (name) => tree.locator("summary").filter({ hasText: name }).click();
+      await button(tree, "a0").waitFor();
+      assert.deepEqual(await tree.locator(".key").allInnerTexts(), ["a/", "a0", "b/", "\\xff/"]);
+      for (const name of ["a/", "b/", "c/", "xff/"]) await open(name);
+      for (const name of ["Show more", "159", "x", "d"]) await press(tree, name);
+      await sees(page.locator("h2"), "b/c/d");
+      await page.keyboard.press("ArrowLeft");
+      await button(tree, "d").waitFor({ state: "detached" });
+    },
+  );
+
+  pageTest("the policy editor changes only the edited fields", "#/data", async (page) => {
+    const policy = { mode: "strong", bytes_max: 1_000_001, default_ttl: 60 };
+    await cluster.call("POST", "v1/namespaces", { name: "tuned", policy });
+    await page.reload();
+    await press(page, "Edit policy of tuned");
+    const before = await cluster.call("PUT", "v1/namespaces/tuned", { requests_per_second: 7 });
+    await submit(page, "Save policy", {
+      "Default TTL in seconds": "",
+      "Largest value in KiB": "1.5",
+      "At the quota": { choose: "delete old keys" },
+    });
+    const after = await cluster.call("GET", "v1/namespaces/tuned");
+    assert.deepEqual(after.policy, {
+      ...before.policy,
+      default_ttl: null,
+      value_len_max: 1536,
+      evict: true,
+    });
+    await cluster.call("DELETE", "v1/namespaces/tuned");
+  });
+
   pageTest("a key is edited with the keyboard alone", "#/data", async (page) => {
     const focused = () => page.evaluate(() => document.activeElement.textContent);
     async function activate(name) {

@@ -1,5 +1,6 @@
 /** @file Sends requests to the public API of the node that served the page, with the user's token. */
 
+import { toPercent } from "../lib/bytes.js";
 import { sentence } from "../lib/format.js";
 
 /** The API lies beside `/ui/`, also behind a proxy that adds a path prefix. */
@@ -29,7 +30,7 @@ export class ApiError extends Error {
 
 /**
  * @typedef {object} Options
- * @property {Record<string, string | number | undefined>} [query]
+ * @property {Record<string, string | number | Uint8Array | undefined>} [query]
  * @property {Record<string, string>} [headers]
  * @property {unknown} [body] Sent as JSON.
  * @property {AbortSignal} [signal]
@@ -121,7 +122,13 @@ export async function downloadSource(path, options) {
 function url(path, { query = {} }) {
   const url = new URL(path, ROOT);
   for (const [name, value] of Object.entries(query)) {
-    if (value !== undefined) url.searchParams.set(name, String(value));
+    if (value === undefined) continue;
+    // `URLSearchParams` would replace the bytes that are not UTF-8.
+    const pair =
+      value instanceof Uint8Array
+        ? `${name}=${toPercent(value)}`
+        : new URLSearchParams({ [name]: String(value) });
+    url.search += `${url.search && "&"}${pair}`;
   }
   return url;
 }

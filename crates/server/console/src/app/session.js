@@ -7,7 +7,7 @@ import { get, setToken } from "../api/client.js";
 
 const STORAGE_KEY = "ringwood-token";
 
-/** @typedef {"list" | "read" | "readAll" | "write" | "monitor" | "administer"} Ability */
+/** @typedef {"list" | "read" | "readAll" | "write" | "configure" | "monitor" | "administer"} Ability */
 
 /**
  * @typedef {object} Session
@@ -20,7 +20,7 @@ const ABILITIES = {
   monitor: ["list", "monitor"],
   reader: ["list", "read", "readAll"],
   writer: ["list", "read", "readAll", "write"],
-  admin: ["list", "read", "readAll", "write", "monitor", "administer"],
+  admin: ["list", "read", "readAll", "write", "configure", "monitor", "administer"],
 };
 
 /**
@@ -28,7 +28,7 @@ const ABILITIES = {
  *
  * @type {Ability[]}
  */
-const WITHIN_NAMESPACE = ["list", "read", "write"];
+const WITHIN_NAMESPACE = ["list", "read", "write", "configure"];
 
 export const hasToken = () => sessionStorage.getItem(STORAGE_KEY) !== null;
 

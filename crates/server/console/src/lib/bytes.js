@@ -59,6 +59,9 @@ export function toHex(bytes) {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
 }
 
+/** @param {Uint8Array} bytes */
+export const toPercent = (bytes) => toHex(bytes).replace(/ ?(\w\w)/g, "%$1");
+
 /**
  * Lays out bytes like `hexdump -C`: the offset, 16 bytes, and their ASCII characters.
  *

@@ -16,6 +16,7 @@ macro_rules! embed {
 const EMBEDDED: &[(&str, &[u8])] = embed! {
     "api/client.js"
     "api/collections.js"
+    "api/folders.js"
     "api/keys.js"
     "app/routes.js"
     "app/session.js"
@@ -40,7 +41,9 @@ const EMBEDDED: &[(&str, &[u8])] = embed! {
     "pages/data/home.js"
     "pages/data/key-details.js"
     "pages/data/key-list.js"
+    "pages/data/key-tree.js"
     "pages/data/namespaces.js"
+    "pages/data/policy-editor.js"
     "pages/data/policy.js"
     "pages/data/replicas.js"
     "pages/data/value-view.js"

@@ -1,13 +1,14 @@
-/** @file The list of a namespace's keys, with a search by prefix and paging. */
+/** @file The list of a namespace's keys, with a search by prefix and paging. It can switch to a tree. */
 
 import { keyOf, listKeys } from "../../api/keys.js";
-import { updateAddress } from "../../lib/address.js";
+import { currentAddress, updateAddress } from "../../lib/address.js";
 import { toBase64 } from "../../lib/bytes.js";
 import { h, patch } from "../../lib/dom.js";
-import { button, textInput } from "../../ui/controls.js";
+import { button, select, textInput } from "../../ui/controls.js";
 import { keyText } from "../../ui/key-text.js";
 import { badge, muted } from "../../ui/layout.js";
 import { emptyState, errorState, loadingState } from "../../ui/states.js";
+import { KeyTree } from "./key-tree.js";
 
 /** @import { Entry } from "../../api/keys.js" */
 /** @import { NamespaceReply } from "../../api/types.js" */
@@ -15,12 +16,21 @@ import { emptyState, errorState, loadingState } from "../../ui/states.js";
 const PAGE_SIZE = 50;
 /** A search starts when the user has not typed for this long. */
 const TYPING_PAUSE_MS = 250;
+/** @type {[separator: string, text: string][]} */
+const LAYOUTS = [
+  ["", "List"],
+  ["/", "Tree by /"],
+  [":", "Tree by :"],
+  [".", "Tree by ."],
+];
 
 export class KeyList {
   #namespace;
   #signal;
   #onSelect;
   #search;
+  #layout = select(LAYOUTS, currentAddress().parameters.get("tree") ?? "");
+  #tree;
   #keys = h("div", { class: "keys", onkeydown: moveFocus }, loadingState());
   #pager = h("footer", { class: "pager" });
   /** @type {Entry[] | undefined} */
@@ -45,6 +55,9 @@ export class KeyList {
     this.#namespace = namespace;
     this.#signal = signal;
     this.#onSelect = onSelect;
+    this.#tree = new KeyTree(namespace.name, onSelect);
+    this.#layout.ariaLabel = "Layout";
+    this.#layout.onchange = () => this.#turnTo([]);
     let timer = 0;
     this.#search = textInput({
       type: "search",
@@ -59,8 +72,9 @@ export class KeyList {
     this.element = h(
       "section",
       { class: "card key-list", "aria-label": "Keys" },
-      this.#search,
+      h("div", { class: "key-tools" }, this.#search, this.#layout),
       this.#keys,
+      this.#tree.element,
       this.#pager,
     );
   }
@@ -72,6 +86,7 @@ export class KeyList {
   /** @param {Uint8Array | undefined} key */
   mark(key) {
     this.#marked = key && toBase64(key);
+    this.#tree.mark(key);
     if (this.#items?.length)
       patch(
         this.#keys,
@@ -84,6 +99,12 @@ export class KeyList {
     this.#loading.abort();
     this.#loading = new AbortController();
     const signal = AbortSignal.any([this.#signal, this.#loading.signal]);
+    const separator = this.#layout.value;
+    [this.#keys.hidden, this.#tree.element.hidden] = [separator !== "", separator === ""];
+    if (separator) {
+      this.#pager.hidden = true;
+      return this.#tree.load(this.prefix, separator, signal);
+    }
     const range = { prefix: this.prefix, cursor: this.#cursors.at(-1), limit: PAGE_SIZE };
     this.#keys.ariaBusy = "true";
     try {
@@ -112,7 +133,7 @@ export class KeyList {
     this.#cursors = cursors;
     // A cursor is valid only for its own prefix, so the buttons must not be used until the page is there.
     this.#pager.querySelectorAll("button").forEach((one) => (one.onclick = null));
-    updateAddress({ prefix: this.prefix });
+    updateAddress({ prefix: this.prefix, tree: this.#layout.value });
     await this.load();
     this.#keys.scrollTop = 0;
   }

@@ -1,4 +1,4 @@
-/** @file The list of namespaces with their policies and quotas, and the forms to create and drop one. */
+/** @file The list of namespaces with their sizes, policies and quotas, and the forms to create and drop one. */
 
 import { get, request } from "../../api/client.js";
 import { namespacePath } from "../../api/keys.js";
@@ -10,19 +10,41 @@ import { openDialog, toast, typedConfirmation } from "../../ui/dialog.js";
 import { meter, muted, pageHeader, table } from "../../ui/layout.js";
 import { emptyState, live } from "../../ui/states.js";
 import { homeField, moveHome } from "./home.js";
+import { editPolicy } from "./policy-editor.js";
 import { kindOf } from "./policy.js";
 
-/** @import { NamespaceReply, QuotaRow } from "../../api/types.js" */
+/** @import { NamespaceReply, QuotaRow, SizeRow } from "../../api/types.js" */
 
 const PAGE_SIZE = 100;
+/** An estimate reads a sample of the keys, so it is repeated less often than the list. */
+const SIZES_INTERVAL_MS = 30_000;
 
 /** @param {import("../../app/routes.js").Context} context */
 export function openNamespaces({ session, parameters, signal }) {
   const list = h("div", { class: "card" });
   const query = { limit: PAGE_SIZE, cursor: parameters.get("cursor") ?? undefined };
 
+  /** @type {SizeRow[]} */
+  let sizes = [];
+  let estimated = { at: 0, names: "" };
+
+  /**
+   * The list does not wait for the estimates, and works without them.
+   *
+   * @param {NamespaceReply[]} namespaces
+   */
+  async function estimate(namespaces) {
+    const [at, names] = [performance.now(), namespaces.map(({ name }) => name).join()];
+    if (names === estimated.names && at < estimated.at + SIZES_INTERVAL_MS) return;
+    estimated = { at, names };
+    const reply = get("v1/cluster/sizes", { query: { cursor: query.cursor }, signal });
+    ({ sizes } = await reply.catch(() => ({ sizes: [] })));
+    page.refresh();
+  }
+
   async function update() {
     const { namespaces, cursor } = await get("v1/namespaces", { query, signal });
+    estimate(namespaces);
     const hasQuotas = namespaces.some(
       ({ policy }) => policy.bytes_max ?? policy.requests_per_second,
     );
@@ -33,7 +55,7 @@ export function openNamespaces({ session, parameters, signal }) {
     patch(
       list,
       namespaces.length > 0
-        ? namespaceTable(namespaces, quotas, session, page.refresh)
+        ? namespaceTable(namespaces, quotas, sizes, session, page.refresh)
         : emptyState("No namespaces", "An administrator can create one."),
       cursor !== null &&
         h("footer", {}, h("a", { href: address("data", { cursor }) }, "Next page")),
@@ -53,10 +75,25 @@ export function openNamespaces({ session, parameters, signal }) {
 /**
  * @param {NamespaceReply[]} namespaces
  * @param {QuotaRow[]} quotas
+ * @param {SizeRow[]} sizes
  * @param {import("../../app/session.js").Session} session
  * @param {() => void} refresh
  */
-function namespaceTable(namespaces, quotas, session, refresh) {
+function namespaceTable(namespaces, quotas, sizes, session, refresh) {
+  /**
+   * @param {string} name
+   * @param {(size: SizeRow) => string} format
+   */
+  const sizeOf = (name, format) => {
+    const size = sizes.find(({ namespace }) => namespace === name);
+    return size ? `~${format(size)}` : muted("–");
+  };
+  /** @param {NamespaceReply} namespace */
+  const edit = (namespace) =>
+    button("Edit policy", () => editPolicy(namespace, session, refresh), {
+      style: "small",
+      label: `Edit policy of ${namespace.name}`,
+    });
   const used = new Map(quotas.map((quota) => [quota.namespace, quota]));
   /** @param {string} name */
   const link = (name) =>
@@ -85,6 +122,16 @@ function namespaceTable(namespaces, quotas, session, refresh) {
         title: "Home",
         cell: ({ home }) => home ?? muted("None"),
       },
+      {
+        title: "Keys",
+        kind: "number",
+        cell: ({ name }) => sizeOf(name, (size) => count(size.keys)),
+      },
+      {
+        title: "Size",
+        kind: "number",
+        cell: ({ name }) => sizeOf(name, (size) => bytes(size.bytes)),
+      },
       { title: "Durability", cell: ({ policy }) => words(policy.durability) },
       {
         title: "Default TTL",
@@ -99,10 +146,16 @@ function namespaceTable(namespaces, quotas, session, refresh) {
         cell: ({ name, policy }) =>
           quotaUse(used.get(name)?.requests_per_second, policy.requests_per_second, count),
       },
-      session.can("administer") && {
+      session.can("configure") && {
         title: "Actions",
         kind: "actions",
-        cell: ({ name, home }) => [home && move(name, home), name !== "default" && drop(name)],
+        cell: (one) => [
+          edit(one),
+          session.can("administer") && [
+            one.home && move(one.name, one.home),
+            one.name !== "default" && drop(one.name),
+          ],
+        ],
       },
     ],
     namespaces,
