@@ -63,17 +63,19 @@ pub use history::{
     PeerLoad,
 };
 pub use hot_keys::{HotKeyRow, HotKeysReply};
-pub use kv::{EntryEncoding, EntryReply, PageReply, PutBody, WriteReply, WriteStatus};
-pub use lease::{LeaseBody, LeaseReply, LockBody, LockReply, RevokeReply};
+pub use kv::{
+    EntryEncoding, EntryReply, ExistsReply, ExpireBody, PageReply, PutBody, WriteReply, WriteStatus,
+};
+pub use lease::{LeaseBody, LeaseList, LeaseReply, LockBody, LockReply, RevokeReply};
 pub use namespace::{
     CreateBody, DropReply, HomeBody, HomeReply, NamespaceList, NamespaceReply, Policy,
     PolicyChange, SplitBody, SplitReply, UnsplitShard,
 };
 pub use node::{
-    CheckpointBody, CheckpointReply, CheckpointState, ConfigReply, ConfigRow, Damage, LimitsReply,
-    NodeReply, NodeState, TornTail, VerifyReply,
+    CheckpointBody, CheckpointReply, CheckpointState, CompactReply, ConfigReply, ConfigRow, Damage,
+    LimitsReply, NodeReply, NodeState, TornTail, VerifyReply,
 };
-pub use quota::{QuotaRow, QuotasReply};
+pub use quota::{QuotaRow, QuotasReply, SizeRow, SizesReply};
 pub use region::{RegionRow, RegionsReply};
 pub use ring::{LeadershipReply, RingNamespace, RingNode, RingReply};
 pub use strict_json::{Object, object, objects};

@@ -246,10 +246,13 @@ pub enum NodeError {
 
     /// Another region is further behind than the cluster's `max_lag_seconds` allows.
     #[error(
-        "another region is further behind than `max_lag_seconds` allows, so the write was not \
+        "region {regions} is further behind than `max_lag_seconds` allows, so the write was not \
          applied; retry when the region has caught up, or raise the limit"
     )]
-    RegionLagging,
+    RegionLagging {
+        /// The name of the region. If the coordinator cannot tell, the candidates are joined by "or".
+        regions: Box<str>,
+    },
 
     /// The counter's value, or the increment needed to set it, does not fit in 64 bits.
     #[error("counter overflow: the value or the change does not fit in a signed 64-bit integer")]
@@ -350,7 +353,7 @@ impl NodeError {
     pub fn retryable(&self) -> bool {
         match self {
             Self::Unprocessed | Self::RateLimited { .. } | Self::NoView | Self::Replicas(_) => true,
-            Self::UploadClosed | Self::RegionLagging => true,
+            Self::UploadClosed | Self::RegionLagging { .. } => true,
             Self::Engine(lsm::Error::Stalled | lsm::Error::Blocked { .. }) => true,
             Self::Engine(error) => error.is_disk_full(),
             Self::HomeUnreachable { .. } => true,

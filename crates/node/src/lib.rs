@@ -95,7 +95,9 @@ pub use ringwood_types::{PartitionCount, Routing};
 pub use storage::ReplicaAcks;
 pub use storage::catalog::DEFAULT_NAMESPACE;
 pub use storage::hint_store::HintBacklog;
-pub use storage::{Draft, Entry, MajorityTime, PartitionKey, PurgeProgress, StableClocks};
+pub use storage::{
+    Draft, Entry, MajorityTime, PartitionKey, PurgeProgress, SizeSample, StableClocks,
+};
 pub use strong::{Strong, StrongReceiver};
 
 // Released code imports the contents of the public modules from the root.

@@ -51,6 +51,7 @@ pub(crate) use expiry::{IncrementIdRetention, MajorityExpiry, ReplicatedPartitio
 pub(crate) use export::{PartitionStatus, partition_range};
 pub(crate) use import::{ImportedKey, PageImporter};
 pub(crate) use lww::{MintItem, StoreItem};
+pub use maintenance::SizeSample;
 pub(crate) use mint_intent::IntentOutcome;
 pub(crate) use partition_store::{Change, PartitionStore, Write, Written};
 pub use purge::{PurgeProgress, StableClocks};

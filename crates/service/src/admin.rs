@@ -7,7 +7,7 @@
 //! | [`ClusterView`] | Report nodes, regions, partitions, shards, moves, settings and the location of a key |
 //! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; remove regions; start a repair |
 //! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys, history, events and quotas |
-//! | [`Maintenance`] | Verify this node's store and take a checkpoint |
+//! | [`Maintenance`] | Verify and compact this node's store, and take a checkpoint |
 //! | [`Encryption`] | Rotate the master key and the data key of this node |
 //!
 //! A cluster operation starts from a `ClusterSnapshot`, an immutable copy of this node's view of

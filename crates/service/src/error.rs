@@ -198,7 +198,7 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::DamagedRecord { .. } | NodeError::DamagedLargeValue { .. } => Code::CorruptData,
         NodeError::Engine(error) => code_of_engine(error),
         NodeError::TooManySiblings => Code::TooManySiblings,
-        NodeError::RegionLagging => Code::RegionLagging,
+        NodeError::RegionLagging { .. } => Code::RegionLagging,
         NodeError::ActorGone => Code::ActorGone,
         NodeError::CounterOverflow => Code::CounterOverflow,
         NodeError::WrongNamespaceType { .. } => Code::OtherKind,

@@ -284,6 +284,22 @@ pub struct PageReply<T = String> {
     pub watch_cursor: Option<String>,
 }
 
+/// A new time to live for an existing key.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ExpireBody {
+    /// The time to live in seconds from now, or `"never"`.
+    #[schema(value_type = Ttl)]
+    pub ttl: serde_json::Value,
+}
+
+/// Whether a key exists.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ExistsReply {
+    /// Whether the key has a value, several siblings or a collection.
+    pub exists: bool,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -39,6 +39,15 @@ pub struct LeaseReply {
     pub keys: u64,
 }
 
+/// One page of the leases of a namespace.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct LeaseList {
+    /// The leases, ordered by id. A page can be empty although more leases follow.
+    pub leases: Vec<LeaseReply>,
+    /// The cursor for the next page, or `null` on the last page.
+    pub cursor: Option<String>,
+}
+
 /// A lease that was revoked.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct RevokeReply {

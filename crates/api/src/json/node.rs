@@ -187,6 +187,17 @@ pub struct TornTail {
     pub skipped_bytes: u64,
 }
 
+/// A finished compaction of one node's store.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct CompactReply {
+    /// The id of the node.
+    pub node: String,
+    /// The approximate size of the node's tables and value logs before the compaction, in bytes.
+    pub bytes_before: u64,
+    /// Their approximate size afterwards, in bytes.
+    pub bytes_after: u64,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,4 +1,4 @@
-//! The body of `/v1/cluster/quotas`.
+//! The bodies of `/v1/cluster/quotas` and `/v1/cluster/sizes`.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -23,4 +23,24 @@ pub struct QuotaRow {
     pub requests_per_second_max: Option<u64>,
     /// The requests in the last second, including rejected ones, or `null` if there is no limit.
     pub requests_per_second: Option<u64>,
+}
+
+/// One page of the estimated sizes of namespaces.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SizesReply {
+    /// Up to 100 namespaces, ordered by name. A namespace is omitted if no node could report on it.
+    pub sizes: Vec<SizeRow>,
+    /// The cursor for the next page, or `null` on the last page.
+    pub cursor: Option<String>,
+}
+
+/// The estimated size of one namespace.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SizeRow {
+    /// The namespace.
+    pub namespace: String,
+    /// The number of keys. Each element of an eventual set counts as a key.
+    pub keys: u64,
+    /// The size of the keys and values in bytes, before compression and replication.
+    pub bytes: u64,
 }

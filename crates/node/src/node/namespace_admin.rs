@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use ringwood_protocol::topology::{self, Generation, GroupView, NewNode, Origin, Topology, View};
-use ringwood_types::{ClusterId, NamespaceId};
+use ringwood_types::{ClusterId, NamespaceId, PartitionId};
 
 use super::{Node, NodeInner};
 use crate::cursor::Position;
@@ -15,6 +15,7 @@ use crate::error::NodeError;
 use crate::identity::NodeFormat;
 use crate::namespace::{DefaultLevel, Namespace, Policy, PolicyChange};
 use crate::request::NamespacePage;
+use crate::storage::SizeSample;
 
 /// The namespace id in cursors of the namespace list. Real ids start at 1.
 const NO_NAMESPACE: NamespaceId = NamespaceId::new(0);
@@ -34,6 +35,25 @@ impl Node {
         NamespaceAdmin {
             shared: &self.shared,
         }
+    }
+
+    /// Estimates the size of an eventual namespace in those of the ascending `partitions` of which this
+    /// node has a complete replica. It reads at most `budget` records, and blocks on disk I/O.
+    ///
+    /// # Errors
+    /// The errors of a read.
+    pub fn sample_size(
+        &self,
+        namespace: &Namespace,
+        partitions: &[PartitionId],
+        budget: usize,
+    ) -> Result<SizeSample, NodeError> {
+        let store = &self.shared.store;
+        let is_usable = |one: &PartitionId| {
+            partitions.binary_search(one).is_ok() && store.replica_state(*one).is_in_sync
+        };
+        let usable = Vec::from_iter(self.identity().ring.partitions().iter().filter(is_usable));
+        store.sample_size(namespace, &usable, budget)
     }
 
     /// Returns the groups of all strong namespaces, or `None` if this node is a cluster member

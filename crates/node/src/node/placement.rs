@@ -278,6 +278,19 @@ impl PlacementView<'_> {
         regions.filter_map(name).collect()
     }
 
+    /// Names the region whose lag has made a replica refuse a write. The refusal does not carry it, so
+    /// a node whose own queues are within the limit names all other serving regions.
+    #[cold]
+    pub(crate) fn lagging_regions(self) -> Vec<String> {
+        let (view, known) = (
+            self.shared.view.load(),
+            self.shared.store.region_hints.lagging_region(),
+        );
+        let serving = view.iter().flat_map(|view| view.regions().serving());
+        let is_suspect = |id: &RegionId| known.map_or(*id != self.region(), |known| *id == known);
+        self.region_names(serving.map(|region| region.id).filter(is_suspect))
+    }
+
     /// Returns a node's name, or its id if the view does not contain it.
     pub(crate) fn name_of(self, node: NodeId) -> String {
         let view = self.shared.view.load();

@@ -4,6 +4,8 @@
 //! has been flushed and compacted. These methods measure that size and reclaim the space, so that a
 //! full namespace accepts writes again after deletes. They also free the memtables of an idle node.
 
+mod sample;
+
 use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -11,6 +13,8 @@ use std::time::Duration;
 use super::partition_store::PartitionStore;
 use super::stored_key::namespace_range;
 use crate::namespace::Namespace;
+
+pub use sample::SizeSample;
 
 /// An idle node does not flush less than this many bytes, to avoid creating many small SSTables.
 const IDLE_FLUSH_MIN_BYTES: usize = 4 << 20;

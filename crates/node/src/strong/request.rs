@@ -159,6 +159,7 @@ impl Node {
             }
             Request::Transact(transaction) => self.check_transaction(namespace, transaction)?,
             Request::Pinned { .. } => self.require(Feature::Programs)?,
+            Request::Leases { .. } => self.require(Feature::Expire)?,
             Request::Queue { .. } => self.require(Feature::WaitQueues)?,
             Request::Lock(lock) => {
                 check_key(&lock.key)?;
@@ -282,9 +283,10 @@ impl Node {
         for operation in &transaction.then {
             let (access, keys) = match operation {
                 Operation::Get { .. } => (Access::Read, &counters.keys_read),
-                Operation::Put { .. } | Operation::Increment { .. } | Operation::Lock { .. } => {
-                    (Access::Write, &counters.keys_put)
-                }
+                Operation::Put { .. }
+                | Operation::Increment { .. }
+                | Operation::Expire { .. }
+                | Operation::Lock { .. } => (Access::Write, &counters.keys_put),
                 Operation::Delete { .. } | Operation::DeleteRange { .. } => {
                     (Access::Write, &counters.keys_deleted)
                 }

@@ -6,7 +6,7 @@ use ringwood_env::{Random, SeededRandom};
 use ringwood_node::large::{LargeIo, Upload, UploadOptions};
 use ringwood_node::{
     BatchItem, DEFAULT_NAMESPACE as NS, Execution, Node, NodeError, Policy, PolicyChange, Put,
-    Reply, Request,
+    Reply, Request, Routing,
 };
 
 use crate::builders::{put_payload, put_request};
@@ -485,4 +485,44 @@ fn refused_upload_makes_the_other_nodes_compact() {
     let refused = run(Upload::begin(&io, &namespace, put("k", ""), options));
     assert!(matches!(refused, Err(NodeError::UploadOverQuota { .. })));
     assert!(bytes_after_a_while() < 10_000);
+}
+
+#[test]
+fn size_sample_counts_live_keys_and_extrapolates_beyond_its_budget() {
+    let world = World::new();
+    let partitions = Vec::from_iter(world.node().identity().ring.partitions().iter());
+    // The second namespace has all its keys in one partition.
+    for (name, routing) in [
+        ("even", Routing::WholeKey),
+        ("skewed", Routing::Before(b'/')),
+    ] {
+        let namespace = world.create(
+            name,
+            Policy {
+                routing,
+                ..Policy::default()
+            },
+        );
+        for n in 0..=2000 {
+            world.set(name, format!("k/{n:04}"), [b'v'; 94]);
+        }
+        world.delete(name, "k/0000");
+        world.set_for(name, "expired", "v", 1);
+        world.pass(2);
+        let sample = |budget| {
+            world
+                .node()
+                .sample_size(&namespace, &partitions, budget)
+                .unwrap()
+        };
+        let exact = sample(10_000);
+        assert_eq!((exact.keys, exact.bytes), (2000, 200_000));
+        world.node().engine().flush().unwrap();
+        let estimate = sample(700);
+        assert!(
+            (1600..2400).contains(&estimate.keys),
+            "{name}: {estimate:?}"
+        );
+        assert_eq!(estimate.parts, exact.parts);
+    }
 }

@@ -168,6 +168,8 @@ methods! {
     "/ringwood.v1.KvService/PutStream" "raw_put" client_streaming put_stream::run;
     "/ringwood.v1.KvService/GetStream" "raw_get" streaming get_stream::open;
     "/ringwood.v1.KvService/Delete" "delete" inline kv::delete;
+    "/ringwood.v1.KvService/Exists" "exists" unary kv::exists;
+    "/ringwood.v1.KvService/Expire" "expire" unary kv::expire;
     "/ringwood.v1.KvService/Batch" "batch" unary batch::run;
     "/ringwood.v1.KvService/Scan" "scan" streaming scan::open;
     "/ringwood.v1.CounterService/GetCounter" "counter_get" unary counters::get;
@@ -179,6 +181,7 @@ methods! {
     "/ringwood.v1.WatchService/Watch" "watch" streaming watch::open;
     "/ringwood.v1.LeaseService/GrantLease" "lease_grant" unary leases::grant;
     "/ringwood.v1.LeaseService/GetLease" "lease_get" unary leases::get;
+    "/ringwood.v1.LeaseService/ListLeases" "lease_list" unary leases::list;
     "/ringwood.v1.LeaseService/KeepLeaseAlive" "lease_keep_alive" unary leases::keep_alive;
     "/ringwood.v1.LeaseService/RevokeLease" "lease_revoke" unary leases::revoke;
     "/ringwood.v1.LockService/AcquireLock" "lock_acquire" unary leases::lock;
@@ -192,6 +195,9 @@ methods! {
     "/ringwood.v1.NamespaceService/SplitNamespace" "namespace_split" unary namespaces::split;
     "/ringwood.v1.ClusterService/GetClusterStatus" "cluster_get" unary cluster::status;
     "/ringwood.v1.ClusterService/ListNodes" "cluster_nodes" unary cluster::nodes;
+    "/ringwood.v1.ClusterService/GetVersion" "node_get" unary cluster::version;
+    "/ringwood.v1.ClusterService/ListSizes" "cluster_sizes" unary cluster::sizes;
+    "/ringwood.v1.ClusterService/Compact" "node_compact" unary cluster::compact;
     "/grpc.health.v1.Health/Check" "readyz" unary health::check;
     "/grpc.health.v1.Health/Watch" "readyz" streaming health::watch;
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo" "openapi" bidirectional reflection::v1;

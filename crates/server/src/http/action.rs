@@ -88,10 +88,10 @@ impl Action {
 
     /// Returns whether the action writes one key, which a strong namespace can do conditionally.
     pub(crate) fn writes_one_key(&self) -> bool {
-        use Operation::{CounterDelete, CounterIncrement, Delete, Put};
+        use Operation::{CounterDelete, CounterIncrement, Delete, Expire, Put};
         matches!(
             self.operation,
-            Put | Delete | CounterIncrement | CounterDelete
+            Put | Delete | Expire | CounterIncrement | CounterDelete
         )
     }
 }

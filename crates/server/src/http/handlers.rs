@@ -13,6 +13,7 @@ mod classic;
 mod cluster;
 mod counters;
 mod ignored;
+mod key_metadata;
 mod kv;
 mod large;
 mod load;
@@ -52,6 +53,7 @@ const MODULES: &[&[Row]] = &[
     strong::collections::ROWS,
     strong::watch::ROWS,
     strong::leases::ROWS,
+    key_metadata::ROWS,
     namespaces::ROWS,
     tokens::ROWS,
     cluster::ROWS,

@@ -466,3 +466,24 @@ async fn topology_21_who_has_the_last_copy_is_neither_removed_nor_replaced() {
         assert_eq!(refused, refusal(409, "LAST_COPY", "not_applied"), "{route}");
     }
 }
+
+#[tokio::test]
+async fn sizes_include_the_partitions_of_other_nodes() {
+    let first = Whole::start("n1", None).await;
+    first.must("settings", json!({"replicas": 1})).await;
+    let second = Whole::start("n2", Some(&first)).await;
+    first.must("rebalance", json!({})).await;
+    for node in [&first, &second] {
+        node.until(|now| now["moves"] == 0).await;
+    }
+    let mut client = Client::connect(first.address).await;
+    assert_eq!(client.put("/kv/key", b"value").await.status, 204);
+    let expected = json!([{"namespace": "default", "keys": 1, "bytes": 8}]);
+    let until = Instant::now() + PATIENCE;
+    for node in [&first, &second] {
+        while node.get("/sizes").await["sizes"] != expected {
+            assert!(Instant::now() < until, "{}", node.get("/sizes").await);
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+}

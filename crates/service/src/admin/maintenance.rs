@@ -1,6 +1,6 @@
-//! Verifies the store and takes checkpoints while the node keeps serving.
+//! Verifies and compacts the store, and takes checkpoints while the node keeps serving.
 //!
-//! Both operations can take hours, so the request deadline does not apply. Their load is bounded
+//! These operations can take hours, so the request deadline does not apply. Their load is bounded
 //! instead by running only one of them at a time.
 
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_api::error::Code;
-use ringwood_api::json::{CheckpointReply, Damage, TornTail, VerifyReply};
+use ringwood_api::json::{CheckpointReply, CompactReply, Damage, TornTail, VerifyReply};
 use ringwood_lsm as lsm;
 use ringwood_node::NodeError;
 use tokio::sync::Mutex;
@@ -20,12 +20,14 @@ use crate::error::{Result, ServiceError};
 
 /// Longer than it takes to read any disk once. The work continues if the client disconnects.
 const TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// An upper bound of the engine keys, which all start with a short id or tag.
+const AFTER_ALL_KEYS: &[u8] = &[0xff; 32];
 
 /// The lock that the running maintenance operation holds.
 #[derive(Default)]
 pub(crate) struct MaintenanceSlot(Arc<Mutex<()>>);
 
-/// The operations that verify and copy this node's store.
+/// The operations that verify, compact and copy this node's store.
 #[derive(Clone, Copy)]
 pub struct Maintenance<'a> {
     backend: &'a Backend,
@@ -71,13 +73,38 @@ impl<'a> Maintenance<'a> {
         Ok(verify_reply(&report))
     }
 
+    /// Rewrites the whole store without its overwritten, deleted and expired data. The tombstones of
+    /// replicated keys stay until tombstone GC has purged them.
+    ///
+    /// # Errors
+    /// A disk error, or `OVERLOADED` during other maintenance.
+    pub async fn compact(self, _context: &RequestContext<'_>) -> Result<CompactReply> {
+        let node = self.backend.node.clone();
+        let mut reply = CompactReply {
+            node: node.identity().node.to_string(),
+            ..CompactReply::default()
+        };
+        self.run_exclusively(move || {
+            let engine = node.engine();
+            engine.flush()?;
+            for name in engine.keyspaces() {
+                let keyspace = engine.keyspace(&name)?;
+                reply.bytes_before += keyspace.approximate_len(&[], AFTER_ALL_KEYS)?;
+                keyspace.compact()?;
+                reply.bytes_after += keyspace.approximate_len(&[], AFTER_ALL_KEYS)?;
+            }
+            Ok(reply)
+        })
+        .await
+    }
+
     async fn run_exclusively<T: Send + 'static>(
         self,
         work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
     ) -> Result<T> {
         let guard = Arc::clone(&self.slot.0).try_lock_owned().map_err(|_| {
-            let detail =
-                "a checkpoint or a verification is already running; only one can run at a time";
+            let detail = "a checkpoint, a verification or a manual compaction is already running; \
+                 only one can run at a time";
             ServiceError::new(Code::Overloaded, detail)
         })?;
         let work = move || {

@@ -3,6 +3,7 @@
 
 mod diagnostics;
 mod observer;
+mod sizes;
 mod slow_requests;
 
 use std::sync::atomic::Ordering::Relaxed;

@@ -43,12 +43,9 @@ pub(crate) fn of_strong(namespace: NamespaceId, request: &client::Request) -> Wo
             ..
         } => (keys_of(transaction), transaction.size()),
         Strong::Scan(page) => ((page.scan.limit as usize).min(10 * RANGE_KEYS), 0),
+        Strong::Leases { limit, .. } => (usize::from(*limit).min(RANGE_KEYS), 0),
         Strong::Pinned { .. } | Strong::Snapshot { .. } => (RANGE_KEYS, 0),
-        Strong::Lease { .. }
-        | Strong::Leases { .. }
-        | Strong::Watch(_)
-        | Strong::Lock(_)
-        | Strong::Queue { .. } => {
+        Strong::Lease { .. } | Strong::Watch(_) | Strong::Lock(_) | Strong::Queue { .. } => {
             return Work::LIVENESS;
         }
     };

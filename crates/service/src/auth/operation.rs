@@ -95,6 +95,8 @@ operations! {
     Get "get" Read Read;
     Put "put" Write Write;
     Delete "delete" Write Write;
+    Exists "exists" Read Read;
+    Expire "expire" Write Write;
     Scan "scan" Read Read;
     Batch "batch" Write Write;
     BatchRead "batch_read" Read Read;
@@ -111,6 +113,7 @@ operations! {
     Watch "watch" Read Read;
     LeaseGrant "lease_grant" Write Write;
     LeaseGet "lease_get" Read Read;
+    LeaseList "lease_list" Read Read;
     LeaseKeepAlive "lease_keep_alive" Write Write;
     LeaseRevoke "lease_revoke" Write Write;
     LockAcquire "lock_acquire" Write Write;
@@ -141,6 +144,7 @@ operations! {
     ClusterNodeStats "cluster_node_stats" Monitoring Monitor;
     ClusterEvents "cluster_events" Monitoring Monitor;
     ClusterQuotas "cluster_quotas" Monitoring Monitor;
+    ClusterSizes "cluster_sizes" Monitoring Connect;
     ClusterHotKeys "cluster_hot_keys" Read ReadAll;
     ClusterSlowRequests "cluster_slow_requests" Monitoring Connect;
     ClusterWhere "cluster_where" Read Read;
@@ -161,6 +165,7 @@ operations! {
     NodeLeadership "node_leadership" Monitoring Connect;
     NodeCheckpoint "node_checkpoint" Admin Administer;
     NodeVerify "node_verify" Admin Administer;
+    NodeCompact "node_compact" Admin Administer;
     NodeRotateMasterKey "node_rotate_master_key" Admin Administer;
     NodeRotateDataKey "node_rotate_data_key" Admin Administer;
     BackupStatus "backup_status" Monitoring Monitor;

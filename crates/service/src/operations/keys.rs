@@ -13,6 +13,7 @@ mod writer;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringwood_api::error::Code;
 use ringwood_node::{DEFAULT_NAMESPACE, Execution, Namespace, PreparedKeyOp, Scan};
 use ringwood_types::bytes::shared_copy;
 
@@ -210,6 +211,29 @@ impl<'a> NamespaceHandle<'a> {
                 let lookup = self.kv().get(context, self.name(), key, consistency);
                 lookup.await.map(PerMode::Eventual)
             }
+        })
+    }
+
+    /// Returns whether a key has a value of any type or size.
+    pub async fn exists(
+        self,
+        context: &RequestContext<'_>,
+        key: &[u8],
+        options: GetOptions,
+    ) -> Result<bool> {
+        let (consistency, options) = self.accept(options)?;
+        let pass = self
+            .keys
+            .enter(context, Operation::Exists, self.name(), key)?;
+        let Some(strong) = self.strong() else {
+            let lookup = self.kv().get(context, self.name(), key, consistency).await;
+            return pass.finish(lookup.map(|lookup| !matches!(lookup, Lookup::Missing(_))));
+        };
+        let state = strong.get(context, Bytes::copy_from_slice(key), options);
+        pass.finish(match state.await {
+            // The key holds a collection.
+            Err(error) if error.code() == Code::WrongType => Ok(true),
+            state => state.map(|state| state.record.is_some()),
         })
     }
 

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use ringwood_api::json::{
-    CheckpointReply, ConfigReply, EncryptionState, EventsReply, HistoryReply, HotKeysReply,
-    NodeReply, NodeState, NodeStatsReply, QuotasReply, SlowRequestsReply, VerifyReply,
+    CheckpointReply, CompactReply, ConfigReply, EncryptionState, EventsReply, HistoryReply,
+    HotKeysReply, NodeReply, NodeState, NodeStatsReply, QuotasReply, SizesReply, SlowRequestsReply,
+    VerifyReply,
 };
 use ringwood_node::Namespace;
 
@@ -27,6 +28,7 @@ guarded!(Status {
     ClusterSlowRequests: fn slow_requests(
         namespace: Option<&Namespace>, node: Option<&str>, limit: Option<usize>
     ) -> SlowRequestsReply, Target::NONE;
+    ClusterSizes: fn sizes(cursor: Option<&str>) -> SizesReply, Target::NONE;
     ClusterQuotas: fn quotas() -> QuotasReply, Target::NONE;
 });
 
@@ -63,6 +65,7 @@ impl Guarded<'_, Status<'_>> {
 guarded!(Maintenance {
     NodeCheckpoint: fn checkpoint(to: PathBuf) -> CheckpointReply,
         Target::subject(&to.to_string_lossy());
+    NodeCompact: fn compact() -> CompactReply, Target::NONE;
     NodeVerify: fn verify() -> VerifyReply, Target::NONE;
 });
 

@@ -217,6 +217,18 @@ impl<'a> GuardedStrong<'a> {
         pass.finish(strong.lease(context, lease, keep_alive).await)
     }
 
+    /// Runs [`Strong::leases`]. The caller needs the whole namespace, because even the cursors of a
+    /// filtered list would reveal the leases of other prefixes.
+    pub async fn leases(
+        self,
+        context: &RequestContext<'_>,
+        limit: usize,
+        cursor: Option<&str>,
+    ) -> Result<(Vec<LeaseState>, Option<String>)> {
+        let (strong, pass) = self.enter(context, Operation::LeaseList, [Extent::ALL])?;
+        pass.finish(strong.leases(context, limit, cursor).await)
+    }
+
     /// Runs [`Strong::revoke`].
     pub async fn revoke(
         self,

@@ -1,4 +1,4 @@
-//! The recent work and the events of a node, and the RPC that reports them.
+//! The recent work, the events and the amount of data of a node, and the RPC that reports them.
 //!
 //! The report is the JSON of the HTTP API. Nodes only pass it on to operators, so a later release can
 //! add series and kinds of events without a new message.
@@ -6,20 +6,24 @@
 //! # Format
 //! ```text
 //! DiagnosticsRequest  1 stats: seconds varint | 2 events: limit varint, optional node name
-//! DiagnosticsReport   bytes: a `NodeStats` or a list of `EventRow`, as JSON
+//!                     | 3 sizes (peer protocol 13): namespace names, ascending partitions
+//! DiagnosticsReport   bytes: a `NodeStats`, a list of `EventRow` or a list of `SizeSample`, as JSON
 //! ```
 
 mod namespace_metrics;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use ringwood_api::json::PeerLoad;
 use ringwood_env::{Clock, SystemClock};
-use ringwood_node::Node;
+use ringwood_node::{Node, SizeSample};
+use ringwood_types::PartitionId;
 use ringwood_wire::{Kind, RpcRequest, encoded_variants};
 use tokio::time::Instant;
 
+use super::disk_threads::DiskThreads;
 use super::faults::FaultsRequest;
 use crate::peer::Peers;
 use crate::telemetry::events::EventLog;
@@ -27,6 +31,10 @@ use crate::telemetry::history::NodeHistory;
 use namespace_metrics::NamespaceMetrics;
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+const SIZES_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most records that a request for sizes reads in one namespace, and in all namespaces together.
+const NAMESPACE_RECORDS_MAX: usize = 20_000;
+const REQUEST_RECORDS_MAX: usize = 200_000;
 
 /// The records that a node keeps for operators.
 #[derive(Default)]
@@ -39,13 +47,23 @@ pub(crate) struct Diagnostics {
 /// A request for some of those records.
 #[derive(Clone, Debug)]
 pub(crate) enum DiagnosticsRequest {
-    Stats { seconds: u64 },
-    Events { limit: u64, node: Option<String> },
+    Stats {
+        seconds: u64,
+    },
+    Events {
+        limit: u64,
+        node: Option<String>,
+    },
+    Sizes {
+        namespaces: Vec<String>,
+        partitions: Vec<PartitionId>,
+    },
 }
 
 encoded_variants!(DiagnosticsRequest {
     1 => Stats { seconds },
     2 => Events { limit, node },
+    3 => Sizes { namespaces, partitions },
 });
 
 impl RpcRequest for DiagnosticsRequest {
@@ -61,6 +79,7 @@ impl Diagnostics {
         request: &DiagnosticsRequest,
         node: &Node,
         peers: Option<&Peers>,
+        disk: &DiskThreads,
     ) -> Box<[u8]> {
         let json = match request {
             DiagnosticsRequest::Stats { seconds } => {
@@ -72,6 +91,16 @@ impl Diagnostics {
                 join_all(probes).await;
                 serde_json::to_vec(&stats)
             }
+            DiagnosticsRequest::Sizes {
+                namespaces,
+                partitions,
+            } => {
+                let (node, names, partitions) =
+                    (node.clone(), namespaces.clone(), partitions.clone());
+                let work = move || sample_sizes(&node, &names, &partitions);
+                let samples = disk.run(Instant::now() + SIZES_TIMEOUT, work).await;
+                serde_json::to_vec(&samples.unwrap_or_default())
+            }
             DiagnosticsRequest::Events { limit, node } => {
                 let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
                 serde_json::to_vec(&self.events.latest(limit, node.as_deref()))
@@ -79,6 +108,24 @@ impl Diagnostics {
         };
         json.expect("the bodies of the API are serializable").into()
     }
+}
+
+/// Returns one sample for each name. The sample of a namespace that cannot be read has no parts.
+fn sample_sizes(node: &Node, names: &[String], partitions: &[PartitionId]) -> Vec<SizeSample> {
+    let budget = (REQUEST_RECORDS_MAX / names.len().max(1)).min(NAMESPACE_RECORDS_MAX);
+    let sample = |name: &String| {
+        let namespace = node.in_namespace(name, Arc::clone)?;
+        // Only the large values of a strong namespace are stored in partitions.
+        let chunks = namespace
+            .chunks()
+            .filter(|_| namespace.policy().is_strong());
+        node.sample_size(chunks.unwrap_or(&namespace), partitions, budget)
+    };
+    names
+        .iter()
+        .map(sample)
+        .map(Result::unwrap_or_default)
+        .collect()
 }
 
 /// Measures the round trip to a peer with a request that needs no disk. Replica requests alone would

@@ -186,6 +186,15 @@ impl RegionHints {
         queues.now().saturating_sub(queues.oldest.load(Relaxed)) > limit
     }
 
+    /// Returns the region that is furthest behind, if it [exceeds the limit](Self::is_lagging).
+    pub(crate) fn lagging_region(&self) -> Option<RegionId> {
+        let pending = self.queues().filter(|_| self.is_lagging())?.pending();
+        let serving = pending.iter().filter(|state| state.is_serving);
+        let ages = serving.filter_map(|state| Some((state.since()?, state.id.region)));
+        ages.min_by_key(|&(since, _)| since)
+            .map(|(_, region)| region)
+    }
+
     /// Adds the hints of a minted write to `batch`, and queues the batch with `submit`.
     ///
     /// `encode` returns the request that stores the write. It is called only if the partition has

@@ -4,6 +4,7 @@ use ringwood_api::json::{ClusterReply, NodeRow, RegionRow, ShardsSummary};
 use ringwood_proto::v1 as pb;
 use ringwood_service::Result;
 
+use super::options::non_empty;
 use super::values::count;
 use crate::grpc::call::Call;
 
@@ -32,6 +33,48 @@ pub(in crate::grpc) async fn status(
         upgrade_blocked_by: summary.upgrade_blocked_by,
         waiting_for: summary.awaits,
         failure_guard: summary.brake,
+    })
+}
+
+pub(in crate::grpc) async fn version(
+    call: &Call,
+    _: pb::GetVersionRequest,
+) -> Result<pb::GetVersionResponse> {
+    let version = call.app.service.status().node(&call.context())?.version;
+    Ok(pb::GetVersionResponse { version })
+}
+
+pub(in crate::grpc) async fn sizes(
+    call: &Call,
+    request: pb::ListSizesRequest,
+) -> Result<pb::ListSizesResponse> {
+    let (context, cursor) = (call.context(), non_empty(request.cursor.as_str()));
+    let page = call.app.service.status().sizes(&context, cursor).await?;
+    let sizes = page.sizes.into_iter().map(|row| pb::NamespaceSize {
+        namespace: row.namespace,
+        keys: row.keys,
+        bytes: row.bytes,
+    });
+    Ok(pb::ListSizesResponse {
+        sizes: sizes.collect(),
+        cursor: page.cursor,
+    })
+}
+
+pub(in crate::grpc) async fn compact(
+    call: &Call,
+    _: pb::CompactRequest,
+) -> Result<pb::CompactResponse> {
+    let done = call
+        .app
+        .service
+        .maintenance()
+        .compact(&call.context())
+        .await?;
+    Ok(pb::CompactResponse {
+        node_id: done.node,
+        bytes_before: done.bytes_before,
+        bytes_after: done.bytes_after,
     })
 }
 

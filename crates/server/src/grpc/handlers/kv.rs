@@ -1,4 +1,4 @@
-//! Handlers for one key: `KvService.Get`, `Put` and `Delete`.
+//! Handlers for one key: `KvService.Get`, `Put`, `Delete`, `Exists` and `Expire`.
 
 use ringwood_node::Put;
 use ringwood_proto::v1 as pb;
@@ -55,4 +55,31 @@ pub(in crate::grpc) async fn delete(
     options.causal_context = non_empty(request.context);
     let (context, writer) = (call.context(), call.keys(&namespace).writer(options)?);
     Ok(values::delete(writer.delete(&context, request.key).await?))
+}
+
+pub(in crate::grpc) async fn exists(
+    call: &Call,
+    request: pb::ExistsRequest,
+) -> Result<pb::ExistsResponse> {
+    let namespace = call.namespace_of(&request.namespace, &request.key)?;
+    let (context, options) = (call.context(), options::read(request.options)?);
+    let exists = call
+        .keys(&namespace)
+        .exists(&context, &request.key, options)
+        .await?;
+    Ok(pb::ExistsResponse { exists })
+}
+
+pub(in crate::grpc) async fn expire(
+    call: &Call,
+    request: pb::ExpireRequest,
+) -> Result<pb::PutResponse> {
+    let namespace = call.namespace_of(&request.namespace, &request.key)?;
+    let write = options::idempotent_write(request.options)?;
+    let (ttl, options) = (
+        options::ttl(request.ttl)?,
+        options::change(&write, request.checks),
+    );
+    let (context, writer) = (call.context(), call.keys(&namespace).writer(options)?);
+    values::put(writer.expire(&context, request.key, ttl).await?)
 }

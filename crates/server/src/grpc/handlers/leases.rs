@@ -48,6 +48,19 @@ pub(in crate::grpc) async fn keep_alive(
     Ok(pb::KeepLeaseAliveResponse { lease })
 }
 
+pub(in crate::grpc) async fn list(
+    call: &Call,
+    request: pb::ListLeasesRequest,
+) -> Result<pb::ListLeasesResponse> {
+    let (context, namespace) = (call.context(), call.namespace(&request.namespace)?);
+    let strong = call.app.service.strong(&namespace)?;
+    let limit = options::page_size(request.page_size, call.app.service.page_entries_max());
+    let cursor = options::non_empty(request.cursor.as_str());
+    let (leases, cursor) = strong.leases(&context, limit, cursor).await?;
+    let leases = leases.into_iter().map(describe).collect();
+    Ok(pb::ListLeasesResponse { leases, cursor })
+}
+
 async fn read(call: &Call, namespace: &str, id: u64, keep_alive: bool) -> Result<pb::Lease> {
     let (context, namespace) = (call.context(), call.namespace(namespace)?);
     let strong = call.app.service.strong(&namespace)?;

@@ -23,6 +23,9 @@ actions! {
     /// List the quotas and their use
     GET "/v1/cluster/quotas" => forward(status.quotas),
         "cluster_quotas" Monitor ClusterQuotas, reply: json::<QuotasReply>();
+    /// Estimate the keys and bytes of namespaces
+    GET "/v1/cluster/sizes" => sizes,
+        "cluster_sizes" AdminRead ClusterSizes, reply: json::<SizesReply>(), query: "cursor";
 }
 
 async fn history(call: &mut Call<'_>) -> Result<FullResponse> {
@@ -50,4 +53,13 @@ async fn events(call: &mut Call<'_>) -> Result<FullResponse> {
     let status = call.app.service.status();
     let events = status.events(&call.context, node.as_deref(), limit);
     Ok(json::ok(&events.await?))
+}
+
+async fn sizes(call: &mut Call<'_>) -> Result<FullResponse> {
+    let cursor = call.query.take("cursor")?;
+    call.query.finish()?;
+    let status = call.app.service.status();
+    Ok(json::ok(
+        &status.sizes(&call.context, cursor.as_deref()).await?,
+    ))
 }

@@ -21,6 +21,9 @@ actions! {
     /// Verify all checksums on this node
     POST "/v1/cluster/nodes/self/verify" => forward(maintenance.verify),
         "node_verify" AdminRead NodeVerify, reply: json::<VerifyReply>();
+    /// Compact the whole store of this node
+    POST "/v1/cluster/nodes/self/compact" => command(maintenance.compact),
+        "node_compact" AdminWrite NodeCompact, reply: json::<CompactReply>();
     /// Switch this node to the first key of its key file
     POST "/v1/cluster/nodes/self/encryption/rotate-master-key"
         => forward(encryption.rotate_master_key),

@@ -257,3 +257,61 @@ async fn deadline_and_cancellation_end_the_wait_for_a_lock() {
     let later = locks.acquire_lock(lock(other, 0)).await.unwrap();
     assert!(later.get_ref().token > token);
 }
+
+#[tokio::test]
+async fn expire_needs_a_ttl_and_keeps_the_value_and_the_lease() {
+    let (_server, channel) = start_strong().await;
+    let lease_id = Some(grant(&channel).await);
+    channel
+        .put(pb::PutRequest {
+            lease_id,
+            ..put("s", "k", "v")
+        })
+        .await
+        .unwrap();
+    let mut kv = channel.kv();
+    let request = |key, seconds: Option<i64>| pb::ExpireRequest {
+        namespace: "s".into(),
+        key: bytes(key),
+        ttl: seconds.map(|seconds| pb::Ttl {
+            kind: Some(pb::ttl::Kind::Seconds(seconds)),
+        }),
+        ..Default::default()
+    };
+    refused(
+        kv.expire(request("k", None)).await,
+        Code::InvalidArgument,
+        "TTL_INVALID",
+    );
+    refused(
+        kv.expire(request("x", Some(600))).await,
+        Code::NotFound,
+        "KEY_NOT_FOUND",
+    );
+    let done = kv
+        .expire(request("k", Some(600)))
+        .await
+        .unwrap()
+        .into_inner();
+    let value = channel.get("s", "k").await.unwrap().values.remove(0);
+    assert_eq!(value.expires_at_ms.unwrap(), done.expires_at_ms());
+    assert_eq!((value.data, value.lease_id), (bytes("v"), lease_id));
+    for (key, expected) in [("k", true), ("x", false)] {
+        let request = pb::ExistsRequest {
+            namespace: "s".into(),
+            key: bytes(key),
+            options: None,
+        };
+        assert_eq!(kv.exists(request).await.unwrap().get_ref().exists, expected);
+    }
+    let request = pb::ListLeasesRequest {
+        namespace: "s".into(),
+        ..Default::default()
+    };
+    let page = LeaseServiceClient::new(channel)
+        .list_leases(request)
+        .await
+        .unwrap()
+        .into_inner();
+    assert_eq!((Some(page.leases[0].id), page.cursor), (lease_id, None));
+}

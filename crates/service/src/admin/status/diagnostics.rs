@@ -82,7 +82,7 @@ pub(super) async fn events(
 }
 
 /// Asks a node, unless it is down. [`Failure::Refused`] means that its version lacks the request.
-async fn ask<T: DeserializeOwned>(
+pub(super) async fn ask<T: DeserializeOwned>(
     backend: &Backend,
     snapshot: &ClusterSnapshot,
     node: NodeId,
@@ -95,7 +95,7 @@ async fn ask<T: DeserializeOwned>(
             backend
                 .replication
                 .diagnostics
-                .answer(request, &backend.node, peers)
+                .answer(request, &backend.node, peers, &backend.replication.disk)
                 .await
         }
         Some(peers) if is_up => {

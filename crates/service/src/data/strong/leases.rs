@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
-use ringwood_node::Namespace;
+use ringwood_node::{Namespace, NodeError};
 use ringwood_strong::client::{LockRequest, Request, Response};
 use ringwood_strong::model::{
     Check, Lease, LeaseId, NewLease, OpResult, Operation, Revision, limits,
@@ -105,6 +105,40 @@ impl<'a> Strong<'a> {
             }),
             _ => Err(ServiceError::unexpected_reply()),
         }
+    }
+
+    /// Lists up to `limit` leases of one shard, and returns them with the cursor of the next page.
+    ///
+    /// # Errors
+    /// Fails if the limit or the cursor is invalid, if the shard is unavailable, or with
+    /// `UPGRADE_REQUIRED`.
+    pub async fn leases(
+        self,
+        context: &RequestContext<'_>,
+        limit: usize,
+        cursor: Option<&str>,
+    ) -> Result<(Vec<LeaseState>, Option<String>)> {
+        let limit_max = self.node().page_entries_max();
+        if !(1..=limit_max).contains(&limit) {
+            return Err(NodeError::InvalidLimit { limit, limit_max }.into());
+        }
+        let from = cursor.unwrap_or("0").parse().map_err(|_| {
+            ServiceError::new(
+                Code::CursorInvalid,
+                "the cursor is not from a list of leases",
+            )
+        })?;
+        let limit = limit.try_into().unwrap_or(u16::MAX);
+        let response = self.call(Request::Leases { from, limit }, &context.deadline);
+        let Response::Leases(page) = response.await? else {
+            return Err(ServiceError::unexpected_reply());
+        };
+        let state = |(lease, remaining_ms)| LeaseState {
+            lease,
+            remaining_ms,
+        };
+        let leases = page.leases.into_iter().map(state).collect();
+        Ok((leases, page.next.map(|id| id.to_string())))
     }
 
     /// Ends a lease, and returns the number of keys that were deleted with it.

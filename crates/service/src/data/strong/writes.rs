@@ -5,6 +5,7 @@ use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_node::{BatchItem, Namespace, NodeError, Put, Ttl};
 use ringwood_protocol::quorum::Level;
+use ringwood_protocol::topology::Feature;
 use ringwood_strong::client::{RangeToken, Request, Response};
 use ringwood_strong::model::{
     self, Check, Comparison, Condition, Error, LeaseId, Limit, OpResult, Operation, Revision,
@@ -137,6 +138,32 @@ impl Strong<'_> {
             ..Transaction::of(operation)
         };
         sole_result(self.commit(context, transaction, write).await?, checks)
+    }
+
+    /// Replaces the time to live of `key`, which keeps its value and its lease and gets a new revision.
+    ///
+    /// # Errors
+    /// `KEY_NOT_FOUND`, `TTL_INVALID`, `UPGRADE_REQUIRED`, or the errors of [`Strong::write`].
+    pub async fn expire(
+        self,
+        context: &RequestContext<'_>,
+        key: Bytes,
+        ttl: Ttl,
+        checks: &[Check],
+        write: StrongWrite,
+    ) -> Result<Committed<OpResult>> {
+        if matches!(ttl, Ttl::Default) {
+            let detail = "the new ttl is required: a number of seconds, or never";
+            return Err(ServiceError::new(Code::TtlInvalid, detail));
+        }
+        let expiry = Self::expiry(self.namespace, ttl)?;
+        self.node().require(Feature::Expire)?;
+        let operation = Operation::Expire { key, expiry };
+        let done = self.write(context, operation, checks, write).await?;
+        match done.result {
+            OpResult::Stored { .. } => Ok(done),
+            _ => Err(ServiceError::new(Code::KeyNotFound, "the key has no value")),
+        }
     }
 
     /// Runs `then` if all `requirements` hold, and `otherwise` if not. In the verdict, `failed` is

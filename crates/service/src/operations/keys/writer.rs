@@ -118,6 +118,27 @@ impl<'a> Writer<'a> {
         pass.finish(done.await.map(PerMode::Strong))
     }
 
+    /// Runs [`Strong::expire`]. An eventual namespace fails with `OTHER_KIND` (decision 131).
+    pub async fn expire(
+        self,
+        context: &RequestContext<'_>,
+        key: Bytes,
+        ttl: Ttl,
+    ) -> Result<Applied> {
+        let pass = self.enter(context, Operation::Expire, &key)?;
+        let Some(strong) = self.handle.strong() else {
+            let detail = format!(
+                "namespace {:?} is eventual, so changing only a TTL could bring back a deleted key \
+                 or an older value; put the value again with the new TTL, or use a strong namespace",
+                self.handle.name().unwrap_or(DEFAULT_NAMESPACE)
+            );
+            return pass.finish(Err(ServiceError::new(Code::OtherKind, detail)));
+        };
+        let write = own_write(context, self.write);
+        let done = strong.expire(context, key, ttl, &self.checks, write).await;
+        pass.finish(done.map(PerMode::Strong))
+    }
+
     /// Deletes a counter. In a strong namespace, a counter is an ordinary key.
     pub async fn delete_counter(self, context: &RequestContext<'_>, key: Bytes) -> Result<Applied> {
         if self.handle.strong().is_some() {

@@ -113,7 +113,7 @@ impl MemberRpcHandler {
                 let (request, diagnostics) =
                     (Encoded::decode(&payload).ok()?, &self.driver.diagnostics);
                 let report = diagnostics
-                    .answer(&request, &self.node, Some(&self.peers))
+                    .answer(&request, &self.node, Some(&self.peers), &self.driver.disk)
                     .await;
                 Some(Encoded::to_vec(&report))
             }

@@ -264,7 +264,8 @@ impl Context {
         }
         let is_lag_limit = |(_, failure): &(NodeId, Failure)| *failure == Failure::RegionLagging;
         if outcome == Outcome::NotApplied && failures.iter().any(is_lag_limit) {
-            return NodeError::RegionLagging;
+            let regions = self.node.placement().lagging_regions().join(" or ").into();
+            return NodeError::RegionLagging { regions };
         }
         // Report an overflow only if every failure is one: an unreachable replica might have been
         // able to apply the increment.

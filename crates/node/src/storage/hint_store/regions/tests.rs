@@ -219,6 +219,10 @@ fn limit_applies_while_a_serving_region_lacks_an_old_write() {
     assert!(!fixture.hints.is_lagging(), "the lag equals the limit");
     fixture.clock.advance(Duration::from_millis(1));
     assert!(fixture.hints.is_lagging());
+    assert_eq!(
+        fixture.hints.lagging_region(),
+        Some(fixture.state().unwrap().id.region)
+    );
     let run = fixture.read(u64::MAX);
     fixture.queues().remove(&run, true).unwrap();
     fixture.queues().survey();

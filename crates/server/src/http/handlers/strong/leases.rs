@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
-use ringwood_api::json::{LeaseBody, LeaseReply, LockBody, LockReply, RevokeReply};
+use ringwood_api::json::{LeaseBody, LeaseList, LeaseReply, LockBody, LockReply, RevokeReply};
 use ringwood_node::Ttl;
 use ringwood_service::auth::Operation;
 use ringwood_service::data::{LeaseState, LeaseTarget};
@@ -26,6 +26,9 @@ actions! {
     POST "/v1/namespaces/{ns}/leases" => strong(grant),
         "lease_grant" Write LeaseGrant, body: json::<LeaseBody>(), reply: json::<LeaseReply>(),
         headers: "Idempotency-Key", reply_headers: STRONG_WRITE_REPLY;
+    /// List leases
+    GET "/v1/namespaces/{ns}/leases" => strong(list),
+        "lease_list" Read LeaseList, reply: json::<LeaseList>(), query: "limit cursor";
     /// Read a lease
     GET "/v1/namespaces/{ns}/leases/{id}" => strong(get),
         "lease_get" Read LeaseGet, reply: json::<LeaseReply>();
@@ -65,7 +68,10 @@ async fn grant(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullRes
         }
     };
     let done = strong.grant(&call.context, target, seconds, write).await?;
-    Ok(records::with_write_headers(respond(done.result), &done))
+    Ok(records::with_write_headers(
+        json::ok(&describe(done.result)),
+        &done,
+    ))
 }
 
 /// Describes a lease, and on the route `keep-alive` first restarts its timer.
@@ -74,16 +80,26 @@ async fn get(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullRespo
     let NoArguments {} = call.arguments().await?;
     let keep_alive = call.route.action.operation == Operation::LeaseKeepAlive;
     let state = strong.lease(&call.context, lease, keep_alive).await?;
-    Ok(respond(state))
+    Ok(json::ok(&describe(state)))
 }
 
-fn respond(state: LeaseState) -> FullResponse {
-    json::ok(&LeaseReply {
+async fn list(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
+    let (limit, cursor) = (call.page_limit()?, call.query.take("cursor")?);
+    call.query.finish()?;
+    let (leases, cursor) = strong
+        .leases(&call.context, limit, cursor.as_deref())
+        .await?;
+    let leases = leases.into_iter().map(describe).collect();
+    Ok(json::ok(&LeaseList { leases, cursor }))
+}
+
+fn describe(state: LeaseState) -> LeaseReply {
+    LeaseReply {
         lease: state.lease.id.to_string(),
         ttl: state.lease.ttl_seconds,
         remaining_ms: state.remaining_ms,
         keys: state.lease.keys,
-    })
+    }
 }
 
 async fn revoke(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {

@@ -18,7 +18,8 @@ fn case(action: &str, lease: u64) -> Case {
     let none = || Value::Null;
     let item = |op| json!({"op": op, "key": KEY});
     let (namespaces, requests): (&[&str], _) = match action {
-        "raw_get" | "get" => (BOTH_MODES, vec![(READ, "", none())]),
+        "expire" => (BOTH_MODES, vec![(WRITE, "", json!({"ttl": 600}))]),
+        "raw_get" | "get" | "exists" => (BOTH_MODES, vec![(READ, "", none())]),
         "raw_put" | "put" => (BOTH_MODES, vec![(WRITE, "", json!({"value": ""}))]),
         "raw_delete" | "delete" => (BOTH_MODES, vec![(WRITE, "", none())]),
         "scan" => (
@@ -108,6 +109,7 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
         "token_create" => return body(json!({"name": "admin", "role": "admin"})),
         "collection_get" | "lease_get" => READ,
         "lease_keep_alive" | "lease_revoke" => WRITE,
+        "lease_list" => READ_NAMESPACE,
         "livez" | "readyz" => ANYONE,
         "openapi"
         | "welcome"
@@ -116,6 +118,7 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
         | "node_get"
         | "node_leadership"
         | "cluster_slow_requests"
+        | "cluster_sizes"
         | "cluster_ring" => ANY_TOKEN,
         "namespace_get" => SEE_NAMESPACE,
         "cluster_hot_keys" => READ_CLUSTER,
@@ -131,6 +134,7 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
         | "cluster_cancel"
         | "cluster_repair"
         | "cluster_set"
+        | "node_compact"
         | "node_verify"
         | "node_rotate_master_key"
         | "node_rotate_data_key"
