@@ -39,6 +39,18 @@ export interface Policy {
   partitioning?: "range";
 }
 
+/** Estimates. `bytes` counts keys and values before compression and replication. */
+export interface NamespaceSize {
+  keys: number;
+  bytes: number;
+}
+
+/** The approximate size of a node's tables and value logs before and after a compaction. */
+export interface Compaction {
+  bytesBefore: number;
+  bytesAfter: number;
+}
+
 /** A client, which connects at its first request. While idle, it does not keep the process running. */
 export class Client implements AsyncDisposable {
   readonly #executor: Executor;
@@ -111,6 +123,38 @@ export class Client implements AsyncDisposable {
       }
     }
     return this.namespace(name);
+  }
+
+  /** Returns the release of one node, such as `0.15.0`. */
+  async serverVersion(): Promise<string> {
+    const call = new Call("/v1/cluster/nodes/self", this.#timeoutMs);
+    return (await this.#executor.send<{ version: string }>(call)).json.version;
+  }
+
+  /** Estimates the size of each namespace whose keys the token covers. */
+  async namespaceSizes(): Promise<Map<string, NamespaceSize>> {
+    const page = () => new Call("/v1/cluster/sizes", this.#timeoutMs);
+    const rows = await this.#executor.collect<NamespaceSize & { namespace: string }>(page, "sizes");
+    return new Map(rows.map(({ namespace, keys, bytes }) => [namespace, { keys, bytes }]));
+  }
+
+  /**
+   * Compacts the whole store of the node at `address`. The work continues after the timeout, which
+   * is one hour by default.
+   */
+  async compact(address: string, options: { timeoutMs?: number } = {}): Promise<Compaction> {
+    const { timeoutMs = 3_600_000 } = only(options, "timeoutMs");
+    const call = new Call("/v1/cluster/nodes/self/compact", positive(timeoutMs));
+    call.write("POST", "write").json({});
+    const pinned = this.#executor.pinned(address);
+    try {
+      // A wrong address must fail within the client's timeout, and not within this longer one.
+      await pinned.send(new Call("/v1/cluster/nodes/self", this.#timeoutMs));
+      const { json } = await pinned.send<{ bytes_before: number; bytes_after: number }>(call);
+      return { bytesBefore: json.bytes_before, bytesAfter: json.bytes_after };
+    } finally {
+      await pinned.close();
+    }
   }
 
   /** Fails running operations and closes the connections. Held leases then expire. */

@@ -17,7 +17,7 @@ import {
 } from "./errors.js";
 import { parse } from "./model.js";
 import { Monitor, QUIET_MS } from "./monitor.js";
-import { Node, positions, Ring, rotated, type RingJson } from "./ring.js";
+import { Node, parseAddress, positions, Ring, rotated, type RingJson } from "./ring.js";
 import { Exchange, Transport } from "./transport.js";
 
 /** A retry with less time would only replace an informative error with a timeout. */
@@ -70,6 +70,26 @@ export class Executor {
     this.#monitor.close();
     for (const stop of this.onClose) stop();
     await this.#transport.close();
+  }
+
+  /** Returns an executor with the same settings that uses only `address`. The caller closes it. */
+  pinned(address: string): Executor {
+    const url = parseAddress(address, this.#config.usesTls);
+    if (!url)
+      throw new TypeError("the address must be HOST:PORT, or a URL with the client's scheme");
+    return new Executor({ ...this.#config, urls: [url], discover: false });
+  }
+
+  /** Returns the items in `field` of all pages of a list. */
+  async collect<Item>(firstPage: () => Call, field: string): Promise<Item[]> {
+    type Page = Record<string, Item[]> & { cursor: string | null };
+    const items: Item[] = [];
+    for (let call = firstPage(); ;) {
+      const { json } = await this.send<Page>(call);
+      items.push(...(json[field] ?? []));
+      if (json.cursor === null) return items;
+      call = firstPage().query({ cursor: json.cursor });
+    }
   }
 
   /** Returns the successful attempt. All attempts and pauses share the call's timeout. */

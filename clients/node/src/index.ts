@@ -1,8 +1,15 @@
 // The client of Ringwood, a distributed key-value store.
 
-export { Client, type ClientOptions, type NamespaceOptions, type Policy } from "./client.js";
+export {
+  Client,
+  type ClientOptions,
+  type Compaction,
+  type NamespaceOptions,
+  type NamespaceSize,
+  type Policy,
+} from "./client.js";
 export { RingwoodError, type Outcome } from "./errors.js";
-export type { Lease, Lock } from "./leases.js";
+export type { Lease, LeaseStatus, Lock } from "./leases.js";
 export { Condition, Op } from "./model.js";
 export type {
   Consistency,

@@ -32,6 +32,24 @@ export interface Lock extends Lease {
   readonly condition: Condition;
 }
 
+/** A lease that has not ended. */
+export interface LeaseStatus {
+  id: bigint;
+  ttlSeconds: number;
+  /** The time until the lease ends, unless it is renewed. */
+  remainingMs: number;
+  /** The number of attached keys. */
+  keys: number;
+}
+
+/** @internal */
+export type LeaseJson = { lease: string; ttl: number; remaining_ms: number; keys: number };
+
+/** @internal */
+export function leaseOfJson({ lease, ttl, remaining_ms, keys }: LeaseJson): LeaseStatus {
+  return { id: BigInt(lease), ttlSeconds: ttl, remainingMs: remaining_ms, keys };
+}
+
 /** @internal */
 export class HeldLease implements Lease {
   id = 0n;

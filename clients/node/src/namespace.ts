@@ -5,8 +5,16 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Call, namespacePath, Upload, type Effect } from "./call.js";
 import { expected, fromProblem, transient, type Problem } from "./errors.js";
 import { ATTEMPT_MIN_MS, backoff, conclude, type Executor } from "./executor.js";
-import { HeldLease, type Lease, type Lock } from "./leases.js";
 import {
+  HeldLease,
+  leaseOfJson,
+  type Lease,
+  type LeaseJson,
+  type LeaseStatus,
+  type Lock,
+} from "./leases.js";
+import {
+  base64,
   Entry,
   entryOfHeaders,
   only,
@@ -123,6 +131,27 @@ export class Namespace {
     const call = this.#write("DELETE", key, only(options, "context", "ifRevision", "idempotent"));
     call.expects = "nothing";
     await this.#executor.send(call);
+  }
+
+  /** Returns whether the key has a value, several siblings or a collection. */
+  async exists(key: Data): Promise<boolean> {
+    const call = this.#call("exists").atKey(key);
+    return (await this.#executor.send<{ exists: boolean }>(call)).json.exists;
+  }
+
+  /**
+   * Changes only the TTL of a key in a strong namespace, and returns its new revision. Throws
+   * `KEY_NOT_FOUND` for a missing key.
+   */
+  async expire(
+    key: Data,
+    ttlSeconds: number | "never",
+    options: Pick<WriteOptions, "ifRevision"> = {},
+  ): Promise<bigint> {
+    const { ifRevision } = only(options, "ifRevision");
+    const call = this.#call("expire").atKey(key).write("POST", "keyed").json({ ttl: ttlSeconds });
+    if (ifRevision !== undefined) call.header("if-match", `"${ifRevision}"`);
+    return BigInt((await this.#executor.send<{ revision: string }>(call)).json.revision);
   }
 
   /**
@@ -281,6 +310,37 @@ export class Namespace {
     return this.#lease(forKey, ttlSeconds).grant();
   }
 
+  /** Like `holdLease`, but the caller must renew the lease with `keepLeaseAlive`. */
+  async grantLease(options: { ttlSeconds?: number; forKey?: Data } = {}): Promise<LeaseStatus> {
+    const { ttlSeconds = 10, forKey } = only(options, "ttlSeconds", "forKey");
+    const body = { ttl: ttlSeconds, for_key64: forKey && base64(forKey) };
+    return this.#leaseStatus(this.#call("leases").write("POST", "keyed").json(body));
+  }
+
+  /** Returns all leases in the order of their ids. */
+  async leases(): Promise<LeaseStatus[]> {
+    const leases = await this.#executor.collect<LeaseJson>(() => this.#call("leases"), "leases");
+    return leases.map(leaseOfJson);
+  }
+
+  /** Describes a lease. Throws `LEASE_NOT_FOUND` if it has ended. */
+  async getLease(id: bigint): Promise<LeaseStatus> {
+    return this.#leaseStatus(this.#call(`leases/${BigInt(id)}`));
+  }
+
+  /** Restarts the timer of a lease once. Throws `LEASE_NOT_FOUND` if it has ended. */
+  async keepLeaseAlive(id: bigint): Promise<LeaseStatus> {
+    const call = this.#call(`leases/${BigInt(id)}/keep-alive`).json({});
+    call.isUnqueued = true;
+    return this.#leaseStatus(call);
+  }
+
+  /** Ends a lease, and returns the number of keys that were deleted with it. */
+  async revokeLease(id: bigint): Promise<number> {
+    const call = this.#call(`leases/${BigInt(id)}`).write("DELETE", "keyed");
+    return (await this.#executor.send<{ deleted: number }>(call)).json.deleted;
+  }
+
   /** Acquires a lock under a lease of its own. */
   async lock(key: Data, options: LockOptions = {}): Promise<Lock> {
     only(options, "ttlSeconds", "waitMs", "value", "signal");
@@ -296,6 +356,10 @@ export class Namespace {
           throw error;
       }
     }
+  }
+
+  async #leaseStatus(call: Call): Promise<LeaseStatus> {
+    return leaseOfJson((await this.#executor.send<LeaseJson>(call)).json);
   }
 
   #lease(key: Data | undefined, ttlSeconds = 10): HeldLease {

@@ -191,3 +191,34 @@ test("keys hash to the same shard as on the server", async () => {
     }
   }
 });
+
+test("expire keeps the value and creates no key", async () => {
+  const kv = await create();
+  const { revision: ifRevision } = await kv.put("k", "v");
+  const revision = await kv.expire("k", 600, { ifRevision });
+  const entry = await kv.get("k");
+  assert.deepEqual([entry.text, entry.revision], ["v", revision]);
+  assert.ok(entry.expiresAt > new Date());
+  await fails("PRECONDITION_FAILED", kv.expire("k", "never", { ifRevision }));
+  await fails("KEY_NOT_FOUND", kv.expire("missing", 600));
+  await fails("OTHER_KIND", client.namespace().expire("k", 600));
+  assert.deepEqual([await kv.exists("k"), await kv.exists("missing")], [true, false]);
+});
+
+test("leases are managed by id", async () => {
+  const kv = await create({ mode: "strong", shards: 2 });
+  const grant = async (forKey) => (await kv.grantLease({ ttlSeconds: 600, forKey })).id;
+  const [lease, ...others] = await Promise.all([..."abcd"].map(grant));
+  await kv.put("a", "v", { lease });
+  assert.equal((await kv.getLease(lease)).keys, 1);
+  assert.equal((await kv.keepLeaseAlive(lease)).remainingMs, 600_000);
+  assert.equal(await kv.revokeLease(lease), 1);
+  assert.deepEqual((await kv.leases()).map(({ id }) => id).sort(), others.sort());
+});
+
+test("a node reports its version and sizes, and compacts", async () => {
+  await (await client.ensureNamespace("measured")).put("key", "value");
+  assert.ok((await client.compact(url)).bytesAfter > 0);
+  assert.deepEqual((await client.namespaceSizes()).get("measured"), { keys: 1, bytes: 8 });
+  assert.match(await client.serverVersion(), /^\d+\.\d+\.\d+/);
+});

@@ -192,3 +192,34 @@ def test_forked_process_has_its_own_connections():
         # This write is not retried, so it would fail on a connection that the child has used.
         kv.put("other", "v")
         assert kv.get("forked").text == "child"
+
+
+def test_expire_keeps_the_value_and_creates_no_key(kv):
+    first = kv.put("k", LARGE).revision
+    second = kv.expire("k", 600, if_revision=first)
+    entry = kv.get("k")
+    assert (entry.value, entry.revision) == (LARGE, second)
+    assert entry.expires_at
+    with fails("PRECONDITION_FAILED"):
+        kv.expire("k", "never", if_revision=first)
+    with fails("KEY_NOT_FOUND"):
+        kv.expire("missing", 600)
+    assert (kv.exists("k"), kv.exists("missing")) == (True, False)
+
+
+def test_leases_are_managed_by_id(client):
+    kv = client.ensure_namespace(next(NAMES), mode="strong", shards=2)
+    ids = [kv.grant_lease(ttl=600, for_key=key).id for key in "abcd"]
+    kv.put("a", "v", lease=ids[0])
+    assert kv.get_lease(ids[0]).keys == 1
+    assert kv.keep_lease_alive(ids[0]).remaining == 600
+    assert kv.revoke_lease(ids[0]) == 1
+    assert [lease.id for lease in kv.leases()] == sorted(ids[1:])
+
+
+def test_node_reports_its_version_and_sizes_and_compacts(client):
+    client.ensure_namespace(name := next(NAMES)).put("key", "value")
+    assert client.compact(URL).bytes_after > 0
+    size = client.namespace_sizes()[name]
+    assert (size.keys, size.bytes) == (1, 8)
+    assert client.server_version().count(".") == 2

@@ -4,6 +4,7 @@
 //! not report has its default value.
 
 mod regions;
+mod storage;
 mod tokens;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use crate::model::Consistency;
 use crate::time::whole_seconds;
 
 pub use regions::RegionInfo;
+pub use storage::{Compaction, NamespaceSize};
 pub use tokens::{Identity, NewToken, Revocation, Role, TokenInfo, TokenSpec};
 
 /// The policy of a new namespace, or a change to the policy of an existing one. A field that is not

@@ -3,6 +3,7 @@
 mod builder;
 mod regions;
 mod splits;
+mod storage;
 mod tokens;
 
 use std::sync::{Arc, OnceLock};
@@ -224,6 +225,17 @@ impl Client {
             nodes: Vec<NodeInfo>,
         }
         Ok(self.get::<List>("/v1/cluster/nodes").await?.nodes)
+    }
+
+    /// Returns the release of one node, such as `0.15.0`.
+    ///
+    /// # Errors
+    /// The errors of any read.
+    pub async fn server_version(&self) -> Result<String> {
+        Ok(self
+            .get::<NodeReply>("/v1/cluster/nodes/self")
+            .await?
+            .version)
     }
 
     /// Returns the request limits of one node. Only the first call sends a request.

@@ -8,8 +8,9 @@ use tokio::io::AsyncRead;
 use crate::error::{Error, Result};
 use crate::model::{Consistency, LeaseId};
 use crate::request::{
-    self, AcquireLock, Batch, BatchItem, Counter, Delete, Get, GetSiblings, GetStream, GrantLease,
-    Lease, Method, Put, PutStream, RawRequest, Scan, Set, Transaction, Txn, Update, Watch,
+    self, AcquireLock, Batch, BatchItem, Counter, Delete, Exists, Expire, Get, GetSiblings,
+    GetStream, GrantLease, Lease, LeaseStatus, Method, Put, PutStream, RawRequest, Scan, Set,
+    Transaction, Txn, Update, Watch,
 };
 use crate::routing::Place;
 use crate::scope::Scope;
@@ -91,6 +92,18 @@ impl Namespace {
     /// Reads the value of a key, or a range of it, without holding it in memory.
     pub fn get_stream(&self, key: impl AsRef<[u8]>) -> GetStream {
         GetStream::new(self.scope.clone(), copy(key))
+    }
+
+    /// Checks whether a key exists, without reading its value. It needs release 0.15.
+    pub fn exists(&self, key: impl AsRef<[u8]>) -> Exists {
+        let (scope, key) = (self.scope.clone(), copy(key));
+        Exists { scope, key }
+    }
+
+    /// Sets the time to live of a key, rounded up to whole seconds, or removes it with `None`. The key
+    /// keeps its value and gets a new revision. It needs a strong namespace and release 0.15.
+    pub fn expire(&self, key: impl AsRef<[u8]>, ttl: impl Into<Option<Duration>>) -> Expire {
+        Expire::new(self.scope.clone(), copy(key), ttl.into())
     }
 
     /// Deletes a key.
@@ -188,6 +201,14 @@ impl Namespace {
     pub fn lease(&self, id: LeaseId) -> Lease {
         let scope = self.scope.clone();
         Lease { scope, id }
+    }
+
+    /// Lists all leases in the order of their ids. It needs release 0.15.
+    ///
+    /// # Errors
+    /// `FORBIDDEN` if the token is limited to a prefix, or the errors of any read.
+    pub async fn leases(&self) -> Result<Vec<(LeaseId, LeaseStatus)>> {
+        request::list_leases(&self.scope).await
     }
 
     /// Acquires a lock, and waits while another client holds it.

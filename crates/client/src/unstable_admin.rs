@@ -105,6 +105,8 @@ calls! {
     node() -> NodeReply = Get("/v1/cluster/nodes/self");
     /// Verifies every checksum of the node's store.
     verify() -> VerifyReply = Post("/v1/cluster/nodes/self/verify");
+    /// Compacts the node's whole store.
+    compact() -> CompactReply = Post("/v1/cluster/nodes/self/compact");
     /// Copies the node's store to a directory on its machine.
     checkpoint(to: &Path) -> CheckpointReply
         = Post("/v1/cluster/nodes/self/checkpoint").json(&CheckpointBody { to: to.into() });

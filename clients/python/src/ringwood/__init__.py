@@ -7,7 +7,19 @@ from ._blocking import Client, Download, Lease, Lock, Namespace, Scan, Watch
 from ._client import AsyncClient
 from ._errors import Outcome, RingwoodError
 from ._leases import AsyncLease, AsyncLock
-from ._model import Condition, Consistency, Entry, Event, Op, OpResult, TxnResult, Written
+from ._model import (
+    Compaction,
+    Condition,
+    Consistency,
+    Entry,
+    Event,
+    LeaseStatus,
+    NamespaceSize,
+    Op,
+    OpResult,
+    TxnResult,
+    Written,
+)
 from ._namespace import AsyncNamespace
 from ._streams import AsyncDownload, AsyncScan, AsyncWatch
 
@@ -20,14 +32,17 @@ __all__ = [
     "AsyncScan",
     "AsyncWatch",
     "Client",
+    "Compaction",
     "Condition",
     "Consistency",
     "Download",
     "Entry",
     "Event",
     "Lease",
+    "LeaseStatus",
     "Lock",
     "Namespace",
+    "NamespaceSize",
     "Op",
     "OpResult",
     "Outcome",

@@ -132,6 +132,8 @@ class Namespace:
     siblings = _blocking(AsyncNamespace.siblings)
     put = _blocking(AsyncNamespace.put)
     delete = _blocking(AsyncNamespace.delete)
+    exists = _blocking(AsyncNamespace.exists)
+    expire = _blocking(AsyncNamespace.expire)
     update = _blocking(AsyncNamespace.update)
     batch = _blocking(AsyncNamespace.batch)
     txn = _blocking(AsyncNamespace.txn)
@@ -140,6 +142,11 @@ class Namespace:
     change_set = _blocking(AsyncNamespace.change_set)
     get_set = _blocking(AsyncNamespace.get_set)
     put_stream = _blocking(AsyncNamespace.put_stream)
+    grant_lease = _blocking(AsyncNamespace.grant_lease)
+    leases = _blocking(AsyncNamespace.leases)
+    get_lease = _blocking(AsyncNamespace.get_lease)
+    keep_lease_alive = _blocking(AsyncNamespace.keep_lease_alive)
+    revoke_lease = _blocking(AsyncNamespace.revoke_lease)
     scan = _adapted(AsyncNamespace.scan, Scan)
     get_stream = _opening(AsyncNamespace.get_stream, Download)
     watch = _opening(AsyncNamespace.watch, Watch)
@@ -152,6 +159,9 @@ class Client(BaseClient):
 
     namespace = _adapted(BaseClient._namespace, Namespace)
     ensure_namespace = _opening(BaseClient._ensure_namespace, Namespace)
+    server_version = _blocking(BaseClient._server_version)
+    namespace_sizes = _blocking(BaseClient._namespace_sizes)
+    compact = _blocking(BaseClient._compact)
 
     def close(self) -> None:
         """Fails running operations and closes the connections. Held leases then expire."""

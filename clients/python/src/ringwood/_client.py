@@ -3,12 +3,13 @@
 import os
 import ssl
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Literal, Self
 
 from ._call import Call, header_value
 from ._errors import RingwoodError
 from ._executor import Config, Executor, namespace_path
-from ._model import Consistency, present
+from ._model import Compaction, Consistency, NamespaceSize, present
 from ._namespace import AsyncNamespace
 from ._ring import parse_address
 
@@ -104,12 +105,42 @@ class BaseClient:
                 )
         return self._namespace(name)
 
+    async def _server_version(self) -> str:
+        """Returns the release of one node, such as `0.15.0`."""
+        call = Call("/v1/cluster/nodes/self", self._executor.config.timeout, {})
+        return str((await self._executor.send(call)).json["version"])
+
+    async def _namespace_sizes(self) -> dict[str, NamespaceSize]:
+        """Estimates the size of each namespace whose keys the token covers."""
+        timeout = self._executor.config.timeout
+        rows = await self._executor.collect(lambda: Call("/v1/cluster/sizes", timeout, {}), "sizes")
+        return {
+            row["namespace"]: NamespaceSize(keys=row["keys"], bytes=row["bytes"]) for row in rows
+        }
+
+    async def _compact(self, address: str, *, timeout: float = 3600) -> Compaction:
+        """Compacts the whole store of the node at `address`. The work continues after a timeout."""
+        call = Call("/v1/cluster/nodes/self/compact", _positive(timeout), {}, effect="write")
+        config = self._executor.config
+        urls = [parse_address(address, config.tls is not None)]
+        pinned = self._new_executor(replace(config, urls=urls, discover=False))
+        try:
+            # A wrong address must fail within the client's timeout, and not within this longer one.
+            await pinned.send(Call("/v1/cluster/nodes/self", config.timeout, {}))
+            done = (await pinned.send(call.json({}))).json
+        finally:
+            await pinned.close()
+        return Compaction(bytes_before=done["bytes_before"], bytes_after=done["bytes_after"])
+
 
 class AsyncClient(BaseClient):
     """A client for one event loop. Cancelling a write leaves its outcome unknown."""
 
     namespace = BaseClient._namespace
     ensure_namespace = BaseClient._ensure_namespace
+    server_version = BaseClient._server_version
+    namespace_sizes = BaseClient._namespace_sizes
+    compact = BaseClient._compact
 
     async def close(self) -> None:
         """Fails running operations and closes the connections. Held leases then expire."""

@@ -17,6 +17,7 @@ from urllib.parse import quote
 
 from ._call import Call, Upload
 from ._errors import NODE_FAILURES, RingwoodError, closed, from_problem, transient
+from ._model import Json
 from ._monitor import QUIET, Monitor, Wait
 from ._ring import Node, Ring, rotated
 from ._runtime import Exchange, Runtime
@@ -61,6 +62,16 @@ class Executor:
 
     async def send(self, call: Call) -> Exchange:
         return (await self.open(call)).exchange
+
+    async def collect(self, first_page: Callable[[], Call], field: str) -> list[Json]:
+        """Returns the items in `field` of all pages of a list."""
+        items: list[Json] = []
+        cursor = None
+        while True:
+            page = (await self.send(first_page().query(cursor=cursor))).json
+            items += page[field]
+            if (cursor := page["cursor"]) is None:
+                return items
 
     async def open(self, call: Call) -> Wait:
         """Returns the successful attempt. All attempts and pauses share the call's timeout."""

@@ -63,6 +63,32 @@ class Written:
 
 
 @dataclass(slots=True, kw_only=True)
+class LeaseStatus:
+    """A lease that ends in `remaining` seconds unless it is renewed, and its number of keys."""
+
+    id: int
+    ttl: int
+    remaining: float
+    keys: int
+
+
+@dataclass(slots=True, kw_only=True)
+class NamespaceSize:
+    """Estimates. `bytes` counts keys and values before compression and replication."""
+
+    keys: int
+    bytes: int
+
+
+@dataclass(slots=True, kw_only=True)
+class Compaction:
+    """The approximate size of a node's tables and value logs before and after a compaction."""
+
+    bytes_before: int
+    bytes_after: int
+
+
+@dataclass(slots=True, kw_only=True)
 class Event:
     """A change of a key. A delete has no `entry`, but a `cause` such as `expired`."""
 
@@ -248,3 +274,10 @@ def _number(text: str | None) -> int | None:
 
 def _time(milliseconds: str | int | None) -> datetime | None:
     return datetime.fromtimestamp(int(milliseconds) / 1000, UTC) if milliseconds else None
+
+
+def lease_of_json(json: Json) -> LeaseStatus:
+    remaining = json["remaining_ms"] / 1000
+    return LeaseStatus(
+        id=int(json["lease"]), ttl=json["ttl"], remaining=remaining, keys=json["keys"]
+    )

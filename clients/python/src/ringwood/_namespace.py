@@ -3,7 +3,7 @@
 import math
 from collections.abc import AsyncIterable, Callable, Iterable
 from time import monotonic
-from typing import BinaryIO
+from typing import BinaryIO, Literal
 
 from ._call import Call, Effect, Upload
 from ._errors import RingwoodError, from_problem, transient
@@ -14,13 +14,16 @@ from ._model import (
     Consistency,
     Data,
     Entry,
+    LeaseStatus,
     Op,
     OpResult,
     Ttl,
     TxnResult,
     Written,
+    base64,
     entry_of_headers,
     entry_of_json,
+    lease_of_json,
     result_of_json,
     to_bytes,
     written_of_headers,
@@ -85,6 +88,21 @@ class AsyncNamespace:
     ) -> None:
         """Deletes a key, which may be missing. The options are those of `put`."""
         await self._executor.send(self._write("DELETE", key, context, if_revision, idempotent))
+
+    async def exists(self, key: Data) -> bool:
+        """Returns whether the key has a value, several siblings or a collection."""
+        return bool((await self._executor.send(self._call("exists").at_key(key))).json["exists"])
+
+    async def expire(
+        self, key: Data, ttl: int | Literal["never"], *, if_revision: int | None = None
+    ) -> int:
+        """Changes only the TTL of a key in a strong namespace, and returns its new revision.
+
+        Raises `KEY_NOT_FOUND` for a missing key.
+        """
+        call = self._call("expire").at_key(key).write("POST", "keyed").json({"ttl": ttl})
+        call.header("if-match", None if if_revision is None else f'"{if_revision}"')
+        return int((await self._executor.send(call)).json["revision"])
 
     async def update(
         self,
@@ -278,6 +296,32 @@ class AsyncNamespace:
         )
         await lease._grant()
         return lease
+
+    async def grant_lease(self, *, ttl: int = 10, for_key: Data | None = None) -> LeaseStatus:
+        """Like `hold_lease`, but the caller must renew the lease with `keep_lease_alive`."""
+        place = {} if for_key is None else {"for_key64": base64(to_bytes(for_key))}
+        call = self._call("leases").write("POST", "keyed").json({"ttl": ttl, **place})
+        return lease_of_json((await self._executor.send(call)).json)
+
+    async def leases(self) -> list[LeaseStatus]:
+        """Returns all leases in the order of their ids."""
+        leases = await self._executor.collect(lambda: self._call("leases"), "leases")
+        return [lease_of_json(one) for one in leases]
+
+    async def get_lease(self, lease: int) -> LeaseStatus:
+        """Describes a lease. Raises `LEASE_NOT_FOUND` if it has ended."""
+        return lease_of_json((await self._executor.send(self._call(f"leases/{lease:d}"))).json)
+
+    async def keep_lease_alive(self, lease: int) -> LeaseStatus:
+        """Restarts the timer of a lease once. Raises `LEASE_NOT_FOUND` if it has ended."""
+        call = self._call(f"leases/{lease:d}/keep-alive").json({})
+        call.is_unqueued = True
+        return lease_of_json((await self._executor.send(call)).json)
+
+    async def revoke_lease(self, lease: int) -> int:
+        """Ends a lease, and returns the number of keys that were deleted with it."""
+        call = self._call(f"leases/{lease:d}").write("DELETE", "keyed")
+        return int((await self._executor.send(call)).json["deleted"])
 
     async def lock(
         self, key: Data, *, ttl: int = 10, wait: float | None = None, value: Data = b""

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use ringwood_api::error::Code;
-use ringwood_api::json::{LeaseBody, LeaseReply, RevokeReply};
+use ringwood_api::json::{LeaseBody, LeaseList, LeaseReply, RevokeReply};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -61,11 +61,9 @@ impl GrantLease {
             ..LeaseBody::default()
         });
         let response = self.scope.send(call).await?;
-        let id = response.json::<LeaseReply>()?.lease.parse();
-        let id = id.map_err(|_| response.unexpected("an invalid lease id"))?;
         Ok(Lease {
             scope: self.scope,
-            id: LeaseId::new(id),
+            id: id_of(&response.json()?, &response)?,
         })
     }
 }
@@ -234,11 +232,37 @@ fn unconfirmed() -> Error {
     Error::new(Code::DeadlineExceeded, detail)
 }
 
+/// Reads all pages of the list of leases.
+pub(crate) async fn list_leases(scope: &Scope) -> Result<Vec<(LeaseId, LeaseStatus)>> {
+    let first_page = || scope.read("leases", Place::Anywhere);
+    let (mut leases, mut call) = (Vec::new(), first_page());
+    loop {
+        let response = scope.send(call).await?;
+        let page: LeaseList = response.json()?;
+        for lease in &page.leases {
+            leases.push((id_of(lease, &response)?, status_of(lease)));
+        }
+        let Some(cursor) = page.cursor else {
+            return Ok(leases);
+        };
+        call = first_page();
+        call.query("cursor", cursor);
+    }
+}
+
 fn decode(response: &Response) -> Result<LeaseStatus> {
-    let reply: LeaseReply = response.json()?;
-    Ok(LeaseStatus {
+    Ok(status_of(&response.json()?))
+}
+
+fn id_of(reply: &LeaseReply, response: &Response) -> Result<LeaseId> {
+    let id = reply.lease.parse().map(LeaseId::new);
+    id.map_err(|_| response.unexpected("an invalid lease id"))
+}
+
+fn status_of(reply: &LeaseReply) -> LeaseStatus {
+    LeaseStatus {
         ttl: Duration::from_secs(reply.ttl.into()),
         remaining: Duration::from_millis(reply.remaining_ms),
         keys: reply.keys,
-    })
+    }
 }
