@@ -13,13 +13,15 @@ mod error;
 mod region;
 mod reply;
 pub(crate) mod scan;
+mod scan;
+mod selection;
 
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 use std::{fmt, thread};
 
 use clap::ValueEnum;
-use ringwood_client::admin::Limits;
+use ringwood_client::admin::{Limits, NamespaceSize};
 use ringwood_client::blocking::Wait;
 use ringwood_client::unstable_admin::{Admin, Data};
 use ringwood_client::{Consistency, Method, Namespace, Routing};
@@ -31,6 +33,7 @@ pub(crate) use error::{ErrorExt, missing_key};
 pub(crate) use reply::{keep_stored_fields, split_siblings};
 pub(crate) use ringwood_client::unstable_admin::{Call, ItemResult, Probe, Range, Reply};
 pub(crate) use ringwood_client::{Error as ClientError, Result};
+pub(crate) use selection::NodeSelection;
 
 /// Generous for loopback and local networks.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -261,6 +264,16 @@ impl Client {
     /// Returns the server's request limits, fetching them on the first call.
     pub(crate) fn limits(&self) -> Result<Limits> {
         self.sdk.limits().wait()
+    }
+
+    /// Returns the estimated sizes of the namespaces, sorted by name.
+    pub(crate) fn sizes(&self) -> Result<Vec<NamespaceSize>> {
+        self.sdk.namespace_sizes().wait()
+    }
+
+    /// Returns whether writes ask for a sloppy quorum.
+    pub(crate) fn is_sloppy(&self) -> bool {
+        self.options.sloppy == Some(true)
     }
 
     /// Returns whether the selected namespace is strong.

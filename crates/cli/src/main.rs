@@ -6,6 +6,7 @@
 //! - `config`: the server configuration, the client's target, and units such as `512MiB`;
 //! - `ui`: results on stdout, diagnostics on stderr, and terminal layout;
 //! - `client`: sets up the SDK, `ringwood-client`, and explains its errors;
+//! - `advice`: restates a server's error in terms of the command line that caused it;
 //! - `text_input`: decodes the text files that users supply;
 //! - `outcome`, `interrupt`, `os`, `memory`: exit codes, signal handling, system calls and the allocator hook.
 // `env::Disk` and `env::Clock` are for stored data. The CLI uses the user's files and real time.
@@ -13,6 +14,7 @@
 // The print macros panic on a closed pipe. Use `ui::output` instead.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+mod advice;
 mod client;
 mod commands;
 mod config;
@@ -91,10 +93,14 @@ enum Command {
     Keys(commands::kv::Keys),
     Count(commands::kv::Count),
     Ttl(commands::kv::TimeToLive),
+    Exists(commands::kv::Exists),
+    Expire(commands::kv::Expire),
     Batch(commands::kv::Batch),
     Txn(commands::kv::Txn),
     Watch(commands::kv::Watch),
     Lock(commands::lock::Lock),
+    #[command(subcommand)]
+    Lease(commands::kv::Lease),
     #[command(subcommand)]
     Counter(commands::counters::Counter),
     #[command(subcommand)]
@@ -111,6 +117,8 @@ enum Command {
     Status(commands::status::Status),
     Slowlog(commands::slowlog::Slowlog),
     Health(commands::health::Health),
+    Version(commands::cluster::Version),
+    Compact(commands::cluster::Compact),
     #[command(subcommand)]
     Cluster(commands::cluster::Cluster),
     #[command(subcommand)]
@@ -153,10 +161,10 @@ fn main() -> ExitCode {
             let mut arguments = Arguments::from_arg_matches(&matches)?;
             arguments.target.note_sources(&matches);
             arguments.target.format = arguments.output;
-            Ok(arguments)
+            Ok((arguments, matches))
         });
-    let arguments = match parsed {
-        Ok(arguments) => arguments,
+    let (arguments, matches) = match parsed {
+        Ok(parsed) => parsed,
         Err(error) => {
             let error = help::with_tips(error);
             output::usage(&error);
@@ -173,7 +181,9 @@ fn main() -> ExitCode {
     if arguments.quiet {
         output::set_quiet();
     }
+    let target = arguments.target.clone();
     let outcome = run(arguments).unwrap_or_else(|error| {
+        let error = advice::explain(error, &target, &matches);
         output::error(format, &error);
         outcome_of(&error)
     });
@@ -210,6 +220,9 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Keys(keys) => keys.run(&target.client()?, output),
         Command::Count(count) => count.run(&target.client()?, output),
         Command::Ttl(ttl) => ttl.run(&target.client()?, output),
+        Command::Exists(exists) => exists.run(&target.client()?, output),
+        Command::Expire(expire) => expire.run(&target.client()?, output),
+        Command::Lease(lease) => lease.run(&target.client()?, output),
         Command::Batch(batch) => batch.run(&target.client()?, output),
         Command::Txn(txn) => txn.run(&target.client()?, output),
         Command::Watch(watch) => watch.run(&target.client()?, output),
@@ -224,6 +237,8 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Status(status) => status.run(&target.client()?, output),
         Command::Slowlog(slowlog) => slowlog.run(&target, output),
         Command::Health(health) => health.run(&target.client()?, output),
+        Command::Version(version) => version.run(&target.client()?, output),
+        Command::Compact(compact) => compact.run(&target.client()?, output),
         Command::Cluster(cluster) => cluster.run(&target.client()?, output),
         Command::Audit(audit) => audit.run(output),
         Command::Cert(cert) => cert.run(output),

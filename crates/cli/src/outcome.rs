@@ -106,6 +106,14 @@ impl UsageError {
     }
 }
 
+/// A context that replaces the text and the help of an error. The error keeps its codes.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct Restated {
+    pub(crate) message: String,
+    pub(crate) help: String,
+}
+
 /// Wraps an error from reading a path that the user gave. A missing path, or one of the wrong type,
 /// is a usage error.
 pub(crate) fn unreadable(path: &Path, error: io::Error) -> anyhow::Error {

@@ -87,10 +87,14 @@ fn help_for(code: Code) -> Option<&'static str> {
              client, or with `ringwood export ndjson --prefix KEY`",
         ),
         Code::NamespaceNotFound => Some("`ringwood namespace list` lists the namespaces"),
+        Code::LeaseNotFound => Some("`ringwood lease list` lists the leases of the namespace"),
+        Code::LeaseOfOtherShard => {
+            Some("`ringwood lease grant TTL --for-key KEY` grants a lease that the key can use")
+        }
         Code::RegionNotFound => Some("`ringwood cluster regions` lists the regions"),
         Code::TokenNotFound => Some("`ringwood token list` lists the issued tokens"),
         Code::RouteNotFound => Some(
-            "the server may run an earlier release than this command; `ringwood status` shows its version",
+            "the server may run an earlier release than this command; `ringwood version` shows both",
         ),
         Code::Siblings => Some(
             "`ringwood get KEY -o json` shows the siblings and their context; `ringwood \

@@ -6,6 +6,7 @@
 //! responses as text.
 
 mod hot_keys;
+mod per_node;
 mod regions;
 mod rows;
 mod settings;
@@ -24,6 +25,8 @@ use crate::client::{Call, Client};
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::confirm;
 use crate::ui::output::{self, Format};
+
+pub(crate) use per_node::{Compact, Version};
 
 use hot_keys::HotKeys;
 use regions::Region;

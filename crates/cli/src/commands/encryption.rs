@@ -17,7 +17,8 @@ use crate::config::target::Target;
 use crate::outcome::Outcome;
 use crate::ui::output::Format;
 
-use nodes::{Nodes, Request};
+use crate::client::NodeSelection;
+use nodes::Request;
 
 /// Create key files, and show and rotate the keys of encrypted nodes.
 ///
@@ -37,8 +38,9 @@ pub(crate) enum Encryption {
     /// Only its owner can read the file. An existing file is never overwritten. Keep a copy in a
     /// safe place: without the key, the data cannot be recovered.
     CreateKey {
-        /// Path of the new file.
-        file: PathBuf,
+        /// Path of the new file. Each of several files gets its own key.
+        #[arg(required = true)]
+        file: Vec<PathBuf>,
     },
     /// Add a random key to the top of a key file, which makes it the current key.
     ///
@@ -56,7 +58,7 @@ pub(crate) enum Encryption {
     /// Show the keys that the nodes use, and the progress of their background rewrites.
     Status {
         #[command(flatten)]
-        nodes: Nodes,
+        nodes: NodeSelection,
         /// Wait until all files are encrypted with the current data key. Fails for a plain node.
         #[arg(short, long)]
         wait: bool,
@@ -67,14 +69,14 @@ pub(crate) enum Encryption {
     /// switches if it does not. Only the data keys are encrypted again, so it takes no time.
     RotateMasterKey {
         #[command(flatten)]
-        nodes: Nodes,
+        nodes: NodeSelection,
     },
     /// Create a new data key on the nodes, and rewrite all their files with it.
     ///
     /// The nodes keep serving. The rewrite runs in the background, and continues after a restart.
     RotateDataKey {
         #[command(flatten)]
-        nodes: Nodes,
+        nodes: NodeSelection,
         /// Return as soon as the rewrite has started. `encryption status --wait` follows it later.
         #[arg(short, long)]
         detach: bool,
@@ -88,13 +90,18 @@ impl Encryption {
     /// If a key file cannot be read or written, or the only selected node fails.
     pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
         let (nodes, request, wait) = match self {
-            Self::CreateKey { file } => return key_files::create(&KeyPath::new(file), format),
+            Self::CreateKey { file } => {
+                for path in file {
+                    key_files::create(&KeyPath::new(path), format)?;
+                }
+                return Ok(Outcome::Done);
+            }
             Self::AddKey { file } => return key_files::add(&KeyPath::new(file), format),
             Self::ListKeys { file } => return key_files::list(&KeyPath::new(file), format),
             Self::Status { nodes, wait } => (nodes, Request::Status, wait),
             Self::RotateMasterKey { nodes } => (nodes, Request::RotateMasterKey, false),
             Self::RotateDataKey { nodes, detach } => (nodes, Request::RotateDataKey, !detach),
         };
-        nodes.run(&target.client()?, request, wait, format)
+        request.run(&target.client()?, nodes, wait, format)
     }
 }

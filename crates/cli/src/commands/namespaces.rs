@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
+use ringwood_api::error::Code;
 use ringwood_api::json::{HomeBody, NamespaceReply, PolicyChange};
 use ringwood_client::blocking::Wait as _;
 use serde::Serialize;
@@ -24,7 +25,7 @@ use splits::{Partitioning, Shards};
 /// List, create, change and drop namespaces.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Namespace {
-    /// List all namespaces with their policies.
+    /// List all namespaces with their policies and estimated sizes.
     #[command(visible_alias = "ls")]
     List,
     /// Create a namespace.
@@ -273,12 +274,7 @@ impl Namespace {
     /// Runs the subcommand.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         match self {
-            Self::List => {
-                let namespaces = client.namespaces(usize::MAX)?;
-                output::show(format, &json!({ "namespaces": namespaces }), |_| {
-                    namespaces.iter().map(|one| row(one).to_vec()).collect()
-                })?;
-            }
+            Self::List => list(client, format)?,
             Self::Create(new) => {
                 let mut policy = json!(new.named.policy.change());
                 let fixed = [
@@ -386,6 +382,35 @@ impl NewHome {
         }
         Ok(Outcome::Done)
     }
+}
+
+/// Prints all namespaces. The list does not depend on the estimates, which an older server lacks.
+fn list(client: &Client, format: Format) -> Result<()> {
+    let mut namespaces = client.namespaces(usize::MAX)?;
+    let sizes = client.sizes().unwrap_or_else(|error| {
+        if !error.is(Code::RouteNotFound) {
+            output::warn(format, &format!("cannot estimate the sizes: {error}"));
+        }
+        Vec::new()
+    });
+    let mut rows = Vec::new();
+    for namespace in &mut namespaces {
+        let mut cells = row(namespace).to_vec();
+        if let Ok(at) = sizes.binary_search_by_key(&&namespace.name, |size| &size.namespace) {
+            let (keys, bytes) = (sizes[at].keys, sizes[at].bytes);
+            namespace.json["estimated_keys"] = keys.into();
+            namespace.json["estimated_bytes"] = bytes.into();
+            let unit = if keys == 1 { "key" } else { "keys" };
+            cells.push(format!("~{} {unit}", human::count(keys)));
+            cells.push(format!("~{}", human::bytes(bytes)));
+        }
+        rows.push(cells);
+    }
+    Ok(output::show(
+        format,
+        &json!({ "namespaces": namespaces }),
+        |_| rows,
+    )?)
 }
 
 /// Prints the namespace as JSON, or confirms the change on a terminal.

@@ -13,13 +13,16 @@ const GROUPS: &[(&str, &[&str])] = &[
     (
         "Keys",
         &[
-            "put", "get", "delete", "scan", "keys", "count", "ttl", "batch", "counter", "set",
+            "put", "get", "delete", "scan", "keys", "count", "exists", "ttl", "expire", "batch",
+            "counter", "set",
         ],
     ),
-    ("Strong namespaces", &["txn", "watch", "lock"]),
+    ("Strong namespaces", &["txn", "watch", "lock", "lease"]),
     (
         "Monitor and explore",
-        &["status", "slowlog", "health", "debug", "repl", "bench"],
+        &[
+            "status", "slowlog", "health", "version", "debug", "repl", "bench",
+        ],
     ),
     ("Cluster", &["cluster"]),
     ("Namespaces and data", &["namespace", "import", "export"]),
@@ -32,6 +35,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Data directory maintenance",
         &[
             "verify",
+            "compact",
             "repair",
             "recover",
             "vouch",
@@ -88,16 +92,82 @@ pub(crate) fn lay_out(command: Command) -> Command {
     command.help_template(template)
 }
 
-/// Adds a pointer to `put` to the error for `set KEY VALUE`, which stores a value in other stores.
+/// Mistakes that come from the habits of other stores: a command, an option that it lacks, and the tip.
+const OPTION_TIPS: &[(&str, &str, &str)] = &[
+    ("scan", "--prefix", "use `scan PREFIX`, without an option"),
+    ("keys", "--prefix", "use `keys PREFIX`, without an option"),
+    ("count", "--prefix", "use `count PREFIX`, without an option"),
+    (
+        "get",
+        "--prefix",
+        "to read all keys with a prefix, use `scan PREFIX`",
+    ),
+    ("get", "--all", "to read all keys, use `scan`"),
+    ("get", "--keys-only", "to list keys, use `keys PREFIX`"),
+    (
+        "get",
+        "--watch",
+        "to follow the changes of a key, use `watch KEY`",
+    ),
+    (
+        "exists",
+        "--prefix",
+        "to count the keys with a prefix, use `count PREFIX`",
+    ),
+    ("put", "--nx", "to write only a new key, use --if-absent"),
+    ("put", "--ex", "to let the key expire, use --ttl"),
+    (
+        "expire",
+        "--ttl",
+        "give the time after the key, as in `expire KEY 90s`",
+    ),
+    (
+        "grant",
+        "--ttl",
+        "give the time as an argument, as in `lease grant 30s`",
+    ),
+];
+
+/// Adds a tip to the error for a command line that would work in another store.
 pub(crate) fn with_tips(mut error: clap::Error) -> clap::Error {
-    let usage = error.get(ContextKind::Usage).map(ToString::to_string);
-    let is_set = usage.is_some_and(|usage| usage.split_whitespace().any(|word| word == "set"));
-    if is_set && error.kind() == ErrorKind::InvalidSubcommand {
-        let tip = "to store a value, use `put KEY VALUE`; `set` manages sets of elements";
-        let tips = ContextValue::StyledStrs(vec![tip.into()]);
-        error.insert(ContextKind::Suggested, tips);
+    if let Some(tip) = tip_for(&error) {
+        // Clap suggests names with a similar spelling, which would contradict the tip.
+        error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![tip.into()]),
+        );
     }
     error
+}
+
+fn tip_for(error: &clap::Error) -> Option<&'static str> {
+    let text = |kind| error.get(kind).map(ToString::to_string);
+    let usage = text(ContextKind::Usage)?;
+    let is_in = |command: &str| usage.split_whitespace().any(|word| word == command);
+    match error.kind() {
+        ErrorKind::InvalidSubcommand if is_in("set") => {
+            Some("to store a value, use `put KEY VALUE`; `set` manages sets of elements")
+        }
+        ErrorKind::InvalidSubcommand => match &*text(ContextKind::InvalidSubcommand)? {
+            "incr" | "decr" | "increment" => Some("to change a counter, use `counter add KEY`"),
+            "persist" => Some("to remove a time to live, use `expire KEY never`"),
+            "mget" | "mset" => Some("to read or write several keys, use `batch`"),
+            _ => None,
+        },
+        ErrorKind::UnknownArgument => {
+            let given = text(ContextKind::InvalidArg)?;
+            if is_in("ttl") && !given.starts_with('-') {
+                return Some("to change a time to live, use `expire KEY TIME`");
+            }
+            let mut tips = OPTION_TIPS.iter();
+            tips.find_map(|&(command, option, tip)| {
+                (is_in(command) && option == given).then_some(tip)
+            })
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::ser::Formatter;
 
 use crate::client::{ClientError, ErrorExt};
-use crate::outcome::{UsageError, is_closed_pipe};
+use crate::outcome::{Restated, UsageError, is_closed_pipe};
 
 /// Whether `--quiet` was given. It is process-wide, like stderr.
 static QUIET: AtomicBool = AtomicBool::new(false);
@@ -169,16 +169,20 @@ pub(crate) fn error(format: Format, error: &anyhow::Error) {
     let help = problem
         .and_then(ClientError::help)
         .or(usage.and_then(UsageError::help));
+    let (message, help) = match error.downcast_ref::<Restated>() {
+        Some(restated) => (restated.message.clone(), Some(restated.help.as_str())),
+        None => (error_chain(error), help),
+    };
     match format {
         Format::Table => {
-            diagnostic(format_args!("error: {}", error_chain(error)));
+            diagnostic(format_args!("error: {message}"));
             if let Some(help) = help {
                 diagnostic(format_args!("help: {help}"));
             }
         }
         Format::Json => {
             let message = serde_json::json!({
-                "error": error_chain(error),
+                "error": message,
                 "code": problem.and_then(ClientError::code_name),
                 "help": help,
             });

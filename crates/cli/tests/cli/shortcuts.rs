@@ -1,6 +1,8 @@
 //! The convenience commands: deleting by prefix, `count`, `ttl`, aliases, and `demo status` and
 //! `demo stop`.
 
+mod everyday;
+
 use std::process::Stdio;
 
 use ringwood_testkit::{Process, ports};

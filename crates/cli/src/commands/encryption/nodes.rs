@@ -6,15 +6,14 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use clap::Args;
 use ringwood_api::error::Code;
-use ringwood_api::json::{EncryptionState, NodesReply};
+use ringwood_api::json::EncryptionState;
 use ringwood_client::blocking::Wait as _;
 use serde::Serialize;
 use serde_json::json;
 
 use super::describe;
-use crate::client::{Client, ClientError, ErrorExt};
+use crate::client::{Client, ClientError, ErrorExt, NodeSelection};
 use crate::commands::backup::progress::Progress;
 use crate::interrupt::Interrupts;
 use crate::outcome::Outcome;
@@ -24,15 +23,6 @@ const NOT_ENCRYPTED: &str = "the node is not encrypted; restart it with --encryp
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit of each request. It exceeds the server's default, and bounds the delay of Ctrl-C.
 const TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The option that selects the nodes.
-#[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct Nodes {
-    /// Address every member of the cluster at its client address. The default is the servers that
-    /// --url names.
-    #[arg(long)]
-    all_nodes: bool,
-}
 
 /// The request that each node gets.
 #[derive(Clone, Copy, Debug)]
@@ -59,18 +49,18 @@ struct Row<'a> {
     error: Option<String>,
 }
 
-impl Nodes {
-    /// Sends `request` to the selected nodes. With `wait`, also waits for the end of their rewrites.
+impl Request {
+    /// Sends the request to the selected nodes. With `wait`, also waits for the end of their rewrites.
     pub(super) fn run(
         self,
         client: &Client,
-        request: Request,
+        selection: NodeSelection,
         wait: bool,
         format: Format,
     ) -> Result<Outcome> {
         let send = |(name, client): (String, Client)| {
             let client = client.with_timeout(TIMEOUT);
-            let state = request.send(&client).and_then(|state| match state {
+            let state = self.send(&client).and_then(|state| match state {
                 // A script takes the end of the wait as proof that all files are encrypted.
                 None if wait => Err(ClientError::new(Code::NotEncrypted, NOT_ENCRYPTED)),
                 state => Ok(state),
@@ -81,7 +71,7 @@ impl Nodes {
                 state,
             }
         };
-        let mut nodes: Vec<Node> = self.select(client)?.into_iter().map(send).collect();
+        let mut nodes: Vec<Node> = selection.select(client)?.into_iter().map(send).collect();
         if wait {
             follow(&mut nodes, format)?;
         }
@@ -91,23 +81,6 @@ impl Nodes {
         report(&nodes, format)
     }
 
-    fn select(self, client: &Client) -> Result<Vec<(String, Client)>> {
-        if !self.all_nodes {
-            let named = client.each().map(|one| (one.base().to_owned(), one));
-            return Ok(named.collect());
-        }
-        let NodesReply { nodes, .. } = client.admin().nodes().wait()?;
-        let members = nodes.into_iter().filter(|node| node.state != "removed");
-        let members = members.map(|node| match node.client_address.is_empty() {
-            // A standalone node reports no address.
-            true => Ok((node.name, client.clone())),
-            false => Ok((node.name, client.at(&node.client_address)?)),
-        });
-        members.collect()
-    }
-}
-
-impl Request {
     fn send(self, client: &Client) -> Result<Option<EncryptionState>, ClientError> {
         match self {
             Self::Status => status(client),

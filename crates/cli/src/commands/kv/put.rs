@@ -78,7 +78,7 @@ pub(crate) struct Put {
 
 /// The value of `--ttl`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ttl {
+pub(super) enum Ttl {
     Never,
     For(Seconds),
 }

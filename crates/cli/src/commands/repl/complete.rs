@@ -141,8 +141,18 @@ impl<'a> ParseState<'a> {
         }
         let of_data = matches!(
             self.path.first(),
-            Some(&("get" | "put" | "delete" | "scan" | "keys" | "count" | "ttl" | "export"))
-                | Some(&("watch" | "lock"))
+            Some(
+                &("get"
+                    | "put"
+                    | "delete"
+                    | "scan"
+                    | "keys"
+                    | "count"
+                    | "exists"
+                    | "ttl"
+                    | "expire"
+                    | "export")
+            ) | Some(&("watch" | "lock"))
         );
         match (self.path.as_slice(), arg.get_id().as_str()) {
             (_, "namespace") | (["namespace", "set" | "home" | "drop"], "name") => {
