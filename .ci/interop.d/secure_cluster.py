@@ -25,7 +25,7 @@ SECTION = "\n## A secured cluster in ten commands\n"
 COMMANDS_MAX = 10
 # The manual's ports, without their last digit, which is the number of the node.
 STEMS = {"http": "740", "peer": "741", "redis": "742"}
-SECURITY_FLAGS = re.compile(r" --((peer-)?tls-\w+|encryption-key-file) \S+")
+SECURITY_FLAGS = re.compile(r" --((peer-)?tls-\w+|(encryption|backup)-key-file) \S+")
 # After a failure, the nodes would keep the shell's output open.
 PROLOGUE = "trap 'kill $(jobs -p)' ERR\n"
 # The shell prints this line when the commands have run, and stops the nodes when stdin closes.

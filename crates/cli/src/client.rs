@@ -13,7 +13,6 @@ mod error;
 mod region;
 mod reply;
 pub(crate) mod scan;
-mod scan;
 mod selection;
 
 use std::sync::mpsc::{self, Receiver};
