@@ -80,7 +80,11 @@ impl Status<'_> {
 
 fn sum_shards(shards: &[ShardRow], namespace: &str) -> Option<SizeSample> {
     let (mut sum, mut count) = (SizeSample::default(), 0);
-    for shard in shards.iter().filter(|one| one.namespace == namespace) {
+    // During a split, the parent and its children hold the same keys.
+    let serving = shards
+        .iter()
+        .filter(|one| matches!(&*one.role, "serving" | "splitting"));
+    for shard in serving.filter(|one| one.namespace == namespace) {
         count += 1;
         // The term is 0 if no copy of the shard has reported.
         sum += SizeSample {
