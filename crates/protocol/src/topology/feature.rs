@@ -58,7 +58,7 @@ pub enum Feature {
     OwnerlessSiblings,
     /// Several nodes copy the shards of a strong namespace into one backup.
     ParallelBackups,
-    /// A request changes the expiry of a key and keeps its value.
+    /// Requests change only the expiry of a key, list leases, and ask peers for sizes.
     Expire,
     /// A partial change of a string logs the replaced bytes for watches, instead of the whole value.
     ReversibleStrings,
@@ -136,7 +136,7 @@ impl fmt::Display for Feature {
             Self::Splits => "a namespace whose shards split",
             Self::OwnerlessSiblings => "a write of siblings without a live replica",
             Self::ParallelBackups => "a parallel backup of shards",
-            Self::Expire => "changing the expiry of a key",
+            Self::Expire => "changing a TTL or listing leases",
             Self::ReversibleStrings => "a partial write of a watched string",
         })
     }

@@ -54,6 +54,7 @@ export function editPolicy({ name, policy }, session, onDone) {
  */
 function settingsOf(policy, withLimits) {
   const isStrong = policy.mode === "strong";
+  const splits = policy.auto_split === true;
   return {
     default_ttl: amount(
       "Default TTL in seconds",
@@ -81,7 +82,12 @@ function settingsOf(policy, withLimits) {
       bytes_max: amount("Storage quota in MiB", policy.bytes_max, NO_LIMIT, 1 << 20),
       evict:
         isStrong && flag("At the quota", ["reject puts", "delete old keys"], policy.evict === true),
-      history_seconds: isStrong && history(policy.history_seconds),
+      history_seconds:
+        isStrong && required("Watch history in seconds", policy.history_seconds ?? 300, {}),
+      shards_max: splits && required("Most shards", policy.shards_max ?? 256, { min: 1 }),
+      split_bytes:
+        splits &&
+        required("Split size in MiB", policy.split_bytes ?? 2 ** 32, { step: "any" }, 1 << 20),
     }),
   };
 }
@@ -98,12 +104,16 @@ function amount(label, value, hint, unit = 1) {
 }
 
 /**
- * @param {number | null | undefined} seconds
+ * Like {@link amount}, for a field that cannot be removed.
+ *
+ * @param {string} label
+ * @param {number} value
+ * @param {import("../../lib/dom.js").Attributes} attributes
  * @returns {Setting}
  */
-function history(seconds) {
-  const input = numberInput(seconds ?? 300, { min: 0, required: true });
-  return { element: field("Watch history in seconds", input), read: () => numberIn(input) };
+function required(label, value, attributes, unit = 1) {
+  const input = numberInput(value / unit, { min: 0, required: true, ...attributes });
+  return { element: field(label, input), read: () => numberIn(input, unit) };
 }
 
 /**
