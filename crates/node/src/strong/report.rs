@@ -41,7 +41,8 @@ impl Strong {
         let statuses = self.driver.groups().map(|one| (one, one.status()));
         let led = statuses.filter(|(_, status)| status.role == Some(Role::Leader));
         let shards = led.map(|(group, status)| ShardLoad {
- group: group.id(), is_pinned: group.has_pins(),
+            group: group.id(),
+            is_pinned: group.should_keep_leader(),
             keys: status.usage.keys.try_into().unwrap_or(0),
             bytes: status.usage.bytes.try_into().unwrap_or(0),
             requests: status.requests,

@@ -28,8 +28,8 @@ pub enum SplitObstacle {
     NoSpace,
     #[error("it has too few keys or routing groups to divide")]
     Indivisible,
-#[error("its last split has not divided its load, so one routing group probably dominates it")]
-Dominated,
+    #[error("its last split has not divided its load, so one routing group probably dominates it")]
+    Dominated,
     #[error("the namespace has reached its limit of shards; raise shards_max")]
     ShardLimit,
     #[error("the cluster has {GROUPS_MAX} shards, or this shard has split too often")]
@@ -107,7 +107,8 @@ impl<'a> Admission<'a> {
             return Err(SplitObstacle::Moving);
         }
         self.check_idle(&parent.hosts)?;
-let is_uneven = matches!(&load.division, Division::At { median, .. } if boundary != Some(median));
+        let is_uneven =
+            matches!(&load.division, Division::At { median, .. } if boundary != Some(median));
         let (scales, [lower, upper]) = self.place_children(parent, load.bytes, is_uneven)?;
         let nodes = [&parent.hosts[..], &lower.nodes, &upper.nodes].concat();
         self.check_idle(&nodes)?;
@@ -161,7 +162,8 @@ let is_uneven = matches!(&load.division, Division::At { median, .. } if boundary
     fn place_children(
         &self,
         parent: &Group,
-bytes: u64, is_uneven: bool,
+        bytes: u64,
+        is_uneven: bool,
     ) -> Result<(Scales, [Site; 2]), SplitObstacle> {
         let survey = self.survey;
         let responds = |site: &&Site| {
@@ -183,7 +185,8 @@ bytes: u64, is_uneven: bool,
             scales.add(site, part);
             Some(site.clone())
         };
-        let lower = place(if is_uneven { bytes } else { bytes / 2 }, &[]).ok_or(SplitObstacle::NoSpace)?;
+        let lower =
+            place(if is_uneven { bytes } else { bytes / 2 }, &[]).ok_or(SplitObstacle::NoSpace)?;
         let upper = place(bytes / 2, &lower.nodes).ok_or(SplitObstacle::NoSpace)?;
         Ok((scales, [lower, upper]))
     }

@@ -27,8 +27,9 @@ pub(super) fn next_change(
     if scales.are_even() {
         return None;
     }
-let is_free = |id| may_change(id) && survey.led.get(&id).is_some_and(|(_, load)| !load.is_pinned);
-let groups = Vec::from_iter(survey.managed().filter(|one| is_free(one.id)));
+    let is_free =
+        |id| may_change(id) && survey.led.get(&id).is_some_and(|(_, load)| !load.is_pinned);
+    let groups = Vec::from_iter(survey.managed().filter(|one| is_free(one.id)));
     let handover = |group: &&Group| best_change(survey, &scales, group, &[&Site::of(group)]);
     let relocation = |group: &Group| {
         let lightest = lowest(sites.of(group.region).iter(), |site| scales.pressure(site));

@@ -112,8 +112,11 @@ impl ShardPlanner {
         let (mut admission, mut commands) = (Admission::new(survey), Vec::new());
         for (parent, cause) in due {
             let group = parent.id;
-            let admitted = match self.is_dominated(survey, group, cause) { true => Err(SplitObstacle::Dominated), false => admission.admit(parent, cause) };
-match admitted {
+            let admitted = match self.is_dominated(survey, group, cause) {
+                true => Err(SplitObstacle::Dominated),
+                false => admission.admit(parent, cause),
+            };
+            match admitted {
                 Ok(command) => {
                     tracing::info!(%group, ?cause, "splitting a shard");
                     commands.push(command);
@@ -144,17 +147,27 @@ match admitted {
     fn cause(&self, survey: &Survey<'_>, group: GroupId) -> Option<Cause> {
         let &(leader, load) = survey.led.get(&group).filter(|(_, load)| load.keys > 1)?;
         let policy = &survey.policies[&group.namespace];
-let is_large = load.bytes > policy.split_threshold();
-let causes = [(is_large, Cause::Size), (self.heat.needs_relief(group, leader), Cause::Load)];
-let causes = causes.into_iter().filter_map(|(applies, cause)| applies.then_some(cause));
-causes.min_by_key(|&cause| self.is_dominated(survey, group, cause))
-}
+        let is_large = load.bytes > policy.split_threshold();
+        let causes = [
+            (is_large, Cause::Size),
+            (self.heat.needs_relief(group, leader), Cause::Load),
+        ];
+        let causes = causes
+            .into_iter()
+            .filter_map(|(applies, cause)| applies.then_some(cause));
+        causes.min_by_key(|&cause| self.is_dominated(survey, group, cause))
+    }
 
-fn is_dominated(&self, survey: &Survey<'_>, group: GroupId, cause: Cause) -> bool {
-let measure = |one| match cause { Cause::Load => self.heat.requests(one), _ => survey.bytes(one) };
-// The boundary of a range follows its bytes, so the size of its sibling means nothing.
-let has_ranges = survey.policies[&group.namespace].partitioning == Partitioning::Range;
-let sibling = survey.sibling(group).filter(|_| cause == Cause::Load || !has_ranges);
-sibling.is_some_and(|sibling| measure(group) / DOMINANCE > measure(sibling))
+    fn is_dominated(&self, survey: &Survey<'_>, group: GroupId, cause: Cause) -> bool {
+        let measure = |one| match cause {
+            Cause::Load => self.heat.requests(one),
+            _ => survey.bytes(one),
+        };
+        // The boundary of a range follows its bytes, so the size of its sibling means nothing.
+        let has_ranges = survey.policies[&group.namespace].partitioning == Partitioning::Range;
+        let sibling = survey
+            .sibling(group)
+            .filter(|_| cause == Cause::Load || !has_ranges);
+        sibling.is_some_and(|sibling| measure(group) / DOMINANCE > measure(sibling))
     }
 }

@@ -112,7 +112,7 @@ impl World {
                 bytes,
                 requests,
                 is_pinned: false,
-division: Division::Unknown,
+                division: Division::Unknown,
             });
         }
         reports
