@@ -539,6 +539,7 @@ encoded_variants!(Feature {
     18 => OwnerlessSiblings {},
     19 => ParallelBackups {},
     20 => Expire {},
+    21 => ReversibleStrings {},
 });
 
 encoded_variants!(AutoRebalance {
