@@ -50,7 +50,6 @@ use participant::Participant;
 pub use host::{Evaluation, Host, Release};
 pub use lock_set::{LockMode, LockSet};
 pub use message::{AttemptId, Decision, Message, Receipt, Vote};
-pub(crate) use plan::Plan;
 pub use plan::{home_shard, spans_shards};
 
 /// The state of the commit protocol on the leader of one shard.

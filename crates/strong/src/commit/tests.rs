@@ -6,6 +6,7 @@ mod network;
 
 use ringwood_wire::Encoded;
 
+use super::plan::Plan;
 use super::*;
 use crate::model::{Check, KeyRange, Limit, OpResult, Operation, Verdict, limits};
 

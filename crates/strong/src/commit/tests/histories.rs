@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use ringwood_env::SeededRandom;
 use ringwood_protocol::Time;
 
-use crate::commit::{Plan, home_shard};
+use crate::commit::home_shard;
+use crate::commit::plan::Plan;
 use crate::model::{Check, Operation, ShardId, Transaction, Verdict};
 
 use super::leader::{Leader, evaluate, key, sharding};

@@ -141,7 +141,9 @@ impl Source<'_> {
     fn chunk(&self, row_key: &[u8]) -> Result<Option<Bytes>, Error> {
         let key = self.slot.key(Table::Elements, row_key);
         let row = self.store.state.get_with(&key, self.options);
-        Ok(row.map_err(log::unreadable)?.map(|row| row.value))
+        Ok(row
+            .map_err(log::unreadable)?
+            .map(|row| Bytes::from_owner(row.value)))
     }
 }
 
