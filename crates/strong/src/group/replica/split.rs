@@ -62,6 +62,8 @@ impl Replica {
         let standing = self.storage.shard.standing();
         let start = match after <= standing.filled && is_planted(Plant::ImportEmitsEvents) {
             true => after.min(log::revision(self.record().floor.index)),
+            // A recovery can reuse the id of a child. The history of its earlier generation is gone.
+            false if after.generation() < standing.filled.generation() => after,
             // INVARIANT split-5
             false => after.max(standing.filled),
         };
