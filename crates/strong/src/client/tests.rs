@@ -190,7 +190,7 @@ fn range_within_one_routing_group_has_one_shard() {
         (range("a/b", "b/x"), 8),
         (KeyRange::after(b"a/b"), 8),
     ] {
-        let found = layout(8).shards_of(&range);
+        let found = layout(8).sharding.of_range(&range);
         assert_eq!(found.len(), shards, "{range:?}");
         assert!(found.contains(&layout(8).sharding.of_key(&range.start)));
     }
