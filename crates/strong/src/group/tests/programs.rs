@@ -95,7 +95,7 @@ fn staged_write_is_atomic_for_direct_reads_salvage_and_a_power_cut() {
             assert!(ends.is_none_or(|ends| ends.starts_with(b"none") == ends.ends_with(b"none")));
             let process = cluster.process(leader);
             let mut salvage =
-                Salvage::open(&[&process.store], process.group.id().namespace).unwrap();
+                Salvage::open(&[&process.store], process.group.id().namespace, None).unwrap();
             assert!(
                 [0, KEYS].contains(&std::iter::from_fn(|| salvage.next_item().unwrap()).count())
             );

@@ -207,11 +207,11 @@ fn flush_sometimes(cluster: &Cluster) {
 #[track_caller]
 fn assert_salvage(cluster: &Cluster, model: &BTreeMap<Bytes, Bytes>) {
     let stores = Vec::from_iter((0..cluster.nodes.len()).map(|node| &cluster.process(node).store));
-    let mut salvage = Salvage::open(&stores, record_of(cluster, 0).group.namespace).unwrap();
+    let mut salvage = Salvage::open(&stores, record_of(cluster, 0).group.namespace, None).unwrap();
     let items = std::iter::from_fn(|| salvage.next_item().unwrap());
     assert!(
         items
-            .map(|item| (item.key, item.record.value))
+            .map(|(_, item)| (item.key, item.record.value))
             .eq(model.clone())
     );
 }
