@@ -4,14 +4,18 @@ use super::{Replica, Turn};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log;
 use crate::model::Revision;
-use crate::shard::{Role, SplitSettings};
+use crate::shard::{Role, Shard, SplitSettings};
 
 impl Replica {
     /// Adopts a new description of the group.
     pub(in super::super) fn configure(&mut self, turn: &mut Turn<'_>) {
         self.wake(turn);
         let (shard, config) = (&mut self.storage.shard, turn.config);
+        let was_splitting = matches!(shard.standing().role, Role::Splitting(_));
         shard.configure(&config.sharding);
+        if was_splitting && self.leadership.is_some() {
+            log_outcome(shard, turn);
+        }
         // The direct reader has the old table of shards.
         self.offer = None;
         if matches!(shard.standing().role, Role::Retired { .. }) {
@@ -78,5 +82,19 @@ impl Replica {
         });
         let responsive = self.slowest_follower().unwrap_or(self.hard_state().commit);
         remote.fold(log::revision(responsive), Revision::min)
+    }
+}
+
+/// Logs the end of the split of `shard`, if the view shows one.
+fn log_outcome(shard: &Shard, turn: &Turn<'_>) {
+    let (group, table) = (turn.config.group.id, turn.config.sharding.table());
+    let sealed_ms = shard
+        .split_rows()
+        .seal
+        .map_or(0, |seal| turn.now.wall.saturating_sub(seal.time));
+    if matches!(shard.standing().role, Role::Retired { .. }) {
+        tracing::info!(%group, sealed_ms, "the shard has split");
+    } else if let Some(reason) = table.and_then(|table| table.get(group.shard)?.aborted) {
+        tracing::warn!(%group, sealed_ms, %reason, "the split was aborted; the shard keeps its data");
     }
 }

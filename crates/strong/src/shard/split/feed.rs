@@ -73,7 +73,9 @@ impl Feed {
     pub(super) fn poll(&mut self, now: Time) -> Option<(ShardId, Message, Revision)> {
         let (origin, effects) = self.queue.front().filter(|_| self.send_at <= now)?;
         let pause = (now.since(self.confirmed_at) / 2).clamp(RESEND_PAUSE_MIN, RESEND_PAUSE_MAX);
-        self.send_at = now.after(pause);
+        // Copies of one large value must not fill the link.
+        let mebibytes = u32::try_from(effects.len() >> 20).unwrap_or(u32::MAX);
+        self.send_at = now.after(pause + RESEND_PAUSE_MIN * mebibytes);
         let message = Message::Import {
             origin: origin.to_vec().into(),
             effects: effects.clone(),

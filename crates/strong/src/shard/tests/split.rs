@@ -78,6 +78,30 @@ fn assert_owns_its_rows(child: &mut Replicas) {
 }
 
 #[test]
+fn child_stores_the_deletion_of_elements_before_their_collection_returns() {
+    let mut family = Family::new();
+    family.confirms = false;
+    let (lower, upper) = (family.key(LOWER, 0), family.key(UPPER, 0));
+    family.shards[PARENT].script(&[&format!("put {lower} 1 h,set {lower} 0 a,set {lower} 1 b")]);
+    family.run_for(400);
+    assert!(
+        family.shards[LOWER]
+            .stored_tables()
+            .contains(&Table::Elements)
+    );
+    family.shards[PARENT].script(&[&format!("rename {lower} {upper},set {upper} 0")]);
+    family.run_until(|family| family.shards[LOWER].leader.must_be_written());
+    assert_eq!(family.shards[LOWER].copied_rows(), []);
+    family.shards[PARENT].script(&[&format!("rename {upper} {lower}")]);
+    family.confirms = true;
+    family.finish();
+    assert_eq!(
+        family.shards[LOWER].script(&[&format!("row {lower} 0,row {lower} 1")]),
+        [bytes("none,b")]
+    );
+}
+
+#[test]
 fn children_inherit_the_fence_and_all_idempotency_records() {
     let mut family = Family::new();
     let key = family.key(UPPER, 0);
