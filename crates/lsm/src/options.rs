@@ -188,6 +188,12 @@ impl Options {
             .max(2 * self.log_segment_len)
     }
 
+    /// The read-ahead of each compaction input, in bytes. On a rotating disk every read costs a
+    /// seek, so it grows with the memory budget.
+    pub(crate) fn compaction_read_ahead(&self) -> usize {
+        (self.memory_budget / 2048).clamp(256 * KIB, 2 * MIB)
+    }
+
     /// The effective maximum number of subcompactions.
     pub(crate) fn subcompactions(&self) -> usize {
         self.subcompactions

@@ -36,8 +36,6 @@ use crate::tables::values::ValueScan;
 use crate::util::rate_limiter::IoPriority;
 use crate::util::scoped_thread::spawn_scoped;
 
-/// Read-ahead for each compaction input, in bytes.
-const READ_AHEAD: usize = 256 << 10;
 /// Memory for an unfinished output table: its write buffer, index and key hashes.
 const OUTPUT_BUFFERS: usize = 4 << 20;
 
@@ -113,7 +111,8 @@ impl Store {
         }
         let parts = plan.parts(self.options.subcompactions());
         // Each input has a read-ahead buffer, and each output has its own write buffers.
-        let buffers = parts.len() * (READ_AHEAD * inputs.len() + OUTPUT_BUFFERS);
+        let buffers =
+            parts.len() * (self.options.compaction_read_ahead() * inputs.len() + OUTPUT_BUFFERS);
         let _buffers = self.limits.budget.reserve(Consumer::Compactions, buffers);
         let mut outcomes = self.in_parallel(&parts, |part| {
             self.compact_part(keyspace, plan, &version, part)
@@ -260,7 +259,7 @@ impl Store {
             .reader(table, ReadTier::Disk)?
             .cursor(BlockRead {
                 fill_cache: false,
-                read_ahead: READ_AHEAD,
+                read_ahead: self.options.compaction_read_ahead(),
                 ..BlockRead::default()
             });
         let mut last: Option<Vec<u8>> = None;
@@ -279,7 +278,7 @@ impl Store {
     fn compaction_inputs(&self, plan: &CompactionPlan) -> Result<MergeCursor> {
         let read = BlockRead {
             fill_cache: false,
-            read_ahead: READ_AHEAD,
+            read_ahead: self.options.compaction_read_ahead(),
             ..BlockRead::default()
         };
         let mut sources: Vec<Box<dyn Cursor>> = Vec::new();

@@ -23,6 +23,7 @@ const REST: Duration = Duration::from_secs(30);
 pub(crate) fn run(mut config: NodeConfig, keys: u32, rate: u32) -> Result<()> {
     let disk = RotatingDisk::default();
     config.engine.disk = Arc::new(disk.clone());
+    config.engine.memory_budget = 4 << 30;
     // The cache holds the indexes and few data blocks, as it would beside terabytes of data.
     config.engine.cache_len_max = Some(16 << 20);
     let store = Store::open(config)?;
