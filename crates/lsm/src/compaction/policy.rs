@@ -32,7 +32,7 @@ const GRANDPARENTS_MAX: u64 = 10;
 /// While writes continue and the last flush is at most this old, L0 accumulates twice as much
 /// before it is compacted, so the base level is rewritten half as often. Filters keep lookups fast;
 /// scans are slower until the writes subside.
-const GATHERS_MS: u64 = 5_000;
+const GATHERS_MS: u64 = 30_000;
 /// The percentage of tombstones among a table's entries that triggers a compaction.
 const DELETES_PERCENT: u64 = 50;
 /// Such a table also needs one tombstone per this many entries that its compaction would rewrite.
