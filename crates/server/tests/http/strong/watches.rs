@@ -276,7 +276,11 @@ async fn strings_1_live_and_late_watches_get_each_value_of_a_chunked_string() {
         assert!(text(&live.events(1).await[0]["value"]) == value, "{step}");
         values.push(value.clone());
     }
-    let logged = metric(server.address, "ringwood_strong_history_bytes").await;
+    let logged = metric(
+        server.address,
+        r#"ringwood_strong_history_bytes{namespace="redis"}"#,
+    )
+    .await;
     assert!((400_000..700_000).contains(&logged), "{logged}");
     // The string moves, outgrows the limit for plain values, changes again and disappears.
     for command in [
