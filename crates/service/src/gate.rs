@@ -215,7 +215,9 @@ impl Gate {
                 | Op::ClusterRepair
                 | Op::ClusterSet,
             ) => "cluster",
-            Some(Op::NodeVerify | Op::NodeRotateMasterKey | Op::NodeRotateDataKey) => &self.node,
+            Some(
+                Op::NodeVerify | Op::NodeCompact | Op::NodeRotateMasterKey | Op::NodeRotateDataKey,
+            ) => &self.node,
             Some(Op::BackupCancel) => "backup job",
             Some(Op::BackupUnschedule) => "backup schedule",
             Some(Op::RedisSlowLogReset) => "slow log",

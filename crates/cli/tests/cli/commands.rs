@@ -431,7 +431,7 @@ fn namespace_limits_are_enforced() {
         3
     );
     let refused = server.run(&["namespace", "set", "shop", "--requests-per-second", "0"]);
-    refused.assert_exit(2, "requests_per_second");
+    refused.assert_exit(2, "--requests-per-second: must be");
 }
 
 #[test]
