@@ -31,13 +31,18 @@
 //! `fixtures/make-streams.sh` wrote an eighth fixture with release 0.14.0. It has node format 9 and
 //! metadata format 10. Its Redis database is a cache with keyspace notifications, streams and chunked
 //! strings. A script and a function are stored. `n3` missed the last commands, and `n2` was killed.
+//!
+//! `fixtures/make-splits.sh` wrote a ninth fixture with release 0.15.0. It has node format 10 and
+//! metadata format 11. Two namespaces have split into four shards, by hash and by range, and still have
+//! their retired parents. `n3` missed the last transactions, and `n2` was killed.
 
 use std::io::{self, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-use ringwood_testkit::http;
+use ringwood_testkit::{http, wait};
 use serde_json::{Value, json};
 
 use super::cluster::{TIMEOUT, free_address, wait_until};
@@ -326,6 +331,64 @@ fn a_cluster_of_release_0_14_0_keeps_its_streams_long_strings_scripts_and_polici
         });
         assert_eq!(reply, expected, "{command}");
     }
+}
+
+#[test]
+fn a_cluster_of_release_0_15_0_keeps_its_split_shards_and_splits_them_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let nodes = start_fixture("splits-0.15.0.tar.gz", directory.path());
+    let read = |node: &Server, path: &str| {
+        let path = format!("/v1/namespaces/{path}");
+        wait::retry(TIMEOUT, Duration::from_millis(100), || {
+            http::ask(&node.url, &path)
+        })
+        .unwrap()
+    };
+    let balances = |node: &Server, name: &str, query: &str| {
+        let page = read(
+            node,
+            &format!("{name}/kv?prefix=account/&encoding=utf8&{query}"),
+        );
+        Vec::from_iter(
+            page["items"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|item| item["value"].clone()),
+        )
+    };
+    let serving = |name: &str| {
+        let shards = get_json(&nodes[0], "/v1/cluster/shards");
+        let rows = shards["shards"].as_array().unwrap().iter();
+        rows.filter(|row| row["namespace"] == name && row["role"] == "serving")
+            .count()
+    };
+    for name in ["hash", "range"] {
+        // A follower read shows this node's own copy.
+        for node in &nodes {
+            assert_eq!(balances(node, name, "read=follower"), ["2"; 16]);
+        }
+        assert_eq!(serving(name), 4);
+        let cursor = stdout(&nodes[0], &["get", &format!("cursor/{name}")]);
+        assert_eq!(
+            balances(&nodes[2], name, &format!("cursor={cursor}")),
+            ["2"; 12]
+        );
+    }
+    assert_eq!(
+        read(&nodes[2], "hash/collections/list")["elements"][0]["value"],
+        "YQ=="
+    );
+    let lease = read(&nodes[2], "hash/kv/lock")["lease"].take();
+    let lease = read(
+        &nodes[2],
+        &format!("hash/leases/{}", lease.as_str().unwrap()),
+    );
+    assert_eq!(lease["keys"], 1);
+
+    stdout(&nodes[0], &["namespace", "split", "range"]);
+    assert_eq!(serving("range"), 8);
+    assert_eq!(balances(&nodes[1], "range", "read=leader"), ["2"; 16]);
 }
 
 /// Sends a Redis command. Returns the lines of its reply without the lengths, joined by spaces.
