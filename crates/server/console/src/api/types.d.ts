@@ -20,6 +20,7 @@ export interface Reports {
   "v1/cluster/ring": RingReply;
   "v1/cluster/settings": SettingsReply;
   "v1/cluster/shards": ShardsReply;
+  "v1/cluster/sizes": SizesReply;
   "v1/cluster/slow-requests": SlowRequestsReply;
   "v1/cluster/where": WhereReply;
   "v1/kv": PageReply;
@@ -104,6 +105,7 @@ export type CollectionReply = {
   type: CollectionType;
 };
 export type CollectionType = "hash" | "set" | "list" | "zset" | "stream" | "string";
+export type CompactReply = { bytes_after: number; bytes_before: number; node: string };
 export type ConfigReply = { settings: ConfigRow[] };
 export type ConfigRow = { key: string; origin: string; value: string };
 export type CounterReply = { value: number };
@@ -156,6 +158,7 @@ export type EventsReply = {
   nodes_outdated: string[];
   nodes_unreachable: string[];
 };
+export type ExistsReply = { exists: boolean };
 export type FailedItem = {
   code: string;
   detail: string;
@@ -280,6 +283,7 @@ export type JobReply = {
 };
 export type LastBackup = { age_seconds: number; id: string; started_at: number; url: string };
 export type LeadershipReply = { shards: Record<string, number[]> };
+export type LeaseList = { cursor?: string | null; leases: LeaseReply[] };
 export type LeaseReply = { keys: number; lease: string; remaining_ms: number; ttl: number };
 export type LimitsReply = {
   batch_items: number;
@@ -314,7 +318,12 @@ export type NamespaceLoad = {
   reads_per_second: number;
   writes_per_second: number;
 };
-export type NamespaceReply = { home?: string | null; name: string; policy: Policy };
+export type NamespaceReply = {
+  home?: string | null;
+  name: string;
+  policy: Policy;
+  shards?: number | null;
+};
 export type NewTokenReply = TokenRow & {
   enforced: boolean;
   token: string;
@@ -364,6 +373,7 @@ export type NodeStats = {
 export type NodeStatsReply = { node: string; outdated: boolean; stats?: null | NodeStats };
 export type NodesReply = { nodes: NodeRow[] };
 export type Operation = "get" | "put" | "delete";
+export type OutgrownNamespace = { bytes: number; name: string; shards_max?: number | null };
 export type PageReply = {
   cursor?: string | null;
   items: EntryReply[];
@@ -401,6 +411,7 @@ export type PlannedMove = {
   why: string;
 };
 export type Policy = {
+  auto_split?: boolean | null;
   bytes_max?: number | null;
   conflicts: string;
   created_by?: string | null;
@@ -410,12 +421,15 @@ export type Policy = {
   history_seconds?: number | null;
   keyspace_events?: string | null;
   mode: string;
+  partitioning?: string | null;
   read_consistency?: string | null;
   replicas: number;
   requests_per_second?: number | null;
   routing: string;
   shards?: number | null;
+  shards_max?: number | null;
   sloppy: boolean;
+  split_bytes?: number | null;
   value_len_max?: number | null;
   write_consistency?: string | null;
 };
@@ -515,9 +529,12 @@ export type ShardRow = {
   leader?: string | null;
   learners: string[];
   namespace: string;
+  parent?: number | null;
   partition: number;
   revision: string;
+  role: string;
   shard: number;
+  split_failure?: string | null;
   state: string;
   term: number;
   voters: string[];
@@ -530,14 +547,26 @@ export type ShardsSummary = {
   leaderless: number;
   leaders: Record<string, number>;
   moving: number;
+  outgrown: OutgrownNamespace[];
+  splitting: number;
   stuck: number;
 };
+export type SizeRow = { bytes: number; keys: number; namespace: string };
+export type SizesReply = { cursor?: string | null; sizes: SizeRow[] };
 export type SlowRequestsReply = {
   nodes_outdated: string[];
   nodes_reporting: number;
   nodes_unreachable: string[];
   requests: RequestTrace[];
   threshold_us: number;
+};
+export type SplitReply = {
+  below: number;
+  done: boolean;
+  running: number[];
+  shards: number;
+  skipped: UnsplitShard[];
+  waiting: UnsplitShard[];
 };
 export type StreamRecord = {
   active_at?: number | null;
@@ -585,6 +614,7 @@ export type TxnResult = EntryReply & {
   total?: number | null;
 };
 export type TxnStatus = "found" | "missing" | "stored" | "deleted" | "incremented";
+export type UnsplitShard = { reason: string; shard: number };
 export type VerifyReply = {
   bytes: number;
   files: number;
