@@ -27,6 +27,7 @@ from ringwood_client.api.default import (
     cluster_ring_get_v_1_cluster_ring,
     cluster_set_put_v_1_cluster_settings,
     cluster_settings_get_v_1_cluster_settings,
+    cluster_sizes_get_v_1_cluster_sizes,
     cluster_slow_requests_get_v_1_cluster_slow_requests,
     cluster_stay_post_v_1_cluster_stay,
     cluster_where_get_v_1_cluster_where,
@@ -39,6 +40,7 @@ from ringwood_client.api.default import (
     namespace_set_put_v_1_namespaces_ns,
     namespace_split_post_v_1_namespaces_ns_split,
     node_checkpoint_post_v_1_cluster_nodes_self_checkpoint,
+    node_compact_post_v_1_cluster_nodes_self_compact,
     node_config_get_v_1_cluster_nodes_self_config,
     node_get_get_v_1_cluster_nodes_self,
     node_leadership_get_v_1_cluster_nodes_self_leadership,
@@ -91,6 +93,8 @@ def use_node(client: Client) -> None:
     assert status.state == models.NodeState.READY
     leadership = node_leadership_get_v_1_cluster_nodes_self_leadership.sync(client=client)
     expect(models.LeadershipReply, leadership)
+    compacted = node_compact_post_v_1_cluster_nodes_self_compact.sync(client=client)
+    assert expect(models.CompactReply, compacted).bytes_after > 0
     report = node_verify_post_v_1_cluster_nodes_self_verify.sync(client=client)
     assert expect(models.VerifyReply, report).status == "clean"
     with tempfile.TemporaryDirectory() as folder:
@@ -117,6 +121,7 @@ def use_cluster_views(client: Client) -> None:
     history = cluster_history_get_v_1_cluster_history.sync(client=client, seconds=10)
     assert len(expect(models.HistoryReply, history).series["reads_per_second"]) == 5
     expect(models.QuotasReply, cluster_quotas_get_v_1_cluster_quotas.sync(client=client))
+    expect(models.SizesReply, cluster_sizes_get_v_1_cluster_sizes.sync(client=client))
     assert cluster_regions_get_v_1_cluster_regions.sync(client=client) == []
     assert members(client)
 

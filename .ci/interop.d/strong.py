@@ -10,9 +10,12 @@ from ringwood_client.api.default import (
     collection_edit_post_v_1_namespaces_ns_collections_key,
     collection_get_get_v_1_namespaces_ns_collections_key,
     collection_put_put_v_1_namespaces_ns_collections_key,
+    exists_get_v_1_namespaces_ns_exists_key,
+    expire_post_v_1_namespaces_ns_expire_key,
     lease_get_get_v_1_namespaces_ns_leases_id,
     lease_grant_post_v_1_namespaces_ns_leases,
     lease_keep_alive_post_v_1_namespaces_ns_leases_id_keep_alive,
+    lease_list_get_v_1_namespaces_ns_leases,
     lease_revoke_delete_v_1_namespaces_ns_leases_id,
     lock_acquire_post_v_1_namespaces_ns_locks_key,
     lock_release_delete_v_1_namespaces_ns_locks_key,
@@ -112,6 +115,13 @@ def lock(client: Client) -> None:
         lease_keep_alive_post_v_1_namespaces_ns_leases_id_keep_alive.sync,
     ):
         assert expect(models.LeaseReply, describe(NS, lease, client=client)).keys == 1
+    listed = lease_list_get_v_1_namespaces_ns_leases.sync(NS, client=client)
+    assert [one.lease for one in expect(models.LeaseList, listed).leases] == [lease]
+    expire = expire_post_v_1_namespaces_ns_expire_key.sync
+    expiring = expire(NS, "l", client=client, body=models.ExpireBody(ttl=600))
+    assert expect(models.WriteReply, expiring).expires_at
+    found = exists_get_v_1_namespaces_ns_exists_key.sync(NS, "l", client=client)
+    assert expect(models.ExistsReply, found).exists
     release = lock_release_delete_v_1_namespaces_ns_locks_key.sync
     released = release(NS, "l", client=client, token=token, idempotency_key="release")
     expect(models.LockReply, released)
