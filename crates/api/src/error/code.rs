@@ -276,6 +276,8 @@ codes! {
         "The namespace has reached its `bytes_max`.";
     DiskFull 507 "DISK_FULL" true "The disk is full"
         "The disk has no space for the write; reads and deletes still work.";
+    ResultPending 424 "RESULT_PENDING" false "Stored without a result"
+        "Other nodes hold the change of a counter or set. Do not repeat it.";
 }
 
 impl Code {

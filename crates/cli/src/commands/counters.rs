@@ -6,7 +6,7 @@ use std::io;
 use anyhow::Result;
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
-use ringwood_api::error::{Code, Outcome as WriteOutcome};
+use ringwood_api::error::Code;
 use ringwood_api::json::{CountBody, SetBody, SetReply};
 use ringwood_client::blocking::Wait;
 use serde_json::json;
@@ -104,7 +104,9 @@ impl Counter {
                     ..CountBody::default()
                 };
                 match client.calls().increment(key, &body).wait() {
-                    Err(error) if is_unreadable(&error) => return report_stored(key, format),
+                    Err(error) if error.is(Code::ResultPending) => {
+                        return report_stored(key, format);
+                    }
                     result => result?,
                 }
             }
@@ -161,7 +163,7 @@ impl Set {
         let call = client.calls().change_set(&key, &change);
         match format {
             Format::Json => match call.with_json().wait() {
-                Err(error) if is_unreadable(&error) => return report_stored(&key, format),
+                Err(error) if error.is(Code::ResultPending) => return report_stored(&key, format),
                 result => output::json(&mut io::stdout(), &result?)?,
             },
             Format::Table => {
@@ -175,11 +177,6 @@ impl Set {
         }
         Ok(Outcome::Done)
     }
-}
-
-/// Returns whether a change was stored, but too few replicas are available to read its result.
-fn is_unreadable(error: &ringwood_client::Error) -> bool {
-    error.is(Code::InsufficientReplicas) && error.outcome() == WriteOutcome::Applied
 }
 
 fn report_stored(key: &str, format: Format) -> Result<Outcome> {

@@ -18,7 +18,6 @@ use crate::transport::{BODY_LEN_MAX, Body, Endpoint, Response};
 
 const EPOCH: HeaderName = HeaderName::from_static("ringwood-epoch");
 const TIMEOUT: HeaderName = HeaderName::from_static("ringwood-timeout-ms");
-const API_STYLE: &str = "ringwood-api-style";
 const TRACE: &str = "ringwood-trace";
 /// The largest value of the timeout header. A longer timeout is not sent.
 const TIMEOUT_MS_MAX: u64 = u32::MAX as u64;
@@ -212,12 +211,9 @@ impl Executor {
             headers.insert(TRACE, HeaderValue::from_static("true"));
         }
         let left = (until - Instant::now()).saturating_sub(call.server_wait);
-        if let Some(ms) = server_timeout_ms(left) {
-            headers.insert(TIMEOUT, ms.into());
-        } else {
-            // A node with the classic style otherwise recognises this client by its timeout.
-            (headers.entry(API_STYLE)).or_insert(HeaderValue::from_static("native"));
-        }
+        // A server also recognises this client by the header, and gives it native responses.
+        let timeout = server_timeout_ms(left).unwrap_or(TIMEOUT_MS_MAX);
+        headers.insert(TIMEOUT, timeout.into());
         Ok(request)
     }
 }

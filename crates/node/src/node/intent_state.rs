@@ -41,6 +41,8 @@ pub(crate) struct Schedule {
     pub(crate) drained: Epoch,
     /// A timestamp that the floor has not reached, and the monotonic time since when it has not.
     pub(crate) awaited: Option<(Hlc, Duration)>,
+    /// The number of pages with an intent for which its key had no room.
+    pub(crate) blocked_pages: u64,
     /// The partitions that are due for tombstone GC, each with the floor that it waits for.
     pub(crate) garbage: BTreeMap<PartitionId, Hlc>,
 }

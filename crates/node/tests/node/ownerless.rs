@@ -20,7 +20,7 @@ use crate::replicated::Cluster;
 use crate::world::{bytes, expiring_put, put};
 use outage::{Outage, REPLICAS};
 
-use crate::builders::{batch_request, delete_request, policy_with, put_request};
+use crate::builders::{batch_request, delete_request, policy_with};
 
 /// Returns the first request of a kind that was sent, with its recipient.
 fn first_sent(outage: &Outage, is_wanted: fn(&WriteGroup) -> bool) -> (usize, GroupRequest) {

@@ -133,8 +133,11 @@ impl Put {
         };
         let version = written.version;
         if format == Format::Json {
-            let reply =
+            let mut reply =
                 json!({ "key": self.key, "status": "stored", "len": len, "version": version });
+            if let Some(context) = &written.context {
+                reply["context"] = context.as_str().into();
+            }
             output::json(&mut io::stdout(), &reply)?;
         }
         output::note(

@@ -17,7 +17,7 @@ use ringwood_protocol::intents::delivery::PageResult;
 use ringwood_protocol::intents::delivery_level;
 use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::write::{self, Conflict, Outcome};
-use ringwood_protocol::quorum::{Attempt, Nodes, ReplicaTargets, Write};
+use ringwood_protocol::quorum::{Attempt, Failure, Nodes, ReplicaTargets, Write};
 use ringwood_types::{Hlc, NamespaceId, NodeId, PartitionId};
 use ringwood_wire::Encoded;
 
@@ -201,7 +201,12 @@ impl IntentTask {
         };
         let tuning = write::Tuning::default();
         let machine = match writes {
-            Writes::MultiValue { .. } if !is_planted(Plant::AnyReplicaAppliesIntents) => {
+            Writes::MultiValue { .. } if is_planted(Plant::AnyReplicaAppliesIntents) => {
+                let replicas = targets.replicas().nodes().iter();
+                let origin = replicas.max_by_key(|node| node.get() ^ request.me.get())?;
+                Write::by(*origin, request, tuning, now)
+            }
+            Writes::MultiValue { .. } => {
                 Write::by(self.node.shared.senior(partition)?, request, tuning, now)
             }
             _ => Write::new(request, tuning, now),
@@ -270,6 +275,24 @@ impl IntentTask {
             result = PageResult::Failed;
         }
         (shared.intents.schedule().deliveries).finish(partition, result);
+        self.warn_if_blocked();
+    }
+
+    /// Names a key that has no room for its intent. The warnings back off exponentially.
+    fn warn_if_blocked(&self) {
+        let is_full = |(_, why)| matches!(why, Failure::TooManyVersions | Failure::Overflow);
+        let blocked = self.writes().find(|write| write.failures().any(is_full));
+        let Some(Writes::MultiValue { key, .. }) = blocked.map(QuorumWrite::writes) else {
+            return;
+        };
+        let mut schedule = self.node.shared.intents.schedule();
+        schedule.blocked_pages += 1;
+        if schedule.blocked_pages.is_power_of_two() {
+            tracing::warn!(
+                key = %key.escape_ascii(),
+                "a key has no room for its intents, which delays tombstone GC; if this lasts while all nodes are up, merge its siblings or delete it"
+            );
+        }
     }
 
     /// Passes an input to every delivery.

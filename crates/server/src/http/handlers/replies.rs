@@ -265,6 +265,6 @@ pub(super) fn held(call: &Call<'_>) -> Result<FullResponse> {
         return Ok(empty(StatusCode::ACCEPTED));
     }
     let detail = "the change is stored, but its result cannot be read until the replicas return; do not repeat it";
-    let error = ServiceError::new(Code::InsufficientReplicas, detail);
+    let error = ServiceError::new(Code::ResultPending, detail);
     Err(error.with_outcome(Outcome::Applied).into())
 }
