@@ -85,6 +85,31 @@ fn standalone_shards_grow_to_three_voters_and_recover_from_a_node_that_joined() 
 }
 
 #[test]
+fn converted_namespace_splits_once_its_node_forms_a_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let node = standalone(&data);
+    let code =
+        |node: &Server, words: &str| node.run_with(&Vec::from_iter(words.split(' ')), b"").code;
+    must(&node, "namespace set s --shards auto --shards-max 4 --yes");
+    assert_ne!(code(&node, "namespace split s"), 0);
+    assert_eq!(node.stop(), Some(0));
+
+    let node = Server::start_with(&data, &["--name", "n1", "--peer-listen", &free_address()]);
+    assert_eq!(count_keys(&node), KEYS);
+    assert_eq!(must(&node, "-o json namespace split s").json()["shards"], 4);
+    assert_eq!(count_keys(&node), KEYS);
+    assert_eq!(next_revision(&node) >> 48, 1);
+    assert_eq!(code(&node, "namespace split s"), 1);
+    must(&node, "namespace set s --split-bytes 1KiB");
+    assert!(
+        node.run_with(&["-o", "json", "status"], b"")
+            .out
+            .contains("namespace set s --shards-max")
+    );
+}
+
+#[test]
 fn verify_finds_a_corrupt_shard_and_repair_names_its_keys_and_skips_revisions() {
     let directory = tempfile::tempdir().unwrap();
     let (data, copy) = (directory.path().join("data"), directory.path().join("copy"));

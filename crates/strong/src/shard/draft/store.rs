@@ -347,8 +347,10 @@ impl ShardStore<'_, '_> {
         if !(1..=limits::KEY_LEN_MAX).contains(&key.len()) {
             return Ok(None);
         }
-// The second test is for a retired shard, whose snapshots can still be read.
-        if environment.sharding.of_key(key) != environment.shard && !environment.sharding.owns(environment.shard, key) {
+        // The second test is for a retired shard, whose snapshots can still be read.
+        if environment.sharding.of_key(key) != environment.shard
+            && !environment.sharding.owns(environment.shard, key)
+        {
             let why = "the script or program used a key of another shard; keep all of its keys in \
                        one shard";
             return Err(Error::invalid(why).into());

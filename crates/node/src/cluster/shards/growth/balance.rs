@@ -15,11 +15,18 @@ const COPY_COST: f64 = 0.05;
 /// A smaller gain is a rounding error.
 const GAIN_MIN: f64 = 1e-6;
 
+/// The part of a group's placement that a change concerns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Change {
+    Leader,
+    Home,
+}
+
 /// Returns the next change among the groups that `may_change`, if one is worthwhile.
 pub(super) fn next_change(
     survey: &Survey<'_>,
-    may_change: impl Fn(GroupId) -> bool,
-) -> Option<Command> {
+    may_change: impl Fn(GroupId, Change) -> bool,
+) -> Option<(Change, Command)> {
     if !is_quiet(survey) {
         return None;
     }
@@ -27,21 +34,26 @@ pub(super) fn next_change(
     if scales.are_even() {
         return None;
     }
-    let is_free =
-        |id| may_change(id) && survey.led.get(&id).is_some_and(|(_, load)| !load.is_pinned);
-    let groups = Vec::from_iter(survey.managed().filter(|one| is_free(one.id)));
-    let handover = |group: &&Group| best_change(survey, &scales, group, &[&Site::of(group)]);
+    let is_free = |id| survey.led.get(&id).is_some_and(|(_, load)| !load.is_pinned);
+    let may_change = &may_change;
+    let groups = |change| {
+        survey
+            .managed()
+            .filter(move |one| is_free(one.id) && may_change(one.id, change))
+    };
+    let handover = |group: &Group| best_change(survey, &scales, group, &[&Site::of(group)]);
     let relocation = |group: &Group| {
         let lightest = lowest(sites.of(group.region).iter(), |site| scales.pressure(site));
         best_change(survey, &scales, group, &lightest)
     };
-    let best = greatest(groups.iter().filter_map(handover)).or_else(|| {
-        let heaviest = lowest(groups.into_iter(), |group| {
-            -scales.pressure(&Site::of(group))
-        });
-        greatest(heaviest.into_iter().filter_map(relocation))
+    if let Some((_, command)) = greatest(groups(Change::Leader).filter_map(handover)) {
+        return Some((Change::Leader, command));
+    }
+    let heaviest = lowest(groups(Change::Home), |group| {
+        -scales.pressure(&Site::of(group))
     });
-    best.map(|(_, command)| command)
+    let (_, command) = greatest(heaviest.into_iter().filter_map(relocation))?;
+    Some((Change::Home, command))
 }
 
 /// Returns whether the size of every shard is known, and no partition or shard is moving or splitting.

@@ -8,7 +8,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, GroupId, ShardState, Topology};
 
 use super::admission::{Admission, Cause, SplitObstacle};
-use super::balance;
+use super::balance::{self, Change};
 use super::heat::{Heat, WINDOWS};
 use super::report::{LoadReports, LoadRequest};
 use super::survey::Survey;
@@ -25,7 +25,8 @@ const DOMINANCE: u64 = 9;
 pub struct PlannerSettings {
     /// How long a shard must use half a lane before it splits. Default: 5 minutes.
     pub hot_after: Duration,
-    /// The least time between two changes of one group's placement. Default: 10 minutes.
+    /// The least time between two moves of one group. Its leader may change ten times as often.
+    /// Default: 10 minutes.
     pub cooldown: Duration,
     /// The pause after the first failed split of a shard. Default: 5 seconds.
     pub retry_after: Duration,
@@ -49,7 +50,7 @@ pub struct ShardPlanner {
     /// For each shard that was to split: the number of retries, and the end of the latest attempt.
     attempts: BTreeMap<GroupId, (u32, Time)>,
     /// The groups whose placement has changed recently, each with the end of its cooldown.
-    cooling: BTreeMap<GroupId, Time>,
+    cooling: BTreeMap<(GroupId, Change), Time>,
     request: LoadRequest,
 }
 
@@ -88,13 +89,19 @@ impl ShardPlanner {
         if !splits.is_empty() || !self.request.divide.is_empty() {
             return splits;
         }
-        let change = balance::next_change(&survey, |group| !self.cooling.contains_key(&group));
-        if let Some(Command::PlaceGroup { group, .. }) = change {
-            tracing::info!(%group, "moving a shard or its leader to balance the nodes");
-            self.cooling
-                .insert(group, now.after(self.settings.cooldown));
-        }
-        Vec::from_iter(change)
+        let may_change = |group, change| !self.cooling.contains_key(&(group, change));
+        let Some((change, command @ Command::PlaceGroup { group, .. })) =
+            balance::next_change(&survey, may_change)
+        else {
+            return Vec::new();
+        };
+        tracing::info!(%group, ?change, "moving a shard or its leader to balance the nodes");
+        let cooldown = match change {
+            Change::Leader => self.settings.cooldown / 10,
+            Change::Home => self.settings.cooldown,
+        };
+        self.cooling.insert((group, change), now.after(cooldown));
+        vec![command]
     }
 
     fn plan_splits(&mut self, now: Time, survey: &Survey<'_>) -> Vec<Command> {

@@ -63,16 +63,14 @@ impl<'a> Survey<'a> {
         )
     }
 
-    /// Returns the other child of a shard's parent, unless that child has split too.
+    /// Returns the other child of a shard's parent, unless that child has split too or has not
+    /// reported.
     pub(super) fn sibling(&self, group: GroupId) -> Option<GroupId> {
         let table = self.topology.groups().table(group.namespace)?;
         let children = table.lineage(group.shard).nth(1)?.state.children()?;
         let shard = children.into_iter().find(|&one| one != group.shard)?;
-        table
-            .get(shard)?
-            .state
-            .serves()
-            .then_some(GroupId { shard, ..group })
+        let sibling = GroupId { shard, ..group };
+        (table.get(shard)?.state.serves() && self.led.contains_key(&sibling)).then_some(sibling)
     }
 
     /// Returns whether `node` has reported room for a new copy of `bytes`. The copy needs twice its size

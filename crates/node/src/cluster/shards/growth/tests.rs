@@ -267,6 +267,16 @@ fn shard_that_one_group_dominates_splits_only_once() {
 }
 
 #[test]
+fn silent_sibling_does_not_count_as_empty() {
+    let mut world = World::new(1, &auto(1), (10 * GIB, 0));
+    world.split_all();
+    let mut reports = world.reports();
+    reports.values_mut().next().unwrap().lanes[0].shards.pop();
+    let commands = world.planner.plan(Time::ZERO, &world.topology, &reports);
+    assert!(matches!(commands[..], [Command::BeginSplit { .. }]));
+}
+
+#[test]
 fn aborted_splits_back_off_and_end_a_round() {
     let mut world = World::new(3, &auto(1), (5 * GIB, 0));
     world.lower_percent = None;
