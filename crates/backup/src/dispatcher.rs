@@ -5,7 +5,7 @@
 //! lease. A node stops a task whose lease has lapsed, so the partition of a silent node can be
 //! assigned again after that time without two nodes writing the same keys.
 //!
-//! During an upload, the dispatcher also asks its owner for the [shared cuts](crate::cuts). A new cut
+//! During an upload, the dispatcher also asks its owner for the shared [`Cuts`]. A new cut
 //! reopens every partition whose share it changes.
 
 pub(crate) mod message;
@@ -26,7 +26,7 @@ use crate::progress::{Progress, Tally};
 pub const LEASE: Duration = Duration::from_secs(5);
 
 /// The number of tasks per node. With two, one can read while the other waits for the store.
-const TASKS_PER_NODE: usize = 2;
+pub const TASKS_PER_NODE: usize = 2;
 /// The pause before a failed partition is assigned again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long a node gets no task after a failure. It is longer than the pause of the partition, so

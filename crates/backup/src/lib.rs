@@ -70,7 +70,7 @@ pub mod plant {
 
 pub use cuts::{Cuts, Pin, Share, ShareId};
 pub use dispatcher::message::{Report, Request, Task};
-pub use dispatcher::{Dispatcher, LEASE, STALL_LIMIT};
+pub use dispatcher::{Dispatcher, LEASE, STALL_LIMIT, TASKS_PER_NODE};
 pub use document::FORMAT;
 pub use error::{Error, Result};
 pub use id::{BackupId, ClusterTag, InvalidId};

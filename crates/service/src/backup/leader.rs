@@ -11,7 +11,7 @@ use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Phase, Work};
 use ringwood_backup::{
     ClusterTag, Dispatcher, HOLD_INTERVAL, LEASE, Report, Request, STALL_LIMIT, Share, ShareId,
-    Task, catalog, hold_cuts, marks, namespaces_to_share, prune, take_shared_cut,
+    TASKS_PER_NODE, Task, catalog, hold_cuts, marks, namespaces_to_share, prune, take_shared_cut,
 };
 use ringwood_node::Cluster;
 use ringwood_types::{NodeId, PartitionId};
@@ -307,9 +307,10 @@ impl PhaseRunner<'_> {
             if let Some(id) = dispatcher.wanted_cut().filter(|_| cutting.is_empty()) {
                 cutting.push(async move { (id, take_shared_cut(replicas, id).await) });
             }
-            for &node in &nodes {
+            // Each node gets one task before any gets another, so that a few shards use several nodes.
+            for &node in std::iter::repeat_n(&nodes, TASKS_PER_NODE).flatten() {
                 let is_local = |partition| self.reads_locally(node, partition);
-                while let Some(partition) = dispatcher.assign(time(), node, is_local) {
+                if let Some(partition) = dispatcher.assign(time(), node, is_local) {
                     requests.push(self.request(node, partition, dispatcher.share(partition)));
                 }
             }

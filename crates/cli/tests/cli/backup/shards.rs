@@ -8,7 +8,7 @@ use crate::cluster::wait_until;
 use crate::support::{Server, ringwood, run, spawn_piped};
 
 const KEYS: usize = 200;
-const OLD_LEN: usize = 2000;
+const OLD_LEN: usize = 4000;
 const NEW_LEN: usize = 10;
 const LAST_LEN: usize = 20;
 
@@ -31,7 +31,7 @@ fn backup_4_cut_survives_a_split_and_a_lost_leader_and_the_disks_stay_usable() {
     let lost: usize = leader.as_str().unwrap()[1..].parse().unwrap();
     let leader = nodes.remove(lost);
 
-    let create = spawn_piped(&mut nodes[0].command(&site.words("backup create URL --rate 24KiB")));
+    let create = spawn_piped(&mut nodes[0].command(&site.words("backup create URL --rate 64KiB")));
     wait_until("the cut is taken", || {
         latest_job(&nodes[0])["bytes"].as_u64() > Some(0)
     });
