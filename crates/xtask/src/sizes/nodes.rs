@@ -1,4 +1,4 @@
-//! The cost of quorum requests as a cluster of real processes grows.
+//! The cost of replicated requests as a cluster of real processes grows.
 //!
 //! Every node gets the same bursts of requests, from clients that do not route by key. One node runs
 //! under Callgrind, because two dozen would overload a small machine. All nodes do the same work, so
@@ -23,7 +23,11 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_secs(3);
 /// The time between two bursts.
 const PERIOD: Duration = Duration::from_millis(500);
-const PROTOCOL: Protocol = Protocol::Http { path: "/kv/" };
+const PROTOCOL: Protocol = Protocol::Http {
+    path: "/v1/namespaces/sizes/raw/",
+};
+/// A quorum get would avoid the slow sampled node, and so hide a part of its work.
+const NAMESPACE: &str = r#"{"name":"sizes","policy":{"read_consistency":"all"}}"#;
 /// Callgrind makes every request slow.
 const SETTINGS: [&str; 2] = ["tracing.slow_threshold=1m", "limits.request_timeout=1m"];
 
@@ -37,7 +41,7 @@ pub(super) struct Arguments {
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
     connections: u16,
     /// Bursts of gets, and of puts.
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
     bursts: u32,
     #[command(flatten)]
     binary: binary::Choice,
@@ -49,6 +53,7 @@ pub(super) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         let directory = tempfile::tempdir()?;
         let directory = directory.path();
         let mut servers = Server::cluster(&binary, directory, count, &SETTINGS.map(String::from))?;
+        http::call("POST", servers[0].url(), "/v1/namespaces", NAMESPACE)?;
         settle(&servers[0])?;
         let address = |server: &Server| server.url().trim_start_matches("http://").parse();
         let addresses: Result<Vec<SocketAddr>, _> = servers.iter().map(address).collect();

@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -90,11 +91,13 @@ pub(super) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         overwrite(keys, WARM_UP_GROUP, 100)?;
         let written = || device::sync(&data).and_then(|()| device::counters(&data));
         let before = written()?.written_bytes;
+        let began = Instant::now();
         overwrite(puts, group, 200)?;
         let bytes = written()?.written_bytes - before;
         let figures = json!({
             "engine": format!("{engine:?}"),
             "written_per_byte": bytes as f64 / (f64::from(puts) * PAIR_LEN),
+            "seconds": began.elapsed().as_secs(),
             "disk_bytes": process::bytes_below(&data),
         });
         println!("{figures}");
