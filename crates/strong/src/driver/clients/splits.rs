@@ -15,18 +15,20 @@ use super::watches::Caller;
 use super::{Clients, Running, group_of};
 use crate::client::{Client, Layout, Request, ScanRequest};
 use crate::driver::calls::Calls;
-use crate::driver::interface::{ClientId, ClientRequest, Configuration};
-use crate::model::{Error, ReadMode, Revision, ShardId, Sharding};
+use crate::driver::interface::{ClientId, ClientRequest, Configuration, NamespaceOptions};
+use crate::model::{Error, ReadMode, Revision, ShardId};
 use crate::shard::ShardResponse;
 
 /// How long scans use the revision of a range shard that they skip. A watch from such a scan may repeat
 /// the changes of this period.
-const REVISION_AGE_MAX: Duration = Duration::from_secs(1);
+const REVISION_AGE_MAX: Duration = Duration::from_secs(10);
+/// The period is also at most the history divided by this, so that the watch can still start.
+const HISTORY_SHARE: u32 = 8;
 
 /// The lane's knowledge of the namespaces that have split.
 #[derive(Debug, Default)]
 pub(super) struct Splits {
-    shardings: BTreeMap<NamespaceId, Sharding>,
+    namespaces: BTreeMap<NamespaceId, NamespaceOptions>,
     deferred: BTreeMap<ClientId, ClientRequest>,
     /// The revisions that range shards have returned to scans, and the times of those responses.
     revisions: BTreeMap<(GroupId, Freshness), (Revision, Time)>,
@@ -50,7 +52,7 @@ impl Clients {
     ) {
         let namespaces = configuration.namespaces.iter();
         let split = namespaces.filter(|(_, one)| one.sharding.table().is_some());
-        self.splits.shardings = split.map(|(&id, one)| (id, one.sharding.clone())).collect();
+        self.splits.namespaces = split.map(|(&id, one)| (id, one.clone())).collect();
         self.splits.revisions.clear();
         for id in Vec::from_iter(self.splits.deferred.keys().copied()) {
             if let Some(request) = self.take_deferred(id) {
@@ -63,8 +65,12 @@ impl Clients {
     #[inline(never)]
     pub(super) fn plan(&mut self, now: Time, mut request: ClientRequest, calls: &mut Calls) {
         let (id, namespace, deadline) = (request.id, request.layout.namespace, request.deadline);
-        if let Some(sharding) = self.splits.shardings.get(&namespace) {
-            request.layout.follow(sharding);
+        let mut age_max = REVISION_AGE_MAX;
+        if let Some(options) = self.splits.namespaces.get(&namespace) {
+            request.layout.follow(&options.sharding);
+            if !options.history.is_zero() {
+                age_max = age_max.min(options.history / HISTORY_SHARE);
+            }
         }
         if let Some(revision) = request.layout.unknown_revision(&request.request) {
             return self.defer(request, revision, calls);
@@ -117,7 +123,7 @@ impl Clients {
                     .splits
                     .revisions
                     .get(&(group_of(namespace, shard), freshness))?;
-                (now.since(at) < REVISION_AGE_MAX).then_some(revision)
+                (now.since(at) < age_max).then_some(revision)
             });
         }
         self.run(id, running, calls);
@@ -128,7 +134,7 @@ impl Clients {
     pub(super) fn plan_again(&mut self, now: Time, id: ClientId, calls: &mut Calls) {
         let request = calls.moved.remove(&id).and_then(|call| {
             let namespace = call.group.namespace;
-            let sharding = self.splits.shardings.get(&namespace)?.clone();
+            let sharding = self.splits.namespaces.get(&namespace)?.sharding.clone();
             let layout = Layout {
                 namespace,
                 sharding,
@@ -186,8 +192,8 @@ impl Splits {
         shard: ShardId,
         result: &Result<ShardResponse, Error>,
     ) {
-        if let Some(sharding) = self.shardings.get(&running.namespace) {
-            running.client.follow(sharding);
+        if let Some(options) = self.namespaces.get(&running.namespace) {
+            running.client.follow(&options.sharding);
         }
         if let (Some(freshness), Ok(ShardResponse::Page { page })) = (running.reports, result) {
             let group = group_of(running.namespace, shard);
