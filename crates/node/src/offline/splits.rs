@@ -48,10 +48,123 @@ pub(super) fn reconcile(old: &Topology, copies: &[Evidence]) -> Result<Topology,
 /// Adds to `margin` the generations that splits may have used without the survivors' knowledge.
 pub(super) fn generation_margin(topology: &Topology, margin: u16) -> u16 {
     let policies = (topology.namespaces()).filter_map(|one| catalog::decode(&one.policy));
-    margin.saturating_add(
-        policies
-            .map(|one| one.split_generations())
-            .max()
-            .unwrap_or(0),
-    )
+    let splits = policies.map(|one| one.split_generations()).max();
+    margin.saturating_add(splits.unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use ringwood_protocol::raft::Term;
+    use ringwood_protocol::topology::{self, Command, CommandId, Generation, NewNode, Request};
+    use ringwood_strong::format::{Origin, SplitRows, Stage};
+    use ringwood_strong::model::{Revision, ShardId};
+    use ringwood_types::{ClusterId, Incarnation, NamespaceId, NodeId, PartitionCount, Ring};
+    use ringwood_wire::Encoded;
+
+    use super::*;
+    use crate::namespace::{Mode, Policy};
+
+    const NODE: NodeId = NodeId::new(1);
+    const PARENT: GroupId = GroupId {
+        namespace: NamespaceId::new(2),
+        shard: 0,
+    };
+
+    /// Returns metadata that ends with the beginning of a split.
+    fn splitting() -> Topology {
+        let node = |n| NewNode {
+            id: NodeId::new(n),
+            name: format!("n{n}"),
+            peer_address: format!("n{n}:7410"),
+            client_address: format!("n{n}:7400"),
+            zone: String::new(),
+            region: String::new(),
+            weight: 100,
+            start: n,
+        };
+        let origin = topology::Origin {
+            cluster: ClusterId::new(1),
+            node: node(1),
+            incarnation: Incarnation::new(1000),
+            ring: Ring::new(PartitionCount::new(4).unwrap(), 0),
+            cursor_secret: [0; 32],
+            namespaces: Vec::new(),
+            next_namespace: PARENT.namespace,
+        };
+        let create = Command::CreateStrongNamespace {
+            name: "data".into(),
+            policy: catalog::encode(&Policy {
+                mode: Mode::Strong,
+                auto_split: true,
+                ..Policy::default()
+            }),
+            shards: 1,
+            generation: Generation::FIRST,
+        };
+        let split = Command::BeginSplit {
+            group: PARENT,
+            boundary: None,
+            homes: Vec::new(),
+        };
+        let mut topology = Topology::found(origin, &[node(2), node(3)]).unwrap();
+        for (number, command) in [(1, create), (2, split)] {
+            let id = CommandId {
+                proposer: NODE,
+                number,
+            };
+            topology.apply(&Request { id, command }).unwrap();
+        }
+        topology
+    }
+
+    /// Returns the serving shards after a recovery from the parent and from children at these stages.
+    fn recover(lower: Stage, upper: Stage) -> Result<Vec<u16>, OpenError> {
+        let old = splitting();
+        let (table, at) = (
+            old.groups().table(PARENT.namespace).unwrap(),
+            Revision::new(1),
+        );
+        let copies = [(0, None), (1, Some(lower)), (2, Some(upper))].map(|(shard, stage)| {
+            let origin = stage.map(|stage| Origin {
+                parent: ShardId::new(0),
+                span: table.get(shard).unwrap().span.clone(),
+                stage,
+                through: at,
+                pass: at,
+                number: 0,
+            });
+            // The fields as a recovery plan stores them.
+            let copy = (GroupId { shard, ..PARENT }, Generation::FIRST);
+            let fields = (
+                (copy, (Term::ZERO, at)),
+                (at, SplitRows { origin, seal: None }),
+            );
+            Evidence::decode(&fields.to_vec()).unwrap()
+        });
+        let new = reconcile(&old, &copies)?
+            .survived_by(NODE, ClusterId::new(2), 1, 0)
+            .unwrap();
+        let serving = Vec::from_iter(
+            new.groups()
+                .serving(PARENT.namespace)
+                .map(|one| one.id.shard),
+        );
+        Ok(serving)
+    }
+
+    #[test]
+    fn recover_4_copies_decide_a_split_whose_end_the_metadata_lacks() {
+        assert_eq!(recover(Stage::Filled, Stage::Filled).unwrap(), [0]);
+        assert_eq!(recover(Stage::Filled, Stage::Active).unwrap(), [1, 2]);
+        let mixed = recover(Stage::Active, Stage::Copying);
+        assert!(matches!(
+            mixed,
+            Err(OpenError::InterruptedSplit { group: PARENT })
+        ));
+    }
+
+    #[test]
+    fn margin_covers_the_generations_of_unknown_splits() {
+        assert_eq!(generation_margin(&splitting(), 16), 28);
+    }
 }
