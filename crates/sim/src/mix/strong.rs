@@ -180,6 +180,11 @@ impl StrongMix {
             settings.group.message_len_max = 4096;
             settings.group.snapshots_max = 2;
         }
+        // So does each import of a split, and the idempotency records alone fill hundreds of them.
+        if self.tiny_limits && self.splits.is_some() {
+            settings.group.message_len_max = if has_wan { 64 << 10 } else { 8 << 10 };
+            settings.group.batch_len_max = 2 * settings.group.message_len_max;
+        }
         settings
     }
 }

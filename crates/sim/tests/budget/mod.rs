@@ -4,7 +4,7 @@
 const BUDGETS: &[(&str, u64, u64)] = &[
     ("SIM", 12, 200),
     ("STRONG", 3, 40),
-    ("SPLIT", 2, 8),
+    ("SPLIT", 2, 4),
     ("BACKUP", 8, 40),
     ("REGION", 3, 3),
     ("LARGE", 6, 6),

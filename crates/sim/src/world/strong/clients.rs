@@ -276,11 +276,8 @@ impl Strong {
 /// Returns the invariant that this error violates, if the faults of the run cannot explain it.
 fn violated_by(sim: &Sim, error: &Error, in_flight: &InFlight) -> Option<u8> {
     let has_disk_faults = sim.nodes.iter().any(|member| member.may_fail);
-    let is_program = |one: &Operation| matches!(one, Operation::Run { .. });
-    let names_shard =
-        matches!(&*in_flight.request, Request::Transact(one) if one.then.iter().any(is_program));
     match error {
-        Error::Moved if names_shard && strong_mix(sim).splits.is_some() => None,
+        _ if strong_mix(sim).splits.is_some() && split_explains(error, &in_flight.request) => None,
         Error::LeaseNotFound { .. } | Error::HistoryCompacted { .. } | Error::PinLost => None,
         Error::DiskFull | Error::Storage { .. } if !has_disk_faults => Some(TRUE_OUTCOMES),
         Error::DiskFull
@@ -292,4 +289,18 @@ fn violated_by(sim: &Sim, error: &Error, in_flight: &InFlight) -> Option<u8> {
         | Error::OutcomeUnknown => in_flight.must_succeed.then_some(LIVENESS),
         _ => Some(TRUE_OUTCOMES),
     }
+}
+
+/// Returns whether `request` may fail with `error` during a split, even without faults.
+///
+/// A program names its shard. A write that the split delays is sent again, and if that attempt finds
+/// its lease ended, the outcome of the first stays unknown.
+fn split_explains(error: &Error, request: &Request) -> bool {
+    let explains = |operation: &Operation| match operation {
+        Operation::Run { .. } => *error == Error::Moved,
+        Operation::Put { put } => put.lease.is_some() && error.is_outcome_unknown(),
+        Operation::Revoke { .. } => error.is_outcome_unknown(),
+        _ => false,
+    };
+    matches!(request, Request::Transact(transaction) if transaction.then.iter().any(explains))
 }
