@@ -41,7 +41,11 @@ impl Plant {
             ) => {
                 mix = with_sibling_outages(mix, ConflictPolicy::PnCounter);
             }
-            Self::Node(NodePlant::NamedIntentSurvives | NodePlant::DoubtfulWriteHeld) => {
+            Self::Node(NodePlant::DoubtfulWriteHeld) => {
+                mix = with_sibling_outages(mix, ConflictPolicy::Siblings);
+                mix.drop = 0.1;
+            }
+            Self::Node(NodePlant::NamedIntentSurvives) => {
                 mix = with_sibling_outages(mix, ConflictPolicy::Siblings);
             }
             Self::Node(NodePlant::IntentFloorNotReported) => {

@@ -63,6 +63,8 @@ pub(crate) struct Eventual {
     scanning: Vec<Option<(u64, bool)>>,
     /// Causal contexts of multi-value keys, by client and key.
     contexts: BTreeMap<(usize, u64), Known>,
+    /// The version with which a quorum read first returned each multi-value write.
+    shown_versions: BTreeMap<OpId, Version>,
     /// Each client's last increment with an unknown outcome.
     uncertain: Vec<Option<OpId>>,
     quorums: Quorums,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_node::{ClusterInput, KeyReply, Node, NodeError, Policy, Put, Reply, Request};
 use ringwood_protocol::quorum::Level;
-use ringwood_types::Incarnation;
+use ringwood_types::{Incarnation, Version};
 
 use super::expiring::build_put;
 use super::submit::{submit, told};
@@ -115,6 +115,11 @@ impl Eventual {
         } else if kind == Kind::Get {
             shown = entries.iter().map(|entry| written(entry.value())).collect();
             sim.history.kept_mut(id).shown = Some(Shown::Writes(shown.clone()));
+            if sim.mix.ownerless_siblings && sim.history.op(id).terms.level == Level::Quorum {
+                for entry in entries {
+                    self.check_applied_once(sim, written(entry.value()), entry.version(), &shown);
+                }
+            }
         } else {
             shown.insert(id);
         }
@@ -143,6 +148,34 @@ impl Eventual {
             }
             (_, KeyReply::Entry(entry)) => Told::Applied(entry.version()),
             (_, reply) => unreachable!("no answer to a write: {reply:?}"),
+        }
+    }
+
+    /// Invariant 29: a write has one version, and never appears beside a write that supersedes it.
+    ///
+    /// The history of a sloppy namespace is checked only after the faults, when later writes have
+    /// hidden most such errors.
+    fn check_applied_once(
+        &mut self,
+        sim: &Sim,
+        write: OpId,
+        version: Version,
+        shown: &BTreeSet<OpId>,
+    ) {
+        let first = *self.shown_versions.entry(write).or_insert(version);
+        // A lost region may take the first version with it.
+        if first != version && !sim.promises.has_regions {
+            sim.violate(
+                29,
+                format!("{write:?} was applied as {first} and as {version}"),
+            );
+        }
+        let known = sim.history.kept[&write].read.as_ref();
+        if let Some(earlier) = known.and_then(|known| known.writes.intersection(shown).next()) {
+            sim.violate(
+                29,
+                format!("{earlier:?} survives beside its successor {write:?}"),
+            );
         }
     }
 }
