@@ -215,6 +215,7 @@ fn bugs_in_strong_lanes_are_detected() {
     assert_detected(Plant::Strong, cases);
 }
 
+/// The scripted tests of splits in `ringwood_strong` find the other bugs, which need rarer events.
 #[test]
 fn bugs_in_splits_are_detected() {
     let cases: &[Case<_>] = &[
@@ -222,19 +223,13 @@ fn bugs_in_splits_are_detected() {
         (Strong::FinishBeforeTail, ANY, 100, 0),
         (Strong::SealedParentReads, ANY, 100, 0),
         (Strong::SealedParentRenewsLease, ANY, 100, 4),
-        (Strong::ChildServesBeforeFinish, ANY, 100, 0),
-        (Strong::UnfilledReplicaReads, ANY, 100, 0),
         (Strong::FillingChildExpires, ANY, 100, 0),
         (Strong::UnsealOnTimeout, ANY, 100, 0),
-        (Strong::UnsealOnOldView, ANY, 100, 0),
         (Strong::NoUnseal, ANY, 100, 0),
         (Strong::SealIgnoresPrepared, ANY, 100, 2),
         (Strong::DecideAfterSeal, ANY, 100, 0),
-        (Strong::RetireWithDecisions, ANY, 100, 0),
-        (Strong::UnknownShardMeansAbort, ANY, 100, 0),
         (Strong::RecordsFollowFirstKey, ANY, 100, 0),
         (Strong::TokenFailsBeforeReplay, ANY, 100, 1),
-        (Strong::ImportUncommitted, ANY, 100, 0),
         (Strong::ImportRestampsRevision, ANY, 100, 0),
         (Strong::ImportEmitsEvents, ANY, 100, 0),
         (Strong::RenameLeavesElements, ANY, 100, 0),

@@ -7,7 +7,7 @@ use ringwood_strong::injected_bugs::Plant as Bug;
 
 use super::quiet_run;
 use crate::mix::SealFault::{Abort, ForceChild, LateViews, Strike};
-use crate::mix::{LeaderFault, Mix, SplitMix};
+use crate::mix::{Mix, SplitMix};
 use crate::queue::{MILLI, SECOND};
 
 /// Frequent splits by hash without faults.
@@ -36,10 +36,7 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Option<Mix> {
         Bug::ImportEmitsEvents | Bug::WatchSkipsParentTail => strong.watchers = 2,
         Bug::RenameLeavesElements => (strong.programs, strong.tiny_limits) = (1.0, true),
         Bug::NoUnseal => splits.seal_faults = &[Abort; 3],
-        Bug::SealedParentReads
-        | Bug::UnsealOnTimeout
-        | Bug::UnsealOnOldView
-        | Bug::UnknownShardMeansAbort => {
+        Bug::SealedParentReads | Bug::UnsealOnTimeout => {
             (splits.seal_faults, strong.transactors) = (&[LateViews; 3], 12);
         }
         Bug::SealedParentRenewsLease => {
@@ -49,16 +46,6 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Option<Mix> {
         Bug::FillingChildExpires => {
             (strong.transactors, strong.lockers, strong.expirers) = (0, 3, 3);
             (splits.seal_faults, mix.faults_for) = (&[Strike; 3], 4 * SECOND);
-        }
-        Bug::ChildServesBeforeFinish | Bug::UnfilledReplicaReads | Bug::ImportUncommitted => {
-            (splits.seal_faults, strong.transactors) = (&[Abort, LateViews, Strike, Strike], 8);
-            (strong.leader_fault_every, mix.faults_for) = (2 * SECOND, 4 * SECOND);
-        }
-        Bug::RetireWithDecisions => {
-            (strong.shards, strong.transactors) = (4, 8);
-            (strong.history_seconds, strong.tiny_limits) = (0, true);
-            (strong.leader_fault, splits.seal_faults) = (Some(LeaderFault::Isolate), &[Strike; 3]);
-            mix.drop = 0.05;
         }
         _ => return None,
     }

@@ -37,7 +37,7 @@ impl Round {
         wait::retry(PATIENCE, POLL, || {
             let reply = round.request()?;
             ensure!(
-                reply["running"] != 0 || reply["done"] == true,
+                reply["running"] != json!([]) || reply["done"] == true,
                 "no split begins: {reply}"
             );
             Ok(())
