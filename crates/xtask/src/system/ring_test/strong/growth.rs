@@ -117,7 +117,9 @@ fn trial(nodes: &mut Nodes, directory: &Path, part: Part, seed: u64) -> Result<V
     let mut draw = || Draw(seeds.below(u64::MAX));
     let mut clients = Clients::open(&urls, seed, 2, &probe::keys())?;
     let mut probe = Probe::new(&urls, draw());
-    let mut backups = Backups::new(&urls, &directory.join("backups"));
+    let target = directory.join("backups");
+    std::fs::create_dir(&target)?;
+    let mut backups = Backups::new(&urls, &target);
     let (lock, queue) = (Lock::default(), Queue::new(nodes.resp_address(), FOUNDERS));
 
     let mut steps: Vec<Step<'_>> = vec![Box::new(|| probe.step()), Box::new(|| backups.step())];

@@ -19,8 +19,8 @@ use crate::http;
 use crate::system::ring_test::cluster::{PATIENCE, POLL, Urls};
 use crate::system::ring_test::requests::Requests;
 
-/// The throttle of each node, in bytes per second. It makes a backup last for seconds.
-const RATE: u64 = 20_000;
+/// The lowest throttle that a node accepts, in bytes per second. It prolongs each backup.
+const RATE: u64 = 64 << 10;
 
 pub(super) struct Backups {
     urls: Urls,
