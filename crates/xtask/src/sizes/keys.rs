@@ -22,7 +22,8 @@ use crate::{binary, http, process};
 const VALUES: u64 = 9973;
 /// These overwrites nearly fill a memtable of 256 MiB, which the start after the kill must replay.
 const OVERWRITES_MAX: u64 = 2_000_000;
-const BATCH_KEYS: usize = 5000;
+const BATCH_KEYS: usize = 2000;
+const WARMED_ONE_IN: u64 = 4000;
 
 #[derive(clap::Args)]
 pub(super) struct Arguments {
@@ -33,10 +34,10 @@ pub(super) struct Arguments {
         value_parser = clap::value_parser!(u32).range(1..))]
     keys: Vec<u32>,
     /// Number of gets in each phase.
-    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..))]
     gets: u32,
     /// The server's `storage.memory_budget`.
-    #[arg(long, default_value = "4GiB")]
+    #[arg(long, default_value = "8GiB")]
     memory_budget: String,
     #[command(flatten)]
     binary: binary::Choice,
@@ -46,7 +47,10 @@ pub(super) struct Arguments {
 
 pub(super) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let (binary, driver) = (arguments.binary.path(root)?, arguments.driver.build(root)?);
-    let settings = [format!("storage.memory_budget={}", arguments.memory_budget)];
+    let settings = [
+        format!("storage.memory_budget={}", arguments.memory_budget),
+        "limits.request_timeout=1m".to_owned(),
+    ];
     for &keys in &arguments.keys {
         let directory = arguments.directory.join(keys.to_string());
         let load_rate = load(&driver, &directory, keys)?;
@@ -62,12 +66,14 @@ pub(super) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             entries >= keys.into(),
             "the tables hold only {entries} of {keys} keys"
         );
+        let first_gets = client.measure(&server, 0)?;
+        client.warm_up(&server)?;
         let figures = json!({
             "keys": keys,
             "loaded_per_second": load_rate.round(),
             "disk_bytes": process::bytes_below(server.data_dir()),
             "start_after_kill_ms": server.last_start().as_millis(),
-            "first_gets": client.measure(&server, 0)?,
+            "first_gets": first_gets,
             "later_gets": client.measure(&server, 0)?,
             "missing_gets": client.measure(&server, keys.into())?,
             "peak_memory_mib": usage::peak_rss_kib(server.pid())? >> 10,
@@ -132,18 +138,19 @@ impl Client {
 
     fn overwrite(&self, server: &Server) -> Result<()> {
         let item = |key| format!(r#"{{"op":"put","key":"{key:016}","value":"{}"}}"#, self.run);
-        let keys = Vec::from_iter((0..self.keys).step_by(self.stride.try_into()?));
-        for batch in keys.chunks(BATCH_KEYS) {
-            let items = Vec::from_iter(batch.iter().map(item)).join(",");
-            let body = format!(r#"{{"items":[{items}]}}"#);
-            let reply = http::call("POST", server.url(), "/v1/batch?encoding=utf8", &body)?;
-            // Parsing the results would take longer than the server needs for the batch.
-            ensure!(
-                reply.rfind(r#""failed":0"#).is_some(),
-                "a batch failed: {reply:.500}"
-            );
-        }
-        Ok(())
+        send_batches(
+            server,
+            (0..self.keys).step_by(self.stride.try_into()?).map(item),
+        )
+    }
+
+    /// Brings the indexes into the block cache, and with them about 2 % of the data.
+    fn warm_up(&mut self, server: &Server) -> Result<()> {
+        let keys = (0..self.keys / WARMED_ONE_IN).map(|_| self.draw.below(self.keys));
+        send_batches(
+            server,
+            keys.map(|key| format!(r#"{{"op":"get","key":"{key:016}"}}"#)),
+        )
     }
 
     /// Reads random keys from `first` on, one at a time.
@@ -169,6 +176,19 @@ impl Client {
             "read_bytes_each": (read_bytes(server)? - bytes_before) / u64::from(self.gets),
         }))
     }
+}
+
+fn send_batches(server: &Server, items: impl Iterator<Item = String>) -> Result<()> {
+    for batch in Vec::from_iter(items).chunks(BATCH_KEYS) {
+        let body = format!(r#"{{"items":[{}]}}"#, batch.join(","));
+        let reply = http::call("POST", server.url(), "/v1/batch?encoding=utf8", &body)?;
+        // Parsing the results would take longer than the server needs for the batch.
+        ensure!(
+            reply.rfind(r#""failed":0"#).is_some(),
+            "a batch failed: {reply:.500}"
+        );
+    }
+    Ok(())
 }
 
 /// Returns the bytes that devices have read for the server.
