@@ -30,7 +30,7 @@ pub(super) fn check(binary: &Path, url: &str, directory: &Path, has_locks: bool)
         Ok(())
     };
     let accounts = probe::keys().len() + bank::keys().count() + 1;
-    expect(&format!("scan --prefix {PREFIX}"), PREFIX, accounts)?;
+    expect(&format!("scan {PREFIX}"), PREFIX, accounts)?;
 
     // These keys belong to several shards, by hash and by range.
     let keys = Vec::from_iter(bank::keys().map(|key| format!("{key}-old")));
