@@ -248,12 +248,12 @@ export function data(cluster, pageTest) {
       await press(page, "New namespace");
       await submit(page, "Create", { Name: "limited", "Storage quota in MiB": "1" });
       await cluster.put("limited", "half", Buffer.alloc(1 << 19));
-      await sees(row(page, "limited"), /\d KiB of 1 MiB/);
+      await sees(row(page, /limited/), /\d KiB of 1 MiB/);
       await press(page, "Drop limited");
       await attempt(page, "Drop namespace", { "Type limited to confirm": "limit" });
       await cluster.call("GET", "v1/namespaces/limited");
       await submit(page, "Drop namespace", { "Type limited to confirm": "limited" });
-      await row(page, "limited").waitFor({ state: "detached" });
+      await row(page, /limited/).waitFor({ state: "detached" });
     },
   );
 
