@@ -13,8 +13,9 @@ use crate::system::ring_test::nodes::Nodes;
 
 /// The target for the distance of every node from the mean, in percent.
 const DEVIATION_MAX: u64 = 25;
-/// How long the test waits for that balance.
-const BALANCED_WITHIN: Duration = Duration::from_secs(30);
+/// How long the test waits for that balance. The snapshots of the last backup keep leaders in place
+/// for a minute.
+const BALANCED_WITHIN: Duration = Duration::from_secs(90);
 
 /// A request to split every shard of a namespace once.
 pub(super) struct Round {
