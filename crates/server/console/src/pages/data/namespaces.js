@@ -90,7 +90,7 @@ function namespaceTable(namespaces, quotas, sizes, session, refresh) {
   };
   /** @param {NamespaceReply} namespace */
   const edit = (namespace) =>
-    button("Edit policy", () => editPolicy(namespace, session, refresh), {
+    button("Policy", () => editPolicy(namespace, session, refresh), {
       style: "small",
       label: `Edit policy of ${namespace.name}`,
     });
@@ -134,7 +134,7 @@ function namespaceTable(namespaces, quotas, sizes, session, refresh) {
       },
       { title: "Durability", cell: ({ policy }) => words(policy.durability) },
       {
-        title: "Default TTL",
+        title: "TTL",
         cell: ({ policy }) => (policy.default_ttl ? duration(policy.default_ttl) : muted("None")),
       },
       {
@@ -142,7 +142,7 @@ function namespaceTable(namespaces, quotas, sizes, session, refresh) {
         cell: ({ name, policy }) => quotaUse(used.get(name)?.bytes, policy.bytes_max, bytes),
       },
       {
-        title: "Requests per second",
+        title: "Requests/s",
         cell: ({ name, policy }) =>
           quotaUse(used.get(name)?.requests_per_second, policy.requests_per_second, count),
       },
