@@ -102,11 +102,7 @@ fn converted_namespace_splits_once_its_node_forms_a_cluster() {
     assert_eq!(next_revision(&node) >> 48, 1);
     assert_eq!(code(&node, "namespace split s"), 1);
     must(&node, "namespace set s --split-bytes 1KiB");
-    assert!(
-        node.run_with(&["-o", "json", "status"], b"")
-            .out
-            .contains("namespace set s --shards-max")
-    );
+    assert!(node.run_with(&["status"], b"").out.contains("--shards-max"));
 }
 
 #[test]
