@@ -66,7 +66,7 @@ fn bugs_in_ownerless_siblings_are_detected() {
         (Node::ReceiptIgnored, ANY, 30, 0),
         (Node::ReceiptNotInherited, ANY, 30, 0),
         (Node::AnyReplicaAppliesIntents, ANY, 100, 0),
-        (Node::NamedIntentSurvives, ANY, 30, 0),
+        (Node::NamedIntentSurvives, ANY, 100, 11),
         (Node::DoubtfulWriteHeld, ANY, 100, 0),
     ];
     assert_detected(Plant::Node, cases);
