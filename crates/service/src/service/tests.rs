@@ -96,7 +96,7 @@ async fn set_removal_keeps_an_element_that_was_added_concurrently() {
         let changed = service
             .sets()
             .change(&context, None, &key, &change, WriteOptions::default());
-        changed.await.unwrap()
+        changed.await.unwrap().unwrap()
     };
     let both = vec!["a".to_owned(), "b".to_owned()];
     let observed = change(SetBody {
