@@ -109,7 +109,7 @@ fn back_up(node: &Single, store: &Memory, seed: u64, faulty_steps: u64) -> Resul
         let choices = if step <= faulty_steps { 12 } else { 7 };
         match xxh3_64_with_seed(&step.to_le_bytes(), seed) % choices {
             0..4 => {
-                let worker = NodeId::new((1 + step % 3).into());
+                let worker = NodeId::new(1 + step % 3);
                 reports.extend(dispatcher.assign(now, worker, |_| true).map(|partition| {
                     let worker = Worker(node, stored.share(partition));
                     (partition, upload(store, &worker, &plan, partition))
