@@ -66,7 +66,7 @@ impl Shards {
         encode(&split.merge(outputs, 0).unwrap())
     }
 
-    const fn setting(&self) -> Setting {
+    fn setting(&self) -> Setting {
         Setting {
             sharding: self.sharding.clone(),
             now: NOW,
