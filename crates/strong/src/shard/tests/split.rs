@@ -370,7 +370,8 @@ fn injected_bugs_fail_their_tests() {
     use crate::injected_bugs::Plant::*;
     use crate::injected_bugs::plant;
 
-    let cases: [(&[Plant], fn()); 11] = [
+    type Case = (&'static [Plant], fn());
+    let cases: [Case; 11] = [
         (
             &[
                 FinishBeforeTail,
