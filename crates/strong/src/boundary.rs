@@ -82,7 +82,12 @@ impl<'a> Search<'a> {
     }
 
     fn run(mut self, read_len_max: u64) -> Result<Option<Boundaries>, Error> {
-        let estimate = self.estimate(&KeyRange::ALL)?;
+        self.rows.seek_to_last().map_err(unreadable)?;
+        let Some(last) = self.key() else {
+            return Ok(None);
+        };
+        // The estimate of a whole table includes its index and its filter, unlike that of a part.
+        let estimate = self.estimate(&KeyRange::before(last))?;
         let is_large = estimate > read_len_max;
         let total = if is_large {
             estimate
