@@ -96,7 +96,7 @@ fn settle(server: &Server) -> Result<Duration> {
     wait::until(PATIENCE, POLL, "moves and repairs have ended", || {
         let status = http::ask(server.url(), "/v1/cluster")?;
         let is_balanced = status["moves"] == 0 && status["rebalance_pending"] == false;
-        Ok(is_balanced && status["repair_age_seconds"].as_u64() > Some(30))
+        Ok(is_balanced && status["repair_age_seconds"].as_u64() > Some(90))
     })
 }
 
