@@ -253,7 +253,7 @@ mod tests {
             |names: &[&str]| Expected::OneOf(names.iter().map(|name| (*name).to_owned()).collect());
         for (line, expected) in [
             ("|del", one_of(&["delete", "del"])),
-            ("|l", one_of(&["ls", "lock"])),
+            ("|l", one_of(&["ls", "lock", "lease"])),
             ("del a |", Expected::Key),
             ("del --prefix |", Expected::Key),
             ("ls |", Expected::Key),

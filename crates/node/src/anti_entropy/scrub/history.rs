@@ -64,6 +64,12 @@ mod tests {
         for (partition, is_clean) in [(1, true), (2, true), (2, false)] {
             record(&node.shared.store, PartitionId::new(partition), is_clean);
         }
+        // Closing drops the writes that are still queued, so wait for a later one.
+        let (store, mut later) = (&node.shared.store, Batch::new());
+        later
+            .delete(store.system().id(), &key(PartitionId::new(3)))
+            .unwrap();
+        store.db().write(&later, Durability::Synced).unwrap();
         node.close().unwrap();
         let age = Duration::from_secs(600);
         clock.advance(age);
