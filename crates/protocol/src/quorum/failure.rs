@@ -22,7 +22,7 @@ pub enum Failure {
     #[error("overloaded")]
     Overloaded,
     /// The replica's hybrid time, given here, is above the request's timestamp limit.
-    #[error("clock is too far ahead")]
+    #[error("got the request too late, or its clock is too far ahead")]
     AboveLimit(Hlc),
     /// The key has a version with this timestamp, which is above the limit. A wrong clock wrote it.
     #[error("the key has a version with a future timestamp")]
