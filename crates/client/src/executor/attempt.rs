@@ -19,7 +19,7 @@ use crate::transport::{BODY_LEN_MAX, Body, Endpoint, Response};
 const EPOCH: HeaderName = HeaderName::from_static("ringwood-epoch");
 const TIMEOUT: HeaderName = HeaderName::from_static("ringwood-timeout-ms");
 const TRACE: &str = "ringwood-trace";
-/// The largest value of the timeout header. A longer timeout is not sent.
+/// The largest value of the timeout header, which also stands for any longer timeout.
 const TIMEOUT_MS_MAX: u64 = u32::MAX as u64;
 
 /// An accepted response.
@@ -211,9 +211,11 @@ impl Executor {
             headers.insert(TRACE, HeaderValue::from_static("true"));
         }
         let left = (until - Instant::now()).saturating_sub(call.server_wait);
+        headers.extend(server_timeout_ms(left).map(|ms| (TIMEOUT, ms.into())));
         // A server also recognises this client by the header, and gives it native responses.
-        let timeout = server_timeout_ms(left).unwrap_or(TIMEOUT_MS_MAX);
-        headers.insert(TIMEOUT, timeout.into());
+        headers
+            .entry(TIMEOUT)
+            .or_insert_with(|| TIMEOUT_MS_MAX.into());
         Ok(request)
     }
 }
