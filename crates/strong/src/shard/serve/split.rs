@@ -1,4 +1,4 @@
-//! The leader's actions in a [split](crate::shard::split): it imports, seals, closes and opens the shard.
+//! The leader's actions in a split: it imports, seals, closes and opens the shard.
 
 use std::mem;
 use std::time::Duration;
