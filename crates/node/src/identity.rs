@@ -56,6 +56,8 @@ pub(crate) enum NodeFormat {
     ExtendedRedis = 9,
     /// The store may have shards that split, or other data that needs release 0.15.0.
     Splits = 10,
+    /// The store belongs to a cluster that has recorded peer protocol 14. It needs release 0.16.0.
+    Merges = 11,
 }
 
 /// Raises the format of an open store.
@@ -94,7 +96,7 @@ impl FormatUpgrades {
 }
 
 const FIRST_FORMAT: u32 = NodeFormat::Baseline as u32;
-const FORMAT: u32 = NodeFormat::Splits as u32;
+const FORMAT: u32 = NodeFormat::Merges as u32;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

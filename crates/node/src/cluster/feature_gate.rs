@@ -105,6 +105,7 @@ impl FeatureGate {
     /// release then reports a newer directory, instead of damaged cluster metadata.
     pub(super) fn on_topology(cx: &Context) {
         let format = match cx.metadata.topology() {
+            Some(one) if one.supports(Feature::Merges) => NodeFormat::Merges,
             Some(one) if one.supports(Feature::Splits) => NodeFormat::Splits,
             Some(one) if one.supports(Feature::ExtendedRedis) => NodeFormat::ExtendedRedis,
             Some(one) if one.supports(Feature::BatchedLog) => NodeFormat::Batches,

@@ -15,7 +15,8 @@
 //! Format 5 has the fields of format 4, and only does the same for protocol 6. Format 6 begins with
 //! protocol 7. It adds the commands for tokens, and appends `tokens` to a snapshot. Format 7 begins
 //! with protocol 8. It adds the commands for regions, and appends `regions | homes`. Format 11 begins
-//! with protocol 13. It adds the commands for splits, and appends `leaders | tables`. Each command and
+//! with protocol 13. It adds the commands for splits, and appends `leaders | tables`. Format 12 begins
+//! with protocol 14, and adds merges to the commands and the tables. Each command and
 //! snapshot is written in the lowest format that can hold it, so that earlier releases can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
@@ -64,6 +65,7 @@ const FORMAT_WITH_WAIT_QUEUES: u8 = 8;
 const FORMAT_WITH_BATCHES: u8 = 9;
 const FORMAT_WITH_STREAMS: u8 = 10;
 const FORMAT_WITH_SPLITS: u8 = 11;
+const FORMAT_WITH_MERGES: u8 = 12;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,7 +73,7 @@ const FORMAT_WITH_SPLITS: u8 = 11;
 pub enum Unreadable {
     /// Another version wrote this format. The caller must stop applying the log here.
     #[error(
-        "the cluster metadata has format {0}, but this version reads formats up to {FORMAT_WITH_SPLITS}"
+        "the cluster metadata has format {0}, but this version reads formats up to {FORMAT_WITH_MERGES}"
     )]
     Format(u8),
     /// The bytes are truncated, corrupt or inconsistent.
@@ -122,6 +124,9 @@ impl Command {
             | Self::AbortSplit { .. }
             | Self::RemoveShard { .. }
             | Self::PlaceGroup { .. } => FORMAT_WITH_SPLITS,
+            Self::RaiseProtocol { version } if *version >= Feature::Merges.protocol() => {
+                FORMAT_WITH_MERGES
+            }
             Self::RaiseProtocol { version } if *version >= Feature::Splits.protocol() => {
                 FORMAT_WITH_SPLITS
             }
@@ -231,7 +236,9 @@ impl Topology {
     }
 
     fn format(&self) -> u8 {
-        if self.supports(Feature::Splits) {
+        if self.supports(Feature::Merges) {
+            FORMAT_WITH_MERGES
+        } else if self.supports(Feature::Splits) {
             FORMAT_WITH_SPLITS
         } else if self.supports(Feature::ExtendedRedis) {
             FORMAT_WITH_STREAMS
@@ -325,7 +332,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT..=FORMAT_WITH_SPLITS), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=FORMAT_WITH_MERGES), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -664,11 +671,11 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[12, 0]), Err(Unreadable::Format(12)));
+        assert_eq!(Request::from_bytes(&[13, 0]), Err(Unreadable::Format(13)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
-            Topology::from_snapshot(&[12]).err(),
-            Some(Unreadable::Format(12))
+            Topology::from_snapshot(&[13]).err(),
+            Some(Unreadable::Format(13))
         );
         assert_eq!(Request::from_bytes(&[1; 3]), Err(Unreadable::Malformed));
     }

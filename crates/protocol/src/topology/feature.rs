@@ -62,6 +62,10 @@ pub enum Feature {
     Expire,
     /// A partial change of a string logs the replaced bytes for watches, instead of the whole value.
     ReversibleStrings,
+    /// Empty range shards merge, and a range shard may have any number of ancestors.
+    Merges,
+    /// A status reports intents apart from hints, and the context of a set lists receipts.
+    IntentRecovery,
 }
 
 impl Feature {
@@ -86,6 +90,7 @@ impl Feature {
             | Self::ParallelBackups
             | Self::Expire
             | Self::ReversibleStrings => 13,
+            Self::Merges | Self::IntentRecovery => 14,
         }
     }
 
@@ -110,6 +115,7 @@ impl Feature {
             | Self::ParallelBackups
             | Self::Expire
             | Self::ReversibleStrings => "0.15.0",
+            Self::Merges | Self::IntentRecovery => "0.16.0",
         }
     }
 }
@@ -138,6 +144,8 @@ impl fmt::Display for Feature {
             Self::ParallelBackups => "a parallel backup of shards",
             Self::Expire => "changing a TTL or listing leases",
             Self::ReversibleStrings => "a partial write of a watched string",
+            Self::Merges => "a merge of shards",
+            Self::IntentRecovery => "reporting intents apart from hints",
         })
     }
 }
