@@ -547,6 +547,8 @@ encoded_variants!(Feature {
     19 => ParallelBackups {},
     20 => Expire {},
     21 => ReversibleStrings {},
+    22 => Merges {},
+    23 => IntentRecovery {},
 });
 
 encoded_variants!(AutoRebalance {
