@@ -25,6 +25,8 @@ class Variant(Enum):
     NAME_ANYWHERE = "Any replica mints a write that names an intent"
     ONE_COPY = "A holder deletes the intent when the senior replica has it"
     IN_DOUBT = "A write becomes an intent although a replica may have applied it"
+    RECEIPT_ANYWHERE = "Any replica mints a write whose context has a receipt"
+    SETTLED_DOT = "A settled dot proves that a replica has seen the intent"
 
 
 class Version(NamedTuple):
@@ -56,6 +58,8 @@ class State(NamedTuple):
     dots: int = 0
     is_held: bool = True
     delete: int | None = None  # The dot of the client's delete.
+    read: frozenset[int] = frozenset()  # The dots that the client has read from one replica.
+    settled: frozenset[int] = frozenset()  # These count as seen, even if they were lost.
     losses: int = 0
     awaits_gc: bool = False  # The incarnation of a senior replica has ended, and is not pruned.
 
@@ -93,16 +97,30 @@ def deliveries(state: State, at: int, variant: Variant) -> Steps:
         yield "confirm", state._replace(is_held=False)
 
 
+def may_mint_receipt(state: State, at: int, variant: Variant) -> bool:
+    """The version that the client has read may be lost, and the intent applied again."""
+    replica = state.replicas[at]
+    seen = replica.seen if variant is Variant.SETTLED_DOT else replica.seen - state.settled
+    return (
+        state.is_senior(at, variant)
+        or any(one.has_receipt for one in replica.held)
+        or state.read <= seen
+        or variant is Variant.RECEIPT_ANYWHERE
+    )
+
+
 def deletes(state: State, at: int, variant: Variant) -> Steps:
-    """The client deletes the value, with the context of a quorum read or of its own write."""
+    """The client deletes the value, with the context of a read or of its own write."""
     if state.delete is not None:
         return
     replica, deleted = state.replicas[at], state._replace(delete=state.dots)
     forgets = variant is Variant.NO_WATERMARK and replica.is_floor_past
     forgets |= variant is Variant.NOT_INHERITED
     tombstone = Version(state.dots, is_live=False, has_receipt=not forgets, past=replica.live())
-    if replica.live() and replica.live() <= state.stable():
-        yield "read and delete", deleted.mint(at, tombstone)
+    if replica.live():
+        yield "read", state._replace(read=replica.live())
+    if state.read and may_mint_receipt(state, at, variant):
+        yield "delete", deleted.mint(at, tombstone._replace(past=tombstone.past | state.read))
     if state.is_senior(at, variant) or variant is Variant.NAME_ANYWHERE:
         yield "delete by name", deleted.mint(at, tombstone)
 
@@ -132,7 +150,10 @@ def faults(state: State, at: int, _: Variant) -> Steps:
         lost = state._replace(replicas=replicas, losses=state.losses + 1)
         yield "lose", lost._replace(awaits_gc=state.awaits_gc or at == 0)
     if state.awaits_gc and survivor.seen == state.replicas[at].seen:
-        yield "prune", state._replace(awaits_gc=False, messages=frozenset())
+        settled = frozenset(range(state.dots)) - {state.delete}
+        replicas = tuple(one._replace(seen=one.seen | settled) for one in state.replicas)
+        pruned = state._replace(replicas=replicas, settled=settled, awaits_gc=False)
+        yield "prune", pruned._replace(messages=frozenset())
 
 
 def violation(state: State) -> str | None:
