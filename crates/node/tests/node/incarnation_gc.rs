@@ -48,7 +48,7 @@ fn close(cluster: &mut Cluster, partition: PartitionId) -> Incarnation {
 
 /// Settles the retired incarnation on all nodes. The replicas must agree, and have reconciled
 /// clocks.
-fn settle(cluster: &mut Cluster, partition: PartitionId) -> Incarnation {
+pub(crate) fn settle(cluster: &mut Cluster, partition: PartitionId) -> Incarnation {
     let incarnation = close(cluster, partition);
     let words = words(cluster, partition);
     let first = words[0].seen.of(incarnation);

@@ -2,6 +2,7 @@
 
 mod outage;
 mod recovery;
+mod succession;
 
 use std::time::Duration;
 
@@ -240,7 +241,8 @@ fn leaving_node_accepts_no_intents_and_is_not_released_before_their_delivery() {
         let status = (outage.node(4).streaming()).status(&StatusRequest { partitions, disk });
         status.unwrap().hint_free_epoch
     };
-    assert_eq!(released_in(&outage), Epoch::default());
+    // The delivery may wait for incarnation GC, so the intent must not count as a hint.
+    assert_eq!(released_in(&outage), outage.cluster.topology.epoch());
     outage.down = &[];
     outage.settle();
     assert_eq!(released_in(&outage), outage.cluster.topology.epoch());

@@ -121,6 +121,7 @@ impl Outage {
         match node.execute(node.now(), consistency, request) {
             Execution::ReplicatedKey(one) => self.drive(one.begin(now, deadline)),
             Execution::ReplicatedBatch(batch) => self.drive(batch.begin(now, deadline)),
+            Execution::ReplicatedScan(scan) => self.drive(scan.begin(now, deadline)),
             other => other.wait(),
         }
     }

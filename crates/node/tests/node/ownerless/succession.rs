@@ -1,0 +1,145 @@
+//! Multi-value intents whose senior replica, node 0, is lost.
+
+use ringwood_node::{
+    ConflictPolicy, Consistency, KeyReply, PeerReply, PeerRequest, Reply, Request,
+};
+use ringwood_protocol::intents::floor::PromiseRequest;
+use ringwood_protocol::quorum::Level;
+use ringwood_protocol::topology::Command;
+
+use super::outage::{Outage, REPLICAS};
+use crate::builders::{delete_request, policy_with, put_request, scan_all};
+use crate::incarnation_gc::settle;
+use crate::world::{bytes, put};
+
+const KEY: &str = "cart\0milk";
+
+/// Returns a cluster whose replicas are down, and in which nodes 3 and 4 hold `count` puts of `KEY`.
+fn with_intents(conflicts: ConflictPolicy, count: usize) -> Outage {
+    let mut outage = Outage::new();
+    for world in &outage.cluster.nodes {
+        world.create("carts", policy_with(conflicts));
+    }
+    outage.down = REPLICAS;
+    for _ in 0..count {
+        let request = put_request(outage.cluster.nodes[3].namespace("carts"), put(KEY, ""));
+        outage.run(3, Level::Quorum, request).unwrap();
+    }
+    outage
+}
+
+fn strict(read: Level) -> Consistency {
+    Consistency {
+        read,
+        write: Level::Quorum,
+        sloppy: Some(false),
+    }
+}
+
+/// Reads `KEY` or its set through node `at`. Returns the context if there is a value.
+fn read(outage: &Outage, at: usize, level: Level) -> Option<String> {
+    let namespace = outage.cluster.nodes[at].namespace("carts");
+    let request = match namespace.policy().conflicts.has_sets() {
+        true => Request::Scan {
+            namespace,
+            scan: ringwood_node::Scan {
+                prefix: Some(bytes("cart\0")),
+                ..scan_all(9)
+            },
+        },
+        false => Request::Get {
+            namespace,
+            key: bytes(KEY),
+        },
+    };
+    let context = match outage.run_as(at, strict(level), request).unwrap() {
+        Reply::Page(page) if page.entries.is_empty() => return None,
+        Reply::Page(page) => page.context.unwrap(),
+        Reply::Key(KeyReply::Missing { .. }) => return None,
+        Reply::Key(KeyReply::Entry(entry)) => entry.context(),
+        other => panic!("{other:?}"),
+    };
+    Some(context.as_str().to_owned())
+}
+
+fn delete(outage: &Outage, at: usize, context: String) {
+    let namespace = outage.cluster.nodes[at].namespace("carts");
+    let request = delete_request(namespace, bytes(KEY), Some(context));
+    outage.run_as(at, strict(Level::Quorum), request).unwrap();
+}
+
+/// A client reads the only copy of an intent's version, which is then lost. The successor, node 1,
+/// applies the intent again, and node 2 coordinates the client's delete.
+fn assert_delete_covers_second_delivery(conflicts: ConflictPolicy) {
+    let mut outage = with_intents(conflicts, 1);
+    let image = outage.cluster.nodes[0].disk.image(1);
+    outage.down = &[1, 2];
+    outage.settle();
+    let context = read(&outage, 0, Level::One).unwrap();
+
+    outage.cluster.restore(0, image);
+    for partition in outage.cluster.partitions() {
+        let incarnation = settle(&mut outage.cluster, partition);
+        let covered = outage.cluster.word(partition);
+        outage.cluster.must(Command::Forget {
+            partition,
+            incarnation,
+            covered,
+        });
+    }
+    outage.cluster.tell_all();
+    outage.down = &[2];
+    (0..3).for_each(|_| outage.settle());
+    assert_eq!(outage.intents(), [0; 5]);
+
+    outage.down = &[];
+    delete(&outage, 2, context);
+    assert_eq!(read(&outage, 1, Level::Quorum), None);
+}
+
+#[test]
+fn delete_covers_a_sibling_that_is_applied_again() {
+    assert_delete_covers_second_delivery(ConflictPolicy::Siblings);
+}
+
+#[test]
+fn removal_covers_a_set_addition_that_is_applied_again() {
+    assert_delete_covers_second_delivery(ConflictPolicy::OrSet);
+}
+
+#[test]
+fn delete_of_a_delivered_intent_needs_no_senior_replica() {
+    for conflicts in [ConflictPolicy::Siblings, ConflictPolicy::OrSet] {
+        let mut outage = with_intents(conflicts, 1);
+        outage.down = &[];
+        outage.settle();
+        outage.down = &[0];
+        delete(&outage, 2, read(&outage, 2, Level::One).unwrap());
+        assert_eq!(read(&outage, 1, Level::Quorum), None);
+    }
+}
+
+/// A reduction to one replica waits for the promises, and the successor waits for that reduction.
+#[test]
+fn intents_of_a_removed_senior_replica_delay_neither_other_intents_nor_a_reduction() {
+    let mut outage = with_intents(ConflictPolicy::Siblings, 70); // more than one page
+    outage.put(3, KEY, "last").unwrap();
+    let (node, by_operator, fewer) = (outage.cluster.id(0), true, false);
+    outage
+        .cluster
+        .must(Command::MarkPermanentlyFailed { node, by_operator });
+    outage.cluster.must(Command::Remove { node, fewer });
+    outage.cluster.tell_all();
+    let is_drained = |outage: &Outage| {
+        let reply = outage
+            .cluster
+            .answer(3, PeerRequest::Promise(PromiseRequest::default()));
+        matches!(reply, PeerReply::Promised(promise) if promise.is_empty)
+    };
+    outage.settle();
+    assert!(!is_drained(&outage));
+    outage.down = &[0];
+    outage.settle();
+    assert_eq!(outage.intents(), [0, 0, 0, 70, 70]);
+    assert!(is_drained(&outage));
+}
