@@ -3,7 +3,7 @@
 //! A *turn* takes all inputs that are ready: new requests, responses, completed log writes and
 //! expired deadlines. It passes them to the coordinators and collects the replica requests that
 //! follow. The writes for this node form one engine batch, and the requests for each peer join one
-//! [`RequestStream`]. Between turns, the driver waits for one time ([`Lane::next_deadline`]) and one
+//! stream. Between turns, the driver waits for one time ([`Lane::next_deadline`]) and one
 //! log write ([`Lane::pending_write`]), however many requests the lane holds.
 //!
 //! A lane knows no quorum rule; the coordinators decide everything. It is sans-I/O and acts through
@@ -24,13 +24,13 @@ mod slots;
 mod timing;
 mod turn;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use ringwood_lsm::Ticket;
 use ringwood_protocol::Time;
-use ringwood_types::{Epoch, NodeId, PartitionId};
+use ringwood_types::{Epoch, PartitionId};
 
-use super::replica::stream::{RequestStream, StreamTuning};
+use super::replica::stream::{StreamSet, StreamTuning};
 use super::replica::{PeerReply, PeerRequest};
 use crate::node::Node;
 
@@ -43,8 +43,9 @@ pub use timing::{CallTiming, LaneTiming};
 /// The running coordinators of one lane. `O` is their outcome, and `R` a reservation of memory.
 pub struct Lane<O, R> {
     slots: Slots<O, R>,
-    tuning: StreamTuning,
-    streams: BTreeMap<NodeId, RequestStream<ReplicaCall>>,
+    streams: StreamSet<ReplicaCall>,
+    /// When the next batch of `streams` is due.
+    send_at: Option<Time>,
     /// The requests of the current turn to this node's replica.
     local: Vec<(ReplicaCall, PeerRequest)>,
     /// The responses of this node's replica that wait for the log, oldest first.
@@ -61,8 +62,8 @@ impl<O, R> Lane<O, R> {
     pub fn new(tuning: StreamTuning) -> Self {
         Self {
             slots: Slots::new(),
-            tuning,
-            streams: BTreeMap::new(),
+            streams: StreamSet::new(tuning),
+            send_at: None,
             local: Vec::new(),
             committing: VecDeque::new(),
             renewals: Vec::new(),
@@ -83,8 +84,7 @@ impl<O, R> Lane<O, R> {
     /// Returns when to run a turn if no input arrives. That turn may find nothing to do.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        let batches = (self.streams.values()).filter_map(RequestStream::next_deadline);
-        (batches.chain(self.slots.next_deadline()))
+        (self.send_at.into_iter().chain(self.slots.next_deadline()))
             .chain(self.renew_at)
             .min()
     }

@@ -13,7 +13,7 @@ use super::interface::{LaneInput, LaneIo};
 use super::request::{FirstStep, LaneRequest};
 use super::slots::{Client, ReplicaCall, SlotKey};
 use crate::eventual::coordinator::Effect;
-use crate::eventual::replica::stream::{Delivery, RequestStream, SentBatch};
+use crate::eventual::replica::stream::{Delivery, SentBatch};
 use crate::eventual::replica::{CancelReads, PeerReply, PeerRequest, ReplicaExecution};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::node::Node;
@@ -95,17 +95,8 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
         batch: SentBatch<ReplicaCall>,
         result: Result<Vec<Option<PeerReply>>, Failure>,
     ) {
-        let stream = self.lane.streams.get_mut(&from);
-        let stream = stream.expect("it sent the batch");
-        if result.is_ok() {
-            stream.record_round_trip(&batch, self.now);
-        }
-        let deliveries = stream.finish(batch, result);
-        let streams = self.lane.streams.values();
-        if let Some(fastest) = streams
-            .filter_map(|one| one.read_round_trip(self.now))
-            .min()
-        {
+        let deliveries = self.lane.streams.finish(self.now, from, batch, result);
+        if let Some(fastest) = self.lane.streams.fastest_read(self.now) {
             self.node.placement().slow_peers().set_fastest_read(fastest);
         }
         for (call, delivery) in deliveries {
@@ -268,15 +259,11 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
     }
 
     fn send_batches(&mut self) {
-        for (&to, stream) in &mut self.lane.streams {
-            while let Some(mut batch) = stream.poll_batch(self.now) {
-                batch.retain(|call| self.lane.slots.contains(call.slot));
-                match batch.senders().is_empty() {
-                    true => stream.finish(batch, Ok(Vec::new())).for_each(drop),
-                    false => self.io.send_batch(to, batch),
-                }
-            }
-        }
+        self.lane.send_at = self.lane.streams.send_due(
+            self.now,
+            |call| self.lane.slots.contains(call.slot),
+            |to, batch| self.io.send_batch(to, batch),
+        );
     }
 
     /// Passes a response to its coordinator. Only a response that `has_waited` for the network or
@@ -322,12 +309,11 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
                     self.io.inspect_request(to, call, &mut request);
                     if to == self.me {
                         lane.local.push((call, request));
-                    } else {
-                        let new = || RequestStream::new(lane.tuning);
-                        let stream = lane.streams.entry(to).or_insert_with(new);
-                        if let Err(alone) = stream.push(request, tag.is_spare(), call) {
-                            self.io.send_alone(to, call, alone.0);
-                        }
+                    } else if let Err(alone) =
+                        lane.streams
+                            .push(self.now, to, request, tag.is_spare(), call)
+                    {
+                        self.io.send_alone(to, call, alone.0);
                     }
                 }
                 Effect::Renew { partition, epoch } => {

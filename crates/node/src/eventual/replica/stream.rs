@@ -15,9 +15,11 @@
 mod message;
 mod receiver;
 mod sender;
+mod set;
 #[cfg(test)]
 mod tests;
 
 pub use message::{ReplyBatch, RequestBatch};
 pub use receiver::BatchExecution;
 pub use sender::{Delivery, RequestStream, SentBatch, StreamTuning};
+pub(crate) use set::StreamSet;

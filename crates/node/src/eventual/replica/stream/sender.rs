@@ -62,6 +62,8 @@ struct Queue<W> {
     is_urgent: bool,
     /// The time at which the latest batch was sent.
     sent_at: Option<Time>,
+    /// The time from which spare writes wait, if that is later than `sent_at`.
+    spares_from: Option<Time>,
     /// The number of batches that were sent and have not finished.
     in_flight: usize,
     /// The round trips of the answered batches.
@@ -127,6 +129,19 @@ impl<W> RequestStream<W> {
             self.full.push_back(queue.take());
         }
         Ok(())
+    }
+
+    /// Lets the next spare write wait for a whole interval, unless others are already waiting.
+    pub(super) fn delay_spare_writes(&mut self, now: Time) {
+        let queue = &mut self.queues[Class::Writes as usize];
+        if queue.open.senders.is_empty() {
+            queue.spares_from = Some(now);
+        }
+    }
+
+    /// Returns whether no request is queued.
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.iter().all(|one| one.open.senders.is_empty()) && self.full.is_empty()
     }
 
     /// Returns when the next batch is due, or `None` if nothing is queued. The time may be in the
@@ -215,6 +230,7 @@ impl<W> Queue<W> {
             len: 0,
             is_urgent: false,
             sent_at: None,
+            spares_from: None,
             in_flight: 0,
             round_trips: None,
         }
@@ -234,7 +250,10 @@ impl<W> Queue<W> {
                     .max(queued.unwrap_or_default().min(READ_HOLD_MAX))
             }
             (true, _) => tuning.write_hold,
-            (false, _) => tuning.spare_interval,
+            (false, _) => {
+                let from = self.sent_at.max(self.spares_from);
+                return Some(from.map_or(Time::ZERO, |at| at.after(tuning.spare_interval)));
+            }
         };
         Some(self.sent_at.map_or(Time::ZERO, |at| at.after(wait)))
     }

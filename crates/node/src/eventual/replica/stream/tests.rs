@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
-use ringwood_types::{Epoch, Hlc, NamespaceId};
+use ringwood_types::{Epoch, Hlc, NamespaceId, NodeId};
 use ringwood_wire::Encoded;
 
 use super::message::{BATCH_LEN, REQUESTS_MAX};
@@ -96,6 +96,44 @@ fn spare_writes_wait_only_on_a_busy_stream() {
     assert_eq!(stream.next_deadline(), Some(at(15)));
     stream.push(put(2, 1), false, 2).unwrap();
     assert_eq!(stream.poll_batch(at(10)).unwrap().senders(), [1, 2]);
+}
+
+/// Returns the batches that are due at `millis`, and when the next one is.
+fn send_due(set: &mut StreamSet<usize>, millis: u64) -> (Vec<SentBatch<usize>>, Option<Time>) {
+    let mut sent = Vec::new();
+    let next = set.send_due(at(millis), |_| true, |_, batch| sent.push(batch));
+    (sent, next)
+}
+
+#[test]
+fn spare_writes_of_a_busy_lane_wait_for_one_interval_even_on_an_idle_stream() {
+    let mut set = StreamSet::new(StreamTuning::default());
+    let mut push_spare = |peer, millis| {
+        let (to, write) = (NodeId::new(peer), put(0, 1));
+        set.push(at(millis), to, write, true, 0).unwrap();
+        let (sent, next) = send_due(&mut set, millis);
+        (sent.iter().map(|batch| batch.senders().len()).sum(), next)
+    };
+    for peer in 1..=4 {
+        assert_eq!(push_spare(peer, 100), (1_usize, None));
+    }
+    assert_eq!(push_spare(5, 100), (0, Some(at(110))));
+    assert_eq!(push_spare(5, 109), (0, Some(at(110))));
+    assert_eq!(push_spare(6, 110), (2, Some(at(120))));
+}
+
+#[test]
+fn fastest_peer_is_replaced_by_a_faster_one_or_when_its_measurement_is_old() {
+    let mut set = StreamSet::new(StreamTuning::default());
+    for (peer, sent, millis, fastest) in
+        [(1, 0, 9, 9), (2, 10, 3, 3), (3, 20, 7, 3), (1, 2000, 9, 9)]
+    {
+        let (peer, now) = (NodeId::new(peer), at(sent + millis));
+        set.push(at(sent), peer, read(0), false, 0).unwrap();
+        let batch = send_due(&mut set, sent).0.pop().unwrap();
+        assert_eq!(set.finish(now, peer, batch, Ok(vec![None])).count(), 1);
+        assert_eq!(set.fastest_read(now), Some(Duration::from_millis(fastest)));
+    }
 }
 
 #[test]
