@@ -1,9 +1,10 @@
 //! The peer transport: RPCs and one-way messages between nodes, over TCP or mutual TLS.
 //!
 //! - Outgoing: [`Peers`] (in `client`) keeps one `link` per node and message class. `calls` matches
-//!   responses to the requests on a link.
+//!   responses to the requests on a link, and `keepalive` watches its connection.
 //! - Incoming: [`PeerListener`] (in `listener`) accepts connections and passes requests to an
-//!   [`RpcHandler`]. `generations` detects two processes that run with the same node id.
+//!   [`RpcHandler`]. `inline` runs small batches without a task, and `responses` writes the results.
+//!   `generations` detects two processes that run with the same node id.
 //! - Both directions use `connection` for framing and the handshake, and `socket` for TCP and TLS
 //!   below it. `version_floor` refuses releases that the cluster has left behind.
 //! - `reachability` tracks the outages of links, and `relay` routes the control plane around them.
@@ -32,12 +33,15 @@ mod envelope;
 mod error;
 mod fault_proxy;
 mod generations;
+mod inline;
 mod join;
+mod keepalive;
 mod link;
 mod listener;
 mod queue_memory;
 mod reachability;
 mod relay;
+mod responses;
 mod socket;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -4,7 +4,7 @@
 //! fails all outstanding requests and reconnects with exponential backoff. It never resends a
 //! request (`peers-1`). It stops reconnecting when the link has been unused for a minute.
 
-use std::sync::atomic::{AtomicU16, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -20,9 +20,10 @@ use tokio::time::{Instant, interval, sleep, timeout_at};
 use super::calls::Calls;
 use super::connection::{self, Connection, Incoming, Writer};
 use super::error::ConnectionError;
+use super::keepalive::Keepalive;
 use super::queue_memory::{Permit, QueueMemory};
 use super::reachability::{Outage, Reachability};
-use super::{IDLE_TIMEOUT, PeerConfig, STALL_TIMEOUT, WRITE_LEN};
+use super::{IDLE_TIMEOUT, PeerConfig, WRITE_LEN};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
@@ -318,6 +319,7 @@ async fn send(
         }
         while let Some(one) = next {
             let Outgoing { head, payload, .. } = &one;
+            keepalive.record_sent(head);
             // INVARIANT peers-1: a request counts as sent from here, unless its caller has left.
             if head.request == 0 || calls.mark_sent(head.request) {
                 if payload.len() < UNCOPIED_LEN || payload.len() < WRITE_LEN && !outgoing.is_empty()
@@ -342,7 +344,7 @@ async fn send(
         }
         tokio::select! {
             one = outgoing.recv() => match one {
-                Some(one) => (next, keepalive.is_used) = (Some(one), true),
+                Some(one) => next = Some(one),
                 None => return ConnectionError::Closed,
             },
             _ = ticker.tick() => match keepalive.tick(!calls.is_empty()) {
@@ -387,63 +389,6 @@ async fn receive_responses(
             };
         if !is_expected {
             return ConnectionError::Unexpected(kind);
-        }
-    }
-}
-
-/// Detects an unresponsive peer with echo requests, and an idle connection.
-struct Keepalive {
-    /// Total bytes received.
-    received: Arc<AtomicU64>,
-    received_before: u64,
-    reachability: Arc<Reachability>,
-    /// The time of the first echo request since bytes last arrived.
-    silent_since: Option<Instant>,
-    /// Whether a message was sent since the last tick.
-    is_used: bool,
-    used_at: Instant,
-}
-
-impl Keepalive {
-    const INTERVAL: Duration = Duration::from_secs(1);
-    /// A link counts as down after this much silence, long before its connection is closed.
-    const DOWN_AFTER: Duration = Duration::from_millis(1500);
-
-    fn new(received: Arc<AtomicU64>, reachability: Arc<Reachability>) -> Self {
-        Self {
-            reachability,
-            received,
-            received_before: 0,
-            silent_since: None,
-            is_used: true,
-            used_at: Instant::now(),
-        }
-    }
-
-    /// Returns whether to send an echo request, or an error if the connection should close.
-    fn tick(&mut self, is_awaited: bool) -> Result<bool, ConnectionError> {
-        let (now, received) = (Instant::now(), self.received.load(Relaxed));
-        if received != self.received_before {
-            (self.received_before, self.silent_since) = (received, None);
-            self.reachability.set_up();
-        }
-        let silence = self
-            .silent_since
-            .map_or(Duration::ZERO, |since| now - since);
-        if silence > Self::DOWN_AFTER {
-            self.reachability.set_down(Outage::Unreachable);
-        }
-        if silence > STALL_TIMEOUT {
-            return Err(ConnectionError::Silent);
-        }
-        if std::mem::take(&mut self.is_used) || is_awaited {
-            self.used_at = now;
-            self.silent_since.get_or_insert(now);
-            return Ok(true);
-        }
-        match now - self.used_at > IDLE_TIMEOUT {
-            true => Err(ConnectionError::Idle),
-            false => Ok(false),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The RPC server: accepts connections from other nodes and passes their messages to an
 //! [`RpcHandler`].
 //!
-//! Each request runs on its own task, so a slow one does not delay the others. The number of
+//! Requests run concurrently, so a slow one does not delay the others. The number of
 //! connections and the memory per connection are bounded (`peers-3`). A request that exceeds the
 //! budget gets an `Overloaded` response.
 
@@ -15,20 +15,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::frame::{Frame, Head};
 use ringwood_wire::handshake::{Failure, Handshake, Identity, Peer, Refusal, Refused, TIMEOUT};
-use ringwood_wire::kind::NotUnderstood;
 use ringwood_wire::{Encoded, Kind};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
+use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
 
-use super::connection::{self, Connection, Incoming, Writer};
+use super::connection::{self, Connection, Incoming};
 use super::error::ConnectionError;
 use super::generations::Generations;
-use super::{BYTES_MAX, CALL_OVERHEAD, IDLE_TIMEOUT, PeerConfig, WRITE_LEN, cost, socket};
+use super::inline::InlineSlot;
+use super::responses::{
+    PendingResponse, empty_response, not_understood, reserve_response, response, send_responses,
+};
+use super::{BYTES_MAX, IDLE_TIMEOUT, PeerConfig, cost, socket};
 use crate::network::AllowList;
 use crate::telemetry::LogLimiter;
 use crate::tls::HandshakeError;
@@ -44,6 +49,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const JOIN_REQUEST_LEN_MAX: usize = 16 << 10;
 /// Maximum responses that wait to be written on one connection.
 const PENDING_RESPONSES_MAX: usize = 1024;
+
+/// A batch of up to this many bytes may run on the task of its connection. Larger ones would delay
+/// other messages, and gain from running on several cores.
+const INLINE_BATCH_LEN_MAX: usize = 4 << 10;
 
 /// Handles the messages that a [`PeerListener`] receives.
 pub trait RpcHandler: Send + Sync + 'static {
@@ -110,14 +119,6 @@ pub trait RpcHandler: Send + Sync + 'static {
 pub struct PeerListener {
     listener: TcpListener,
     allow_from: AllowList,
-}
-
-/// A response that waits to be written.
-struct PendingResponse {
-    frame: Frame,
-    /// Its share of the connection's memory budget. `None` for responses that are generated
-    /// immediately.
-    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl PeerListener {
@@ -267,9 +268,14 @@ async fn serve_connection<O: RpcHandler>(
     // Memory is bounded by the permits that responses hold, and by the channel's capacity for those
     // without one.
     let (responses, pending) = mpsc::channel(PENDING_RESPONSES_MAX);
+    let inline = InlineSlot::new();
+    // ORDER: `inline` needs this order. The second and third branch do only work that the first has
+    // created, and must proceed even if it has used up the task's budget.
     let why = tokio::select! {
-        why = receive(&mut incoming, (node, &peer), (handler, generations), &responses) => why,
-        why = send_responses(&mut write, pending) => why,
+        biased;
+        why = receive(&mut incoming, (node, &peer), (handler, generations), &inline, &responses) => why,
+        never = unconstrained(inline.drive()) => match never {},
+        why = unconstrained(send_responses(&mut write, &inline, pending)) => why,
         why = watch_idle(&received) => why,
     };
     handler.handle_disconnect(node);
@@ -314,6 +320,7 @@ async fn receive<O: RpcHandler>(
     incoming: &mut Incoming,
     (node, peer): (NodeId, &Peer),
     (handler, generations): (&Arc<O>, &Generations),
+    inline: &InlineSlot<PendingResponse>,
     responses: &mpsc::Sender<PendingResponse>,
 ) -> ConnectionError {
     let budget = Arc::new(Semaphore::new(BYTES_MAX));
@@ -353,26 +360,29 @@ async fn receive<O: RpcHandler>(
             Ok(Kind::Echo) => response(number, Kind::Echo, Some(payload.into_owned())),
             Ok(kind) => match Arc::clone(&budget).try_acquire_many_owned(cost(payload.len())) {
                 Ok(permit) => {
-                    let (handler, responses) = (Arc::clone(handler), responses.clone());
-                    let payload = payload.into_owned();
+                    let (handler, payload) = (Arc::clone(handler), payload.into_owned());
+                    let is_small =
+                        kind == Kind::TimedReplicaBatch && payload.len() <= INLINE_BATCH_LEN_MAX;
+                    let request: BoxFuture<'static, _> = Box::pin(async move {
+                        let answer = handler.handle_request(node, kind, payload).await;
+                        reserve_response(number, kind, answer, permit)
+                    });
+                    let for_task = match is_small {
+                        true => inline.try_start(request).err(),
+                        false => Some(request),
+                    };
                     // The task continues if the connection breaks. The handler runs to completion,
                     // and the caller treats the outcome as unknown.
-                    tokio::spawn(async move {
-                        let answer = handler.handle_request(node, kind, payload).await;
-                        let _ = responses
-                            .send(reserve_response(number, kind, answer, permit))
-                            .await;
-                    });
+                    if let Some(request) = for_task {
+                        let responses = responses.clone();
+                        tokio::spawn(async move { drop(responses.send(request.await).await) });
+                    }
                     continue;
                 }
                 Err(_) => empty_response(Kind::Overloaded, number),
             },
         };
-        let pending = PendingResponse {
-            frame: immediate,
-            _permit: None,
-        };
-        if responses.send(pending).await.is_err() {
+        if responses.send(immediate.into()).await.is_err() {
             return ConnectionError::Closed;
         }
     }
@@ -383,86 +393,6 @@ async fn receive<O: RpcHandler>(
 fn is_valid_from_client(kind: Kind, head: &Head) -> bool {
     let is_request = kind.answer().is_some();
     !head.is_answer && is_request == (head.request != 0) && (is_request || !kind.is_of_connection())
-}
-
-/// Builds a response and reserves its memory until it is written. If the budget is exhausted, the
-/// response is replaced by `AnswerDropped`.
-fn reserve_response(
-    number: u64,
-    kind: Kind,
-    answer: Option<Vec<u8>>,
-    mut permit: OwnedSemaphorePermit,
-) -> PendingResponse {
-    // A small response fits in the overhead that its request has already reserved.
-    let len = answer
-        .as_ref()
-        .map_or(0, Vec::len)
-        .saturating_sub(CALL_OVERHEAD);
-    let held = u32::try_from(permit.num_permits()).unwrap_or(u32::MAX);
-    let more = cost(len).saturating_sub(held);
-    let frame = match Arc::clone(permit.semaphore()).try_acquire_many_owned(more) {
-        Ok(more) => {
-            permit.merge(more);
-            response(number, kind, answer)
-        }
-        Err(_) => empty_response(Kind::AnswerDropped, number),
-    };
-    PendingResponse {
-        frame,
-        _permit: Some(permit),
-    }
-}
-
-fn response(number: u64, kind: Kind, answer: Option<Vec<u8>>) -> Frame {
-    match (kind.answer(), answer) {
-        (_, Some(payload)) if payload.len() > Frame::PAYLOAD_LEN_MAX => {
-            empty_response(Kind::AnswerDropped, number)
-        }
-        (Some(kind), Some(payload)) => Frame {
-            head: kind.head(number, true),
-            payload,
-        },
-        _ => {
-            let kind = kind.number();
-            not_understood(number, &NotUnderstood::NotAnswered { kind })
-        }
-    }
-}
-
-fn not_understood(number: u64, why: &NotUnderstood) -> Frame {
-    Frame {
-        head: Kind::NotUnderstood.head(number, true),
-        payload: why.to_vec(),
-    }
-}
-
-/// Builds a response without a payload.
-fn empty_response(kind: Kind, number: u64) -> Frame {
-    Frame {
-        head: kind.head(number, true),
-        payload: Vec::new(),
-    }
-}
-
-async fn send_responses(
-    write: &mut Writer,
-    mut pending: mpsc::Receiver<PendingResponse>,
-) -> ConnectionError {
-    let mut bytes = Vec::new();
-    while let Some(first) = pending.recv().await {
-        first.frame.write(&mut bytes);
-        connection::yield_for_batching(&first.frame.head).await;
-        while bytes.len() < WRITE_LEN
-            && let Ok(next) = pending.try_recv()
-        {
-            next.frame.write(&mut bytes);
-        }
-        // The write times out, because a peer that does not read its responses holds memory here.
-        if let Err(why) = connection::write(write, &mut bytes).await {
-            return why;
-        }
-    }
-    ConnectionError::Closed
 }
 
 /// Completes when nothing has arrived for much longer than a client keeps an idle connection. The
