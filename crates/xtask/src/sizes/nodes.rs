@@ -3,7 +3,8 @@
 //! Every node gets the same bursts of requests, from clients that do not route by key. One node runs
 //! under Callgrind, because two dozen would overload a small machine. All nodes do the same work, so
 //! its instructions per client request estimate those of the whole cluster. The cost of an idle
-//! period of equal length is subtracted.
+//! period of equal length is subtracted. Each figure is from the median of several short rounds,
+//! because a scrub or a purge can cost as much as the requests of a round.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -23,6 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_secs(3);
 /// The time between two bursts.
 const PERIOD: Duration = Duration::from_millis(500);
+const ROUNDS: usize = 7;
 const PROTOCOL: Protocol = Protocol::Http {
     path: "/v1/namespaces/sizes/raw/",
 };
@@ -40,8 +42,8 @@ pub(super) struct Arguments {
     /// Connections per node, each with one request in a burst.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
     connections: u16,
-    /// Bursts of gets, and of puts.
-    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Bursts of gets, and of puts, in each round.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
     bursts: u32,
     #[command(flatten)]
     binary: binary::Choice,
@@ -73,13 +75,13 @@ pub(super) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             dumps: 0,
         };
         cluster.warm_up()?;
-        let idle = cluster.cost_of(|_| {
+        let idle = cluster.median_cost_of(|_| {
             thread::sleep(PERIOD * arguments.bursts);
             Ok(())
         })?;
         for (operation, name) in [(Operation::Get, "get"), (Operation::Put, "put")] {
-            let measure = || cluster.cost_of(|cluster| cluster.send(operation, arguments.bursts));
-            let busy = wait::retry(PATIENCE, POLL, measure)?;
+            let busy =
+                cluster.median_cost_of(|cluster| cluster.send(operation, arguments.bursts))?;
             report(
                 name,
                 &busy,
@@ -150,6 +152,13 @@ impl Cluster<'_> {
             wait::retry(PATIENCE, POLL, || self.send(operation, 4))?;
         }
         settle(&self.sampled).map(drop)
+    }
+
+    fn median_cost_of(&mut self, load: impl Fn(&Self) -> Result<()>) -> Result<Cost> {
+        let rounds = (0..ROUNDS).map(|_| wait::retry(PATIENCE, POLL, || self.cost_of(&load)));
+        let mut costs = rounds.collect::<Result<Vec<_>>>()?;
+        costs.sort_by(|a, b| a.instructions.total_cmp(&b.instructions));
+        Ok(costs.swap_remove(ROUNDS / 2))
     }
 
     fn cost_of(&mut self, load: impl Fn(&Self) -> Result<()>) -> Result<Cost> {
