@@ -55,6 +55,8 @@ states! {
     IntentObsolete,
     /// The senior replica finds the receipt of an intent, and does not apply it again.
     ReceiptFound,
+    /// A leaving node has no partitions left, and its removal waits for its intents.
+    LeaveAwaitsIntents,
     /// A minter drops a hint for another region.
     RegionHintDropped,
     /// A minter finds that repair has delivered its dropped or lost hints to another region.

@@ -8,8 +8,8 @@
 //! 2. Settle it, once all replicas have seen the same dots of it.
 //! 3. Prune it from the topology, once the seen-clocks of all replicas cover it.
 //!
-//! The same pass removes leaving nodes that hold neither partitions nor hints. All progress is in
-//! the topology, so a new leader continues where the previous one stopped.
+//! The same pass removes leaving nodes that hold no partitions, hints or intents. All progress is
+//! in the topology, so a new leader continues where the previous one stopped.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,6 +23,7 @@ use ringwood_types::{DotSet, Epoch, Incarnation, NodeId, PartitionId};
 use super::context::Context;
 use super::outbox::StatusPurpose;
 use crate::anti_entropy::streaming::{ReplicaStatus, StatusResponse};
+use crate::coverage::sometimes;
 
 /// The time between two passes. Each pass evaluates the responses to the previous one.
 const PASS_INTERVAL: Duration = Duration::from_secs(2);
@@ -44,6 +45,8 @@ pub(super) struct IncarnationGc {
 struct Responses {
     /// Each node with an epoch: it holds no hint of an incarnation that was retired by that epoch.
     hint_free: Vec<(NodeId, Epoch)>,
+    /// The leaving nodes that still hold intents.
+    delivering: Vec<NodeId>,
     statuses: BTreeMap<(PartitionId, Incarnation), ReplicaStatus>,
 }
 
@@ -109,6 +112,9 @@ impl IncarnationGc {
         self.responses
             .hint_free
             .push((from, response.hint_free_epoch));
+        if response.must_deliver_intents {
+            self.responses.delivering.push(from);
+        }
         for status in response.statuses {
             let replica = (status.partition, status.attestation.incarnation);
             self.responses.statuses.insert(replica, status);
@@ -117,10 +123,14 @@ impl IncarnationGc {
 }
 
 impl Responses {
-    /// Returns the command that removes a drained node, if the node holds no hints.
+    /// Returns the command that removes a drained node, if the node holds no hints and no intents.
     fn remove_drained(&self, node: &Node) -> Option<Command> {
         let (node, since) = (node.id, node.since);
         let clear = self.hint_free.iter().find(|(one, _)| *one == node)?.1;
+        if self.delivering.contains(&node) {
+            sometimes!(LeaveAwaitsIntents);
+            return None;
+        }
         (clear >= since).then_some(Command::Left { node, clear })
     }
 

@@ -9,13 +9,14 @@ use std::time::Duration;
 use ringwood_env::faulty::CrashMode;
 use ringwood_node::{
     BatchItem, ConflictPolicy, Consistency, DEFAULT_NAMESPACE, GroupRequest, KeyReply, NodeError,
-    Outcome, PeerReply, PeerRequest, Policy, Reply, StatusRequest, WriteGroup,
+    Outcome, PeerReply, PeerRequest, Policy, Reply, StatusRequest, StatusResponse, WriteGroup,
 };
 use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::{Failure, Level};
 use ringwood_protocol::streaming::Task;
 use ringwood_protocol::topology::Command;
 use ringwood_types::Epoch;
+use ringwood_wire::Encoded;
 
 use crate::replicated::Cluster;
 use crate::world::{bytes, expiring_put, put};
@@ -236,16 +237,39 @@ fn leaving_node_accepts_no_intents_and_is_not_released_before_their_delivery() {
     let (_, hold) = first_sent(&outage, |one| matches!(one, WriteGroup::Hold { .. }));
     let reply = outage.cluster.answer(4, PeerRequest::Group(hold));
     assert_eq!(reply, PeerReply::Failed(Failure::Refused));
-    let released_in = |outage: &Outage| {
+    let status = |outage: &Outage| {
         let (partitions, disk) = (Vec::new(), 0);
         let status = (outage.node(4).streaming()).status(&StatusRequest { partitions, disk });
-        status.unwrap().hint_free_epoch
+        let status = StatusResponse::decode(&status.unwrap().to_vec()).unwrap();
+        (status.hint_free_epoch, status.must_deliver_intents)
     };
     // The delivery may wait for incarnation GC, so the intent must not count as a hint.
-    assert_eq!(released_in(&outage), outage.cluster.topology.epoch());
+    assert_eq!(status(&outage), (outage.cluster.topology.epoch(), true));
     outage.down = &[];
     outage.settle();
-    assert_eq!(released_in(&outage), outage.cluster.topology.epoch());
+    assert_eq!(status(&outage), (outage.cluster.topology.epoch(), false));
+}
+
+#[test]
+fn leaving_node_reports_its_intents_as_hints_to_an_earlier_release() {
+    let mut cluster = Cluster::replicas(3, 2);
+    cluster.topology = cluster.topology.clone().limited_to(13);
+    cluster.tell_all();
+    let mut outage = Outage::of(cluster);
+    outage.settle();
+    outage.down = REPLICAS;
+    outage.put(3, "key", "value").unwrap();
+    let (node, fewer) = (outage.cluster.id(4), false);
+    outage.cluster.must(Command::Leave { node, fewer });
+    outage.cluster.tell_all();
+    let (partitions, disk) = (Vec::new(), 0);
+    let status = (outage.node(4).streaming())
+        .status(&StatusRequest { partitions, disk })
+        .unwrap();
+    assert_eq!(
+        (status.hint_free_epoch, status.must_deliver_intents),
+        (Epoch::default(), false)
+    );
 }
 
 #[test]

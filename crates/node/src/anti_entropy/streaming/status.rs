@@ -7,7 +7,7 @@
 //! ```text
 //! StatusRequest     count u32, partition u16 … | disk varint
 //! StatusResponse    count u32, ReplicaStatus … | hint-free epoch varint | time u64 | DurableWatermark
-//!                   | flag, [change varint] | epoch varint | count u32, node u64 …
+//!                   | flag, [change varint] | epoch varint | count u32, node u64 … | [1, if it must deliver intents]
 //! DurableWatermark  disk varint | change varint
 //! ReplicaStatus     partition u16 | incarnation u64 | applied epoch varint | epoch varint | seen clock
 //!                   | taken clock | purged clock | hybrid time u64
@@ -15,9 +15,9 @@
 
 use std::sync::Arc;
 
-use ringwood_protocol::topology::{Attestation, NodeState, View};
+use ringwood_protocol::topology::{Attestation, Feature, NodeState, View};
 use ringwood_types::{DotSet, Epoch, Hlc, NodeId, PartitionId};
-use ringwood_wire::{Kind, RpcRequest, encoded_fields};
+use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields};
 
 use super::Streaming;
 use crate::error::NodeError;
@@ -39,7 +39,7 @@ pub struct StatusResponse {
     /// The status of each requested partition that the responder replicates, in request order.
     pub statuses: Vec<ReplicaStatus>,
     /// The responder holds no hint of an incarnation that was retired by this epoch
-    /// (`docs/internals/causality.md`, rule 14). If it is leaving in this epoch, it holds no intent either.
+    /// (`docs/internals/causality.md`, rule 14).
     pub hint_free_epoch: Epoch,
     /// The responder's own time, not adjusted to any peer.
     pub time: Hlc,
@@ -51,6 +51,9 @@ pub struct StatusResponse {
     /// The epoch of the responder's committed topology, and the active members in it. Release 0.6.0
     /// reports epoch 0 until it serves.
     pub active_members: (Epoch, Vec<NodeId>),
+    /// Whether the responder is leaving and still holds intents. Before [`Feature::IntentRecovery`],
+    /// such a node reports no hint-free epoch instead.
+    pub must_deliver_intents: bool,
 }
 
 /// The durable state of one replica: the epoch that it has applied, and the dots that it has seen
@@ -75,14 +78,6 @@ pub struct ReplicaStatus {
 }
 
 encoded_fields!(StatusRequest { partitions, disk });
-encoded_fields!(StatusResponse {
-    statuses,
-    hint_free_epoch,
-    time,
-    watermark,
-    peer_watermark,
-    active_members
-});
 encoded_fields!(ReplicaStatus {
     partition,
     attestation,
@@ -92,6 +87,33 @@ encoded_fields!(ReplicaStatus {
     purged,
     hybrid
 });
+
+impl Encoded for StatusResponse {
+    fn write(&self, to: &mut Writer) {
+        self.statuses.write(to);
+        self.hint_free_epoch.write(to);
+        self.time.write(to);
+        self.watermark.write(to);
+        self.peer_watermark.write(to);
+        self.active_members.write(to);
+        // Earlier releases reject trailing bytes.
+        if self.must_deliver_intents {
+            true.write(to);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            statuses: Encoded::read(from)?,
+            hint_free_epoch: Encoded::read(from)?,
+            time: Encoded::read(from)?,
+            watermark: Encoded::read(from)?,
+            peer_watermark: Encoded::read(from)?,
+            active_members: Encoded::read(from)?,
+            must_deliver_intents: !from.is_empty() && bool::read(from).filter(|&is_set| is_set)?,
+        })
+    }
+}
 
 impl RpcRequest for StatusRequest {
     type Answer = StatusResponse;
@@ -159,13 +181,18 @@ impl Streaming<'_> {
             .and_then(|view| view.node(self.node.identity().node));
         let is_leaving = me.is_some_and(|me| me.state == NodeState::Leaving);
         let must_deliver = is_leaving && intents.totals().oldest.is_some();
+        // Intents must not delay incarnation GC, because their delivery may wait for it (rule 25).
+        let has_flag = (view.as_ref()).is_some_and(|view| view.supports(Feature::IntentRecovery));
         let must_ship = |view: &Arc<View>| self.node.shared.holds_retired_region_hints(view);
-        let must_deliver = must_deliver || view.as_ref().is_some_and(must_ship);
+        let is_withheld = (must_deliver && !has_flag) || view.as_ref().is_some_and(must_ship);
         let hint_free_epoch = match self.node.shared.hints.backlog().count {
-            0 if !must_deliver => applied,
+            0 if !is_withheld => applied,
             _ => Epoch::default(),
         };
-        Ok(self.status_response(request, statuses, hint_free_epoch))
+        Ok(StatusResponse {
+            must_deliver_intents: must_deliver && has_flag,
+            ..self.status_response(request, statuses, hint_free_epoch)
+        })
     }
 
     fn status_response(
@@ -182,6 +209,7 @@ impl Streaming<'_> {
             watermark: self.node.replica().watermark(),
             peer_watermark: self.node.shared.disk_marks.highest(request.disk),
             active_members: (active_members.0, active_members.1.clone()),
+            must_deliver_intents: false,
         }
     }
 }
