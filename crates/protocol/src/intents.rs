@@ -25,8 +25,11 @@ pub mod write;
 
 use core::fmt;
 
+use ringwood_types::PartitionId;
+
 use crate::quorum::Level;
 use crate::replicas::ReplicaSet;
+use crate::topology::{NodeState, View};
 
 /// The reason why a sloppy write failed although it needs no replica in principle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -86,6 +89,25 @@ impl fmt::Display for OwnerlessFailure {
 #[must_use]
 pub fn are_allowed(replicas: &ReplicaSet) -> bool {
     smaller_set(&replicas.local()) > 1
+}
+
+/// Returns whether the multi-value intents of a partition must wait until a move has taken a dead
+/// replica away. That replica is the senior one, or keeps incarnation GC from naming a successor.
+///
+/// No move may wait for such intents. A sole replica can apply them, because it keeps the tombstones
+/// that have receipts.
+#[must_use]
+pub fn await_removal(view: &View, partition: PartitionId) -> bool {
+    let is_dead = |id| (view.node(id)).is_some_and(|node| node.state == NodeState::Removing);
+    match view.senior(partition) {
+        Some(senior) => is_dead(senior),
+        None => view
+            .replicas(partition)
+            .nodes()
+            .iter()
+            .copied()
+            .any(is_dead),
+    }
 }
 
 /// Returns the number of holders that a write at `level` needs, or `None` if the level is

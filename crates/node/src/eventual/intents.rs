@@ -11,13 +11,16 @@ use std::time::Duration;
 
 use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
+use ringwood_protocol::intents::await_removal;
 use ringwood_protocol::intents::delivery::PageResult;
 use ringwood_protocol::intents::floor::{Collector, counted_nodes};
 use ringwood_protocol::quorum::Health;
 use ringwood_protocol::topology::{Feature, Topology, View};
 use ringwood_types::{Epoch, Hlc, PartitionId};
+use ringwood_wire::Encoded;
 
 use super::coordinator::IntentTask;
+use super::replica::PeerRequest;
 use crate::node::Node;
 use crate::storage::hint_store::Marks;
 
@@ -103,7 +106,8 @@ impl Intents<'_> {
         }
     }
 
-    /// Returns whether every intent that was accepted before `epoch` has been delivered.
+    /// Returns whether every intent that was accepted before `epoch` has been delivered, except
+    /// those that [`await_removal`].
     pub(crate) fn are_delivered_since(self, epoch: Epoch) -> bool {
         !self.is_enabled() || self.node.shared.intents.schedule().drained >= epoch
     }
@@ -155,13 +159,18 @@ impl Intents<'_> {
     /// Reads the next page of intents for a partition that has a healthy in-sync replica.
     fn next_delivery(self, now: Time, view: &View) -> Option<IntentTask> {
         let (shared, placement) = (&self.node.shared, self.node.placement());
-        let mut ready = shared.hints.intents.partitions();
+        let mut ready = shared.partitions_to_deliver(view);
         ready.retain(|&partition| {
             let minters = view.replicas(partition).minters();
             (minters.as_slice().iter()).any(|&id| placement.health(id) == Health::Healthy)
         });
         let partition = shared.intents.schedule().deliveries.start(now, &ready)?;
-        let page = shared.hints.intents.read_oldest(partition);
+        let is_lww =
+            |stored: &[u8]| !matches!(PeerRequest::decode(stored), Ok(PeerRequest::Key(_)));
+        let page = match await_removal(view, partition) {
+            true => shared.hints.intents.read_oldest_lww(partition, is_lww),
+            false => shared.hints.intents.read_oldest(partition),
+        };
         let page = page.inspect_err(|error| {
             tracing::warn!(%partition, %error, "cannot read intents; their delivery will be retried");
         });

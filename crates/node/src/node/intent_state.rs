@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use ringwood_protocol::intents::await_removal;
 use ringwood_protocol::intents::delivery::Deliveries;
 use ringwood_protocol::intents::floor::Collector;
 use ringwood_protocol::quorum::ReplicaTargets;
@@ -64,6 +65,14 @@ impl NodeInner {
     pub(crate) fn takes_multi_value_intents(&self) -> bool {
         !self.intents.is_lww_only.load(Ordering::Relaxed)
             && (self.intent_view()).is_some_and(|view| view.supports(Feature::OwnerlessSiblings))
+    }
+
+    /// Returns the partitions that may have intents here, except intents that [`await_removal`].
+    pub(crate) fn partitions_to_deliver(&self, view: &View) -> Vec<PartitionId> {
+        let intents = &self.hints.intents;
+        let mut partitions = intents.partitions();
+        partitions.retain(|&one| !await_removal(view, one) || intents.holds_lww(one));
+        partitions
     }
 
     /// Returns the senior replica of a partition in [`NodeInner::intent_view`].

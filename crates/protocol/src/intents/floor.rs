@@ -61,7 +61,7 @@ pub struct Promise {
     pub floor: Hlc,
     /// The latest timestamp that the node has assigned or observed.
     pub latest: Hlc,
-    /// Whether the node holds no intents.
+    /// Whether the node holds no intents, except those that [await a removal](super::await_removal).
     pub is_empty: bool,
 }
 

@@ -72,6 +72,8 @@ struct Queue {
     len: u64,
     /// No intent has an earlier timestamp.
     oldest: Hlc,
+    /// No last-write-wins intent has an earlier timestamp. `None` if there is certainly none.
+    oldest_lww: Option<Hlc>,
     /// The latest write to the queue, with its number in `State::changes`.
     changed: Option<(u64, Ticket)>,
 }
@@ -162,9 +164,40 @@ impl IntentStore {
 
     /// Returns the earliest intents of a partition, and corrects its summary. Blocks on disk I/O.
     pub(crate) fn read_oldest(&self, partition: PartitionId) -> Result<Vec<StoredIntent>, Error> {
-        let summary = |queue: &Queue| (queue.oldest, queue.changed.clone());
-        let Some((oldest, changed)) = self.lock().queues.get(&partition).map(summary) else {
-            return Ok(Vec::new());
+        let (page, change) = self.read_page(partition, |queue| Some(queue.oldest), |_| true)?;
+        let mut state = self.lock();
+        state.correct(partition, change, first_time(&page));
+        (self.is_empty).store(state.queues.is_empty(), Ordering::Release);
+        Ok(page)
+    }
+
+    /// Like [`IntentStore::read_oldest`], but returns only last-write-wins intents.
+    pub(crate) fn read_oldest_lww(
+        &self,
+        partition: PartitionId,
+        is_lww: fn(&[u8]) -> bool,
+    ) -> Result<Vec<StoredIntent>, Error> {
+        // ORDER: every intent that the read misses is later than this fence.
+        let fence = self.marks().fence;
+        let (page, change) = self.read_page(partition, |queue| queue.oldest_lww, is_lww)?;
+        if let Some(queue) = self.lock().queues.get_mut(&partition) {
+            let missed = (!queue.is_unchanged_since(change)).then_some(fence);
+            queue.oldest_lww = first_time(&page).into_iter().chain(missed).min();
+        }
+        Ok(page)
+    }
+
+    /// Reads the wanted intents from the time `start` on. Also returns the number of the latest write
+    /// that the page certainly reflects.
+    fn read_page(
+        &self,
+        partition: PartitionId,
+        start: fn(&Queue) -> Option<Hlc>,
+        is_wanted: fn(&[u8]) -> bool,
+    ) -> Result<(Vec<StoredIntent>, Option<u64>), Error> {
+        let summary = |queue: &Queue| Some((start(queue)?, queue.changed.clone()));
+        let Some((oldest, changed)) = self.lock().queues.get(&partition).and_then(summary) else {
+            return Ok((Vec::new(), None));
         };
         let (change, ticket) = changed.unzip();
         // Writes complete in order. A write that failed leaves nothing to read.
@@ -176,18 +209,16 @@ impl IntentStore {
         iter.seek_to_first()?;
         let (mut page, mut page_len) = (Vec::<StoredIntent>::new(), 0);
         while iter.valid() && page.len() < PAGE_INTENTS && page_len < PAGE_LEN {
-            if let Ok(key) = iter.key().try_into() {
+            if let Ok(key) = iter.key().try_into()
+                && is_wanted(iter.value())
+            {
                 let len = len_of(iter.value());
                 page.push((IntentId { key, len }, iter.value().into()));
                 page_len += iter.value().len();
             }
             iter.next()?;
         }
-        let first = page.first().and_then(|(id, _)| split(&id.key));
-        let mut state = self.lock();
-        state.correct(partition, change, first.map(|(_, time)| time));
-        (self.is_empty).store(state.queues.is_empty(), Ordering::Release);
-        Ok(page)
+        Ok((page, change))
     }
 
     /// Queues the deletion of delivered intents. A crash may undo it, and they are delivered again.
@@ -218,6 +249,11 @@ impl IntentStore {
     /// Returns whether this node may hold intents of a partition.
     pub(crate) fn holds(&self, partition: PartitionId) -> bool {
         self.lock().queues.contains_key(&partition)
+    }
+
+    /// Returns whether this node may hold last-write-wins intents of a partition.
+    pub(crate) fn holds_lww(&self, partition: PartitionId) -> bool {
+        (self.lock().queues.get(&partition)).is_some_and(|queue| queue.oldest_lww.is_some())
     }
 
     /// Returns the partitions that may have intents, in order.
@@ -285,6 +321,7 @@ impl State {
         queue.count += 1;
         queue.len += len_of(request);
         queue.oldest = queue.oldest.min(time);
+        queue.oldest_lww = Some(queue.oldest_lww.unwrap_or(time).min(time));
         self.len += len_of(request);
         queue
     }
@@ -297,8 +334,7 @@ impl State {
     /// Records the time of the first intent that a read found after the write `change`.
     fn correct(&mut self, partition: PartitionId, change: Option<u64>, first: Option<Hlc>) {
         // INVARIANT intents-1: the read may have missed a later write.
-        let is_unchanged =
-            |queue: &&mut Queue| queue.changed.as_ref().map(|(number, _)| *number) == change;
+        let is_unchanged = |queue: &&mut Queue| queue.is_unchanged_since(change);
         let Some(queue) = self.queues.get_mut(&partition).filter(is_unchanged) else {
             return;
         };
@@ -309,6 +345,12 @@ impl State {
                 self.queues.remove(&partition);
             }
         }
+    }
+}
+
+impl Queue {
+    fn is_unchanged_since(&self, change: Option<u64>) -> bool {
+        self.changed.as_ref().map(|(number, _)| *number) == change
     }
 }
 
@@ -341,6 +383,11 @@ fn write_marks(db: &Db, keyspace: &Keyspace, marks: Marks) -> Result<(), Error> 
     let mut batch = Batch::new().allow_on_full_disk();
     batch.put(keyspace.id(), &MARKS, &value.into_vec())?;
     db.write(&batch, Durability::Synced).map(drop)
+}
+
+fn first_time(page: &[StoredIntent]) -> Option<Hlc> {
+    let (id, _) = page.first()?;
+    split(&id.key).map(|(_, time)| time)
 }
 
 fn len_of(request: &[u8]) -> u64 {
