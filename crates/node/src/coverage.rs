@@ -55,6 +55,8 @@ states! {
     IntentObsolete,
     /// The senior replica finds the receipt of an intent, and does not apply it again.
     ReceiptFound,
+    /// A replica refuses to mint a write, because it lacks an intent that the client has read.
+    ReceiptUnknown,
     /// A leaving node has no partitions left, and its removal waits for its intents.
     LeaveAwaitsIntents,
     /// A minter drops a hint for another region.

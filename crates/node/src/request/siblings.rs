@@ -4,14 +4,17 @@
 //! total if the key is a counter. This module turns the stored versions into reply entries, and a
 //! validated client write into the draft that the origin replica assigns a version to.
 
+use std::num::NonZeroU64;
+
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_protocol::causality::receipts::{IntentName, read_context, without_marks};
+use ringwood_protocol::causality::receipts::{IntentName, Receipts, read_context, without_marks};
 use ringwood_protocol::intents::OwnerlessFailure;
 use ringwood_types::{
     CausalHistory, ContextToken, Dot, Hlc, Incarnation, Kind, Object, PartitionId, Sibling,
     Version, counter,
 };
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cursor::Secret;
 use crate::error::NodeError;
@@ -116,17 +119,16 @@ impl MultiValueWrite {
 
     /// Builds the draft for the origin replica. `known` is the result of the preceding read, if
     /// there was one.
-    pub(crate) fn draft(&self, conflicts: ConflictPolicy, known: Option<&Object>) -> Draft {
+    pub(crate) fn draft(
+        &self,
+        key: &[u8],
+        conflicts: ConflictPolicy,
+        known: Option<&Object>,
+    ) -> Draft {
         let read = match (known, &self.context) {
             (None, read) => read.clone(),
             (Some(known), None) => Some(read_context(known.context())),
-            // A set's context lists the versions of its elements, but not the versions that those
-            // superseded.
-            (Some(known), Some(read)) => {
-                let mut found = read_context(known.context_of_those(|one| read.covers(one.dot())));
-                IntentName::all_in(read).for_each(|name| name.add_to(&mut found));
-                Some(found)
-            }
+            (Some(known), Some(read)) => Some(context_of_element(key, known, read)),
         };
         let is_delete = matches!(self.operation, Operation::Delete);
         // Adding an element again supersedes the stored versions of that element.
@@ -187,18 +189,52 @@ fn increment(by: i64) -> Sibling {
 /// a context can hold.
 ///
 /// Each dot is listed individually. A version vector entry would also cover versions of elements
-/// outside the page.
+/// outside the page. With `lists_receipts`, the receipt of an ownerless addition stands for its dot,
+/// which changes if the intent is applied again.
 pub(crate) fn context_of_set<'a>(
-    elements: impl Iterator<Item = &'a Object>,
+    elements: impl Iterator<Item = (&'a [u8], &'a Object)>,
+    lists_receipts: bool,
 ) -> Option<CausalHistory> {
     let mut context = CausalHistory::new();
-    for one in elements.flat_map(|element| element.siblings()) {
-        if context.len() == CausalHistory::DOTS_MAX {
-            return None;
+    for (key, element) in elements {
+        for one in element.siblings() {
+            if context.len() == CausalHistory::DOTS_MAX {
+                return None;
+            }
+            match IntentName::all_in(&one.past).find(|&name| lists_receipts && adds(name, key)) {
+                Some(name) => name.add_receipt_to(&mut context),
+                None => context.add_single(one.dot()),
+            }
         }
-        context.add_single(one.dot());
     }
     Some(context)
+}
+
+/// Returns the part of a set's context `read` that concerns the element `key`, whose versions are
+/// `known`. It adds the versions that those have superseded, which a set's context omits.
+fn context_of_element(key: &[u8], known: &Object, read: &CausalHistory) -> CausalHistory {
+    let receipts = Receipts::of(read);
+    let is_read = |one: &Sibling| read.covers(one.dot()) || receipts.lists(one);
+    let mut found = read_context(known.context_of_those(is_read));
+    // If the version of an addition is lost, the senior replica must cancel its intent.
+    let stored: Receipts = known.siblings().iter().collect();
+    let listed = receipts.listed().iter().copied();
+    let missing = listed.filter(|&name| adds(name, key) && !stored.covers(name));
+    for name in missing.chain(IntentName::all_in(read)) {
+        name.add_to(&mut found);
+    }
+    found
+}
+
+/// Returns the nonce of an intent that adds the set element `key`. Its upper half is a hash of the
+/// key, so that a removal finds its own receipts in the context of the whole set.
+pub(crate) fn element_nonce(key: &[u8], random: NonZeroU64) -> NonZeroU64 {
+    NonZeroU64::MIN | (xxh3_64(key) << 32) | (random.get() & u64::from(u32::MAX))
+}
+
+/// Returns whether `intent` adds the set element `key`.
+fn adds(intent: IntentName, key: &[u8]) -> bool {
+    intent.nonce == element_nonce(key, intent.nonce)
 }
 
 /// Returns a context token that covers all versions of the key, and its visible values as reply

@@ -65,7 +65,7 @@ impl PartitionStore {
         namespace: &Namespace,
         (partition, key): (PartitionId, &[u8]),
         (draft, encode): (&Draft, EncodeStore<'_, Object>),
-        (epoch, intents): (Epoch, &IntentStore),
+        (epoch, intents, is_senior): (Epoch, &IntentStore, bool),
         now: UnixMillis,
         tier: ReadTier,
     ) -> Result<DraftOutcome, Rejection> {
@@ -99,6 +99,10 @@ impl PartitionStore {
         }
         let known = seen.known().clone();
         let held = self.object(&key, partition, tier)?;
+        if !is_senior && !draft.has_known_receipts(&held, known.clocks()) {
+            sometimes!(ReceiptUnknown);
+            return Err(Rejection::WrongRole);
+        }
         let id = draft.id.map(|id| increment_id_key(partition, id));
         if let Some(id) = &id
             && let Some(counted) = self.system.get_with(id, &read_options(tier))?

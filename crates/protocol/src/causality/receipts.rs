@@ -57,6 +57,11 @@ impl IntentName {
         past.add_single(mark(NAME, self.nonce.get(), self.time));
     }
 
+    /// Adds a receipt for this intent to `past`.
+    pub fn add_receipt_to(self, past: &mut CausalHistory) {
+        past.add_single(mark(RECEIPT, self.nonce.get(), self.time));
+    }
+
     fn of_mark(dot: &Dot) -> Option<Self> {
         Some(Self {
             nonce: NonZeroU64::new(dot.incarnation.get())?,
@@ -96,6 +101,12 @@ impl Receipts {
         IntentName::all_in(&sibling.past).any(|name| self.listed.contains(&name))
     }
 
+    /// Returns the individually listed intents.
+    #[must_use]
+    pub fn listed(&self) -> &BTreeSet<IntentName> {
+        &self.listed
+    }
+
     /// Returns the latest covered timestamp, or zero if there is none.
     #[must_use]
     pub fn latest(&self) -> Hlc {
@@ -124,7 +135,7 @@ impl Receipts {
             past.add_single(mark(RECEIPT, 0, self.watermark));
         }
         for name in self.listed.iter().filter(|name| name.time > self.watermark) {
-            past.add_single(mark(RECEIPT, name.nonce.get(), name.time));
+            name.add_receipt_to(past);
         }
     }
 }
@@ -151,7 +162,7 @@ pub fn without_marks(past: &CausalHistory) -> Cow<'_, CausalHistory> {
 }
 
 /// Turns the names in the context of a read into receipts. The reader knows the dots of those
-/// intents, so any replica can mint its next write.
+/// intents, so its next write does not depend on the senior replica.
 #[must_use]
 pub fn read_context(context: CausalHistory) -> CausalHistory {
     let Cow::Owned(mut versions) = without_marks(&context) else {

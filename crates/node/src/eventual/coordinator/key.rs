@@ -241,7 +241,9 @@ struct NextWrite {
 impl NextWrite {
     /// Returns the data to write. `known` is the result of the preceding read, if there is one.
     fn writes(&self, cx: &Context, known: Option<&Object>) -> Writes {
-        let draft = self.change.draft(cx.namespace.policy().conflicts, known);
+        let draft = self
+            .change
+            .draft(&self.key, cx.namespace.policy().conflicts, known);
         Writes::of_draft(self.key.clone(), Box::new(draft))
     }
 }

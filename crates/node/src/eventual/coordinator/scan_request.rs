@@ -10,6 +10,7 @@ use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Level, ReplicaTargets};
 use ringwood_protocol::scheduling::Class;
+use ringwood_protocol::topology::Feature;
 use ringwood_types::{CausalHistory, ContextToken, NamespaceId, Object, PartitionId, Routing};
 
 use super::scan::{CoverageGap, QuorumScan, RangeOutcome, RangeQuery};
@@ -177,7 +178,8 @@ impl ScanCoordinator {
         let elements = elements.map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
         let secret = &self.node.identity().secret;
         let issue = |past| context_token::issue(secret, &self.namespace, partition, first, past);
-        let context = context_of_set(elements.iter());
+        let elements = keys.iter().map(|(key, _)| &key[..]).zip(&elements);
+        let context = context_of_set(elements, self.node.supports(Feature::IntentRecovery));
         if context.is_none() {
             self.warn_context_withheld(first, keys);
         }

@@ -334,7 +334,11 @@ impl Executor<'_> {
         draft: (&Draft, EncodeStore<'_, Object>),
         epoch: Epoch,
     ) -> Result<Executed, Rejection> {
-        let (store, fences) = (&self.shared.store, (epoch, &self.shared.hints.intents));
+        let is_senior = self.fence(key.0, epoch, Role::Senior).is_ok();
+        let (store, fences) = (
+            &self.shared.store,
+            (epoch, &self.shared.hints.intents, is_senior),
+        );
         let drafted = store.mint_sibling(namespace, key, draft, fences, self.now, self.tier)?;
         Ok(match drafted {
             DraftOutcome::RetryAfter(ticket) => Executed::Behind(ticket),

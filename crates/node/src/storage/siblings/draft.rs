@@ -43,6 +43,22 @@ impl Draft {
         self.intent.is_some() || IntentName::all_in(&self.sibling.past).next().is_some()
     }
 
+    /// Returns whether this replica has received the intents for which the context has receipts. If
+    /// not, the version that the client has read may be lost, and its intent may get another dot.
+    /// Only the senior replica can then supersede it.
+    pub(super) fn has_known_receipts(&self, held: &Object, clocks: &CausalState) -> bool {
+        let receipts = Receipts::of(&self.sibling.past);
+        if receipts.listed().is_empty() {
+            return true;
+        }
+        let stored: Receipts = held.siblings().iter().collect();
+        let read = without_marks(&self.sibling.past);
+        let mut dots = read.vector().iter().chain(read.singles().iter().copied());
+        // The lost dots of a settled incarnation count as seen, so they prove nothing.
+        receipts.listed().is_subset(stored.listed())
+            || dots.all(|dot| clocks.seen().covers(dot) && !clocks.is_settled(dot.incarnation))
+    }
+
     /// Returns whether the draft is an intent for which `held` has a receipt.
     ///
     /// # Errors
@@ -112,7 +128,9 @@ impl Draft {
         known: &Receipts,
     ) -> Result<CausalHistory, Rejection> {
         let mut context = held.context_of_those(|one| {
-            self.replaces_all || known.lists(one) && !is_planted(Plant::NamedIntentSurvives)
+            // A sum also holds other increments, which the client may not have read.
+            let is_known = one.kind != Kind::Counted && known.lists(one);
+            self.replaces_all || is_known && !is_planted(Plant::NamedIntentSurvives)
         });
         context.merge(&self.sibling.past);
         let context = without_marks(&context).into_owned();

@@ -28,6 +28,7 @@ use crate::eventual::replica::{
 };
 use crate::injected_bugs::{Plant, is_planted};
 use crate::request::Reply;
+use crate::request::siblings::element_nonce;
 use crate::storage::ReplicaAcks;
 
 /// How long the replicas have to mint a sloppy write. Three of them are tried within this time.
@@ -261,7 +262,10 @@ impl Context {
             Writes::Key(key, payload) => Arc::new([(key.clone(), payload.clone())]),
             Writes::Group(writes) => Arc::clone(writes),
             Writes::MultiValue { key, draft, .. } => {
-                let nonce = NonZeroU64::MIN | self.node.shared.random.next_u64();
+                let mut nonce = NonZeroU64::MIN | self.node.shared.random.next_u64();
+                if self.namespace.policy().conflicts.has_sets() {
+                    nonce = element_nonce(key, nonce);
+                }
                 draft.intent = Some(IntentName { nonce, time: last });
                 // A set addition must not supersede the additions that are made while it waits.
                 draft.replaces_all = false;
