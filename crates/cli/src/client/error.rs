@@ -116,7 +116,9 @@ fn help_for(code: Code) -> Option<&'static str> {
             "`ringwood namespace create NAME --mode strong` creates a namespace that \
              supports conditions; select it with --namespace",
         ),
-        Code::NoLeader => Some("`ringwood status` shows which nodes are down"),
+        Code::NoLeader | Code::ClusterUndecided => {
+            Some("`ringwood status` shows which nodes are down")
+        }
         Code::WriteUnconfirmed => Some(
             "`ringwood status` shows which nodes are down; a write is safe to repeat if \
              every attempt has the same --idempotency-key",

@@ -90,3 +90,16 @@ fn last_node_accepts_writes_across_a_restart_and_delivers_them() {
         wait_until(expected, || replicas[0].run(&command).out == expected);
     }
 }
+
+#[test]
+fn first_counter_or_set_without_a_metadata_quorum_is_not_applied() {
+    let directory = tempfile::tempdir().unwrap();
+    let [others @ .., survivor] = &mut start_nodes::<3>(directory.path(), "8", &[]);
+    others.iter_mut().for_each(Server::kill);
+    for kind in ["counter", "set"] {
+        let failed = sloppy(survivor, &[kind, "add", "key", "1", "--timeout", "1s"]);
+        failed.assert_stderr("the request changed no data");
+        failed.assert_stderr("`ringwood status`");
+        assert!(!failed.err.contains("may or may not"), "{failed:?}");
+    }
+}

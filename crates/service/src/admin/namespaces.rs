@@ -284,7 +284,8 @@ impl<'a> Namespaces<'a> {
     ) -> Result<Arc<Namespace>> {
         match (self.add(context, name.to_owned(), policy, Generation::FIRST, None)).await {
             Err(error) if error.code() == Code::NamespaceExists => {}
-            created => return created,
+            Err(error) => return Err(first_use_failed(name, error)),
+            Ok(created) => return Ok(created),
         }
         // A concurrent request created the namespace. Wait until it reaches the local catalog.
         while Instant::now() < context.deadline.expires_at() {
@@ -406,4 +407,20 @@ fn check_replicas(requested: u8, replicas: u8, is_standalone: bool) -> Result<()
          replication factor, which is {actual}; omit the field"
     );
     Err(ServiceError::new(Code::NamespaceInvalid, detail))
+}
+
+/// Converts the failed creation of a built-in namespace into the error of the request that needed
+/// it. That request has not started, whatever the outcome of the creation is.
+fn first_use_failed(name: &str, error: ServiceError) -> ServiceError {
+    let cause = match (error.code(), error.outcome()) {
+        (_, Outcome::NotApplied) => return error,
+        (Code::ClusterUndecided, _) => {
+            "a majority of the metadata voters did not respond in time; retry when they are up"
+        }
+        _ => error.detail(),
+    };
+    let detail = format!(
+        "the request changed no data, because it must first create namespace {name:?}: {cause}"
+    );
+    ServiceError::new(error.code(), detail)
 }
