@@ -10,7 +10,7 @@ use clap::parser::ValueSource;
 use ringwood_api::error::Code;
 use ringwood_client::blocking::Wait;
 
-use crate::client::{Client, ClientError, Level};
+use crate::client::{Client, ClientError, ErrorExt, Level};
 use crate::config::target::Target;
 use crate::outcome::Restated;
 use crate::ui::output;
@@ -125,6 +125,11 @@ impl CommandLine<'_> {
                     replica_help(self.target.consistency, may_be_sloppy, may_be_large),
                 )
             }
+            // The server's advice names a parameter and a header of the HTTP API.
+            Code::Siblings => (
+                Some(detail.split_once("; ")?.0.into()),
+                problem.help()?.into(),
+            ),
             Code::KeyNotFound => (None, self.find_elsewhere()?),
             _ => return None,
         };

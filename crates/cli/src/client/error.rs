@@ -97,8 +97,9 @@ fn help_for(code: Code) -> Option<&'static str> {
             "the server may run an earlier release than this command; `ringwood version` shows both",
         ),
         Code::Siblings => Some(
-            "`ringwood get KEY -o json` shows the siblings and their context; `ringwood \
-             put KEY VALUE --context CONTEXT` replaces them with one value",
+            "`ringwood get KEY -o json` shows the siblings and their context; `ringwood get KEY \
+             --sibling VERSION` reads one; `ringwood put KEY VALUE --context CONTEXT` \
+             replaces them with one value",
         ),
         Code::TooManySiblings => Some("read the key, then write it with the returned context"),
         Code::RegionLagging => Some("`ringwood status` shows the lag of each region"),

@@ -22,6 +22,10 @@ fn siblings_are_shown_and_resolved() {
     for reported in ["  milk", "  bread", "SIBLINGS", "--context"] {
         assert!(get.err.contains(reported), "{reported}: {get:?}");
     }
+    assert!(
+        get.err.contains("2 values") && !get.err.contains("?version="),
+        "{get:?}"
+    );
     let all = run(&["-o", "json", "get", "ada"]);
     let all = all.json();
     assert_eq!(all["values"].as_array().unwrap().len(), 2);
