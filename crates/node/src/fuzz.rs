@@ -65,3 +65,11 @@ pub fn recovery_plan(bytes: &[u8]) {
 pub fn shipping(bytes: &[u8]) {
     crate::eventual::shipping::fuzz(bytes);
 }
+
+/// Replays arbitrary bytes as a record of the dot journal. `db` must be empty.
+///
+/// # Panics
+/// If the record is neither reported as damaged nor added to valid seen-clocks.
+pub fn dot_journal(db: &ringwood_lsm::Db, bytes: &[u8]) {
+    crate::storage::fuzz_journal(db, bytes).expect("the disk has no faults");
+}

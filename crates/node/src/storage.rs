@@ -62,6 +62,8 @@ pub(crate) use siblings::{DraftOutcome, RECEIPTS_MAX};
 pub(crate) use stored_key::{PREFIX_LEN, StoredKey, split};
 pub use stream_session::PartitionKey;
 pub(crate) use stream_session::StreamSession;
+#[cfg(fuzzing)]
+pub(crate) use versioning::fuzz_journal;
 pub(crate) use versioning::{
     ReplicaState, VersionAllocator, group_versions, reset_time_mark, time_reached,
 };

@@ -265,6 +265,9 @@ fn small_values(corpus: &Path) -> Result<()> {
         "position",
         &[&position[..], b"last key"].concat(),
     )?;
+    // Record 1 lists counter 3 of incarnation 9 in partition 0.
+    let journal = b"\0\0\0\0\0\0\0\x01\0\0\x09\0\0\0\0\0\0\0\x03";
+    seed(corpus, "dot_journal", "record", journal)?;
     // put "key" = "value" in keyspace 1
     let batch = [1, 1, 0, 0, 0, 3, 0, 0, 0, 5, 0, 0, 0];
     seed(corpus, "batch", "put", &[&batch[..], b"keyvalue"].concat())?;

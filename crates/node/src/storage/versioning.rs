@@ -35,6 +35,9 @@
 mod guard;
 mod journal;
 
+#[cfg(fuzzing)]
+pub(crate) use journal::fuzz as fuzz_journal;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

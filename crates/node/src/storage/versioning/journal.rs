@@ -192,5 +192,37 @@ fn number_of(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(number))
 }
 
+/// Replays arbitrary bytes as a journal record of two partitions, in a new keyspace of `db`. The
+/// first eight bytes are the number of the record.
+///
+/// # Panics
+/// If an accepted record leaves a clock that cannot be stored and read again.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(db: &Db, bytes: &[u8]) -> Result<(), OpenError> {
+    use ringwood_lsm::KeyspaceOptions;
+    use ringwood_types::DotSet;
+
+    let system = db.create_keyspace("fuzz", KeyspaceOptions::default())?;
+    let (number, entries) = bytes.split_at(bytes.len().min(8));
+    let mut batch = Batch::new();
+    batch.put(system.id(), &[JOURNAL, number].concat(), entries)?;
+    db.write(&batch, Durability::Buffered)?;
+    let open = |id| SeenClock::open(&system, PartitionId::new(id), Incarnation::new(1));
+    let mut clocks = [open(0)?, open(1)?];
+    match DotJournal::replay(&system, &mut clocks) {
+        Err(OpenError::DamagedSystemRecord { .. }) => return Ok(()),
+        replayed => replayed?,
+    };
+    for clock in &clocks {
+        let (seen, mut stored) = (clock.known().clocks().seen(), Writer::new());
+        seen.write(&mut stored);
+        assert_eq!(
+            DotSet::read(&mut Reader(&stored.into_vec())).as_ref(),
+            Some(seen)
+        );
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests;

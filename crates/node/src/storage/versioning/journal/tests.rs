@@ -36,6 +36,21 @@ fn batch_of_many_partitions_writes_one_record_of_dots() {
 }
 
 #[test]
+fn truncated_records_and_extreme_counters_cause_no_panic() {
+    let mut record = Writer::new();
+    record.u64(1);
+    for counter in [0, u64::MAX, 1, u64::MAX - 1, u64::MAX] {
+        record.u16(1);
+        record.u64(PEER.get());
+        record.varint(counter);
+    }
+    let record = record.into_vec();
+    for len in 0..=record.len() {
+        fuzz(Replica::new().node.engine(), &record[..len]).unwrap();
+    }
+}
+
+#[test]
 fn journal_4_store_of_an_earlier_format_writes_only_the_earlier_clock_records() {
     let replica = Replica::open(FaultyDisk::new(1), NodeFormat::LargeValues).unwrap();
     assert!(replica.receive(1..=DUE));
