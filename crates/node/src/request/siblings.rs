@@ -118,17 +118,18 @@ impl MultiValueWrite {
     }
 
     /// Builds the draft for the origin replica. `known` is the result of the preceding read, if
-    /// there was one.
+    /// there was one, and `floor` is an intent floor from before that read.
     pub(crate) fn draft(
         &self,
         key: &[u8],
         conflicts: ConflictPolicy,
         known: Option<&Object>,
+        floor: Hlc,
     ) -> Draft {
         let read = match (known, &self.context) {
             (None, read) => read.clone(),
             (Some(known), None) => Some(read_context(known.context())),
-            (Some(known), Some(read)) => Some(context_of_element(key, known, read)),
+            (Some(known), Some(read)) => Some(context_of_element(key, known, read, floor)),
         };
         let is_delete = matches!(self.operation, Operation::Delete);
         // Adding an element again supersedes the stored versions of that element.
@@ -212,15 +213,23 @@ pub(crate) fn context_of_set<'a>(
 
 /// Returns the part of a set's context `read` that concerns the element `key`, whose versions are
 /// `known`. It adds the versions that those have superseded, which a set's context omits.
-fn context_of_element(key: &[u8], known: &Object, read: &CausalHistory) -> CausalHistory {
+fn context_of_element(
+    key: &[u8],
+    known: &Object,
+    read: &CausalHistory,
+    floor: Hlc,
+) -> CausalHistory {
     let receipts = Receipts::of(read);
     let is_read = |one: &Sibling| read.covers(one.dot()) || receipts.lists(one);
     let mut found = read_context(known.context_of_those(is_read));
     // If the version of an addition is lost, the senior replica must cancel its intent.
-    let stored: Receipts = known.siblings().iter().collect();
+    let mut stored: Receipts = known.siblings().iter().collect();
+    stored.compact(floor);
     let listed = receipts.listed().iter().copied();
     let missing = listed.filter(|&name| adds(name, key) && !stored.covers(name));
-    for name in missing.chain(IntentName::all_in(read)) {
+    let superseded = Receipts::of(&found);
+    let named = IntentName::all_in(read).filter(|name| !superseded.listed().contains(name));
+    for name in missing.chain(named) {
         name.add_to(&mut found);
     }
     found

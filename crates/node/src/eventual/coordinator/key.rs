@@ -166,7 +166,11 @@ impl PreparedKeyOp {
                     takeover =
                         (cx.obstacle.is_none()).then(|| Takeover::new(now, deadline, Hlc::ZERO));
                 }
-                let next_write = NextWrite { key, change };
+                let floor = match conflicts.has_sets() {
+                    true => cx.node.shared.hints.intents.marks().floor,
+                    false => Hlc::ZERO,
+                };
+                let next_write = NextWrite { key, change, floor };
                 match next_write.change.reads_first(conflicts, is_strict) {
                     true => {
                         let key = next_write.key.clone();
@@ -236,14 +240,19 @@ struct Context {
 struct NextWrite {
     key: Bytes,
     change: MultiValueWrite,
+    /// For a set, the intent floor before the preceding read began.
+    floor: Hlc,
 }
 
 impl NextWrite {
     /// Returns the data to write. `known` is the result of the preceding read, if there is one.
     fn writes(&self, cx: &Context, known: Option<&Object>) -> Writes {
-        let draft = self
-            .change
-            .draft(&self.key, cx.namespace.policy().conflicts, known);
+        let draft = self.change.draft(
+            &self.key,
+            cx.namespace.policy().conflicts,
+            known,
+            self.floor,
+        );
         Writes::of_draft(self.key.clone(), Box::new(draft))
     }
 }

@@ -1,4 +1,4 @@
-//! Multi-value intents whose senior replica, node 0, is lost.
+//! Multi-value intents whose senior replica, node 0, is lost or in another region.
 
 use ringwood_node::{
     ConflictPolicy, Consistency, KeyReply, PeerReply, PeerRequest, Reply, Request,
@@ -10,6 +10,7 @@ use ringwood_protocol::topology::Command;
 use super::outage::{Outage, REPLICAS};
 use crate::builders::{delete_request, policy_with, put_request, scan_all};
 use crate::incarnation_gc::settle;
+use crate::replicated::Cluster;
 use crate::world::{bytes, put};
 
 const KEY: &str = "cart\0milk";
@@ -142,4 +143,21 @@ fn intents_of_a_removed_senior_replica_delay_neither_other_intents_nor_a_reducti
     outage.settle();
     assert_eq!(outage.intents(), [0, 0, 0, 70, 70]);
     assert!(is_drained(&outage));
+}
+
+#[test]
+fn sloppy_write_that_names_an_intent_stays_in_its_region() {
+    let cluster = Cluster::in_regions_with_spares(&["eu", "us", "us", "us"], &["us"]);
+    let mut outage = Outage::of(cluster);
+    outage.settle();
+    let carts = outage.cluster.nodes[4].create("carts", policy_with(ConflictPolicy::Siblings));
+    outage.down = &[1, 2, 3];
+    let first = outage.run(4, Level::One, put_request(carts.clone(), put(KEY, "")));
+    let Ok(Reply::Key(KeyReply::Stored { context, .. })) = first else {
+        panic!("{first:?}");
+    };
+    outage.sent.take();
+    let request = delete_request(carts, bytes(KEY), Some(context.as_str().to_owned()));
+    outage.run(4, Level::One, request).unwrap();
+    assert!(outage.sent.take().iter().all(|&(to, _)| to != 0));
 }

@@ -162,13 +162,14 @@ impl Context {
 
     /// Starts an ownerless write at once if no possible origin of a multi-value write is healthy. A
     /// request to a silent replica would leave the write in doubt, and so prevent a later takeover.
+    /// A senior replica in another region is bypassed too, so that the write does not wait for the WAN.
     pub(super) fn bypass_suspects(&self, next: &NextWrite, now: Time) -> Option<OwnerlessWrite> {
         let (writes, local) = (next.writes(self, None), self.replicas.local());
         let fixed = self.choose_origin(&writes);
         let origins = fixed.as_ref().map_or(local.nodes(), std::slice::from_ref);
         if origins
             .iter()
-            .any(|&id| self.node.placement().is_healthy(id))
+            .any(|&id| local.contains(id) && self.node.placement().is_healthy(id))
         {
             return None;
         }
