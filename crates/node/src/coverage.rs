@@ -65,6 +65,8 @@ states! {
     RegionCaughtUp,
     /// A replica refuses to mint because another region is too far behind.
     RegionLagging,
+    /// The planner proposes to merge two empty shards.
+    MergePlanned,
 }
 
 thread_local! {

@@ -80,7 +80,8 @@ pub use region::{
     DEFAULT_REGION, REGIONS_MAX, Region, RegionRefusal, RegionState, Regions, is_region_name,
 };
 pub use shard_table::{
-    AbortReason, HASH_DEPTH_MAX, RANGE_DEPTH_MAX, ShardEntry, ShardState, ShardTable, SplitRefusal,
+    AbortReason, HASH_DEPTH_MAX, Merge, RANGE_DEPTH_MAX, ShardEntry, ShardState, ShardTable,
+    SplitRefusal,
 };
 pub use span::{BOUNDARY_LEN_MAX, Boundary, Span};
 pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation, Witnesses};

@@ -37,6 +37,9 @@ struct Arguments {
     /// Also split the shards: by hash with an even seed, and by range with an odd one.
     #[arg(long, requires = "strong")]
     splits: bool,
+    /// Always split by range, and also merge the shards that become empty.
+    #[arg(long, requires = "splits")]
+    merges: bool,
     /// Check the progress of a strong namespace under partial faults, of all kinds or of this one.
     /// This changes the defaults to at most five nodes and 30 seconds.
     #[arg(long, value_name = "FAULT", conflicts_with_all = ["backups", "hot_key", "strong", "large", "regions", "tokens"])]
@@ -79,6 +82,9 @@ impl Arguments {
         if self.splits {
             mix = mix.with_splits();
         }
+        if self.merges {
+            mix = mix.with_merges();
+        }
         if let Some(fault) = self.progress {
             mix = mix.with_partial_faults(fault.map_or(PartialFault::all(), PartialFault::only));
         }
@@ -112,7 +118,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let Arguments { seed, count, .. } = arguments;
     let (mut failed, mut lived) = (Vec::new(), 0);
-    let (mut splits, mut aborted) = (0, 0);
+    let (mut splits, mut merges, mut aborted) = (0, 0, 0);
     let mut reached = [0; CoverageProbe::ALL.len()];
     for seed in seed..seed + count {
         let lived_through = catch_unwind(|| arguments.world(seed).live());
@@ -126,6 +132,7 @@ fn main() -> ExitCode {
                 }
                 lived += report.lived;
                 splits += report.splits;
+                merges += report.merges;
                 aborted += report.splits_aborted;
             }
             Ok(Err(violation)) => println!("{violation}"),
@@ -139,7 +146,7 @@ fn main() -> ExitCode {
         println!("{worlds:6} reached {rare:?}");
     }
     if arguments.splits {
-        println!("{splits} splits finished, {aborted} aborted");
+        println!("{splits} splits and {merges} merges finished, {aborted} aborted");
     }
     if !failed.is_empty() {
         println!("seeds that fail: {failed:?}");

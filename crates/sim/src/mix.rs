@@ -13,7 +13,9 @@ use crate::queue::{MILLI, Moment, SECOND};
 
 pub(crate) use regions::{REPLICAS_PER_REGION, SITES};
 pub use regions::{RegionLoss, RegionMix};
-pub use strong::{LeaderFault, PartialFault, ProgressMix, SealFault, SplitMix, StrongMix};
+pub use strong::{
+    LeaderFault, MergeMix, PartialFault, ProgressMix, SealFault, SplitMix, StrongMix,
+};
 
 /// The maximum number of data nodes in a run, including spares.
 const NODES_MAX: usize = 9;

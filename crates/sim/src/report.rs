@@ -107,7 +107,9 @@ pub struct Report {
     pub failovers: u64,
     /// Splits of shards that have finished.
     pub splits: u64,
-    /// Splits that were aborted.
+    /// Merges of shards that have finished.
+    pub merges: u64,
+    /// Splits and merges that were aborted.
     pub splits_aborted: u64,
     /// Whether a full disk has aborted a split.
     pub split_lacked_space: bool,

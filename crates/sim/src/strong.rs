@@ -22,6 +22,7 @@ mod requests;
 mod serializability;
 mod session;
 mod transactions;
+mod transient;
 mod waiters;
 mod watches;
 
@@ -45,6 +46,7 @@ pub use history::Counts;
 pub(crate) use leases::LEASE_TTL;
 pub(crate) use progress::{ADAPTS_WITHIN, requested_wait};
 pub(crate) use session::{Command, Phase};
+pub(crate) use transient::draw_slot;
 
 /// A violation: the number of the invariant, and a description.
 pub(crate) type Broken = (u8, String);
@@ -96,6 +98,11 @@ impl Workload {
         (0..mix.transactors).for_each(|_| workload.spawn(transactions::run));
         (0..mix.expirers).for_each(|_| workload.spawn(expiry::run));
         (0..mix.lockers).for_each(|_| workload.spawn(leases::run));
+        if let Some(merges) = mix.splits.and_then(|splits| splits.merges) {
+            for _ in 0..merges.clients {
+                workload.spawn(|session| transient::run(session, merges));
+            }
+        }
         if let Some(progress) = mix.progress {
             (0..progress.contenders).for_each(|_| workload.spawn(waiters::contend));
             workload.spawn(waiters::write_beacon);

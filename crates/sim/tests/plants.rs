@@ -244,6 +244,17 @@ fn bugs_in_splits_are_detected() {
 }
 
 #[test]
+fn bugs_in_merges_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Strong::MergeDropsKeys, &[17, 33], 30, 0),
+        (Strong::MergeDropsRecords, &[32], 30, 0),
+        (Strong::MergeIgnoresPrepared, ANY, 100, 0),
+        (Strong::WatchSkipsOtherParent, &[33], 100, 0),
+    ];
+    assert_detected(Plant::Strong, cases);
+}
+
+#[test]
 fn bugs_under_partial_faults_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::LaggingFollowerKeepsWatches, &[37], 30, 0),

@@ -41,6 +41,17 @@ fn splits_by_hash_and_by_range_keep_histories_strictly_serializable() {
 }
 
 #[test]
+fn merges_keep_histories_strictly_serializable() {
+    let merges = (0..budget::seeds("SPLIT")).map(|seed| {
+        let lived = World::new(Mix::draw(seed).with_strong().with_splits().with_merges()).live();
+        lived
+            .unwrap_or_else(|violation| panic!("{violation}"))
+            .merges
+    });
+    assert_ne!(merges.sum::<u64>(), 0);
+}
+
+#[test]
 fn split_that_lacks_disk_space_aborts_and_loses_nothing() {
     let aborts_and_later_finishes = |seed| {
         let mut mix = Mix::draw(seed).without_faults().with_strong().with_splits();

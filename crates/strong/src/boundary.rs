@@ -39,13 +39,39 @@ pub struct Boundaries {
 /// # Errors
 /// [`Error::Storage`].
 pub fn of_group(db: &Db, group: GroupId, routing: Routing) -> Result<Option<Boundaries>, Error> {
+    latest_copy(db, group)?.map_or(Ok(None), |(state, slot)| find(&state, slot, routing))
+}
+
+/// Returns whether this node has a copy of `group` that stores no keys and no idempotency records. Such a
+/// shard can merge instead of splitting. This blocks on disk I/O.
+///
+/// # Errors
+/// [`Error::Storage`].
+pub fn is_empty(db: &Db, group: GroupId) -> Result<bool, Error> {
+    let Some((state, slot)) = latest_copy(db, group)? else {
+        return Ok(false);
+    };
+    let has_rows = |table| rows_of(&state, slot, table).map(|rows| rows.valid());
+    Ok(!has_rows(Table::Requests)? && !has_rows(Table::Keys)?)
+}
+
+fn latest_copy(db: &Db, group: GroupId) -> Result<Option<(Keyspace, Slot)>, Error> {
     let (Ok(log), Ok(state)) = (db.keyspace(LOG_KEYSPACE), db.keyspace(STATE_KEYSPACE)) else {
         return Ok(None);
     };
     let copies = log::copies_in(&log)?.into_iter();
     let copies = copies.filter(|copy| copy.group == group && copy.is_complete);
     let latest = copies.max_by_key(|copy| copy.applied.position.index);
-    latest.map_or(Ok(None), |copy| find(&state, copy.slot, routing))
+    Ok(latest.map(|copy| (state, copy.slot)))
+}
+
+fn rows_of(state: &Keyspace, slot: Slot, table: Table) -> Result<Iter, Error> {
+    let (start, end) = slot.bounds(table, &KeyRange::ALL);
+    let options = ReadOptions {
+        fill_cache: false,
+        ..ReadOptions::default()
+    };
+    log::seek(state, &start, &end, &options)
 }
 
 /// Returns the boundaries of the copy in `slot`, or `None` if all its keys must stay together. This
@@ -67,12 +93,7 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn new(state: &'a Keyspace, slot: Slot, routing: Routing) -> Result<Self, Error> {
-        let (start, end) = slot.bounds(Table::Keys, &KeyRange::ALL);
-        let options = ReadOptions {
-            fill_cache: false,
-            ..ReadOptions::default()
-        };
-        let rows = log::seek(state, &start, &end, &options)?;
+        let rows = rows_of(state, slot, Table::Keys)?;
         Ok(Self {
             state,
             slot,

@@ -5,7 +5,7 @@
 //! is safe, and returns exactly one result by the request's deadline. When the client has finished,
 //! the driver cancels its remaining calls.
 //!
-//! A shard that has split answers [`Error::Moved`]. The driver then passes the later layout to the
+//! A shard that has split or merged answers [`Error::Moved`]. The driver then passes the later layout to the
 //! client, which sends only the affected part of the request to the children.
 //!
 //! The position of a scan or a watch travels in a cursor, so any node can continue it, and a watcher
@@ -127,7 +127,7 @@ impl Client {
         }
     }
 
-    /// Makes the client use `sharding` for its further calls, if that has more splits.
+    /// Makes the client use `sharding` for its further calls, if that is a later one.
     pub fn follow(&mut self, sharding: &Sharding) {
         match &mut self.0 {
             State::Forward => {}

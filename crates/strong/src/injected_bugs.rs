@@ -198,6 +198,14 @@ pub enum Plant {
     FenceNotCopied,
     /// A watch moves to the children before it has read the parent up to its seal.
     WatchSkipsParentTail,
+    /// A watch that has read one parent of a merge skips the last events of the other.
+    WatchSkipsOtherParent,
+    /// A shard merges although it has keys.
+    MergeDropsKeys,
+    /// A shard merges although it has idempotency records.
+    MergeDropsRecords,
+    /// A shard seals for a merge although a transaction is prepared.
+    MergeIgnoresPrepared,
 }
 
 #[cfg(feature = "plant")]

@@ -26,6 +26,9 @@ pub struct ShardsSummary {
     pub splitting: usize,
     /// The namespaces with a shard that is too large, and that their policy keeps from splitting.
     pub outgrown: Vec<OutgrownNamespace>,
+    /// The percentage of its lifetime budget for splits and merges that a range namespace has used, by
+    /// name. It lists only those from 75 on.
+    pub split_budgets: BTreeMap<String, usize>,
 }
 
 /// A namespace that needs more shards than its policy allows.
@@ -57,8 +60,8 @@ pub struct ShardRow {
     pub shard: u16,
     /// `ready`, `moving`, `leaderless` or `stuck`.
     pub state: String,
-    /// `serving`; `splitting` while it serves and is copied into two new shards; `filling` for those
-    /// shards; or `retired` after its split.
+    /// `serving`; `splitting` while it serves and is copied into two new shards; `merging` while it
+    /// and an empty neighbour are replaced; `filling` for the new shards; or `retired` afterwards.
     pub role: String,
     /// The shard from which this one is being filled.
     pub parent: Option<u16>,

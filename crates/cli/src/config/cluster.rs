@@ -6,6 +6,7 @@
 
 use std::num::NonZeroU32;
 use std::path::Path;
+use std::time::Duration;
 
 use ringwood_node::PartitionCount;
 use ringwood_server::PeerSecret;
@@ -65,6 +66,8 @@ impl Loaded {
                 Role::Coordinator => MemberConfig::COORDINATOR_WEIGHT,
             },
             bootstrap_expect: NonZeroU32::new(cluster.bootstrap_expect),
+            merge_after: Some(Duration::from_millis(cluster.merge_after.0))
+                .filter(|one| !one.is_zero()),
             secret: secret
                 .transpose()
                 .map_err(|why| self.invalid("cluster.peer_secret_file", why))?,

@@ -51,6 +51,7 @@ pub(super) fn numbers(raw: &mut Raw) -> Vec<Number<'_>> {
         key("tracing.sample_one_in", &mut t.sample_one_in, 0..=MILLION),
         key("cluster.bootstrap_expect", &mut cluster.bootstrap_expect, 0..=1000),
         key("cluster.partitions", &mut cluster.partitions, 1..=PARTITIONS_MAX.into()).or_zero(),
+        key("cluster.merge_after", &mut cluster.merge_after, SECOND..=365 * DAY).or_zero(),
         key("cluster.weight", &mut cluster.weight, 1..=MILLION),
         key("storage.memory_budget", &mut s.memory_budget, MIB..=TIB).clamps(MIB..=u64::MAX),
         key("storage.memtable_len", &mut s.memtable_len, 256 * KIB..=2 * GIB).or_zero(),

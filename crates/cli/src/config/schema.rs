@@ -81,6 +81,9 @@ pub(crate) struct RawCluster {
     /// changed later. With 0, the node takes the number of its data directory or of the cluster that
     /// it joins, and otherwise creates 256.
     pub(super) partitions: u32,
+    /// How long adjacent range shards must be empty before they merge. 0 disables merges. Give all
+    /// nodes the same value.
+    pub(super) merge_after: Span,
     /// Name of the node: up to 63 lower-case letters, digits, `.`, `_` and `-`, starting with a
     /// letter or a digit. The default is derived from the host name if
     /// `cluster.bootstrap_expect` is set, and otherwise from the node's id.
@@ -360,6 +363,7 @@ impl Default for RawCluster {
             join: Names::default(),
             bootstrap_expect: 0,
             partitions: 0,
+            merge_after: Span(600_000),
             name: OptionalText::default(),
             zone: OptionalText::default(),
             region: OptionalText::default(),

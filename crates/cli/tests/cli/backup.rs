@@ -9,6 +9,7 @@ mod collections;
 mod jobs;
 mod large;
 mod lost_records;
+mod merges;
 mod restore;
 mod retention;
 mod shards;

@@ -317,7 +317,7 @@ impl Policy {
     }
 
     /// Returns the number of generations that splits can use. A restore or a recovery skips them in
-    /// addition to its margin.
+    /// addition to its margin. Range shards can use more, and the margin must then cover the rest.
     #[must_use]
     pub const fn split_generations(&self) -> u16 {
         use ringwood_protocol::topology::{HASH_DEPTH_MAX, RANGE_DEPTH_MAX};

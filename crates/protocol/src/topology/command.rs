@@ -438,12 +438,31 @@ pub enum Command {
         /// The committed indexes at which the lower and the upper child had all data.
         filled: (u64, u64),
     },
-    /// Drops both children of an unfinished split.
+    /// Drops the children of an unfinished split or merge.
     AbortSplit {
         /// Either child.
         child: GroupId,
         /// The reason.
         reason: AbortReason,
+    },
+    /// Gives two adjacent range shards one filling child, in a generation above theirs.
+    BeginMerge {
+        /// The parent with the lower span. The child gets its home partition.
+        lower: GroupId,
+        /// The number of the other parent.
+        upper: u16,
+    },
+    /// Reports that the child of a merge has a leader, or that a parent is sealed and empty. The third
+    /// report lets the child serve, and retires the parents.
+    ReadyToMerge {
+        /// The reporting shard.
+        group: GroupId,
+        /// The number of the child. It tells this merge from a later one.
+        child: u16,
+        /// A committed index of the child, or the index of a parent's committed seal.
+        index: u64,
+        /// The shard's fence for large values, in Unix milliseconds.
+        fence: u64,
     },
     /// Drops the group of a retired shard.
     RemoveShard {

@@ -124,6 +124,7 @@ impl Command {
             | Self::AbortSplit { .. }
             | Self::RemoveShard { .. }
             | Self::PlaceGroup { .. } => FORMAT_WITH_SPLITS,
+            Self::BeginMerge { .. } | Self::ReadyToMerge { .. } => FORMAT_WITH_MERGES,
             Self::RaiseProtocol { version } if *version >= Feature::Merges.protocol() => {
                 FORMAT_WITH_MERGES
             }
@@ -430,6 +431,8 @@ encoded_variants!(Command {
     93 => RemoveShard { group },
     94 => PlaceGroup { group, home, leader },
     95 => ConfirmSplit { child },
+    96 => BeginMerge { lower, upper },
+    97 => ReadyToMerge { group, child, index, fence },
 });
 
 encoded_variants!(Refused {

@@ -62,7 +62,7 @@ pub enum Feature {
     Expire,
     /// A partial change of a string logs the replaced bytes for watches, instead of the whole value.
     ReversibleStrings,
-    /// Empty range shards merge, and a range shard may have any number of ancestors.
+    /// Empty range shards merge, and a range shard may have more than 255 ancestors.
     Merges,
     /// A status reports intents apart from hints, and the context of a set lists receipts.
     IntentRecovery,

@@ -1,36 +1,46 @@
 //! [`ShardTable`]: the shards of a strong namespace that splits, with their ancestors.
 //!
 //! A split replaces a shard by two new ones, so the shards form binary trees whose roots are the
-//! shards that the namespace was created with. The table keeps a parent after its group is gone.
-//! A shard id in a cursor or a token of any age therefore still names a span.
+//! shards that the namespace was created with, and the children of merges. The table keeps a parent
+//! after its group is gone. A shard id in a cursor or a token of any age therefore still names a span.
 //!
 //! # Invariants
 //! - `spans-1`: the spans of the serving shards are disjoint and cover the namespace.
-//! - `spans-2`: a shard id is never reused, and its span never changes. A split is identified by its
-//!   children, and either finishes or is aborted.
-//! - `spans-3`: the number of serving shards only grows. Of two versions of a table, the one with more
-//!   is the later one, and two with equally many have the same serving shards.
+//! - `spans-2`: a shard id is never reused, and its span never changes. A split or a merge is identified
+//!   by its children, and either finishes or is aborted.
+//! - `spans-3`: the [version](ShardTable::version) of a table rises whenever its serving shards change.
+//! - `spans-4`: only the initial shard 0 serves alone, so requests to a sole shard need no table.
+
+mod merges;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::span::{BOUNDARY_LEN_MAX, Boundary, Span};
 
+pub use merges::Merge;
+
 /// The maximum number of ancestors of a hash shard. Each of them uses one generation.
 pub const HASH_DEPTH_MAX: u16 = 12;
-/// The maximum number of ancestors of a range shard. Ascending keys always split the newest shard.
+/// The number of ancestors that any range shard may have. Ascending keys always split the newest shard,
+/// so deeper splits are allowed within a [budget](super::Topology::split_budget_used).
 pub const RANGE_DEPTH_MAX: u16 = 255;
+/// The size of an encoded entry without its boundaries, in bytes, rounded up.
+const ENTRY_LEN: usize = 56;
 
-/// The stage in the life of a shard. `children` are the lower half and the upper half.
+/// The stage in the life of a shard. `children` own the lower half and the upper half. In a merge, both
+/// are the same shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)] // The type describes the only field.
 pub enum ShardState {
-    /// The shard copies its parent, and serves nothing.
+    /// The shard waits for the end of its split or merge, and serves nothing.
     Filling,
     /// The shard owns its span.
     Serving,
     /// The shard still owns its span, and its children are filling.
     Splitting { children: [u16; 2] },
+    /// The shard still owns its span, and is to be replaced together with a neighbour.
+    Merging { child: u16 },
     /// The children own the span. The group remains for its history and its decisions.
     Retired { children: [u16; 2] },
     /// The children own the span, and the group is gone.
@@ -41,19 +51,33 @@ impl ShardState {
     /// Returns whether the shard owns its span.
     #[must_use]
     pub const fn serves(self) -> bool {
-        matches!(self, Self::Serving | Self::Splitting { .. })
+        matches!(
+            self,
+            Self::Serving | Self::Splitting { .. } | Self::Merging { .. }
+        )
     }
 
-    /// Returns the children, whether or not the split has finished.
+    /// Returns the children, whether or not the split or merge has finished.
     #[must_use]
     pub const fn children(self) -> Option<[u16; 2]> {
         match self {
             Self::Splitting { children } => Some(children),
+            Self::Merging { child } => Some([child; 2]),
             _ => self.successors(),
         }
     }
 
-    /// Returns the children if the split has finished.
+    /// Returns the child of the shard's merge, whether or not that has finished.
+    #[must_use]
+    pub const fn merges_into(self) -> Option<u16> {
+        match (self, self.successors()) {
+            (Self::Merging { child }, _) => Some(child),
+            (_, Some([lower, upper])) if lower == upper => Some(lower),
+            _ => None,
+        }
+    }
+
+    /// Returns the children if the split or merge has finished.
     #[must_use]
     pub const fn successors(self) -> Option<[u16; 2]> {
         match self {
@@ -72,12 +96,14 @@ pub struct ShardEntry {
     pub span: Span,
     /// The shard from which it was split.
     pub parent: Option<u16>,
+    /// The merge that has created it. It then has no `parent`.
+    pub merge: Option<Merge>,
     /// Its stage.
     pub state: ShardState,
     /// The index in its own log at which it had all data of its parent. Its events follow this index.
-    /// It is 0 for a root and for a filling shard.
+    /// It is 0 for an initial shard, and until the index is reported.
     pub filled: u64,
-    /// The index of its seal once it is retired, and 0 before. No event follows this index.
+    /// The index of its seal once that is reported, and 0 before. A retired shard has no later event.
     pub sealed: u64,
     /// The number of times that its leader has confirmed a split.
     pub confirmations: u32,
@@ -85,13 +111,13 @@ pub struct ShardEntry {
     pub aborted: Option<AbortReason>,
 }
 
-/// The reason why a split was aborted.
+/// The reason why a split or a merge was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)] // The messages describe the variants.
 pub enum AbortReason {
     #[error("a node lacked the disk space for the copy")]
     DiskFull,
-    #[error("the copy made no progress")]
+    #[error("the handover made no progress")]
     Stalled,
     #[error("the shard was too busy for the copy to catch up")]
     TooBusy,
@@ -101,6 +127,8 @@ pub enum AbortReason {
     LeaderChanged,
     #[error("one of the shards lost its majority")]
     LossAccepted,
+    #[error("the shard to merge had keys or idempotency records")]
+    NotEmpty,
 }
 
 /// The reason why a step of a split is refused.
@@ -118,9 +146,12 @@ pub enum SplitRefusal {
     /// The shard has too many ancestors, or the namespace has used all shard ids.
     #[error("the shard cannot split any further; copy the data into a new namespace")]
     Exhausted,
+    /// The shards cannot form one range, or they are the last two.
+    #[error("only adjacent range shards can merge, and another shard must remain")]
+    Unmergeable,
 }
 
-/// The present and former shards of one namespace. The children of aborted splits are omitted.
+/// The present and former shards of one namespace. Each abort leaves a gap of two ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardTable {
     entries: BTreeMap<u16, ShardEntry>,
@@ -129,6 +160,7 @@ pub struct ShardTable {
     by_span: Vec<(Span, u16)>,
     /// The serving shards, in id order.
     by_id: Vec<u16>,
+    version: u32,
 }
 
 impl ShardTable {
@@ -151,6 +183,7 @@ impl ShardTable {
             next_id,
             by_span: Vec::new(),
             by_id: Vec::new(),
+            version: 0,
         };
         table.index();
         table
@@ -179,19 +212,46 @@ impl ShardTable {
         &self.by_span
     }
 
+    /// Returns the serving shards that overlap `span`, in the order of their spans.
+    pub fn overlapping(&self, span: &Span) -> impl Iterator<Item = u16> {
+        let first = self.by_span.partition_point(|(one, _)| one.precedes(span));
+        let found = self.by_span[first..]
+            .iter()
+            .take_while(|(one, _)| one.overlaps(span));
+        found.map(|&(_, id)| id)
+    }
+
+    /// INVARIANT spans-3: returns the number of shards that serve or have served.
+    #[must_use]
+    pub const fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Returns an upper bound on the size of the table in a snapshot, in bytes.
+    pub(super) fn encoded_len(&self) -> usize {
+        self.iter()
+            .map(|one| ENTRY_LEN + one.span.boundaries_len())
+            .sum()
+    }
+
+    /// Returns whether two ids are left, which a split or a merge needs.
+    pub(super) const fn has_ids(&self) -> bool {
+        self.next_id <= u16::MAX - 2
+    }
+
     /// Returns the id of the next child.
     #[must_use]
     pub const fn next_id(&self) -> u16 {
         self.next_id
     }
 
-    /// Returns whether the split that created `child` was aborted. An outdated table returns `false`.
+    /// Returns whether the split or merge of `child` was aborted. An outdated table returns `false`.
     #[must_use]
     pub fn is_aborted(&self, child: u16) -> bool {
         child < self.next_id && self.get(child).is_none()
     }
 
-    /// Returns `shard` and then its ancestors.
+    /// Returns `shard` and then its ancestors, up to the latest merge.
     pub fn lineage(&self, shard: u16) -> impl Iterator<Item = &ShardEntry> {
         core::iter::successors(self.get(shard), |one| self.get(one.parent?))
     }
@@ -210,8 +270,7 @@ impl ShardTable {
             .filter(|one| one.state == ShardState::Serving);
         let span = &entry.ok_or(SplitRefusal::AnotherStage)?.span;
         let halves = span.divide(boundary).ok_or(SplitRefusal::Indivisible)?;
-        let depth_max = boundary.map_or(HASH_DEPTH_MAX, |_| RANGE_DEPTH_MAX);
-        if self.lineage(parent).count() > usize::from(depth_max) || self.next_id > u16::MAX - 2 {
+        if !self.has_ids() {
             return Err(SplitRefusal::Exhausted);
         }
         let children = [self.next_id, self.next_id + 1];
@@ -245,6 +304,19 @@ impl ShardTable {
         }
     }
 
+    /// Finishes the unfinished split or merge in which `shard` takes part, without knowing its indexes.
+    /// No copy has passed the recorded seal, and no watch continues across it.
+    pub fn assume_finished(&mut self, shard: u16) {
+        self.finish(shard, u64::MAX, [1, 1]);
+        if let Some((parents, child)) = self.unfinished_merge(shard) {
+            self.update(child, |one| one.filled = 1);
+            for parent in parents {
+                self.update(parent, |one| one.sealed = u64::MAX);
+            }
+            self.finish_merge(parents, child);
+        }
+    }
+
     /// Returns the parent and the children of the unfinished split in which `shard` takes part.
     #[must_use]
     pub fn unfinished(&self, shard: u16) -> Option<(u16, [u16; 2])> {
@@ -254,9 +326,11 @@ impl ShardTable {
         })
     }
 
-    /// Aborts the unfinished split in which `shard` takes part, and returns its children.
+    /// Aborts the unfinished split or merge in which `shard` takes part, and returns its children.
     pub(super) fn abort(&mut self, shard: u16, reason: AbortReason) -> Option<[u16; 2]> {
-        let (parent, children) = self.unfinished(shard)?;
+        let Some((parent, children)) = self.unfinished(shard) else {
+            return self.abort_merge(shard).map(|child| [child; 2]);
+        };
         self.entries.retain(|id, _| !children.contains(id));
         self.update(parent, |one| {
             (one.state, one.aborted) = (ShardState::Serving, Some(reason))
@@ -268,9 +342,12 @@ impl ShardTable {
         self.entries.entry(shard).and_modify(change);
     }
 
-    /// INVARIANT spans-1: the roots cover the namespace, and two children cover their parent.
+    /// INVARIANT spans-1: the initial shards cover the namespace, and children cover their parents.
     pub(super) fn is_valid(&self) -> bool {
-        let roots = || self.iter().filter(|one| one.parent.is_none());
+        let roots = || {
+            self.iter()
+                .filter(|one| one.parent.is_none() && one.merge.is_none())
+        };
         let has_roots_of = |other: Self| {
             roots()
                 .map(|one| (one.id, &one.span))
@@ -286,6 +363,9 @@ impl ShardTable {
 
     fn fits_parent(&self, entry: &ShardEntry) -> bool {
         let is_filling = entry.state == ShardState::Filling;
+        if let Some(merge) = entry.merge {
+            return self.fits_merge(entry, merge);
+        }
         entry.parent.map_or(!is_filling, |parent| {
             self.get(parent).is_some_and(|parent| {
                 parent
@@ -298,6 +378,10 @@ impl ShardTable {
     }
 
     fn fits_children(&self, entry: &ShardEntry) -> bool {
+        if let Some(child) = entry.state.merges_into() {
+            let merge = self.get(child).and_then(|one| one.merge);
+            return merge.is_some_and(|merge| merge.parents.contains(&entry.id));
+        }
         let child = |id| self.get(id).filter(|one| one.parent == Some(entry.id));
         match entry.state.children().map(|ids| ids.map(child)) {
             None => true,
@@ -314,6 +398,10 @@ impl ShardTable {
         self.by_span = serving.map(|one| (one.span.clone(), one.id)).collect();
         self.by_id = self.by_span.iter().map(|&(_, id)| id).collect();
         self.by_span.sort_unstable();
+        self.version = self
+            .iter()
+            .map(|one| u32::from(one.state != ShardState::Filling))
+            .sum();
     }
 }
 
@@ -323,6 +411,7 @@ impl ShardEntry {
             id,
             span,
             parent: None,
+            merge: None,
             state: ShardState::Serving,
             filled: 0,
             sealed: 0,

@@ -95,6 +95,47 @@ impl Span {
         }
     }
 
+    /// Joins this range with the range `upper`, if that starts where this one ends.
+    #[must_use]
+    pub fn join(&self, upper: &Self) -> Option<Self> {
+        match (self, upper) {
+            (
+                Self::Range {
+                    start,
+                    end: Some(at),
+                },
+                Self::Range { start: next, end },
+            ) if at == next => Some(Self::Range {
+                start: start.clone(),
+                end: end.clone(),
+            }),
+            _ => None,
+        }
+    }
+
+    /// Returns whether two spans of one namespace share a position or a key.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        !self.precedes(other) && !other.precedes(self)
+    }
+
+    /// Returns whether this span ends before `other` starts.
+    pub(super) fn precedes(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Hash { last, .. }, Self::Hash { first, .. }) => last < first,
+            (Self::Range { end: Some(end), .. }, Self::Range { start, .. }) => end <= start,
+            _ => false,
+        }
+    }
+
+    /// Returns the size of the boundaries, in bytes.
+    pub(super) fn boundaries_len(&self) -> usize {
+        match self {
+            Self::Hash { .. } => 0,
+            Self::Range { start, end } => start.len() + end.as_deref().map_or(0, <[u8]>::len),
+        }
+    }
+
     /// Returns the lower bound of a range.
     #[must_use]
     pub const fn start(&self) -> Option<&Boundary> {

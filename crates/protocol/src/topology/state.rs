@@ -345,6 +345,13 @@ impl Topology {
                 filled,
             } => self.finish_split(*child, *sealed, *filled),
             Command::AbortSplit { child, reason } => self.abort_split(*child, *reason),
+            Command::BeginMerge { lower, upper } => self.begin_merge(*lower, *upper),
+            Command::ReadyToMerge {
+                group,
+                child,
+                index,
+                fence,
+            } => self.ready_to_merge(*group, *child, *index, *fence),
             Command::RemoveShard { group } => self.remove_shard(*group),
             Command::PlaceGroup {
                 group,

@@ -58,6 +58,7 @@ pub(crate) fn config(name: &str, join: Option<&Whole>) -> MemberConfig {
         advertise: None,
         join: Vec::from_iter(join.map(|one| one.peer_address.clone())),
         bootstrap_expect: None,
+        merge_after: None,
         name: Some(name.to_owned()),
         zone: String::new(),
         region: String::new(),

@@ -168,7 +168,7 @@ pub(super) async fn render(backend: &Backend, topology: &Topology, page: &mut Pa
 }
 
 fn render_splits(topology: &Topology, page: &mut Page) {
-    let (mut running, mut finished, mut aborted) = (0, 0, 0);
+    let (mut running, mut finished, mut aborted, mut merged) = (0, 0, 0, 0);
     for table in topology
         .namespaces()
         .filter_map(|one| topology.groups().table(one.id))
@@ -179,19 +179,25 @@ fn render_splits(topology: &Topology, page: &mut Page) {
             .count();
         finished += table
             .iter()
+            .filter(|one| one.state.merges_into().is_none())
             .filter_map(|one| one.state.successors())
+            .count();
+        merged += table
+            .iter()
+            .filter(|one| one.merge.is_some() && one.state != ShardState::Filling)
             .count();
         aborted += (usize::from(table.next_id()) - table.iter().len()) / 2;
     }
     page.family(
         "ringwood_cluster_shard_splits",
         "gauge",
-        "Splits in the present namespaces, by state: running, finished or aborted.",
+        "Splits in the present namespaces, by state: running, finished or aborted. Merges count as merged or aborted.",
     );
     for (state, count) in [
         ("running", running),
         ("finished", finished),
         ("aborted", aborted),
+        ("merged", merged),
     ] {
         page.sample("", &label("state", state), count);
     }

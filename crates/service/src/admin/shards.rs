@@ -13,6 +13,9 @@ use super::snapshot::ClusterSnapshot;
 use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
 
+/// The status lists a namespace that has used this much of its budget for splits and merges.
+const BUDGET_WARNING_PERCENT: usize = 75;
+
 /// The reports of the nodes that responded.
 pub(super) struct ShardReports<'a> {
     snapshot: &'a ClusterSnapshot,
@@ -63,6 +66,12 @@ impl<'a> ShardReports<'a> {
         }
         let outgrown = |one: &Namespace| self.outgrown(one, *largest.get(&one.id)?);
         summary.outgrown = topology.namespaces().filter_map(outgrown).collect();
+        let budgets = topology
+            .namespaces()
+            .map(|one| (one.name.clone(), topology.split_budget_used(one.id)));
+        summary.split_budgets = budgets
+            .filter(|&(_, used)| used >= BUDGET_WARNING_PERCENT)
+            .collect();
         summary
     }
 
@@ -119,6 +128,7 @@ impl<'a> ShardReports<'a> {
         let (role, parent) = match entry.map(|one| (one.state, one.parent)) {
             None | Some((ShardState::Serving, _)) => ("serving", None),
             Some((ShardState::Splitting { .. }, _)) => ("splitting", None),
+            Some((ShardState::Merging { .. }, _)) => ("merging", None),
             Some((ShardState::Filling, parent)) => ("filling", parent),
             Some((ShardState::Retired { .. } | ShardState::Removed { .. }, _)) => ("retired", None),
         };
@@ -165,10 +175,16 @@ impl<'a> ShardReports<'a> {
         let (groups, mut aborted) = (self.snapshot.topology.groups(), BTreeSet::new());
         let stuck = stuck.filter(|survey| {
             let id = survey.group.id;
-            let split = groups
-                .table(id.namespace)
-                .and_then(|table| table.unfinished(id.shard));
-            split.is_none_or(|(parent, _)| aborted.insert((id.namespace, parent)))
+            let Some(table) = groups.table(id.namespace) else {
+                return true;
+            };
+            if let Some((_, child)) = table.unfinished_merge(id.shard) {
+                // Both parents of a merge may need a new generation.
+                return aborted.insert((id.namespace, child)) || id.shard != child;
+            }
+            table
+                .unfinished(id.shard)
+                .is_none_or(|(parent, _)| aborted.insert((id.namespace, parent)))
         });
         let commands = stuck.filter_map(|survey| survey.force().map_err(unreported).transpose());
         commands.collect()

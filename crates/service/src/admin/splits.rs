@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{SplitReply, UnsplitShard};
-use ringwood_node::cluster::growth::{LoadReports, LoadRequest, ShardPlanner, SplitRound};
+use ringwood_node::cluster::growth::{
+    LoadReports, LoadRequest, PlannerSettings, ShardPlanner, SplitRound,
+};
 use ringwood_node::{Cluster, Namespace};
 use ringwood_protocol::topology::{Refused, SplitRefusal};
 use tokio::time::sleep;
@@ -103,13 +105,17 @@ impl<'a> Namespaces<'a> {
     }
 }
 
-/// Splits and balances shards while this node leads the metadata group. It sends nothing while no
+/// Splits, merges and balances shards while this node leads the metadata group. It sends nothing while no
 /// namespace can split, and runs until the future is dropped.
 pub(crate) async fn plan_growth(backend: &Backend) {
     let Some(member) = backend.member() else {
         return std::future::pending().await;
     };
-    let mut planner = ShardPlanner::default();
+    let settings = PlannerSettings {
+        merge_after: member.merge_after,
+        ..PlannerSettings::default()
+    };
+    let mut planner = ShardPlanner::new(settings);
     loop {
         let nodes = backend.node.view().map_or(1, |view| view.nodes().len());
         sleep(Duration::from_secs(
@@ -118,7 +124,7 @@ pub(crate) async fn plan_growth(backend: &Backend) {
         .await;
         planner = Box::pin(plan_once(backend, member, planner))
             .await
-            .unwrap_or_default();
+            .unwrap_or_else(|| ShardPlanner::new(settings));
     }
 }
 
@@ -145,7 +151,7 @@ async fn plan_once(
     let (commands, planner) = spawn_blocking(plan).await.ok()?;
     for command in commands {
         if let Some(Err(refused)) = member.propose(command, PROPOSAL_TIMEOUT).await {
-            tracing::info!(%refused, "a planned split or move of a shard was refused");
+            tracing::info!(%refused, "a planned split, merge or move of a shard was refused");
         }
     }
     Some(planner)

@@ -55,6 +55,8 @@ pub struct Member {
     peers: Arc<Peers>,
     /// The allow-list of the peer port, for its metric.
     pub(crate) allow_from: AllowList,
+    /// The setting for the planner of merges.
+    pub(crate) merge_after: Option<Duration>,
     stopped: watch::Receiver<Option<StopReason>>,
     /// Becomes true once the node has applied a topology that includes it.
     has_topology: watch::Receiver<bool>,

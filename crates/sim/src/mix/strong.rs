@@ -16,7 +16,7 @@ use crate::interpreter::ListInterpreter;
 use crate::queue::{MILLI, Moment, SECOND};
 
 pub use progress::{PartialFault, ProgressMix};
-pub use splits::{SealFault, SplitMix};
+pub use splits::{MergeMix, SealFault, SplitMix};
 
 /// The strong namespace of a run, its clients, and the faults that concern only its shards.
 #[derive(Clone, Copy, Debug)]

@@ -34,6 +34,8 @@ pub(crate) enum Key {
     Leased(u32),
     /// A leased key in the routing group of the lock with this number.
     Guarded(u32),
+    /// A key that is written once and soon deleted. Its first digit is its slot.
+    Transient(u32),
 }
 
 impl Key {
@@ -58,6 +60,7 @@ impl Key {
                 "beacon" => Self::Beacon,
                 "lock" => Self::Lock,
                 "leased" => Self::Leased,
+                "transient" => Self::Transient,
                 _ => return None,
             };
             number.parse().ok().map(kind)
@@ -76,6 +79,7 @@ impl fmt::Display for Key {
             Self::Alias(number) => write!(f, "head-{number}/alias"),
             Self::Guarded(number) => write!(f, "lock-{number}/guarded"),
             Self::Expiring(number) => write!(f, "expiring-{number}"),
+            Self::Transient(number) => write!(f, "transient-{number}"),
             Self::Gate(number) => write!(f, "gate-{number}"),
             Self::Lasting(number) => write!(f, "lasting-{number}"),
             Self::Beacon(number) => write!(f, "beacon-{number}"),

@@ -32,8 +32,8 @@ pub(super) async fn run(session: Session) -> Result<(), Broken> {
     loop {
         let is_final = session.phase() == Phase::Verifying;
         // A page that only passes from a parent to its children may be empty.
-        let has_arrived =
-            mirror.cursor.revisions().len() == session.layout().sharding.shards().count();
+        let shards = mirror.cursor.revisions().iter().map(|&(shard, _)| shard);
+        let has_arrived = shards.eq(session.layout().sharding.shards());
         let request = WatchRequest {
             range: KeyRange::ALL,
             cursor: Some(mirror.cursor.clone()),
@@ -96,18 +96,26 @@ impl Mirror {
     /// Applies a page. Its events must lie between the old and the new cursor, in order.
     fn follow(&mut self, session: &Session, page: WatchPage) -> Result<(), Broken> {
         let sharding = session.layout().sharding;
-        let [old, new] = [&self.cursor, &page.cursor].map(|one| positions(one, &sharding));
-        if old.iter().any(|(shard, old)| new.get(shard) < Some(old)) {
+        let [old, new] = [&self.cursor, &page.cursor].map(|one| one.revisions().to_vec());
+        if !old
+            .iter()
+            .all(|&position| has_reached(&new, position, &sharding))
+        {
             return Err((
                 WATCHES,
                 format!("the cursor goes back from {old:?} to {new:?}"),
             ));
         }
-        let mut reached = old.clone();
+        let mut reached = BTreeMap::new();
         for event in page.events {
-            let shard = sharding.of_key(&event.key);
+            let [(_, from), (shard, to)] = [&old, &new].map(|positions| {
+                let owner = positions
+                    .iter()
+                    .find(|(shard, _)| sharding.owns(*shard, &event.key));
+                *owner.expect("a cursor covers all keys")
+            });
             let previous = reached.insert(shard, event.revision);
-            let is_between = old[&shard] < event.revision && event.revision <= new[&shard];
+            let is_between = from < event.revision && event.revision <= to;
             if !is_between || Some(event.revision) < previous {
                 let what = format!("{event:?} follows {previous:?}, between {old:?} and {new:?}");
                 return Err((WATCHES, what));
@@ -141,9 +149,21 @@ impl Mirror {
     }
 }
 
-/// Returns the position of each serving shard. It may still be in the history of an ancestor, whose
-/// revisions are lower.
-fn positions(cursor: &WatchCursor, sharding: &Sharding) -> BTreeMap<ShardId, Revision> {
-    let inherit = |&(shard, revision)| sharding.heirs(shard).map(move |heir| (heir, revision));
-    cursor.revisions().iter().flat_map(inherit).collect()
+/// Returns whether `positions` have reached `revision` for the keys of `shard`. They may name its
+/// descendants, whose revisions are higher.
+fn has_reached(
+    positions: &[(ShardId, Revision)],
+    (shard, revision): (ShardId, Revision),
+    sharding: &Sharding,
+) -> bool {
+    let span = |shard| sharding.span(shard).expect("the clients know every shard");
+    let overlapping = positions
+        .iter()
+        .filter(|(one, _)| span(*one).overlaps(&span(shard)));
+    let is_covered = |heir| {
+        positions
+            .iter()
+            .any(|(one, _)| span(*one).overlaps(&span(heir)))
+    };
+    overlapping.map(|&(_, at)| at).min() >= Some(revision) && sharding.heirs(shard).all(is_covered)
 }

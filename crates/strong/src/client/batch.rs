@@ -2,8 +2,11 @@
 //!
 //! Each shard records the idempotency key, so a retry runs only the parts that have not run. After a
 //! split, both children have the record of their parent, with the results of both halves.
+//!
+//! After a merge, several parts belong to one shard. They must go there as one transaction, or the second
+//! part would get the record of the first. None of them has written: a shard with a record does not merge.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use crate::commit::spans_shards;
@@ -22,6 +25,8 @@ pub(super) struct Batch {
     transaction: Transaction,
     /// The positions of the operations in each unanswered part, in order.
     parts: BTreeMap<ShardId, Vec<usize>>,
+    /// The positions of the operations that must be sent again.
+    moved: Vec<usize>,
     /// The result of the batch. The outcome of an operation is unknown until its shard answers.
     verdict: Verdict,
     /// The size of the values in `verdict`.
@@ -52,6 +57,7 @@ impl Batch {
             layout: layout.clone(),
             transaction,
             parts: BTreeMap::new(),
+            moved: Vec::new(),
             verdict: Verdict {
                 replayed: true,
                 ..failed(Error::OutcomeUnknown, operations)
@@ -73,7 +79,8 @@ impl Batch {
             Ok(ShardResponse::Verdict { verdict }) => self.select(shard, &part, verdict),
             Ok(_) => None,
             Err(Error::Moved) => {
-                self.send(part, calls);
+                self.moved.extend(part);
+                self.send_moved(calls);
                 return None;
             }
             Err(error) => Some(failed(error, part.len())),
@@ -85,9 +92,33 @@ impl Batch {
         for (position, result) in part.into_iter().zip(verdict.results) {
             self.verdict.results[position] = result;
         }
+        if !self.moved.is_empty() {
+            self.send_moved(calls);
+        }
         self.parts
             .is_empty()
             .then(|| Ok(Response::Verdict(mem::take(&mut self.verdict))))
+    }
+
+    /// Sends the moved operations again, except to shards that an unanswered part may still move to.
+    #[cold]
+    fn send_moved(&mut self, calls: &mut Vec<Call>) {
+        let moved = mem::take(&mut self.moved);
+        let awaited =
+            BTreeSet::from_iter(self.parts.values().flatten().map(|&at| self.shard_of(at)));
+        let (waiting, mut ready): (Vec<_>, Vec<_>) = moved
+            .into_iter()
+            .partition(|&at| awaited.contains(&self.shard_of(at)));
+        if self.transaction.idempotency.is_some() {
+            let shards = BTreeSet::from_iter(ready.iter().map(|&at| self.shard_of(at)));
+            let all = 0..self.transaction.then.len();
+            ready = all
+                .filter(|&at| shards.contains(&self.shard_of(at)))
+                .collect();
+        }
+        ready.sort_unstable();
+        self.moved = waiting;
+        self.send(ready, calls);
     }
 
     /// Sends the operations at `positions` to their shards.
@@ -123,11 +154,7 @@ impl Batch {
         }
         let sharding = &self.layout.sharding;
         let part_of = |ancestor| {
-            let descends = |&at: &usize| {
-                sharding
-                    .lineage(self.shard_of(at))
-                    .any(|one| one == ancestor)
-            };
+            let descends = |&at: &usize| sharding.descends_from(self.shard_of(at), ancestor);
             Vec::from_iter((0..self.transaction.then.len()).filter(descends))
         };
         let mut recorded = sharding

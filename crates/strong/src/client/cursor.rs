@@ -12,7 +12,7 @@
 //! The checksum detects a truncated or mistyped text. There is no signature. A forged cursor stays
 //! within the range of its request, and the service authorizes the range of a range token.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -103,28 +103,34 @@ impl WatchCursor {
         self.get(shard).ok_or_else(for_other_keys)
     }
 
-    /// Returns the shards of the cursor that cover `range`, with their revisions. They may have split.
+    /// Returns the shards of the cursor that cover `range`, with their revisions. They may be retired.
     pub(super) fn select(
         &self,
         layout: &Layout,
         range: &KeyRange,
     ) -> Result<BTreeMap<ShardId, Revision>, Error> {
         self.origin.check(layout, "cursor")?;
-        let known: BTreeMap<_, _> = self.revisions.iter().copied().collect();
-        let position = |shard| {
-            let lineage = layout.sharding.lineage(shard);
-            // If a forged cursor lists a shard and its ancestor, only the ancestor counts.
-            lineage
-                .filter_map(|one| Some((one, *known.get(&one)?)))
-                .last()
-                .ok_or_else(for_other_keys)
-        };
-        layout
-            .sharding
-            .of_range(range)
-            .into_iter()
-            .map(position)
-            .collect()
+        let sharding = &layout.sharding;
+        let matters = |shard: &ShardId| sharding.knows(*shard) && sharding.overlaps(*shard, range);
+        let listed = self.revisions.iter().filter(|(shard, _)| matters(shard));
+        let mut selected = BTreeMap::from_iter(listed.copied());
+        let mut descendants = BTreeSet::new();
+        let mut pending =
+            Vec::from_iter(selected.keys().filter_map(|&one| sharding.successors(one)));
+        while let Some(children) = pending.pop() {
+            for child in children.into_iter().filter(matters) {
+                // If a forged cursor lists a shard and its ancestor, only the ancestor counts.
+                selected.remove(&child);
+                if descendants.insert(child) {
+                    pending.extend(sharding.successors(child));
+                }
+            }
+        }
+        let merges = descendants.iter().filter_map(|&one| sharding.merge_of(one));
+        let parents = merges.flat_map(|merge| merge.parents.map(ShardId::new));
+        let is_covered = (parents.filter(matters).chain(sharding.of_range(range)))
+            .all(|shard| selected.contains_key(&shard) || descendants.contains(&shard));
+        is_covered.then_some(selected).ok_or_else(for_other_keys)
     }
 
     /// See [`Layout::unknown_revision`].

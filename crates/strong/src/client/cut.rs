@@ -3,6 +3,12 @@
 //! The cut is a transaction with a shared lock on all keys, so writes wait while it runs. If one
 //! shard were unavailable, the others would stay locked until the cut timed out. Every leader must
 //! therefore answer a read before any lock is taken.
+//!
+//! The result lists revisions without their shards, and the coordinator may have another view. Hash shards
+//! only split, so their number identifies them. Range shards also merge, so each is read again: if they all
+//! served before and after the transaction, the coordinator has pinned exactly these.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -13,15 +19,19 @@ use super::Call;
 use super::cursor::WatchCursor;
 use super::layout::Layout;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Cut {
-    /// The number of leaders that have not answered their read.
-    unanswered: u32,
+    /// The shards whose leaders have not answered their read.
+    unanswered: BTreeSet<ShardId>,
+    /// The version of the shards at the start of the transaction.
+    version: u32,
+    /// The result of the transaction, while the second reads run.
+    unconfirmed: Option<WatchCursor>,
 }
 
 impl Cut {
     pub(super) fn start(layout: &Layout, calls: &mut Vec<Call>) -> Self {
-        let mut cut = Self { unanswered: 0 };
+        let mut cut = Self::default();
         cut.read_from(layout.sharding.shards(), calls);
         cut
     }
@@ -34,33 +44,35 @@ impl Cut {
         result: Result<ShardResponse, Error>,
         calls: &mut Vec<Call>,
     ) -> Result<Option<WatchCursor>, Error> {
-        let sharding = &layout.sharding;
+        let (sharding, was_read) = (&layout.sharding, self.unanswered.remove(&shard));
         match result {
-            Ok(ShardResponse::Page { .. }) if self.unanswered > 0 => {
-                self.unanswered -= 1;
-                if self.unanswered == 0 {
-                    let (shard, transaction) = (sharding.first(), Transaction::of(Operation::Pin));
-                    let request = ShardRequest::Transact { transaction };
-                    calls.push(Call { shard, request });
+            Ok(ShardResponse::Page { .. }) if !self.unanswered.is_empty() => {}
+            Ok(ShardResponse::Page { .. }) if was_read => {
+                if let Some(pins) = self.unconfirmed.take() {
+                    return Ok(Some(pins));
                 }
+                let (shard, transaction) = (sharding.first(), Transaction::of(Operation::Pin));
+                let request = ShardRequest::Transact { transaction };
+                calls.push(Call { shard, request });
+                self.version = sharding.version();
             }
             Ok(ShardResponse::Verdict { mut verdict }) => {
                 let Some(OpResult::Pinned { revisions }) = verdict.results.pop() else {
                     return Err(Error::mismatched_response());
                 };
-                // INVARIANT spans-3: with equally many shards, the coordinator has pinned the same ones.
                 if revisions.len() == sharding.count() as usize {
-                    return Ok(Some(WatchCursor::new(
-                        layout,
-                        sharding.shards().zip(revisions),
-                    )));
+                    let pins = WatchCursor::new(layout, sharding.shards().zip(revisions));
+                    if !sharding.is_ranged() {
+                        return Ok(Some(pins));
+                    }
+                    self.unconfirmed = (self.version == sharding.version()).then_some(pins);
                 }
-                // The read from a shard that has split waits for this node to learn of the split.
+                // The read from a retired shard waits for this node to learn of its children.
                 self.read_from(sharding.shards(), calls);
             }
             Ok(_) => return Err(Error::mismatched_response()),
             Err(Error::Moved) => {
-                self.unanswered = self.unanswered.saturating_sub(1);
+                self.unconfirmed = None;
                 self.read_from(sharding.heirs(shard), calls);
             }
             Err(error) => return Err(error),
@@ -69,10 +81,8 @@ impl Cut {
     }
 
     fn read_from(&mut self, shards: impl Iterator<Item = ShardId>, calls: &mut Vec<Call>) {
-        for shard in shards {
-            calls.push(probe(shard, ReadMode::Leader));
-            self.unanswered += 1;
-        }
+        let new = shards.filter(|&shard| self.unanswered.insert(shard));
+        calls.extend(new.map(|shard| probe(shard, ReadMode::Leader)));
     }
 }
 

@@ -14,9 +14,9 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Adopts `sharding` if it has more splits.
+    /// Adopts `sharding` if it is a later one.
     pub(crate) fn follow(&mut self, sharding: &Sharding) {
-        if sharding.count() > self.sharding.count() {
+        if sharding.version() > self.sharding.version() {
             self.sharding = sharding.clone();
         }
     }

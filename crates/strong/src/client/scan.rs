@@ -53,6 +53,8 @@ enum Stage {
     Reading,
     /// The first page is complete, and collects the revisions of the skipped shards.
     Probing,
+    /// A merged shard overlaps others that the page uses. The page starts again once all calls have ended.
+    Restarting,
 }
 
 impl MergedScan {
@@ -119,6 +121,7 @@ impl MergedScan {
                 }
                 return Ok(None);
             }
+            (Stage::Restarting, _) => {}
             (Stage::Reading, Ok(ShardResponse::Page { page })) => {
                 self.pages.insert(shard, page);
             }
@@ -134,11 +137,20 @@ impl MergedScan {
                 let heirs = sharding
                     .heirs(shard)
                     .filter(|&one| sharding.overlaps(one, &self.rest));
-                self.add_unread(heirs.collect());
+                let heirs = Vec::from_iter(heirs);
+                match heirs.iter().all(|&one| sharding.descends_from(one, shard)) {
+                    true => self.add_unread(heirs),
+                    false => self.stage = Stage::Restarting,
+                }
             }
             (_, Err(error)) => return Err(error),
         }
         self.unanswered -= 1;
+        if self.unanswered == 0 && matches!(self.stage, Stage::Restarting) {
+            (self.pages, self.positions, self.unread) = Default::default();
+            self.stage = Stage::Reading;
+            self.start_reading(calls)?;
+        }
         if self.unanswered == 0 && matches!(self.stage, Stage::Reading) {
             self.request_pages(calls);
         }

@@ -1,5 +1,6 @@
 //! Tests of the client, with the responses of the shards scripted or computed by the test.
 
+mod merges;
 mod scan;
 mod splits;
 mod subscription;

@@ -9,6 +9,7 @@
 //!   moves back, even if the replica that responds is behind it.
 //! - `watch-2`: the children of a shard replace it in the cursor only once its position has reached its
 //!   seal. They start where they were filled, so every event of a key arrives once and in order.
+//!   The child of a merge waits for the seals of both parents, unless one is outside the range.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -39,6 +40,8 @@ pub(super) struct Watch {
     positions: BTreeMap<ShardId, Revision>,
     /// The shards that have not responded to their first call.
     unread: BTreeSet<ShardId>,
+    /// The parents of merges that are read to their seals, and wait for the other parent.
+    parked: BTreeSet<ShardId>,
     unanswered_calls: usize,
     events: Vec<Event>,
     events_len: usize,
@@ -73,6 +76,7 @@ impl Watch {
             wait_until: end_of_wait(now, wait, deadline),
             positions,
             unread: BTreeSet::new(),
+            parked: BTreeSet::new(),
             unanswered_calls: 0,
             events: Vec::new(),
             events_len: 0,
@@ -130,6 +134,12 @@ impl Watch {
     }
 
     pub(super) fn finish(&mut self) -> Outcome {
+        // A watch without a cursor has no position in a shard that was already retired.
+        for &shard in &self.parked {
+            if let Some(sealed) = self.layout.sharding.sealed_at(shard) {
+                self.positions.entry(shard).or_insert(sealed);
+            }
+        }
         match self.error.take() {
             Some(error) if self.events.is_empty() => Err(error),
             _ => Ok(Response::Events(WatchPage {
@@ -161,8 +171,16 @@ impl Watch {
             self.unread.insert(shard);
             return self.call(shard, wait_ms, calls);
         };
-        let position = self.positions.remove(&shard);
-        for child in children {
+        let mut position = None;
+        if let Some(other) = self.other_parent(shard, children[0]) {
+            if !self.parked.remove(&other) {
+                self.parked.insert(shard);
+                return;
+            }
+            position = self.positions.remove(&other);
+        }
+        position = self.positions.remove(&shard).or(position);
+        for child in BTreeSet::from(children) {
             if self.layout.sharding.overlaps(child, &self.range) {
                 let filled = position.and(self.layout.sharding.filled_at(child));
                 self.positions.extend(filled.map(|at| (child, at)));
@@ -171,10 +189,20 @@ impl Watch {
         }
     }
 
+    /// Returns the shard that has merged with `shard` into `child`, if this watch reads it.
+    fn other_parent(&self, shard: ShardId, child: ShardId) -> Option<ShardId> {
+        let sharding = &self.layout.sharding;
+        let parents = sharding.merge_of(child)?.parents.map(ShardId::new);
+        parents
+            .into_iter()
+            .find(|&one| one != shard && sharding.overlaps(one, &self.range))
+    }
+
     /// INVARIANT watch-2: returns the children of `shard` if it has no further event for this watch.
     fn successors(&self, shard: ShardId) -> Option<[ShardId; 2]> {
         let sealed = self.layout.sharding.sealed_at(shard)?;
-        let is_read = self.positions.get(&shard).is_none_or(|&at| at >= sealed);
+        let is_read = self.positions.get(&shard).is_none_or(|&at| at >= sealed)
+            || is_planted(Plant::WatchSkipsOtherParent) && !self.parked.is_empty();
         self.layout
             .sharding
             .successors(shard)

@@ -1,7 +1,7 @@
 //! The rows of [`Table::Split`](super::Table::Split), which record a shard's part in splits.
 //!
 //! ```text
-//! 1  ->  format (1) | Origin    in every shard that a split has created
+//! 1  ->  format (1) | Origin    in every shard that a split or a merge has created
 //! 2  ->  format (1) | Seal      in a parent that has stopped serving
 //! ```
 
@@ -28,7 +28,7 @@ encoded_fields!(SplitRows { origin, seal });
 /// The source of a child's rows, and the progress of their import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// The shard that was split.
+    /// The shard that was split, or the lower parent of a merge.
     pub parent: ShardId,
     /// The child's own span.
     pub span: Span,
@@ -74,7 +74,7 @@ encoded_variants!(Stage {
 /// The mark of a parent that has stopped serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal {
-    /// The lower and the upper child. They identify the split.
+    /// The lower and the upper child. They identify the split. A merge names its child twice.
     pub children: (ShardId, ShardId),
     /// The entry that stored this row.
     pub revision: Revision,

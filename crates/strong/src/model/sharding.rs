@@ -14,7 +14,9 @@ mod tests;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use ringwood_protocol::topology::{BOUNDARY_LEN_MAX, Boundary, ShardState, ShardTable, Span};
+use ringwood_protocol::topology::{
+    BOUNDARY_LEN_MAX, Boundary, Merge, ShardState, ShardTable, Span,
+};
 use ringwood_types::{PartitionCount, Ring, Routing};
 
 use super::id::{LeaseId, Revision, ShardId};
@@ -79,7 +81,7 @@ impl Sharding {
     pub fn with_table(self, table: Option<Arc<ShardTable>>) -> Self {
         let spans = table.as_deref().map_or(&[][..], ShardTable::spans);
         let count = u32::try_from(spans.len()).unwrap_or(u32::MAX);
-        if count < self.count {
+        if table.as_deref().map_or(0, ShardTable::version) < self.version() {
             return self;
         }
         let is_ranged = spans[0].0.start().is_some();
@@ -122,6 +124,12 @@ impl Sharding {
     #[inline]
     pub const fn count(&self) -> u32 {
         self.count
+    }
+
+    /// Returns a number that rises with every finished split and merge.
+    #[must_use]
+    pub fn version(&self) -> u32 {
+        self.table().map_or(self.count, ShardTable::version)
     }
 
     /// Returns the number of shards with which the namespace was created.
@@ -176,6 +184,7 @@ impl Sharding {
     #[inline]
     pub fn of_key(&self, key: &[u8]) -> ShardId {
         match self.count {
+            // INVARIANT spans-4
             1 => ShardId::new(0),
             _ => self.locate(key),
         }
@@ -271,7 +280,7 @@ impl Sharding {
         !matches!(self.state(shard), None | Some(ShardState::Filling))
     }
 
-    /// Returns the children of `shard` if they have taken over its keys.
+    /// Returns the children of `shard` if they have taken over its keys. A merge lists its child twice.
     #[must_use]
     pub fn successors(&self, shard: ShardId) -> Option<[ShardId; 2]> {
         Some(self.state(shard)?.successors()?.map(ShardId::new))
@@ -279,15 +288,21 @@ impl Sharding {
 
     /// Returns the shards that now own the keys of `shard`, in the order of their spans.
     pub fn heirs(&self, shard: ShardId) -> impl Iterator<Item = ShardId> {
-        let mut pending = vec![shard];
-        std::iter::from_fn(move || {
-            let mut next = pending.pop()?;
-            while let Some([lower, upper]) = self.successors(next) {
-                pending.push(upper);
-                next = lower;
-            }
-            Some(next)
-        })
+        let moved = self.table().filter(|_| self.successors(shard).is_some());
+        let owners = moved.and_then(|table| Some(table.overlapping(&table.get(shard.get())?.span)));
+        let itself = owners.is_none().then_some(shard);
+        owners.into_iter().flatten().map(ShardId::new).chain(itself)
+    }
+
+    /// Returns the merge that has created `shard`.
+    #[must_use]
+    pub fn merge_of(&self, shard: ShardId) -> Option<Merge> {
+        self.table()?.get(shard.get())?.merge
+    }
+
+    /// Returns whether `shard` is `ancestor`, or has come from it by splits alone.
+    pub(crate) fn descends_from(&self, shard: ShardId, ancestor: ShardId) -> bool {
+        self.lineage(shard).find(|&one| one <= ancestor) == Some(ancestor)
     }
 
     /// Returns the shard from which `shard` was split.
@@ -296,12 +311,12 @@ impl Sharding {
         self.table()?.get(shard.get())?.parent.map(ShardId::new)
     }
 
-    /// Returns `shard` and then its ancestors.
+    /// Returns `shard` and then its ancestors, up to the latest merge.
     pub fn lineage(&self, shard: ShardId) -> impl Iterator<Item = ShardId> {
         std::iter::successors(Some(shard), |&one| self.parent(one))
     }
 
-    /// Returns the revision of a child after which its events begin, once it serves.
+    /// Returns the revision of a child after which its events begin, once that is reported.
     #[must_use]
     pub fn filled_at(&self, child: ShardId) -> Option<Revision> {
         let index = self.table()?.get(child.get())?.filled;
@@ -312,7 +327,7 @@ impl Sharding {
     #[must_use]
     pub fn sealed_at(&self, parent: ShardId) -> Option<Revision> {
         let index = self.table()?.get(parent.get())?.sealed;
-        (index > 0).then_some(Revision::new(index))
+        self.successors(parent).map(|_| Revision::new(index))
     }
 
     /// Returns the span of a shard at any stage.

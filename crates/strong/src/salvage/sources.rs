@@ -9,6 +9,8 @@
 //!   activation before its first write, and only after a committed finish.
 //! - `sources-2`: any other child has no writes of its own. It supersedes a surviving parent only if the
 //!   metadata shows the finish, and the parent's copy has nothing that the child lacks.
+//! - `sources-3`: the finish of a merge in the metadata proves that both parents were empty at their seals.
+//!   A parent's copy is then read only if it has reopened. `models/splits/merge.py` checks this rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +51,7 @@ pub struct Sources {
     table: Option<ShardTable>,
     finished: BTreeSet<u16>,
     best: BTreeMap<u16, Evidence>,
-    /// The initial shards that have a copy, and the children that supersede their parents.
+    /// The initial and merged shards that have a copy, and the children that supersede their parents.
     valid: BTreeSet<u16>,
 }
 
@@ -76,7 +78,7 @@ impl Sources {
         sources
     }
 
-    /// Returns the parents whose splits count as finished, although the metadata shows them running.
+    /// Returns the parents whose splits or merges count as finished, although the metadata shows them running.
     pub fn finished(&self) -> impl Iterator<Item = u16> {
         self.finished.iter().copied()
     }
@@ -117,11 +119,26 @@ impl Sources {
         Some([lower.get(), upper.get()])
     }
 
-    /// Returns the parts of a shard that are read from its descendants.
+    /// Returns the parts of a shard that are read from later shards, or that were empty in a later merge.
     pub(super) fn superseded_spans(&self, shard: u16) -> Vec<Span> {
-        let descends = |one: &&u16| self.lineage(**one).skip(1).any(|above| above == shard);
-        let origins = (self.valid.iter().filter(descends)).filter_map(|one| self.origin(*one));
-        origins.map(|origin| origin.span.clone()).collect()
+        let entries = || self.table.iter().flat_map(ShardTable::iter);
+        let emptied = entries().filter(|one| one.id > shard && self.was_emptied(one.id));
+        // A merge interrupts the lineage of a range. Of two overlapping shards, the later has the higher id.
+        let later = self
+            .valid
+            .iter()
+            .filter(|&&one| one > shard)
+            .filter_map(|&one| {
+                let span = &self.origin(one)?.span;
+                (span.start().is_some() || self.lineage(one).any(|above| above == shard))
+                    .then_some(span)
+            });
+        let own = self.origin(shard).map(|origin| &origin.span);
+        let spans = later.chain(emptied.map(|one| &one.span));
+        spans
+            .filter(|span| own.is_none_or(|own| own.overlaps(span)))
+            .cloned()
+            .collect()
     }
 
     /// Visits parents first, because their ids are lower than those of their children.
@@ -129,7 +146,11 @@ impl Sources {
         for (&shard, copy) in &self.best {
             let is_valid = match &copy.split.origin {
                 Some(origin) => self.supersedes_parent(shard, origin),
-                None => self.state(shard).is_some() && self.parent(shard).is_none(),
+                None => {
+                    self.state(shard)
+                        .is_some_and(|state| state != ShardState::Filling)
+                        && self.parent(shard).is_none()
+                }
             };
             self.valid.extend(is_valid.then_some(shard));
         }
@@ -167,24 +188,50 @@ impl Sources {
     fn finish_proven_splits(&mut self) {
         let Some(table) = &mut self.table else { return };
         for &child in &self.valid {
-            if let Some((parent, _)) = table
-                .unfinished(child)
-                .filter(|&(parent, _)| parent != child)
-            {
-                // The indexes are unknown, and no copy has passed this seal.
-                table.finish(parent, u64::MAX, [1, 1]);
+            let parent = match table.get(child) {
+                Some(entry) if entry.state == ShardState::Filling => {
+                    entry.parent.or(entry.merge.map(|merge| merge.parents[0]))
+                }
+                _ => None,
+            };
+            if let Some(parent) = parent {
+                table.assume_finished(parent);
                 self.finished.insert(parent);
             }
         }
     }
 
-    /// Returns whether descendants supply all keys of a shard.
+    /// INVARIANT sources-3: returns whether a shard was empty in a merge, and has no later surviving write.
+    fn was_emptied(&self, shard: u16) -> bool {
+        let has_merged = |state: ShardState| state.merges_into().is_some() && !state.serves();
+        self.state(shard).is_some_and(has_merged)
+            && (!self.best.contains_key(&shard) || self.is_retired(shard))
+    }
+
+    /// Returns whether all keys of a shard are supplied by descendants, or were gone before a merge.
     fn is_superseded(&self, shard: u16) -> bool {
-        let children = self.state(shard).and_then(ShardState::successors);
-        let is_supplied =
-            |child| child > shard && (self.valid.contains(&child) || self.is_superseded(child));
-        (children.or_else(|| self.sealed_for(shard)))
-            .is_some_and(|both| both.into_iter().all(is_supplied))
+        let mut pending = vec![shard];
+        while let Some(parent) = pending.pop() {
+            if self.was_emptied(parent) {
+                continue;
+            }
+            let listed = self.state(parent).and_then(ShardState::successors);
+            match listed.or_else(|| self.sealed_for(parent)) {
+                // The child of a merge has no origin, and proves nothing, until it is active.
+                Some([child, same]) if child == same && self.origin(child).is_none() => {
+                    return false;
+                }
+                Some(children) if children.iter().all(|&child| child > parent) => {
+                    pending.extend(
+                        children
+                            .into_iter()
+                            .filter(|child| !self.valid.contains(child)),
+                    );
+                }
+                _ => return false,
+            }
+        }
+        true
     }
 
     /// Returns `shard` and then its ancestors.

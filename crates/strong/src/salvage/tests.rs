@@ -223,21 +223,22 @@ fn salvage_split(
         table.finish(0, 1, [1, 1]);
     }
     let sharding = sharding.with_table((metadata != Metadata::Unaware).then(|| table.into()));
+    salvage_all(&store, sharding, 0)
+}
+
+/// Returns the first letter of each key, whether the handover of `parent` counts as finished, and a misfit.
+fn salvage_all(store: &Store, sharding: Sharding, parent: u16) -> (String, bool, Option<u16>) {
     let copies = store.copies().unwrap();
-    let evidence = Vec::from_iter(
-        copies
-            .iter()
-            .map(|copy| Evidence::of(&store, copy).unwrap()),
-    );
+    let evidence = Vec::from_iter(copies.iter().map(|copy| Evidence::of(store, copy).unwrap()));
     assert_eq!(
         Vec::<Evidence>::decode(&Encoded::to_vec(&evidence)).unwrap(),
         evidence
     );
     let sources = Sources::choose(NAMESPACE, sharding.table(), &evidence);
-    let mut salvage = Salvage::open(&[&store], NAMESPACE, Some(sharding)).unwrap();
+    let mut salvage = Salvage::open(&[store], NAMESPACE, Some(sharding)).unwrap();
     let items = std::iter::from_fn(|| salvage.next_item().unwrap());
     let keys = items.map(|(_, item)| char::from(item.key[0])).collect();
-    (keys, sources.finished().eq([0]), sources.misfit())
+    (keys, sources.finished().eq([parent]), sources.misfit())
 }
 
 #[test]
@@ -305,6 +306,66 @@ fn sources_2_inactive_child_supersedes_only_a_lost_or_retired_parent() {
             found,
             (keys.into(), finishes, misfit),
             "{metadata:?} {parent:?} {stages:?}"
+        );
+    }
+}
+
+/// Salvages the merge of the shards 3 and 4, the children of shard 1, into shard 5. Shard 1 has the deleted
+/// key `a`. Shard 4 has `e`, and has logged `log`. An active child has `f`.
+fn salvage_merge(
+    metadata: Metadata,
+    log: &[Effects],
+    is_active: bool,
+) -> (String, bool, Option<u16>) {
+    let ((_directory, store), (sharding, mut table)) = (new_store(), begun());
+    table.finish(0, 1, [1, 1]);
+    table.begin(1, Some(&b"d"[..].into())).unwrap();
+    table.finish(1, 2, [1, 1]);
+    let activation = |parent, like| {
+        let span = table.get(like).unwrap().span.clone();
+        let origin = Origin {
+            stage: Stage::Active,
+            ..Origin::new(ShardId::new(parent), span, Revision::NONE)
+        };
+        vec![split_row(Origin::KEY, Some(origin.to_row()))]
+    };
+    store_copy(&store, 1, &["a"], 1, &activation(0, 1));
+    store_copy(&store, 4, &["e"], 1, &[&activation(1, 4), log].concat());
+    match is_active {
+        true => store_copy(&store, 5, &["f"], 1, &activation(3, 1)),
+        false => store_copy(&store, 5, &[], 1, &[]),
+    }
+    if metadata != Metadata::Unaware {
+        table.begin_merge([3, 4]).unwrap();
+    }
+    if metadata == Metadata::Finished {
+        for shard in 3..=5 {
+            table.record_ready(shard, 5, 2, 0).unwrap();
+        }
+    }
+    salvage_all(&store, sharding.with_table(Some(table.into())), 3)
+}
+
+#[test]
+fn sources_3_merge_supersedes_all_earlier_copies_unless_a_parent_has_reopened() {
+    let seal = Seal {
+        children: [ShardId::new(5); 2].into(),
+        revision: Revision::new(2),
+        time: 0,
+    };
+    let reopened = [Some(seal.to_row()), None].map(|row| split_row(Seal::KEY, row));
+    for (metadata, log, is_active, keys, finishes, misfit) in [
+        (Metadata::Finished, &[][..], true, "f", false, None),
+        (Metadata::Finished, &[], false, "", false, None),
+        (Metadata::Finished, &reopened, false, "e", false, Some(4)),
+        (Metadata::Begun, &[], true, "f", true, None),
+        (Metadata::Begun, &reopened[..1], false, "ae", false, Some(1)),
+        (Metadata::Unaware, &[], true, "f", false, Some(1)),
+    ] {
+        assert_eq!(
+            salvage_merge(metadata, log, is_active),
+            (keys.into(), finishes, misfit),
+            "{metadata:?} {log:?} {is_active}"
         );
     }
 }

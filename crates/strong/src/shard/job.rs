@@ -18,7 +18,7 @@ use super::draft::{Draft, Environment};
 use super::evaluate;
 use super::long::{LongEvaluation, LongResult};
 use super::request::ShardResponse;
-use super::split::Step;
+use super::split::{self, Inspection, Step};
 use super::view::{Found, Frozen, View};
 use crate::format::{Slot, Table};
 use crate::model::{Error, Item, Page, PinnedRead, Record, Revision, RowPage, Scan, limits};
@@ -39,6 +39,7 @@ enum Read {
     Long(Box<LongEvaluation>),
     Scan(Scan),
     Copy(Box<Step>),
+    Inspect,
     Pinned(Box<(PinnedRead, Environment)>),
 }
 
@@ -55,6 +56,7 @@ pub struct JobResult {
 pub(super) enum Done {
     Loaded,
     Copied(Box<Step>),
+    Inspected(Inspection),
     Long(Option<Box<LongResult>>),
     Page(Result<Page, Error>),
     /// The response to a read of the pinned snapshot with this revision.
@@ -111,6 +113,14 @@ impl Job {
         }
     }
 
+    pub(super) fn inspect(ticket: u64, state: Frozen) -> Self {
+        Self {
+            ticket,
+            state: Arc::new(state),
+            read: Read::Inspect,
+        }
+    }
+
     /// Returns whether the job may take seconds even on a healthy disk.
     pub(crate) const fn is_long(&self) -> bool {
         matches!(self.read, Read::Long(_))
@@ -119,7 +129,7 @@ impl Job {
     /// Returns whether the job belongs to a request of the bulk class.
     pub(crate) const fn is_bulk(&self) -> bool {
         match &self.read {
-            Read::Load(_) | Read::Copy(_) => false,
+            Read::Load(_) | Read::Copy(_) | Read::Inspect => false,
             Read::Scan(scan) => scan.limit as usize > Class::SHORT_KEYS_MAX,
             Read::Long(_) | Read::Pinned(_) => true,
         }
@@ -143,6 +153,7 @@ impl Job {
                 step.run(&self.state);
                 Done::Copied(step)
             }
+            Read::Inspect => Done::Inspected(split::inspect(&view)),
             Read::Long(evaluation) => Done::Long(evaluation.run(&self.state)),
             Read::Scan(scan) => Done::Page(read_page(&view, &scan).map_err(Halt::into_error)),
             Read::Pinned(pinned) => {

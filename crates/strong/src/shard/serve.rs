@@ -5,6 +5,7 @@
 //! are appended in the same step, so a task holds no locks. `offload` handles the tasks that are too
 //! long for one step.
 
+mod merge;
 mod offload;
 mod reads;
 mod split;
@@ -123,6 +124,11 @@ impl Server<'_> {
             (_, Done::Copied(step)) => {
                 if let Some(handover) = &mut self.turn.tenure.split.handover {
                     handover.on_step(self.turn.context.now.monotonic, result.ticket, *step);
+                }
+            }
+            (_, Done::Inspected(inspection)) => {
+                if let Some(merger) = &mut self.turn.tenure.split.merger {
+                    merger.on_inspected(result.ticket, inspection);
                 }
             }
             (None, _) => {}

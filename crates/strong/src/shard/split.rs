@@ -5,7 +5,8 @@
 //! decides between a finish and an abort. `docs/internals/strong-splits.md` describes the steps.
 //!
 //! `standing` has the shard's role in the view. `handover` runs a split, with `copier` for the rows and
-//! `feed` for their delivery. `serve::split` appends the entries.
+//! `feed` for their delivery. `merger` runs a merge, in which two empty parents hand over to one child
+//! under the same rules. `serve::split` and `serve::merge` append the entries.
 //!
 //! # Invariants
 //! - `split-1`: after the imports of a step, a child has exactly its part of that step's state, up to
@@ -17,10 +18,13 @@
 //! - `split-5`: a child's replica serves and expires nothing until a view shows the finish and the
 //!   replica has applied all imports. Imports yield no events.
 //! - `split-6`: a retired parent is removed only without decisions and pins.
+//! - `split-7`: a parent merges only if it has no keys and no idempotency records at its committed seal.
+//!   The child logs the higher fence of its parents with its activation.
 
 mod copier;
 mod feed;
 mod handover;
+mod merger;
 mod standing;
 
 use bytes::Bytes;
@@ -28,10 +32,11 @@ use ringwood_protocol::Time;
 
 use crate::format::{Effect, Effects, SplitRows, Table};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::Usage;
+use crate::model::{ShardId, Usage};
 
 pub(super) use copier::Step;
 pub(super) use handover::Handover;
+pub(super) use merger::{Inspection, Merger, inspect};
 pub(crate) use standing::{Division, Report, Role, SplitSettings, Standing};
 
 /// A leader's state of the splits that involve its shard.
@@ -42,6 +47,7 @@ pub(super) struct SplitState {
     /// The rows after the leader's last entry.
     pub(super) rows: SplitRows,
     pub(super) handover: Option<Box<Handover>>,
+    pub(super) merger: Option<Box<Merger>>,
     /// The latest report, and when to repeat it.
     pub(super) report: Option<(Report, Time)>,
     /// The latest time for the next review. `None` if the shard takes part in no split.
@@ -49,6 +55,19 @@ pub(super) struct SplitState {
 }
 
 impl SplitState {
+    /// Returns whether the shard is closed, or waits for its prepared transactions in order to seal.
+    pub(super) fn refuses_prepares(&self) -> bool {
+        self.is_closed
+            || self.handover.as_ref().is_some_and(|one| one.is_draining())
+            || self.merger.as_ref().is_some_and(|one| one.is_draining())
+    }
+
+    /// Returns this leader's earlier report that finishes or aborts the handover to `children`.
+    pub(super) fn final_report(&self, children: (ShardId, ShardId)) -> Option<Report> {
+        let (report, _) = self.report?;
+        (report.ends() == Some(children)).then_some(report)
+    }
+
     /// Returns whether the timers that change rows stand still.
     #[inline]
     pub(super) fn stops_timers(&self) -> bool {

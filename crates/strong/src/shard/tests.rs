@@ -4,6 +4,7 @@ mod commit;
 mod expiry;
 mod long;
 mod manifests;
+mod merge;
 mod model;
 mod operations;
 mod plain;

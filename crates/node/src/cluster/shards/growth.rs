@@ -1,4 +1,4 @@
-//! Decides when the shards of strong namespaces split, and where they and their leaders are placed.
+//! Decides when the shards of strong namespaces split or merge, and where they and their leaders are placed.
 //!
 //! The metadata leader collects a [`LoadReport`] from each node and passes the reports to the sans-I/O
 //! [`ShardPlanner`]. Any node plans a [`SplitRound`] for an operator from the same reports. Both only
@@ -12,12 +12,14 @@
 //! | `scales` | Rates a placement of bytes and leaders |
 //! | `admission` | Checks that a split can start, and places the children |
 //! | `heat` | Finds the shards that keep a lane busy |
+//! | `merges` | Chooses the empty range shards to merge |
 //! | `balance` | Chooses the next move of a leader or a shard |
 //! | `planner`, `round` | Choose the shards to split: automatically, or for an operator |
 
 mod admission;
 mod balance;
 mod heat;
+mod merges;
 mod planner;
 mod report;
 mod round;

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex};
 
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Health;
-use ringwood_protocol::topology::{Group, RetirementStage, ShardState};
+use ringwood_protocol::topology::{Group, RetirementStage};
 use ringwood_strong::client::{Request, Response};
 use ringwood_strong::manifests::CopyCheck;
 use ringwood_strong::model::{self, OpResult, Operation, ReadMode, Revision, Transaction};
@@ -206,12 +206,12 @@ impl<I: ReclaimIo> Usage<'_, I> {
         let node = self.io.node();
         let id = node.strong_group(self.namespace, &self.record.key);
         let groups = node.groups()?.groups;
-        let mut ancestors = groups
-            .table(id.namespace)
-            .into_iter()
-            .flat_map(|table| table.lineage(id.shard).skip(1));
-        let is_sole = groups.state(id) == Some(ShardState::Serving)
-            && ancestors.all(|one| matches!(one.state, ShardState::Removed { .. }));
+        let span = |shard| Some(&groups.table(id.namespace)?.get(shard)?.span);
+        let mut others = groups
+            .of(id.namespace)
+            .filter(|one| one.id != id)
+            .filter_map(|one| span(one.id.shard));
+        let is_sole = span(id.shard).is_none_or(|own| !others.any(|other| other.overlaps(own)));
         groups.get(id).filter(|_| is_sole).cloned()
     }
 

@@ -4,9 +4,11 @@
 //! ```text
 //! leaders  for each group, in the order of the groups: preferred leader?
 //! tables   list of: namespace | list of shards | next id u16
-//! shard    id u16 | span | parent? | state | filled | sealed | confirmations | abort reason?
-//! state    1 filling, 2 serving, or (3 splitting, 4 retired, 5 removed) | lower child | upper child
+//! shard    id u16 | span | origin | state | filled | sealed | confirmations | abort reason?
+//! origin   0 initial, 1 | parent, or 2 | lower parent | upper parent | fence
+//! state    1 filling, 2 serving, or (3 splitting, 4 retired, 5 removed, 6 merging) | lower child | upper child
 //! ```
+//! A merge needs format 12, and names its child twice.
 
 use alloc::sync::Arc;
 
@@ -14,7 +16,9 @@ use ringwood_types::NamespaceId;
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_wire::{Encoded, encoded_fields, encoded_variants};
 
-use super::super::shard_table::{AbortReason, ShardEntry, ShardState, ShardTable, SplitRefusal};
+use super::super::shard_table::{
+    AbortReason, Merge, ShardEntry, ShardState, ShardTable, SplitRefusal,
+};
 use super::super::span::{Boundary, Span};
 use super::super::state::Topology;
 use super::read_by_id;
@@ -69,6 +73,7 @@ impl Encoded for ShardState {
             Self::Splitting { .. } => 3,
             Self::Retired { .. } => 4,
             Self::Removed { .. } => 5,
+            Self::Merging { .. } => 6,
         });
         self.children()
             .into_iter()
@@ -85,21 +90,57 @@ impl Encoded for ShardState {
             3 => Self::Splitting { children: pair()? },
             4 => Self::Retired { children: pair()? },
             5 => Self::Removed { children: pair()? },
+            6 => Self::Merging {
+                child: pair().filter(|[lower, upper]| lower == upper)?[0],
+            },
             _ => return None,
         })
     }
 }
 
-encoded_fields!(ShardEntry {
-    id,
-    span,
-    parent,
-    state,
-    filled,
-    sealed,
-    confirmations,
-    aborted
-});
+impl Encoded for ShardEntry {
+    fn write(&self, to: &mut Writer) {
+        to.u16(self.id);
+        self.span.write(to);
+        match self.merge {
+            None => self.parent.write(to),
+            Some(Merge { parents, fence }) => {
+                to.u8(2);
+                parents.into_iter().for_each(|id| to.u16(id));
+                fence.write(to);
+            }
+        }
+        self.state.write(to);
+        self.filled.write(to);
+        self.sealed.write(to);
+        self.confirmations.write(to);
+        self.aborted.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let (id, span) = (from.u16()?, Span::read(from)?);
+        let (parent, merge) = match from.u8()? {
+            0 => (None, None),
+            1 => (Some(from.u16()?), None),
+            2 => {
+                let (parents, fence) = ([from.u16()?, from.u16()?], u64::read(from)?);
+                (None, Some(Merge { parents, fence }))
+            }
+            _ => return None,
+        };
+        Some(Self {
+            id,
+            span,
+            parent,
+            merge,
+            state: Encoded::read(from)?,
+            filled: Encoded::read(from)?,
+            sealed: Encoded::read(from)?,
+            confirmations: Encoded::read(from)?,
+            aborted: Encoded::read(from)?,
+        })
+    }
+}
 
 encoded_fields!(Boundary { key });
 
@@ -112,6 +153,7 @@ encoded_variants!(SplitRefusal {
     1 => AnotherStage {},
     2 => Indivisible {},
     3 => Exhausted {},
+    4 => Unmergeable {},
 });
 
 encoded_variants!(AbortReason {
@@ -121,4 +163,5 @@ encoded_variants!(AbortReason {
     4 => LeaseSpansBoth {},
     5 => LeaderChanged {},
     6 => LossAccepted {},
+    7 => NotEmpty {},
 });

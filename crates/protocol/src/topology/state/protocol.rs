@@ -95,6 +95,7 @@ impl Command {
             | Self::AbortSplit { .. }
             | Self::RemoveShard { .. }
             | Self::PlaceGroup { .. } => Some(Feature::Splits),
+            Self::BeginMerge { .. } | Self::ReadyToMerge { .. } => Some(Feature::Merges),
             _ => None,
         }
     }

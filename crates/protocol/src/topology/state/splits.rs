@@ -1,4 +1,4 @@
-//! The commands that split a shard, remove a retired one, and place a group.
+//! The commands that split and merge shards, remove a retired one, and place a group.
 //!
 //! The groups copy the data themselves. The topology only decides whether a split has finished or is
 //! aborted, because a decision in the log of the parent could be erased by an accepted loss.
@@ -12,18 +12,74 @@ use super::super::command::Refused;
 use super::super::feature::Feature;
 use super::super::group::{Group, GroupId};
 use super::super::injected_bugs::Plant;
-use super::super::shard_table::{AbortReason, ShardState, ShardTable, SplitRefusal};
+use super::super::shard_table::{
+    AbortReason, HASH_DEPTH_MAX, RANGE_DEPTH_MAX, ShardState, ShardTable, SplitRefusal,
+};
 use super::super::span::Boundary;
 use super::{Change, Changed, Topology};
 
+/// The budget for the tables of all namespaces, in bytes. A snapshot must fit into one stored value.
+const TABLES_LEN_MAX: usize = 4 << 20;
+/// The budget of generations. The remaining quarter is reserved for restores and recoveries.
+const GENERATIONS_MAX: usize = 24_576;
+
 impl Topology {
-    /// Finishes the unfinished split of `parent`, if it has one.
+    /// Returns the percentage of its budget for splits and merges that a range namespace has used. The
+    /// scarcest of three resources counts: shard ids, generations, and room for the former shards.
+    #[must_use]
+    pub fn split_budget_used(&self, namespace: NamespaceId) -> usize {
+        let has_ranges = |table: &&Arc<ShardTable>| table.spans()[0].0.start().is_some();
+        let Some(table) = self.groups.table(namespace).filter(has_ranges) else {
+            return 0;
+        };
+        let generation = self
+            .groups
+            .of(namespace)
+            .map(|one| one.generation.get())
+            .max();
+        let tables_len = self
+            .groups
+            .tables
+            .values()
+            .map(|one| one.encoded_len())
+            .sum();
+        let resources = [
+            (usize::from(table.next_id()), usize::from(u16::MAX - 1)),
+            (generation.map_or(0, usize::from), GENERATIONS_MAX),
+            (tables_len, TABLES_LEN_MAX),
+        ];
+        resources
+            .into_iter()
+            .map(|(used, limit)| 100 * used.min(limit) / limit)
+            .fold(0, usize::max)
+    }
+
+    /// Returns whether a shard cannot split, because it or its namespace has split too often.
+    #[must_use]
+    pub fn has_exhausted_splits(&self, id: GroupId) -> bool {
+        let Some(table) = self.groups.table(id.namespace) else {
+            return false;
+        };
+        let has_depth = |depth: u16| table.lineage(id.shard).nth(depth.into()).is_some();
+        let is_too_deep = match table.spans()[0].0.start() {
+            None => has_depth(HASH_DEPTH_MAX),
+            Some(_) => has_depth(RANGE_DEPTH_MAX) && !self.allows_merges(id.namespace),
+        };
+        is_too_deep || !table.has_ids()
+    }
+
+    /// Returns whether all members support merges and deep splits, and a range namespace has budget left.
+    #[must_use]
+    pub fn allows_merges(&self, namespace: NamespaceId) -> bool {
+        self.supports(Feature::Merges) && self.split_budget_used(namespace) < 100
+    }
+
+    /// Finishes the unfinished split or merge of `parent`, if it has one.
     /// A recovery calls this when a stored copy proves that the lost cluster had finished the split.
     #[must_use]
     pub fn with_finished_split(mut self, parent: GroupId) -> Self {
         if let Some(table) = self.table_mut(parent.namespace) {
-            // The indexes are unknown. With these, no watch continues across the recovery.
-            table.finish(parent.shard, u64::MAX, [1, 1]);
+            table.assume_finished(parent.shard);
         }
         self
     }
@@ -59,6 +115,9 @@ impl Topology {
             }
         };
         let children = table.begin(id.shard, boundary)?;
+        if self.has_exhausted_splits(id) {
+            return Err(SplitRefusal::Exhausted.into());
+        }
         Arc::make_mut(&mut self.groups)
             .tables
             .insert(namespace, Arc::new(table));
@@ -102,6 +161,50 @@ impl Topology {
         Ok(Changed::Something)
     }
 
+    pub(super) fn begin_merge(&mut self, lower: GroupId, upper: u16) -> Change {
+        let feature = Feature::Merges;
+        if !self.supports(feature) {
+            return Err(Refused::NotUpgraded { feature });
+        }
+        let &Group {
+            home,
+            region,
+            generation,
+            ..
+        } = self.existing_group(lower)?;
+        let other = self.existing_group(GroupId {
+            shard: upper,
+            ..lower
+        })?;
+        let generation = generation.max(other.generation).after(0);
+        let generation = generation.ok_or(Refused::GenerationsExhausted)?;
+        self.check_room_for_groups(1)?;
+        if !self.allows_merges(lower.namespace) {
+            return Err(SplitRefusal::Exhausted.into());
+        }
+        let table = self
+            .table_mut(lower.namespace)
+            .ok_or(SplitRefusal::Unmergeable)?;
+        let shard = table.begin_merge([lower.shard, upper])?;
+        let child = GroupId { shard, ..lower };
+        self.insert_group(child, home, generation, region, self.next_epoch());
+        Ok(Changed::Something)
+    }
+
+    pub(super) fn ready_to_merge(
+        &mut self,
+        id: GroupId,
+        child: u16,
+        index: u64,
+        fence: u64,
+    ) -> Change {
+        let table = self.table_of_filling(GroupId { shard: child, ..id })?;
+        Ok(match table.record_ready(id.shard, child, index, fence)? {
+            true => Changed::Something,
+            false => Changed::Nothing,
+        })
+    }
+
     pub(super) fn remove_shard(&mut self, id: GroupId) -> Change {
         self.group_for_split(id)?;
         let (Some(ShardState::Retired { children }), Some(table)) =
@@ -130,7 +233,7 @@ impl Topology {
         Ok(Changed::Something)
     }
 
-    /// Aborts the unfinished split, if any, of which `id` is the parent or a child.
+    /// Aborts the unfinished split or merge, if any, of which `id` is a parent or a child.
     pub(super) fn abort_split_of(&mut self, id: GroupId, reason: AbortReason) {
         let children = self
             .table_mut(id.namespace)
@@ -140,7 +243,7 @@ impl Topology {
         }
     }
 
-    /// Aborts every unfinished split, before a recovery starts new generations.
+    /// Aborts every unfinished split and merge, before a recovery starts new generations.
     pub(super) fn abort_splits(&mut self) {
         for id in self.groups.iter().map(|one| one.id).collect::<Vec<_>>() {
             self.abort_split_of(id, AbortReason::LossAccepted);

@@ -1,4 +1,4 @@
-//! The commands of a split, their races with each other and with an accepted loss, and their format.
+//! The commands of splits and merges, their races with each other and with an accepted loss, and their format.
 
 use ringwood_protocol::topology::{
     AbortReason, Command, Feature, Generation, GroupId, HASH_DEPTH_MAX, Refused, SplitRefusal,
@@ -165,9 +165,7 @@ fn recovery_aborts_a_split_unless_it_is_known_to_have_finished() {
     );
 }
 
-/// `RINGWOOD_WRITE_FIXTURE=1` writes the fixture if it does not exist.
 #[test]
-#[allow(clippy::disallowed_methods)] // The fixture is a real file.
 fn format_11_is_stable_with_every_stage_and_a_preferred_leader() {
     let cluster = after([
         begin(0, Some("m")),
@@ -185,16 +183,174 @@ fn format_11_is_stable_with_every_stage_and_a_preferred_leader() {
             leader: Some(node(3)),
         },
     ]);
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/fixtures/topology-11.snapshot"
+    let stored = check_fixture(11, &cluster);
+    assert_eq!(stored.groups().get(id(2)).unwrap().target[0].node, node(3));
+}
+
+fn merge(lower: u16, upper: u16) -> Command {
+    Command::BeginMerge {
+        lower: id(lower),
+        upper,
+    }
+}
+
+fn ready(shard: u16, child: u16) -> Command {
+    Command::ReadyToMerge {
+        group: id(shard),
+        child,
+        index: 5,
+        fence: if shard == child { 0 } else { shard.into() },
+    }
+}
+
+/// Applies `commands` to the range shards 1, 3 and 4.
+fn after_two_splits(commands: impl IntoIterator<Item = Command>) -> Cluster {
+    let splits = [
+        begin(0, Some("b")),
+        finish(1),
+        begin(2, Some("c")),
+        finish(3),
+    ];
+    after(splits.into_iter().chain(commands))
+}
+
+#[test]
+fn spans_2_merge_needs_three_reports_of_the_same_attempt() {
+    let mut cluster = after_two_splits([
+        merge(1, 3),
+        ready(5, 5),
+        ready(1, 5),
+        abort(5),
+        merge(1, 3),
+        ready(7, 7),
+        ready(3, 7),
+        ready(3, 7),
+    ]);
+    for wrong in [ready(1, 5), ready(4, 7), merge(3, 4), begin(1, Some("a"))] {
+        assert_eq!(cluster.refuses(wrong), SplitRefusal::AnotherStage.into());
+    }
+    assert_eq!(shards(&cluster.topology).0, [1, 3, 4]);
+    cluster.must(ready(1, 7));
+    assert_eq!(shards(&cluster.topology).0, [4, 7]);
+    let groups = cluster.topology.groups();
+    let merge = groups
+        .table(NAMESPACE)
+        .unwrap()
+        .get(7)
+        .unwrap()
+        .merge
+        .unwrap();
+    assert_eq!(
+        (groups.get(id(7)).unwrap().generation.get(), merge.fence),
+        (3, 3)
+    );
+}
+
+#[test]
+fn spans_4_only_adjacent_ranges_merge_and_two_shards_remain() {
+    for (mut cluster, command) in [
+        (after_two_splits([]), merge(1, 4)),
+        (after_two_splits([]), merge(3, 1)),
+        (after_two_splits([]), merge(3, 3)),
+        (after([begin(0, Some("b")), finish(1)]), merge(1, 2)),
+        (
+            after([begin(0, None), finish(1), begin(1, None), finish(3)]),
+            merge(3, 4),
+        ),
+    ] {
+        assert_eq!(cluster.refuses(command), SplitRefusal::Unmergeable.into());
+    }
+    let (old, feature) = (
+        Topology::bootstrap(origin(4)).limited_to(13),
+        Feature::Merges,
+    );
+    assert_eq!(
+        old.check_supported(&merge(1, 3)),
+        Err(Refused::NotUpgraded { feature })
+    );
+}
+
+#[test]
+fn accepted_loss_and_recovery_abort_an_unproven_merge() {
+    for forced in [force(1, 1), force(3, 2), force(5, 3)] {
+        let cluster = after_two_splits([merge(1, 3), ready(5, 5), ready(1, 5), forced]);
+        assert_eq!(shards(&cluster.topology), (vec![1, 3, 4], 5));
+    }
+    let topology = after_two_splits([merge(1, 3)]).topology;
+    let recover =
+        |old: Topology| shards(&old.survived_by(node(1), ClusterId::new(5), 1, 16).unwrap());
+    assert_eq!(recover(topology.clone()), (vec![1, 3, 4], 5));
+    assert_eq!(
+        recover(topology.with_finished_split(id(1))),
+        (vec![4, 5], 6)
+    );
+}
+
+#[test]
+fn moving_window_passes_the_depth_of_255_and_stops_at_its_budget() {
+    let mut cluster = Cluster::of(1);
+    cluster.must(Command::CreateStrongNamespace {
+        name: "data".into(),
+        policy: (*b"{}").into(),
+        shards: 1,
+        generation: Generation::new(24_576 - 260),
+    });
+    let remove = |shard| Command::RemoveShard { group: id(shard) };
+    cluster.must(begin(0, Some("000")));
+    cluster.must(finish(1));
+    let (mut dead, mut newest) = (1, 2);
+    for step in 1..259 {
+        let [lower, upper, child] = [0, 1, 2].map(|n| 3 * step + n);
+        let split = [
+            begin(newest, Some(&format!("{step:03}"))),
+            finish(lower),
+            merge(dead, lower),
+        ];
+        let reports = [child, dead, lower].map(|shard| ready(shard, child));
+        for command in [split, reports, [newest, dead, lower].map(remove)].concat() {
+            cluster.must(command);
+        }
+        (dead, newest) = (child, upper);
+    }
+    assert_eq!(shards(&cluster.topology).0, [newest, dead]);
+    assert_eq!(cluster.topology.split_budget_used(NAMESPACE), 100);
+    assert_eq!(
+        cluster.refuses(begin(newest, Some("x"))),
+        SplitRefusal::Exhausted.into()
+    );
+}
+
+#[test]
+fn format_12_is_stable_with_a_finished_and_a_running_merge() {
+    let cluster = after_two_splits([
+        merge(1, 3),
+        ready(5, 5),
+        ready(1, 5),
+        ready(3, 5),
+        Command::RemoveShard { group: id(1) },
+        begin(4, Some("d")),
+        finish(6),
+        merge(5, 6),
+        ready(8, 8),
+        ready(6, 8),
+    ]);
+    check_fixture(12, &cluster);
+}
+
+/// Compares the groups of `cluster` with the fixture of `format`. `RINGWOOD_WRITE_FIXTURE=1` writes the
+/// fixture if it does not exist.
+#[allow(clippy::disallowed_methods)] // The fixture is a real file.
+fn check_fixture(format: u8, cluster: &Cluster) -> Topology {
+    let path = &format!(
+        "{}/tests/fixtures/topology-{format}.snapshot",
+        env!("CARGO_MANIFEST_DIR")
     );
     if std::env::var_os("RINGWOOD_WRITE_FIXTURE").is_some() && !std::fs::exists(path).unwrap() {
         std::fs::write(path, cluster.topology.to_snapshot()).unwrap();
     }
     let snapshot = std::fs::read(path).unwrap();
     let stored = Topology::from_snapshot(&snapshot).unwrap();
-    assert_eq!((snapshot[0], stored.to_snapshot()), (11, snapshot));
+    assert_eq!((snapshot[0], stored.to_snapshot()), (format, snapshot));
     assert_eq!(stored.groups(), cluster.topology.groups());
-    assert_eq!(stored.groups().get(id(2)).unwrap().target[0].node, node(3));
+    stored
 }

@@ -548,6 +548,7 @@ export type ShardsSummary = {
   leaders: Record<string, number>;
   moving: number;
   outgrown: OutgrownNamespace[];
+  split_budgets: Record<string, number>;
   splitting: number;
   stuck: number;
 };

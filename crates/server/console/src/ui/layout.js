@@ -26,6 +26,7 @@ const STATE_TONES = {
   incomplete: "warning",
   down: "bad",
   splitting: "info",
+  merging: "info",
   filling: "info",
   leaderless: "bad",
   stuck: "bad",

@@ -83,7 +83,7 @@ fn sum_shards(shards: &[ShardRow], namespace: &str) -> Option<SizeSample> {
     // During a split, the parent and its children hold the same keys.
     let serving = shards
         .iter()
-        .filter(|one| matches!(&*one.role, "serving" | "splitting"));
+        .filter(|one| matches!(&*one.role, "serving" | "splitting" | "merging"));
     for shard in serving.filter(|one| one.namespace == namespace) {
         count += 1;
         // The term is 0 if no copy of the shard has reported.

@@ -366,7 +366,7 @@ async fn atomically(
             Ok(replies) => return Ok(replies),
             Err(error) if error.is_moved => {
                 strong
-                    .follow_split(error, sharding.count(), &context.deadline)
+                    .follow_split(error, sharding.version(), &context.deadline)
                     .await?
             }
             Err(error) => {

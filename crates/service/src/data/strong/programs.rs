@@ -136,7 +136,7 @@ impl Strong<'_> {
             revisions.push((key, revision));
         }
         // After a split, a key may have got the revision of the other child.
-        if self.sharding().count() != sharding.count() {
+        if self.sharding().version() != sharding.version() {
             revisions.clear();
         }
         Ok(revisions)

@@ -33,8 +33,8 @@ pub(crate) struct Place<'a> {
     id: WaiterId,
     want: Want,
     keys: BTreeMap<ShardId, Vec<Bytes>>,
-    /// The number of shards that the namespace had when the keys were grouped.
-    shards: u32,
+    /// The version of the shards by which `keys` are grouped.
+    version: u32,
     /// Whether a leader may know of this waiter.
     has_joined: bool,
 }
@@ -89,7 +89,7 @@ impl<'a> Place<'a> {
             id: WaiterId::Random { number },
             want,
             keys: by_shard,
-            shards: sharding.count(),
+            version: sharding.version(),
             has_joined: false,
         }
     }
@@ -184,7 +184,7 @@ impl<'a> Place<'a> {
             self.namespace = present;
         }
         let sharding = self.strong().sharding();
-        if std::mem::replace(&mut self.shards, sharding.count()) != sharding.count() {
+        if std::mem::replace(&mut self.version, sharding.version()) != sharding.version() {
             for key in std::mem::take(&mut self.keys).into_values().flatten() {
                 self.keys
                     .entry(sharding.of_key(&key))
@@ -233,7 +233,7 @@ impl<'a> Place<'a> {
             Ok(Response::Turn { has_come }) => Ok(has_come),
             Err(error) => self
                 .strong()
-                .follow_split(error, self.shards, deadline)
+                .follow_split(error, self.version, deadline)
                 .await
                 .map(|()| false),
             _ => Err(ServiceError::unexpected_reply()),

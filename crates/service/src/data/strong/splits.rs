@@ -26,20 +26,23 @@ impl Strong<'_> {
         loop {
             let sharding = self.sharding();
             match attempt(sharding.of_key(key)).await {
-                Err(error) => self.follow_split(error, sharding.count(), deadline).await?,
+                Err(error) => {
+                    self.follow_split(error, sharding.version(), deadline)
+                        .await?
+                }
                 done => return done,
             }
         }
     }
 
-    /// Waits until a request that was planned for `shards` shards can be planned for more.
+    /// Waits until a request that was planned for this `version` of the shards can use a later one.
     ///
     /// # Errors
     /// Returns `error` if a split has not caused it, or at the deadline.
     pub(crate) async fn follow_split(
         self,
         error: ServiceError,
-        shards: u32,
+        version: u32,
         deadline: &Deadline,
     ) -> Result<()> {
         // A handle that predates the conversion of its namespace never shows a split.
@@ -47,7 +50,7 @@ impl Strong<'_> {
             && self.namespace.policy().auto_split
             && Instant::now() < deadline.expires_at()
         {
-            if self.sharding().count() > shards {
+            if self.sharding().version() > version {
                 return Ok(());
             }
             Box::pin(sleep(POLL_INTERVAL)).await;

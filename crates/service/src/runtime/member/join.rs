@@ -61,6 +61,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Joining {
     listener: PeerListener,
     site: NodeInfo,
+    merge_after: Option<Duration>,
     secret: Option<Secret>,
     tls: Option<PeerTls>,
     seeds: Seeds,
@@ -120,6 +121,7 @@ impl Joining {
         let mut joining = Self {
             listener,
             site,
+            merge_after: config.merge_after,
             secret: config.secret,
             tls: config.tls,
             seeds,
@@ -311,6 +313,7 @@ impl Joining {
         });
         Ok(Member {
             allow_from,
+            merge_after: self.merge_after,
             node: node.clone(),
             commands: sender,
             peers,

@@ -7,7 +7,7 @@ use ringwood_strong::injected_bugs::Plant as Bug;
 
 use super::quiet_run;
 use crate::mix::SealFault::{Abort, ForceChild, LateViews, Strike};
-use crate::mix::{Mix, SplitMix};
+use crate::mix::{MergeMix, Mix, SplitMix};
 use crate::queue::{MILLI, SECOND};
 
 /// Frequent splits by hash without faults.
@@ -18,6 +18,7 @@ const SPLITS: SplitMix = SplitMix {
     retire_after: Duration::ZERO,
     full_disk: 0.0,
     seal_faults: &[],
+    merges: None,
 };
 
 /// Returns the configuration that exposes `bug`, if it is a bug of splits.
@@ -46,6 +47,19 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Option<Mix> {
         Bug::FillingChildExpires => {
             (strong.transactors, strong.lockers, strong.expirers) = (0, 3, 3);
             (splits.seal_faults, mix.faults_for) = (&[Strike; 3], 4 * SECOND);
+        }
+        Bug::WatchSkipsOtherParent
+        | Bug::MergeDropsKeys
+        | Bug::MergeDropsRecords
+        | Bug::MergeIgnoresPrepared => {
+            let idempotent = (bug == Bug::MergeDropsRecords).into();
+            splits.merges = Some(MergeMix {
+                clients: 6,
+                idempotent,
+            });
+            (splits.is_ranged, splits.act_every) = (true, 50 * MILLI);
+            splits.retire_after = Duration::from_secs(600);
+            (strong.transactors, strong.watchers, mix.faults_for) = (1, 2, 4 * SECOND);
         }
         _ => return None,
     }

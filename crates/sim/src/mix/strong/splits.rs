@@ -20,6 +20,17 @@ pub struct SplitMix {
     pub full_disk: f64,
     /// Each of these faults strikes a third of the seals, so several may strike the same one.
     pub seal_faults: &'static [SealFault],
+    /// Set if range shards also become empty and merge.
+    pub merges: Option<MergeMix>,
+}
+
+/// The clients whose short-lived keys let shards merge.
+#[derive(Clone, Copy, Debug)]
+pub struct MergeMix {
+    /// The number of clients.
+    pub clients: usize,
+    /// Probability that their write has an idempotency key. Its shard cannot merge for the rest of the run.
+    pub idempotent: f64,
 }
 
 /// A fault that strikes as soon as a parent is sealed.
@@ -50,8 +61,33 @@ impl Mix {
             retire_after: Duration::from_secs(*random.pick(&[0, 2, 600])),
             full_disk: *random.pick(&[0.0, 0.0, 0.3]),
             seal_faults: faults[random.index(faults.len())],
+            merges: None,
         };
         let strong = self.strong.map(|strong| strong.with_splits(splits));
+        Self { strong, ..self }
+    }
+
+    /// Returns this configuration with range shards that merge. Call [`with_splits`](Self::with_splits) first.
+    #[must_use]
+    pub fn with_merges(self) -> Self {
+        let random = self.random_stream("merges");
+        let merges = MergeMix {
+            clients: *random.pick(&[2, 4, 8]),
+            // A leap of the clock ends the records early.
+            idempotent: if self.leap_every == 0 && random.chance(0.3) {
+                0.03
+            } else {
+                0.0
+            },
+        };
+        let strong = self.strong.and_then(|strong| {
+            Some(strong.with_splits(SplitMix {
+                is_ranged: true,
+                act_every: 300 * MILLI,
+                merges: Some(merges),
+                ..strong.splits?
+            }))
+        });
         Self { strong, ..self }
     }
 }
@@ -62,6 +98,10 @@ impl StrongMix {
         self.splits = Some(splits);
         if splits.is_ranged {
             (self.shards, self.lockers) = (1, 0);
+        }
+        // All shards would inherit the idempotency records of the first one, and none could merge.
+        if splits.merges.is_some() {
+            (self.idempotent, self.programs) = (0.0, 0.0);
         }
         self
     }

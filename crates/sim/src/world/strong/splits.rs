@@ -1,4 +1,4 @@
-//! The operator who splits and moves shards, and the faults that target a split.
+//! The operator who splits, merges and moves shards, and the faults that target a split.
 //!
 //! The operator decides from the view of a random node, which may be outdated. A parent stays sealed
 //! for milliseconds, so faults at random times would seldom hit that period.
@@ -11,6 +11,7 @@ use ringwood_node::{Partitioning, Policy};
 use ringwood_protocol::raft::Role;
 use ringwood_protocol::topology::{AbortReason, Command, GroupId, ShardState, ShardTable};
 use ringwood_strong::boundary;
+use ringwood_strong::client::Layout;
 use ringwood_strong::model::ShardId;
 use ringwood_types::Routing;
 
@@ -19,7 +20,7 @@ use super::{NAMESPACE, Step, schedule_strong, strong_mix};
 use crate::member::Member;
 use crate::mix::{SealFault, SplitMix};
 use crate::queue::{MILLI, SECOND};
-use crate::strong::Broken;
+use crate::strong::{Broken, draw_slot};
 use crate::world::World;
 use crate::world::control::ControlPlane;
 use crate::world::faults::fill_disk;
@@ -33,6 +34,7 @@ const PLANNER: PlannerSettings = PlannerSettings {
     hot_after: Duration::from_secs(300),
     cooldown: Duration::from_secs(5),
     retry_after: Duration::from_secs(1),
+    merge_after: None,
 };
 
 #[derive(Default)]
@@ -58,12 +60,16 @@ impl World {
 impl Splits {
     /// Runs the planner of the metadata leader, with the reports of the nodes that it can reach.
     pub(super) fn plan(&mut self, sim: &mut Sim, control: &mut ControlPlane) -> Option<()> {
-        faulty_mix(sim).filter(|mix| mix.has_planner)?;
+        let mix = faulty_mix(sim).filter(|mix| mix.has_planner)?;
+        let settings = PlannerSettings {
+            merge_after: mix.merges.map(|_| Duration::from_millis(500)),
+            ..PLANNER
+        };
         let leader = metadata_leader(sim)?;
         let planner = self
             .planners
             .entry(leader)
-            .or_insert_with(|| ShardPlanner::new(PLANNER));
+            .or_insert_with(|| ShardPlanner::new(settings));
         let report = |at: usize| {
             let up = sim.nodes[at]
                 .in_cluster()
@@ -122,9 +128,14 @@ pub(super) fn on_action_due(sim: &mut Sim, control: &mut ControlPlane) {
     }
 }
 
-/// Describes a split that has neither finished nor been aborted.
+/// Describes a split or a merge that has neither finished nor been aborted.
 pub(super) fn unfinished_split(sim: &Sim) -> Option<String> {
-    let is_splitting = |state| matches!(state, ShardState::Splitting { .. });
+    let is_splitting = |state| {
+        matches!(
+            state,
+            ShardState::Splitting { .. } | ShardState::Merging { .. }
+        )
+    };
     let parent = table(sim)?.iter().find(|one| is_splitting(one.state))?;
     Some(format!("a split does not end: {parent:?}"))
 }
@@ -132,10 +143,10 @@ pub(super) fn unfinished_split(sim: &Sim) -> Option<String> {
 /// Updates the counts of splits in the report.
 pub(super) fn count_splits(sim: &mut Sim) {
     let Some(table) = table(sim) else { return };
-    let finished = table
-        .iter()
-        .filter_map(|one| one.state.successors())
-        .count();
+    let retired = table.iter().filter(|one| one.state.successors().is_some());
+    let (merged, split): (Vec<_>, Vec<_>) =
+        retired.partition(|one| one.state.merges_into().is_some());
+    let (finished, merges) = (split.len(), merged.len() / 2);
     let aborted = (0..table.next_id())
         .filter(|&id| table.is_aborted(id))
         .count()
@@ -144,6 +155,7 @@ pub(super) fn count_splits(sim: &mut Sim) {
         .iter()
         .any(|one| one.aborted == Some(AbortReason::DiskFull));
     (sim.report.splits, sim.report.splits_aborted) = (finished as u64, aborted as u64);
+    sim.report.merges = merges as u64;
     sim.report.split_lacked_space |= lacked_space;
 }
 
@@ -170,7 +182,11 @@ fn act(sim: &mut Sim, control: &mut ControlPlane) {
 fn draw_command(sim: &Sim, member: &Member) -> Option<Command> {
     let node = member.serving()?;
     let namespace = node.namespace(NAMESPACE).ok()?;
-    let sharding = node.strong_layout(&namespace).sharding;
+    let layout = node.strong_layout(&namespace);
+    if strong_mix(sim).splits?.merges.is_some() && sim.random.chance(0.8) {
+        return toggle_boundary(sim, &layout);
+    }
+    let sharding = layout.sharding;
     let shard: ShardId = *sim.random.pick(&Vec::from_iter(sharding.shards()));
     let group = GroupId {
         namespace: namespace.id(),
@@ -197,6 +213,27 @@ fn draw_command(sim: &Sim, member: &Member) -> Option<Command> {
         group,
         boundary,
         homes,
+    })
+}
+
+/// Returns a command that splits at the start of a slot, or merges the shards that meet there. They need
+/// not be empty.
+fn toggle_boundary(sim: &Sim, layout: &Layout) -> Option<Command> {
+    let (sharding, key) = (&layout.sharding, draw_slot(&sim.random));
+    let (upper, namespace) = (sharding.of_key(&key), layout.namespace);
+    let id = |shard| GroupId { namespace, shard };
+    if let boundary @ Some(_) = sharding.boundary_at(upper, &key) {
+        return Some(Command::BeginSplit {
+            group: id(upper.get()),
+            boundary,
+            homes: Vec::new(),
+        });
+    }
+    let mut pairs = sharding.table()?.spans().windows(2);
+    let lower = id(pairs.find(|two| two[1].1 == upper.get())?[0].1);
+    Some(Command::BeginMerge {
+        lower,
+        upper: upper.get(),
     })
 }
 

@@ -23,11 +23,11 @@ fn split<K: AsRef<[u8]>>(is_ranged: bool, keys: &[K]) -> Layout {
     }
 }
 
-fn ranges(boundaries: &[&str]) -> Layout {
+pub(super) fn ranges(boundaries: &[&str]) -> Layout {
     split(true, boundaries)
 }
 
-fn called(running: &mut Running) -> Vec<u16> {
+pub(super) fn called(running: &mut Running) -> Vec<u16> {
     running
         .take_calls()
         .iter()
@@ -35,7 +35,7 @@ fn called(running: &mut Running) -> Vec<u16> {
         .collect()
 }
 
-fn scan(range: KeyRange, limit: u32, reverse: bool) -> ScanRequest {
+pub(super) fn scan(range: KeyRange, limit: u32, reverse: bool) -> ScanRequest {
     let scan = Scan {
         range,
         reverse,
@@ -52,9 +52,14 @@ fn scan(range: KeyRange, limit: u32, reverse: bool) -> ScanRequest {
 }
 
 /// Answers the calls of a scan as the shards of `actual` would. Returns the page and the number of calls.
-fn serve(mut running: Running, actual: &Sharding, keys: &BTreeSet<Bytes>) -> (ScanPage, usize) {
+pub(super) fn serve(
+    mut running: Running,
+    actual: &Sharding,
+    keys: &BTreeSet<Bytes>,
+) -> (ScanPage, usize) {
     for count in 1..1000 {
         let Call { shard, request } = running.calls.pop().unwrap();
+        assert!(running.calls.iter().all(|other| other.shard != shard));
         let result = match request {
             ShardRequest::Scan { .. } | ShardRequest::Transact { .. }
                 if actual.successors(shard).is_some() =>
@@ -96,7 +101,7 @@ fn serve(mut running: Running, actual: &Sharding, keys: &BTreeSet<Bytes>) -> (Sc
     panic!("the scan does not end");
 }
 
-fn keys() -> impl Strategy<Value = Bytes> {
+pub(super) fn keys() -> impl Strategy<Value = Bytes> {
     "[-/ab]{1,3}".prop_map(Bytes::from)
 }
 
@@ -157,7 +162,7 @@ fn range_delete_runs_only_on_the_shards_of_its_range() {
     assert_eq!(shards, [3, 5].map(ShardId::new));
 }
 
-fn deletes(keys: &[&'static str], independent: bool) -> Transaction {
+pub(super) fn deletes(keys: &[&'static str], independent: bool) -> Transaction {
     let then = keys
         .iter()
         .map(|&key| Operation::Delete { key: key.into() })

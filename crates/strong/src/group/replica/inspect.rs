@@ -78,7 +78,10 @@ impl Replica {
 
     pub(in super::super) fn should_keep_leader(&self) -> bool {
         self.storage.shard.has_pins()
-            || matches!(self.storage.shard.standing().role, Role::Splitting(_))
+            || matches!(
+                self.storage.shard.standing().role,
+                Role::Splitting(_) | Role::Merging { .. }
+            )
     }
 
     pub(in super::super) fn digest(&self) -> Result<u64, Error> {

@@ -23,6 +23,16 @@ fn shard_is_the_top_bits_of_the_routing_hash() {
 }
 
 impl Sharding {
+    /// Returns the mapping after a merge of `parents`, sealed at index 150 and filled at index 200.
+    pub(crate) fn after_merge(&self, parents: [u16; 2]) -> Self {
+        let mut table = self.table().unwrap().clone();
+        let child = table.begin_merge(parents).unwrap();
+        for (shard, index) in [(child, 200), (parents[0], 150), (parents[1], 150)] {
+            table.record_ready(shard, child, index, 0).unwrap();
+        }
+        self.clone().with_table(Some(Arc::new(table)))
+    }
+
     /// Returns the mapping after a split of `shard`, sealed at index 50 and filled at index 100.
     pub(crate) fn after_split(&self, shard: ShardId, boundary: Option<&Boundary>) -> Self {
         let mut table = match self.table() {

@@ -36,13 +36,17 @@ impl Server<'_> {
             // A deposed leader may lack the seal, and the decisions before it.
             Role::Retired { sealed } if self.turn.state.applied() < *sealed => None,
             Role::Retired { .. } => self.may_be_removed(settings).then_some(Report::Remove),
-            Role::Serving | Role::Filling => None,
+            Role::Merging { child } => self.merge_into(*child),
+            Role::Filling => self.announce_child(),
+            Role::Serving => None,
         };
         let split = &mut self.turn.tenure.split;
-        let is_running = matches!(standing.role, Role::Splitting(_))
-            && report.is_none_or(|one| one.ends().is_none());
-        split.handover.take_if(|_| !is_running);
-        split.review_at = match is_running {
+        let is_running = report.is_none_or(|one| one.ends().is_none());
+        let is_splitting = is_running && matches!(standing.role, Role::Splitting(_));
+        let is_merging = is_running && matches!(standing.role, Role::Merging { .. });
+        split.handover.take_if(|_| !is_splitting);
+        split.merger.take_if(|_| !is_merging);
+        split.review_at = match is_splitting || is_merging {
             true => Some(now.after(REVIEW_INTERVAL)),
             false => (split.is_closed || report.is_some()).then(|| now.after(REPORT_INTERVAL)),
         };
@@ -55,8 +59,7 @@ impl Server<'_> {
     /// Handles a message from the leader of another shard.
     pub(in crate::shard) fn deliver(&mut self, message: Message) {
         let (now, split) = (self.turn.context.now, &mut self.turn.tenure.split);
-        let refuses_prepares =
-            split.is_closed || split.handover.as_ref().is_some_and(|one| one.is_draining());
+        let refuses_prepares = split.refuses_prepares();
         match (message, &mut split.handover, &mut self.committer) {
             (Message::Imported { from, receipt }, Some(handover), _) => {
                 handover.on_imported(now.monotonic, from, receipt);
@@ -169,7 +172,8 @@ impl Server<'_> {
     }
 
     fn append_origin(&mut self, origin: Origin, mut effects: Effects) {
-        let grows = !effects.is_empty();
+        // An activation must succeed on a full disk.
+        let grows = !effects.is_empty() && origin.stage != Stage::Active;
         effects.put_row(Table::Split, Origin::KEY.into(), origin.to_row());
         self.turn.append(effects, grows);
         self.turn.tenure.split.rows.origin = Some(origin);
@@ -195,12 +199,17 @@ impl Server<'_> {
         if let Some(origin) = self.inactive_origin() {
             // The child does not know which keys its parent has deleted.
             self.turn.state.deletions = Deletions::new(applied, self.turn.sharding);
+            let mut effects = Effects::default();
+            // INVARIANT split-7
+            if let Some(merge) = self.turn.sharding.merge_of(self.turn.shard) {
+                effects.put_row(Table::Fence, Bytes::new(), merge.fence.to_vec().into());
+            }
             self.append_origin(
                 Origin {
                     stage: Stage::Active,
                     ..origin
                 },
-                Effects::default(),
+                effects,
             );
         }
         if mem::take(&mut self.turn.tenure.split.is_closed) {
@@ -213,9 +222,12 @@ impl Server<'_> {
         let (sharding, shard) = (self.turn.sharding, self.turn.shard);
         match &self.turn.tenure.split.rows.origin {
             Some(origin) => (origin.stage != Stage::Active).then(|| origin.clone()),
-            // An accepted loss has left the child empty.
+            // The child is empty after a merge or an accepted loss.
             None => Some(Origin::new(
-                sharding.parent(shard)?,
+                match sharding.merge_of(shard) {
+                    Some(merge) => ShardId::new(merge.parents[0]),
+                    None => sharding.parent(shard)?,
+                },
                 sharding.span(shard)?.into_owned(),
                 Revision::NONE,
             )),
@@ -246,7 +258,7 @@ impl Server<'_> {
     fn hand_over(&mut self, division: &Division, settings: SplitSettings) -> Option<Report> {
         let (now, children) = (self.turn.context.now.monotonic, division.children);
         let split = &mut self.turn.tenure.split;
-        if let Some((report, _)) = split.report.filter(|(one, _)| one.ends() == Some(children)) {
+        if let Some(report) = split.final_report(children) {
             return Some(report);
         }
         let mut handover = match split.handover.take() {
@@ -312,7 +324,7 @@ impl Server<'_> {
         }
     }
 
-    fn seal(&mut self, children: (ShardId, ShardId)) {
+    pub(super) fn seal(&mut self, children: (ShardId, ShardId)) {
         self.close();
         let context = &self.turn.context;
         let seal = Seal {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringwood_env::UnixMillis;
 use ringwood_protocol::topology::{AbortReason, Command, GroupId, ShardState, Span};
 
 use crate::format::Seal;
@@ -25,6 +26,7 @@ pub(crate) enum Role {
     Filling,
     Serving,
     Splitting(Box<Division>),
+    Merging { child: ShardId },
     Retired { sealed: Revision },
 }
 
@@ -46,7 +48,7 @@ pub(crate) struct SplitSettings {
     pub(crate) retention: Duration,
 }
 
-/// A request of a parent's leader to the metadata group.
+/// A request of a shard's leader to the metadata group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Report {
     /// Raise the count of confirmations, which was `seen`.
@@ -63,6 +65,12 @@ pub(crate) enum Report {
         children: (ShardId, ShardId),
         reason: AbortReason,
     },
+    /// This shard is ready for the merge into `child`.
+    Ready {
+        child: ShardId,
+        revision: Revision,
+        fence: UnixMillis,
+    },
     Remove,
 }
 
@@ -71,6 +79,9 @@ impl Standing {
     pub(in crate::shard) fn new(shard: ShardId, sharding: &Sharding, generation: u16) -> Self {
         let role = match (sharding.state(shard), sharding.sealed_at(shard)) {
             (Some(ShardState::Filling), _) => Role::Filling,
+            (Some(ShardState::Merging { child }), _) => Role::Merging {
+                child: ShardId::new(child),
+            },
             (_, Some(sealed)) if sealed.generation() <= generation => Role::Retired { sealed },
             // A recovery has finished the split without knowing the index, and has dropped the log.
             (_, Some(_)) => Role::Retired {
@@ -187,11 +198,11 @@ impl Report {
     pub(in crate::shard) const fn ends(self) -> Option<(ShardId, ShardId)> {
         match self {
             Self::Finish { children, .. } | Self::Abort { children, .. } => Some(children),
-            Self::Confirm { .. } | Self::Remove => None,
+            Self::Confirm { .. } | Self::Ready { .. } | Self::Remove => None,
         }
     }
 
-    /// Returns the command for a report of the parent `group`.
+    /// Returns the command for a report of `group`.
     pub(crate) fn into_command(self, group: GroupId) -> Command {
         let lower = |(shard, _): (ShardId, ShardId)| GroupId {
             shard: shard.get(),
@@ -213,6 +224,16 @@ impl Report {
             Self::Abort { children, reason } => Command::AbortSplit {
                 child: lower(children),
                 reason,
+            },
+            Self::Ready {
+                child,
+                revision,
+                fence,
+            } => Command::ReadyToMerge {
+                group,
+                child: child.get(),
+                index: revision.get(),
+                fence,
             },
             Self::Remove => Command::RemoveShard { group },
         }

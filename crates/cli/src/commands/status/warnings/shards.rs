@@ -36,7 +36,28 @@ pub(super) fn detect(shards: &ShardsSummary) -> Vec<Warning> {
         .into_iter()
         .chain(leaderless)
         .chain(shards.outgrown.iter().map(outgrown))
+        .chain(
+            shards
+                .split_budgets
+                .iter()
+                .map(|(name, &used)| split_budget(name, used)),
+        )
         .collect()
+}
+
+fn split_budget(name: &str, percent: usize) -> Warning {
+    let name = output::printable(name.as_bytes());
+    Warning {
+        severe: false,
+        message: format!(
+            "Namespace {name} has used {percent} % of its budget for splits and merges. At 100 %, it keeps \
+             serving, but they stop."
+        ),
+        action:
+            "Raise its `--split-bytes` so that it splits less often, or copy its keys into a new \
+                 namespace and drop this one."
+                .to_owned(),
+    }
 }
 
 fn outgrown(namespace: &OutgrownNamespace) -> Warning {

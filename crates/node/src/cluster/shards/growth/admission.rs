@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ringwood_protocol::topology::{
-    AbortReason, Boundary, Command, GROUPS_MAX, Group, GroupId, HASH_DEPTH_MAX, RANGE_DEPTH_MAX,
+    AbortReason, Boundary, Command, GROUPS_MAX, Group, GroupId, ShardState,
 };
 use ringwood_types::NodeId;
 
@@ -32,7 +32,9 @@ pub enum SplitObstacle {
     Dominated,
     #[error("the namespace has reached its limit of shards; raise shards_max")]
     ShardLimit,
-    #[error("the cluster has {GROUPS_MAX} shards, or this shard has split too often")]
+    #[error(
+        "the cluster has {GROUPS_MAX} shards, or the namespace has split too often and must be copied into a new one"
+    )]
     Exhausted,
     #[error("its split was aborted: {0}")]
     Aborted(AbortReason),
@@ -98,7 +100,7 @@ impl<'a> Admission<'a> {
         let has_ranges = policy.partitioning == Partitioning::Range;
         let boundary: Option<&Boundary> = match (&load.division, cause) {
             _ if !has_ranges => None,
-            (Division::Impossible, _) => return Err(SplitObstacle::Indivisible),
+            (Division::Impossible | Division::Empty, _) => return Err(SplitObstacle::Indivisible),
             (Division::Unknown, _) => None,
             (Division::At { for_growth, .. }, Cause::Size) => Some(for_growth),
             (Division::At { median, .. }, _) => Some(median),
@@ -128,21 +130,17 @@ impl<'a> Admission<'a> {
 
     fn check_limits(&self, id: GroupId, policy: &Policy) -> Result<(), SplitObstacle> {
         let groups = self.survey.topology.groups();
-        let becomes_two = |id| self.survey.is_in_split(id) || self.admitted.contains(&id);
+        let becomes_two = |id| {
+            matches!(groups.state(id), Some(ShardState::Splitting { .. }))
+                || self.admitted.contains(&id)
+        };
         let shards = groups
             .serving(id.namespace)
             .map(|one| 1 + usize::from(becomes_two(one.id)));
         if shards.sum::<usize>() >= policy.shard_limit() {
             return Err(SplitObstacle::ShardLimit);
         }
-        let depth_max = match policy.partitioning {
-            Partitioning::Hash => HASH_DEPTH_MAX,
-            Partitioning::Range => RANGE_DEPTH_MAX,
-        };
-        let depth = groups
-            .table(id.namespace)
-            .map_or(1, |table| table.lineage(id.shard).count());
-        match depth > usize::from(depth_max)
+        match self.survey.topology.has_exhausted_splits(id)
             || groups.len() + 2 * (self.admitted.len() + 1) > GROUPS_MAX
         {
             true => Err(SplitObstacle::Exhausted),

@@ -1,4 +1,5 @@
-//! [`ShardPlanner`]: splits the shards that are too large or too busy, and otherwise balances them.
+//! [`ShardPlanner`]: splits the shards that are too large or too busy, merges empty ones, and otherwise
+//! balances them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,6 +11,7 @@ use ringwood_protocol::topology::{Command, GroupId, ShardState, Topology};
 use super::admission::{Admission, Cause, SplitObstacle};
 use super::balance::{self, Change};
 use super::heat::{Heat, WINDOWS};
+use super::merges::Merges;
 use super::report::{LoadReports, LoadRequest};
 use super::survey::Survey;
 use crate::namespace::Partitioning;
@@ -28,8 +30,18 @@ pub struct PlannerSettings {
     /// The least time between two moves of one group. Its leader may change ten times as often.
     /// Default: 10 minutes.
     pub cooldown: Duration,
-    /// The pause after the first failed split of a shard. Default: 5 seconds.
+    /// The pause after the first failed split or merge of a shard. Default: 5 seconds.
     pub retry_after: Duration,
+    /// How long two adjacent range shards must be empty before they merge. `None` turns merges off.
+    /// Default: 10 minutes.
+    pub merge_after: Option<Duration>,
+}
+
+impl PlannerSettings {
+    /// Returns the pause before the next attempt of a split or a merge.
+    fn pause(&self, retries: u32) -> Duration {
+        self.retry_after * (1 << retries.min(DOUBLINGS_MAX))
+    }
 }
 
 impl Default for PlannerSettings {
@@ -38,6 +50,7 @@ impl Default for PlannerSettings {
             hot_after: Duration::from_secs(300),
             cooldown: Duration::from_secs(600),
             retry_after: Duration::from_secs(5),
+            merge_after: Some(Duration::from_secs(600)),
         }
     }
 }
@@ -47,6 +60,7 @@ impl Default for PlannerSettings {
 pub struct ShardPlanner {
     settings: PlannerSettings,
     heat: Heat,
+    merges: Merges,
     /// For each shard that was to split: the number of retries, and the end of the latest attempt.
     attempts: BTreeMap<GroupId, (u32, Time)>,
     /// The groups whose placement has changed recently, each with the end of its cooldown.
@@ -85,9 +99,17 @@ impl ShardPlanner {
                 .state(group)
                 .is_some_and(ShardState::serves)
         });
-        let splits = self.plan_splits(now, &survey);
-        if !splits.is_empty() || !self.request.divide.is_empty() {
-            return splits;
+        let mut commands = self.plan_splits(now, &survey);
+        if let Some(period) = self.settings.merge_after {
+            self.merges.observe(&survey, now.after(period));
+            commands.extend(
+                self.merges
+                    .plan(now, &survey, |retries| self.settings.pause(retries)),
+            );
+            self.request.divide.extend(self.merges.asked.as_flattened());
+        }
+        if !commands.is_empty() || !self.request.divide.is_empty() {
+            return commands;
         }
         let may_change = |group, change| !self.cooling.contains_key(&(group, change));
         let Some((change, command @ Command::PlaceGroup { group, .. })) =
@@ -137,17 +159,16 @@ impl ShardPlanner {
                 .attempts
                 .get(&group)
                 .map_or(0, |(retries, _)| retries + 1);
-            self.attempts
-                .insert(group, (retries.min(DOUBLINGS_MAX), now));
+            self.attempts.insert(group, (retries, now));
         }
         self.request = admission.request;
         commands
     }
 
     fn may_try(&self, now: Time, group: GroupId) -> bool {
-        self.attempts.get(&group).is_none_or(|&(retries, end)| {
-            end.after(self.settings.retry_after * (1 << retries)) <= now
-        })
+        self.attempts
+            .get(&group)
+            .is_none_or(|&(retries, end)| end.after(self.settings.pause(retries)) <= now)
     }
 
     /// Returns the reason to split a shard, if there is one.

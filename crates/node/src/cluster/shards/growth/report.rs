@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ringwood_protocol::topology::{Boundary, GroupId};
+use ringwood_protocol::topology::{Boundary, Feature, GroupId};
 use ringwood_strong::boundary;
 use ringwood_strong::model::ShardId;
 use ringwood_types::NodeId;
@@ -65,6 +65,8 @@ pub enum Division {
     Unknown,
     /// The search found no boundary between two routing groups.
     Impossible,
+    /// The shard stores no keys and no idempotency records, so it can merge. This needs protocol 14.
+    Empty,
     /// The shard can split.
     At {
         /// Divides the bytes evenly.
@@ -92,6 +94,7 @@ encoded_variants!(Division {
     1 => Unknown {},
     2 => Impossible {},
     3 => At { median, for_growth },
+    4 => Empty {},
 });
 
 impl RpcRequest for LoadRequest {
@@ -106,9 +109,11 @@ impl Node {
     pub fn load_report(&self, request: &LoadRequest, mut lanes: Vec<LaneLoad>) -> LoadReport {
         let shards = lanes.iter_mut().flat_map(|lane| &mut lane.shards);
         for shard in shards.filter(|one| request.divide.contains(&one.group)) {
-            shard.division = self
-                .find_division(shard.group)
-                .unwrap_or(Division::Impossible);
+            let found = match shard.keys {
+                0 => self.can_merge(shard.group).then_some(Division::Empty),
+                _ => self.find_division(shard.group),
+            };
+            shard.division = found.unwrap_or(Division::Impossible);
         }
         let engine = self.engine().statistics();
         let free_bytes = match engine.disk_full {
@@ -119,6 +124,15 @@ impl Node {
                 .saturating_sub(engine.disk_headroom),
         };
         LoadReport { free_bytes, lanes }
+    }
+
+    fn can_merge(&self, group: GroupId) -> bool {
+        self.supports(Feature::Merges)
+            && boundary::is_empty(self.engine(), group)
+                .inspect_err(
+                    |error| tracing::warn!(%group, %error, "cannot read a shard to merge it"),
+                )
+                .unwrap_or(false)
     }
 
     fn find_division(&self, group: GroupId) -> Option<Division> {

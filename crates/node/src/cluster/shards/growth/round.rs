@@ -79,10 +79,10 @@ impl SplitRound {
 }
 
 fn keeps_aborting(table: &ShardTable, below: u16) -> bool {
-    let splits = (below..table.next_id()).step_by(2);
-    let aborted = splits
-        .clone()
-        .filter(|&child| table.is_aborted(child))
-        .count();
-    aborted >= splits.count() - aborted + EXCESS_ABORTS_MAX
+    // Every abort and every split uses two ids.
+    let aborted = (below..table.next_id()).filter(|&id| table.is_aborted(id));
+    let children = table
+        .iter()
+        .filter(|one| one.id >= below && one.parent.is_some());
+    aborted.count() >= children.count() + 2 * EXCESS_ABORTS_MAX
 }

@@ -55,11 +55,11 @@ impl<'a> Survey<'a> {
             .filter(|one| self.policies.contains_key(&one.id.namespace))
     }
 
-    /// Returns whether a shard is the parent or a child of an unfinished split.
+    /// Returns whether a shard is a parent or a child of an unfinished split or merge.
     pub(super) fn is_in_split(&self, group: GroupId) -> bool {
         matches!(
             self.topology.groups().state(group),
-            Some(ShardState::Filling | ShardState::Splitting { .. })
+            Some(ShardState::Filling | ShardState::Splitting { .. } | ShardState::Merging { .. })
         )
     }
 

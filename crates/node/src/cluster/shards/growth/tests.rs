@@ -27,6 +27,8 @@ struct World {
     loads: BTreeMap<u16, (u64, u64)>,
     /// The part of its parent's load that a lower child gets, or `None` if splits abort.
     lower_percent: Option<u64>,
+    /// The shards without keys, each with the result of the check of its rows.
+    empty: BTreeMap<u16, Division>,
 }
 
 fn auto(shards: u32) -> Policy {
@@ -68,6 +70,7 @@ impl World {
             free_bytes: u64::MAX,
             loads: (0..shards).map(|shard| (shard, load)).collect(),
             lower_percent: Some(50),
+            empty: BTreeMap::new(),
         };
         world.apply(Command::CreateStrongNamespace {
             name: "data".into(),
@@ -108,11 +111,19 @@ impl World {
             lane.busy_micros += 100 * requests;
             lane.shards.push(ShardLoad {
                 group: group.id,
-                keys: 100,
+                keys: if self.empty.contains_key(&group.id.shard) {
+                    0
+                } else {
+                    100
+                },
                 bytes,
                 requests,
                 is_pinned: false,
-                division: Division::Unknown,
+                division: self
+                    .empty
+                    .get(&group.id.shard)
+                    .filter(|_| self.planner.request().divide.contains(&group.id))
+                    .map_or(Division::Unknown, Division::clone),
             });
         }
         reports
@@ -130,6 +141,10 @@ impl World {
                     group.id.shard,
                     children.map(|shard| GroupId { shard, ..group.id }),
                 );
+            } else if let Some(ShardState::Merging { child }) =
+                self.topology.groups().state(group.id)
+            {
+                self.report_ready(group.id, child);
             } else if !group.is_settled() {
                 self.apply(Command::GroupMembers {
                     group: group.id,
@@ -140,6 +155,25 @@ impl World {
                 });
             }
         }
+    }
+
+    fn report_ready(&mut self, parent: GroupId, child: u16) {
+        for group in [
+            GroupId {
+                shard: child,
+                ..parent
+            },
+            parent,
+        ] {
+            self.apply(Command::ReadyToMerge {
+                group,
+                child,
+                index: 1,
+                fence: 0,
+            });
+        }
+        self.loads.insert(child, (0, 0));
+        self.empty.insert(child, Division::Empty);
     }
 
     fn end_split(&mut self, parent: u16, children: [GroupId; 2]) {
@@ -341,4 +375,58 @@ fn range_shard_waits_for_its_boundary() {
             matches!(&commands[..], [Command::BeginSplit { boundary: Some(at), .. }] if **at == *key)
         );
     }
+}
+
+/// Returns the new, empty range shards 1, 3, 5, 7 and 8.
+fn empty_ranges() -> World {
+    let mut world = World::new(
+        1,
+        &Policy {
+            partitioning: Partitioning::Range,
+            ..auto(1)
+        },
+        (0, 0),
+    );
+    for (shard, key) in [(0, b"a"), (2, b"b"), (4, b"c"), (6, b"d")] {
+        let (group, boundary) = (
+            GroupId {
+                namespace: NAMESPACE,
+                shard,
+            },
+            Some(key[..].into()),
+        );
+        world.perform(vec![Command::BeginSplit {
+            group,
+            boundary,
+            homes: Vec::new(),
+        }]);
+    }
+    world.empty = [1, 3, 5, 7, 8].map(|shard| (shard, Division::Empty)).into();
+    world
+}
+
+#[test]
+fn shards_merge_down_to_two_after_ten_minutes_without_a_key() {
+    let mut world = empty_ranges();
+    assert_eq!(world.run(590), 0);
+    let empty = std::mem::take(&mut world.empty);
+    world.run(10);
+    world.empty = empty;
+    assert_eq!(
+        [600, 100, 3600].map(|seconds| world.run(seconds)),
+        [0, 2, 1]
+    );
+    assert_eq!(world.serving().len(), 2);
+}
+
+#[test]
+fn shard_with_idempotency_records_does_not_keep_others_from_merging() {
+    let mut world = empty_ranges();
+    world.empty.insert(1, Division::Impossible);
+    world.empty.remove(&8);
+    assert_eq!(world.run(3600), 2);
+    assert_eq!(
+        Vec::from_iter(world.serving().iter().map(|one| one.id.shard)),
+        [1, 8, 10]
+    );
 }

@@ -51,6 +51,14 @@ function* outgrownNamespaces({ shards }) {
       page: "shards",
     };
   }
+  for (const [name, percent] of Object.entries(shards.split_budgets)) {
+    yield {
+      tone: "warning",
+      title: `Namespace ${name} has used ${percent} % of its budget for splits`,
+      advice: "Raise its split size, or copy its keys into a new namespace.",
+      page: "shards",
+    };
+  }
 }
 
 /**

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::Path;
+use std::time::Duration;
 
 use ringwood_env::{Disk, OpenMode, RealDisk};
 use ringwood_node::NodeInfo;
@@ -44,6 +45,8 @@ pub struct MemberConfig {
     /// The node's share of the data relative to other nodes. The usual value is 100. See also
     /// [`Self::COORDINATOR_WEIGHT`].
     pub weight: u32,
+    /// How long range shards must be empty before this node, as the metadata leader, merges them.
+    pub merge_after: Option<Duration>,
     /// The secret shared by all nodes. Unless it has one or requires TLS, the node gives any
     /// process that can reach the peer port full access to the cluster.
     pub secret: Option<Secret>,
