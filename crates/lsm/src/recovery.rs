@@ -164,7 +164,8 @@ pub(crate) fn open(
         Arc::clone(&options.random),
         &options.path,
         allowance.segment_len_max(&options),
-        SEGMENTS_KEPT,
+        // One flush can release the whole log.
+        allowance.log_len_max(&options),
     );
     let recovered = replay_log(
         &*disk,
@@ -424,8 +425,6 @@ fn first_needed_log(keyspaces: &Keyspaces) -> Option<FileNumber> {
         .min()
 }
 
-/// Number of obsolete log segments kept for recycling.
-const SEGMENTS_KEPT: usize = 4;
 
 /// Fails if a written log segment is missing from the manifest. Every segment is listed before it
 /// is written, so the manifest must be an older copy or truncated.

@@ -9,7 +9,8 @@
 //!
 //! The size adapts to the write rate. The first segment has [`FIRST_LEN`] bytes. Each later one is
 //! sized to last for [`TARGET_LIFETIME`] at the rate of its predecessor, up to the configured
-//! maximum.
+//! maximum. Zero-filling doubles the bytes written, so an obsolete segment of a similar size is
+//! preferred to a new one of the exact size.
 //!
 //! *Durability on return*: a prepared [`Segment`] is on disk under its final name, with its header.
 //! An incomplete file never has that name.
@@ -17,6 +18,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -44,9 +46,10 @@ const GROWTH_MAX: u64 = 4;
 /// The next segment is at least the total live size divided by this, which bounds the number of
 /// segments.
 const SHARE_OF_LIVE: u64 = 16;
-/// After this long in one segment, the space kept for a higher write rate is released.
-const IDLE_AFTER: Duration = Duration::from_secs(10);
-/// After this long in one segment, the store is at rest and may release its live segments too.
+/// An obsolete segment is recycled if its size is within this factor of the target size.
+const RECYCLED_WITHIN: u64 = 4;
+/// After this long in one segment, the store is at rest. It releases the space kept for a higher
+/// write rate, and may release its live segments too.
 const REST_AFTER: Duration = Duration::from_secs(30);
 
 /// The size of the smallest segment that holds a payload of `payload_len` bytes.
@@ -206,13 +209,14 @@ pub(crate) struct SegmentPool {
     random: Arc<dyn Random>,
     directory: PathBuf,
     len_max: u64,
-    /// The size of the next segment.
+    /// The target size of the next segment.
     len: u64,
     /// The monotonic time at which the current segment was started.
     begun_at: Duration,
     /// The durability that future groups are expected to request.
     durability: Durability,
-    kept_max: usize,
+    /// The limit on the total size of `obsolete`.
+    kept_len_max: u64,
     obsolete: VecDeque<(FileNumber, u64)>,
     /// Segments below this number are not recycled.
     recycled_from: FileNumber,
@@ -226,14 +230,14 @@ pub(crate) struct SegmentPool {
 }
 
 impl SegmentPool {
-    /// Creates a pool of segments of at most `len_max` bytes that keeps up to `kept_max` obsolete
-    /// ones.
+    /// Creates a pool of segments of at most `len_max` bytes that keeps up to `kept_len_max` bytes
+    /// of obsolete ones.
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
         random: Arc<dyn Random>,
         directory: &Path,
         len_max: u64,
-        kept_max: usize,
+        kept_len_max: u64,
     ) -> Self {
         Self {
             disk,
@@ -243,7 +247,7 @@ impl SegmentPool {
             len: FIRST_LEN.min(len_max),
             begun_at: Duration::ZERO,
             durability: Durability::Synced,
-            kept_max,
+            kept_len_max,
             obsolete: VecDeque::new(),
             recycled_from: FileNumber::default(),
             lens: BTreeMap::new(),
@@ -260,13 +264,22 @@ impl SegmentPool {
     pub(crate) fn retire(&mut self, number: FileNumber, len: u64) -> bool {
         self.forget(number);
         let keep = self.durability == Durability::Synced
-            && len == self.len
+            && self.recyclable_lens().contains(&len)
             && number >= self.recycled_from
-            && self.obsolete.len() < self.kept_max;
+            && self.obsolete_len() + len <= self.kept_len_max;
         if keep {
             self.obsolete.push_back((number, len));
         }
         keep
+    }
+
+    /// The sizes of the segments that are worth recycling at the current write rate.
+    fn recyclable_lens(&self) -> RangeInclusive<u64> {
+        self.len / RECYCLED_WITHIN..=(self.len * RECYCLED_WITHIN).min(self.len_max)
+    }
+
+    fn obsolete_len(&self) -> u64 {
+        self.obsolete.iter().map(|(_, len)| len).sum()
     }
 
     /// Stops recycling all existing segments, which are those below `next`. A recycled file keeps
@@ -329,8 +342,7 @@ impl SegmentPool {
 
     /// The total size of the live segments and of those kept for recycling.
     pub(crate) fn bytes(&self) -> u64 {
-        let obsolete = self.obsolete.iter().map(|(_, len)| len);
-        self.lens.values().chain(obsolete).sum()
+        self.live_len() + self.obsolete_len()
     }
 
     /// Records that a new segment was started at the monotonic time `now`. The time that it took to
@@ -344,8 +356,7 @@ impl SegmentPool {
                 .unwrap_or(u64::MAX)
                 .clamp(self.len / GROWTH_MAX, self.len * GROWTH_MAX)
                 .max(self.live_len() / SHARE_OF_LIVE);
-            // Use powers of two, so that obsolete segments can be recycled, and add hysteresis for
-            // rates near a step.
+            // Use powers of two, with hysteresis for rates near a step.
             if !(self.len..=self.len + self.len / 3).contains(&wanted) {
                 self.len = wanted
                     .clamp(FIRST_LEN, self.len_max.max(FIRST_LEN))
@@ -358,7 +369,7 @@ impl SegmentPool {
 
     /// Whether the log has grown so slowly that [`shrink`](Self::shrink) would do no harm.
     pub(crate) fn is_idle(&self, now: Duration) -> bool {
-        self.can_shrink() && now.saturating_sub(self.begun_at) >= IDLE_AFTER
+        self.can_shrink() && self.is_at_rest(now)
     }
 
     /// Whether writes have stopped, or have slowed to a trickle.
@@ -371,14 +382,13 @@ impl SegmentPool {
         !self.preparing && (self.has_obsolete() || self.len > FIRST_LEN.min(self.len_max))
     }
 
-    /// Removes the obsolete segments whose size differs from the next segment's. The caller deletes
-    /// them.
+    /// Removes the obsolete segments whose size is far from the target. The caller deletes them.
     #[must_use]
     pub(crate) fn misfits(&mut self) -> Vec<FileNumber> {
-        let len = self.len;
-        let misfits = self.obsolete.iter().filter(|(_, kept)| *kept != len);
+        let lens = self.recyclable_lens();
+        let misfits = self.obsolete.iter().filter(|(_, kept)| !lens.contains(kept));
         let misfits = misfits.map(|(number, _)| *number).collect();
-        self.obsolete.retain(|(_, kept)| *kept == len);
+        self.obsolete.retain(|(_, kept)| lens.contains(kept));
         misfits
     }
 
@@ -395,7 +405,7 @@ impl SegmentPool {
         !self.obsolete.is_empty()
     }
 
-    /// The size of the next segment, unless a group needs more.
+    /// The size of the next new segment, unless a group needs more.
     pub(crate) fn next_len(&self) -> u64 {
         self.len
     }
@@ -430,10 +440,10 @@ impl SegmentPool {
     /// [`end_preparation`](Self::end_preparation).
     pub(crate) fn begin(&mut self, number: FileNumber, len_least: u64) -> Preparation {
         self.preparing = true;
-        let len = self.len.max(len_least);
-        let fits = |(_, kept): &(FileNumber, u64)| *kept == len;
+        let fits = |(_, kept): &(FileNumber, u64)| *kept >= len_least;
         let recycled = self.obsolete.iter().position(fits);
         let recycled = recycled.and_then(|at| self.obsolete.remove(at));
+        let len = recycled.map_or(self.len.max(len_least), |(_, len)| len);
         let [salt @ .., _, _, _, _] = self.random.next_u64().to_le_bytes();
         Preparation {
             disk: Arc::clone(&self.disk),

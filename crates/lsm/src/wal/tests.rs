@@ -70,7 +70,7 @@ impl Log {
         let random = SeededRandom::new(seed);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let source: Arc<dyn Random> = Arc::new(random.fork());
-        let mut pool = SegmentPool::new(shared, source, directory, len, 8);
+        let mut pool = SegmentPool::new(shared, source, directory, len, 8 * len);
         let segment = pool.begin(FileNumber::new(1), len).run()?;
         Ok(Self {
             disk: disk.clone(),

@@ -123,6 +123,37 @@ fn grows_and_shrinks(end: impl Fn(&Db, &ManualClock)) {
     }
 }
 
+/// Each flush releases many segments, and the changing rate changes their target size.
+#[test]
+fn synced_writes_at_a_varying_rate_recycle_their_segments() {
+    let disk = FaultyDisk::new(0);
+    let clock = Arc::new(ManualClock::default());
+    let options = Options {
+        memtable_len: Some(4 << 20),
+        ..options(&disk, &clock)
+    };
+    let db = Db::open(options.clone()).unwrap();
+    let keyspace = made(&db);
+    let (value, mut log_len) = (vec![7; 30_000], 0);
+    for i in 0..800 {
+        keyspace.put(&number(i), &value, Durability::Synced).unwrap();
+        // A seal leaves the new memtable empty, and a store without unflushed data trims its log.
+        keyspace.put(b"last", b"", Durability::Synced).unwrap();
+        let pause_ms = if i % 100 < 70 { 200 } else { 600 };
+        clock.advance(Duration::from_millis(pause_ms));
+        run_jobs(&db);
+        let before = std::mem::replace(&mut log_len, db.statistics().log_disk_bytes);
+        assert!(log_len >= before, "put {i} deleted a segment");
+    }
+    assert!(log_len < 8 * MIB, "{log_len}");
+    let disk = Arc::new(disk.image(0));
+    let db = Db::open(Options { disk, ..options }).unwrap();
+    let keyspace = made(&db);
+    for i in 0..800 {
+        assert_eq!(keyspace.get(&number(i)).unwrap().unwrap(), value);
+    }
+}
+
 #[test]
 fn a_full_disk_keeps_no_long_segment_for_a_rate_that_was() {
     let disk = FaultyDisk::new(0);

@@ -11,7 +11,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn pool() -> SegmentPool {
     let (disk, random) = (Arc::new(FaultyDisk::new(0)), Arc::new(SeededRandom::new(0)));
-    SegmentPool::new(disk, random, Path::new(""), 64 * FIRST_LEN, 8)
+    SegmentPool::new(disk, random, Path::new(""), 64 * FIRST_LEN, 8 * FIRST_LEN)
 }
 
 /// A segment of the pool's length is full at `now`; how many times the first the next one is.
@@ -60,15 +60,15 @@ fn a_long_log_gets_longer_segments_however_slowly_it_grows() {
 }
 
 #[test]
-fn after_ten_seconds_what_was_kept_for_a_higher_rate_is_given_back() {
+fn space_kept_for_a_higher_rate_is_released_after_thirty_seconds() {
     let mut pool = pool();
-    assert!(!pool.is_idle(10 * SECOND) && !pool.has_obsolete());
+    assert!(!pool.is_idle(30 * SECOND) && !pool.has_obsolete());
     assert!(pool.retire(OLD, FIRST_LEN) && pool.has_obsolete());
-    assert!(pool.is_idle(10 * SECOND) && !pool.is_idle(9 * SECOND));
+    assert!(pool.is_idle(30 * SECOND) && !pool.is_idle(29 * SECOND));
     assert_eq!(pool.shrink(), [OLD]);
 
     assert_eq!(fill(&mut pool, SECOND), 4);
-    assert!(pool.is_idle(11 * SECOND) && !pool.is_idle(10 * SECOND));
+    assert!(pool.is_idle(31 * SECOND) && !pool.is_idle(30 * SECOND));
     assert_eq!((pool.shrink(), pool.next_len()), (vec![], FIRST_LEN));
 }
 
@@ -76,10 +76,19 @@ fn after_ten_seconds_what_was_kept_for_a_higher_rate_is_given_back() {
 fn obsolete_segments_go_once_the_log_has_outgrown_them() {
     let mut pool = pool();
     assert!(pool.retire(OLD, FIRST_LEN));
+    assert_eq!(fill(&mut pool, SECOND), 4);
     assert_eq!(pool.misfits(), []);
-    fill(&mut pool, SECOND);
+    assert_eq!(fill(&mut pool, 3 * SECOND), 8);
     assert_eq!(pool.misfits(), [OLD]);
     assert!(!pool.holds(OLD));
+}
+
+#[test]
+fn obsolete_segments_are_limited_by_their_total_size() {
+    let mut pool = pool();
+    let kept = [(1, 8), (2, 4), (3, 2), (4, 4), (5, 2), (6, 1)]
+        .map(|(number, len)| pool.retire(FileNumber::new(number), len * FIRST_LEN));
+    assert_eq!(kept, [false, true, true, false, true, false]);
 }
 
 #[test]
