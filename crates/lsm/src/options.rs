@@ -322,7 +322,7 @@ pub struct KeyspaceOptions {
     ///
     /// Default: 10. Range: 2 to 100.
     pub level_ratio: u32,
-    /// Number of L0 sublevels that triggers a compaction. The threshold doubles while memtables
+    /// Number of L0 sublevels that triggers a compaction. The threshold triples while memtables
     /// fill within 30 seconds.
     ///
     /// Default: 4. Minimum: 1.

@@ -29,10 +29,11 @@ const TABLES_MAX: u64 = 25;
 /// A table that overlaps more than this many tables two levels down is not moved trivially, because
 /// its next compaction would be expensive.
 const GRANDPARENTS_MAX: u64 = 10;
-/// While writes continue and the last flush is at most this old, L0 accumulates twice as much
-/// before it is compacted, so the base level is rewritten half as often. Filters keep lookups fast;
-/// scans are slower until the writes subside.
+/// While writes continue and the last flush is at most this old, L0 accumulates `GATHER_FACTOR`
+/// times as much before it is compacted, so the base level is rewritten less often. Filters keep
+/// lookups fast; scans are slower until the writes subside.
 const GATHERS_MS: u64 = 30_000;
+const GATHER_FACTOR: f64 = 3.0;
 /// The percentage of tombstones among a table's entries that triggers a compaction.
 const DELETES_PERCENT: u64 = 50;
 /// Such a table also needs one tombstone per this many entries that its compaction would rewrite.
@@ -196,7 +197,7 @@ impl<'a> Picker<'a> {
             .shape
             .score(level, self.version, self.options, self.running);
         match level == 0 && self.l0_gathers() {
-            true => score / 2.0,
+            true => score / GATHER_FACTOR,
             false => score,
         }
     }

@@ -136,7 +136,8 @@ pub(crate) fn pressure(version: &Version, options: &KeyspaceOptions) -> WritePre
     if sublevels >= options.l0_stop {
         return WritePressure::Stop;
     }
-    let slow_from = options.l0_trigger + (options.l0_stop - options.l0_trigger) / 3;
+    // With the defaults, this is two sublevels more than L0 accumulates under load.
+    let slow_from = options.l0_trigger.midpoint(options.l0_stop);
     let by_sublevels = part_of_way(sublevels as u64, slow_from as u64, options.l0_stop as u64);
     let unit = base_len(options);
     let by_debt = part_of_way(
@@ -232,10 +233,10 @@ mod tests {
     #[test]
     fn pressure_grows_smoothly_until_writes_stop() {
         let pressure = |sublevels| pressure(&filled(&[(0, sublevels)]), &options());
-        assert_eq!(pressure(10), WritePressure::None);
+        assert_eq!(pressure(14), WritePressure::None);
         assert_eq!(pressure(24), WritePressure::Stop);
         let mut last = 512 << 20;
-        for sublevels in 11..24 {
+        for sublevels in 15..24 {
             let WritePressure::Delay { bytes_per_second } = pressure(sublevels) else {
                 panic!("{sublevels} sublevels");
             };

@@ -516,7 +516,7 @@ fn a_version_without_work_is_left_alone_for_a_while() {
 }
 
 #[test]
-fn l0_gathers_twice_as_much_while_writes_go_on_unless_that_holds_writers_back() {
+fn l0_gathers_three_times_as_much_while_writes_go_on_unless_that_holds_writers_back() {
     let goes_down = |options: &KeyspaceOptions, depth, is_written, now_ms| {
         let tables: Vec<_> = (1..=depth).map(|n| table(n, [0, 9], [n, n])).collect();
         let version = version(&tables.iter().map(|table| (0, table)).collect::<Vec<_>>());
@@ -526,9 +526,9 @@ fn l0_gathers_twice_as_much_while_writes_go_on_unless_that_holds_writers_back() 
     };
     let mut options = KeyspaceOptions::default();
     assert!(goes_down(&options, 4, false, 0));
-    assert!(!goes_down(&options, 7, true, GATHERS_MS - 1));
+    assert!(!goes_down(&options, 11, true, GATHERS_MS - 1));
     assert!(goes_down(&options, 4, true, GATHERS_MS));
-    assert!(goes_down(&options, 8, true, 0));
+    assert!(goes_down(&options, 12, true, 0));
     options.l0_stop = 5;
     assert!(goes_down(&options, 5, true, 0));
 }
