@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use ringwood_env::SeededRandom;
 use ringwood_node::{Durability, NodeConfig};
+use serde_json::json;
 
 use crate::Result;
 use crate::store::Store;
@@ -45,6 +46,7 @@ pub(crate) fn fill(mut config: NodeConfig, keys: u32, separate_from: u32) -> Res
 }
 
 /// Writes `puts` random keys, with one sync for each `group` of them, and waits for the compactions.
+/// Prints the bytes that the engine wrote, as JSON.
 pub(crate) fn run(config: NodeConfig, keys: u32, puts: u32, group: u32, seed: u32) -> Result<()> {
     let (store, random) = (Store::open(config)?, SeededRandom::new(seed.into()));
     for _ in 0..puts.div_ceil(group) {
@@ -53,5 +55,15 @@ pub(crate) fn run(config: NodeConfig, keys: u32, puts: u32, group: u32, seed: u3
     }
     store.node.engine().flush()?;
     store.settle();
+    let statistics = store.node.engine().statistics();
+    let figures = json!({
+        "puts": puts,
+        "log_bytes": statistics.log_bytes - statistics.log_padding_bytes,
+        "padding_bytes": statistics.log_padding_bytes,
+        "flush_bytes": statistics.flush_bytes,
+        "compaction_bytes": statistics.compaction_written_bytes,
+        "stalls": statistics.stalls,
+    });
+    println!("{figures}");
     Ok(store.node.close()?)
 }
