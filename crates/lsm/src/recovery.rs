@@ -425,7 +425,6 @@ fn first_needed_log(keyspaces: &Keyspaces) -> Option<FileNumber> {
         .min()
 }
 
-
 /// Fails if a written log segment is missing from the manifest. Every segment is listed before it
 /// is written, so the manifest must be an older copy or truncated.
 pub(crate) fn check_manifest_is_latest(

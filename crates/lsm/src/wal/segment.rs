@@ -265,6 +265,8 @@ impl SegmentPool {
         self.forget(number);
         let keep = self.durability == Durability::Synced
             && self.recyclable_lens().contains(&len)
+            // Recovery may have found a truncated file.
+            && len.is_multiple_of(PAGE_LEN as u64)
             && number >= self.recycled_from
             && self.obsolete_len() + len <= self.kept_len_max;
         if keep {
@@ -275,7 +277,8 @@ impl SegmentPool {
 
     /// The sizes of the segments that are worth recycling at the current write rate.
     fn recyclable_lens(&self) -> RangeInclusive<u64> {
-        self.len / RECYCLED_WITHIN..=(self.len * RECYCLED_WITHIN).min(self.len_max)
+        let least = (self.len / RECYCLED_WITHIN).max(FIRST_LEN.min(self.len_max));
+        least..=(self.len * RECYCLED_WITHIN).min(self.len_max)
     }
 
     fn obsolete_len(&self) -> u64 {
@@ -386,7 +389,10 @@ impl SegmentPool {
     #[must_use]
     pub(crate) fn misfits(&mut self) -> Vec<FileNumber> {
         let lens = self.recyclable_lens();
-        let misfits = self.obsolete.iter().filter(|(_, kept)| !lens.contains(kept));
+        let misfits = self
+            .obsolete
+            .iter()
+            .filter(|(_, kept)| !lens.contains(kept));
         let misfits = misfits.map(|(number, _)| *number).collect();
         self.obsolete.retain(|(_, kept)| lens.contains(kept));
         misfits

@@ -136,7 +136,9 @@ fn synced_writes_at_a_varying_rate_recycle_their_segments() {
     let keyspace = made(&db);
     let (value, mut log_len) = (vec![7; 30_000], 0);
     for i in 0..800 {
-        keyspace.put(&number(i), &value, Durability::Synced).unwrap();
+        keyspace
+            .put(&number(i), &value, Durability::Synced)
+            .unwrap();
         // A seal leaves the new memtable empty, and a store without unflushed data trims its log.
         keyspace.put(b"last", b"", Durability::Synced).unwrap();
         let pause_ms = if i % 100 < 70 { 200 } else { 600 };

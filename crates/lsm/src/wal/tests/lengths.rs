@@ -92,6 +92,13 @@ fn obsolete_segments_are_limited_by_their_total_size() {
 }
 
 #[test]
+fn truncated_segments_are_not_recycled() {
+    for len in [0, FIRST_LEN / 2, FIRST_LEN + 1] {
+        assert!(!pool().retire(OLD, len), "{len}");
+    }
+}
+
+#[test]
 fn a_long_group_gets_the_shortest_segment_that_takes_it() {
     let filling = 300 * PAGE_LEN - FRAME_HEADER_LEN;
     for payload_len in [filling, filling + 1] {
