@@ -16,7 +16,7 @@ use super::session::Session;
 use crate::mix::MergeMix;
 use crate::queue::MILLI;
 
-const SLOTS: [u32; 6] = [1, 2, 3, 4, 5, 6];
+const SLOTS: [u32; 4] = [1, 2, 3, 4];
 /// This exceeds the number of requests in a run.
 const SLOT_LEN: u32 = 10_000_000;
 

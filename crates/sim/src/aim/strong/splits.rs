@@ -54,7 +54,7 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Option<Mix> {
         | Bug::MergeIgnoresPrepared => {
             let idempotent = (bug == Bug::MergeDropsRecords).into();
             splits.merges = Some(MergeMix {
-                clients: 6,
+                clients: 4,
                 idempotent,
             });
             (splits.is_ranged, splits.act_every) = (true, 50 * MILLI);

@@ -72,7 +72,7 @@ impl Mix {
     pub fn with_merges(self) -> Self {
         let random = self.random_stream("merges");
         let merges = MergeMix {
-            clients: *random.pick(&[2, 4, 8]),
+            clients: *random.pick(&[1, 2, 4]),
             // A leap of the clock ends the records early.
             idempotent: if self.leap_every == 0 && random.chance(0.3) {
                 0.03
@@ -83,7 +83,7 @@ impl Mix {
         let strong = self.strong.and_then(|strong| {
             Some(strong.with_splits(SplitMix {
                 is_ranged: true,
-                act_every: 300 * MILLI,
+                act_every: 150 * MILLI,
                 merges: Some(merges),
                 ..strong.splits?
             }))

@@ -98,14 +98,14 @@ impl Merger {
     }
 }
 
-/// INVARIANT split-7: inspects the state of a sealed parent. Range shards have no leases.
+/// INVARIANT split-7: inspects the rows of a sealed parent. Range shards have no leases.
 pub(in crate::shard) fn inspect(view: &View<'_>) -> Inspection {
     let unreadable = |halt: Halt| {
         tracing::warn!(error = %halt.into_error(), "cannot read a shard; aborting its merge");
         AbortReason::Stalled
     };
-    if view.usage.keys != 0 && !is_planted(Plant::MergeDropsKeys)
-        || has_records(view).map_err(unreadable)? && !is_planted(Plant::MergeDropsRecords)
+    if has_rows(view, Table::Keys).map_err(unreadable)? && !is_planted(Plant::MergeDropsKeys)
+        || has_rows(view, Table::Requests).map_err(unreadable)? && !is_planted(Plant::MergeDropsRecords)
     {
         return Err(AbortReason::NotEmpty);
     }
@@ -115,9 +115,9 @@ pub(in crate::shard) fn inspect(view: &View<'_>) -> Inspection {
         .unwrap_or(0))
 }
 
-fn has_records(view: &View<'_>) -> Result<bool, Halt> {
+fn has_rows(view: &View<'_>, table: Table) -> Result<bool, Halt> {
     let mut has_any = false;
-    view.visit(Table::Requests, &KeyRange::ALL, false, |_, found| {
+    view.visit(table, &KeyRange::ALL, false, |_, found| {
         has_any = !found.is_deleted();
         Ok(match has_any {
             true => ControlFlow::Break(()),
