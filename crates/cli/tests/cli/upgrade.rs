@@ -35,6 +35,9 @@
 //! `fixtures/make-splits.sh` wrote a ninth fixture with release 0.15.0. It has node format 10 and
 //! metadata format 11. Two namespaces have split into four shards, by hash and by range, and still have
 //! their retired parents. `n3` missed the last transactions, and `n2` was killed.
+//!
+//! `fixtures/make-merges.sh` wrote a tenth with release 0.16.0, node format 11 and metadata format 12.
+//! Three of four range shards have merged. `n3` missed a write to the new shard, and `n2` was killed.
 
 use std::io::{self, Write};
 use std::net::TcpStream;
@@ -389,6 +392,25 @@ fn a_cluster_of_release_0_15_0_keeps_its_split_shards_and_splits_them_again() {
     stdout(&nodes[0], &["namespace", "split", "range"]);
     assert_eq!(serving("range"), 8);
     assert_eq!(balances(&nodes[1], "range", "read=leader"), ["2"; 16]);
+}
+
+#[test]
+fn a_cluster_of_release_0_16_0_keeps_its_merged_shards() {
+    let directory = tempfile::tempdir().unwrap();
+    let nodes = start_fixture("merges-0.16.0.tar.gz", directory.path());
+    let cursor = format!("cursor={}", stdout(&nodes[0], &["get", "cursor"]));
+    for node in &nodes {
+        for query in ["read=follower", cursor.as_str()] {
+            let path = format!("/v1/namespaces/range/kv?encoding=utf8&{query}");
+            let page = wait::retry(TIMEOUT, Duration::from_millis(100), || {
+                http::ask(&node.url, &path)
+            })
+            .unwrap();
+            let items = page["items"].as_array().unwrap().iter();
+            let found = Vec::from_iter(items.map(|item| json!([item["key"], item["value"]])));
+            assert_eq!(found, [json!(["b", "new"]), json!(["d", "old"])]);
+        }
+    }
 }
 
 /// Sends a Redis command. Returns the lines of its reply without the lengths, joined by spaces.

@@ -105,7 +105,8 @@ pub(in crate::shard) fn inspect(view: &View<'_>) -> Inspection {
         AbortReason::Stalled
     };
     if has_rows(view, Table::Keys).map_err(unreadable)? && !is_planted(Plant::MergeDropsKeys)
-        || has_rows(view, Table::Requests).map_err(unreadable)? && !is_planted(Plant::MergeDropsRecords)
+        || has_rows(view, Table::Requests).map_err(unreadable)?
+            && !is_planted(Plant::MergeDropsRecords)
     {
         return Err(AbortReason::NotEmpty);
     }
