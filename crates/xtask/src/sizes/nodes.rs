@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_secs(3);
 /// The time between two bursts.
 const PERIOD: Duration = Duration::from_millis(500);
-const ROUNDS: usize = 7;
+const ROUNDS: usize = 9;
 const PROTOCOL: Protocol = Protocol::Http {
     path: "/v1/namespaces/sizes/raw/",
 };
@@ -75,13 +75,8 @@ pub(super) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             dumps: 0,
         };
         cluster.warm_up()?;
-        let idle = cluster.median_cost_of(|_| {
-            thread::sleep(PERIOD * arguments.bursts);
-            Ok(())
-        })?;
-        for (operation, name) in [(Operation::Get, "get"), (Operation::Put, "put")] {
-            let busy =
-                cluster.median_cost_of(|cluster| cluster.send(operation, arguments.bursts))?;
+        let [idle, gets, puts] = cluster.median_costs(arguments.bursts)?;
+        for (busy, name) in [(gets, "get"), (puts, "put")] {
             report(
                 name,
                 &busy,
@@ -154,11 +149,27 @@ impl Cluster<'_> {
         settle(&self.sampled).map(drop)
     }
 
-    fn median_cost_of(&mut self, load: impl Fn(&Self) -> Result<()>) -> Result<Cost> {
-        let rounds = (0..ROUNDS).map(|_| wait::retry(PATIENCE, POLL, || self.cost_of(&load)));
-        let mut costs = rounds.collect::<Result<Vec<_>>>()?;
-        costs.sort_by(|a, b| a.instructions.total_cmp(&b.instructions));
-        Ok(costs.swap_remove(ROUNDS / 2))
+    /// Returns the costs of idling, of gets and of puts. They take turns, so that a long background
+    /// job affects only a few rounds of each.
+    fn median_costs(&mut self, bursts: u32) -> Result<[Cost; 3]> {
+        let mut loads = [None, Some(Operation::Get), Some(Operation::Put)]
+            .map(|operation| (operation, Vec::new()));
+        for _ in 0..ROUNDS {
+            for (operation, costs) in &mut loads {
+                let load = |cluster: &Self| match *operation {
+                    Some(operation) => cluster.send(operation, bursts),
+                    None => {
+                        thread::sleep(PERIOD * bursts);
+                        Ok(())
+                    }
+                };
+                costs.push(wait::retry(PATIENCE, POLL, || self.cost_of(load))?);
+            }
+        }
+        Ok(loads.map(|(_, mut costs)| {
+            costs.sort_by(|a, b| a.instructions.total_cmp(&b.instructions));
+            costs.swap_remove(ROUNDS / 2)
+        }))
     }
 
     fn cost_of(&mut self, load: impl Fn(&Self) -> Result<()>) -> Result<Cost> {
