@@ -67,6 +67,8 @@ pub enum Plant {
     NamedIntentSurvives,
     /// Rule 25: a write becomes an intent although a replica may have applied it.
     DoubtfulWriteHeld,
+    /// Rule 25: the intents of a leaving node delay incarnation GC, which their delivery may need.
+    IntentsReportedAsHints,
     /// The hint for another region is written in a later log record than its version.
     RegionHintWrittenLate,
     /// A hint that does not fit in the queue for another region raises no repair flag.

@@ -45,6 +45,11 @@ impl Plant {
                 mix = with_sibling_outages(mix, ConflictPolicy::Siblings);
                 mix.drop = 0.1;
             }
+            Self::Node(NodePlant::IntentsReportedAsHints) => {
+                mix = with_sibling_outages(mix, ConflictPolicy::PnCounter);
+                (mix.aim, mix.change_every) = (Some(Aim::HolderLeaves), SECOND);
+                (mix.spares, mix.cut_every) = (0, 0);
+            }
             Self::Node(NodePlant::NamedIntentSurvives) => {
                 mix = with_sibling_outages(mix, ConflictPolicy::Siblings);
             }

@@ -168,6 +168,9 @@ pub enum Aim {
     /// One node is cut off for a while. Much later its disk is rolled back to that time, which
     /// brings back the intents that it has delivered.
     HolderRolledBack,
+    /// A node leaves while it holds intents. The founder, which is the senior replica of its
+    /// partitions, has died before their delivery.
+    HolderLeaves,
     /// A node holds a record of a partition that it does not replicate, as a rolled-back disk may, and
     /// cleans it up during the final scrubs.
     LeftoverCleanedUp,

@@ -68,6 +68,7 @@ fn bugs_in_ownerless_siblings_are_detected() {
         (Node::AnyReplicaAppliesIntents, ANY, 100, 0),
         (Node::NamedIntentSurvives, ANY, 100, 11),
         (Node::DoubtfulWriteHeld, ANY, 100, 0),
+        (Node::IntentsReportedAsHints, &[27], 30, 0),
     ];
     assert_detected(Plant::Node, cases);
 }

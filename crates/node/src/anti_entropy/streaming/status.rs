@@ -182,7 +182,8 @@ impl Streaming<'_> {
         let is_leaving = me.is_some_and(|me| me.state == NodeState::Leaving);
         let must_deliver = is_leaving && intents.totals().oldest.is_some();
         // Intents must not delay incarnation GC, because their delivery may wait for it (rule 25).
-        let has_flag = (view.as_ref()).is_some_and(|view| view.supports(Feature::IntentRecovery));
+        let has_flag = (view.as_ref()).is_some_and(|view| view.supports(Feature::IntentRecovery))
+            && !is_planted(Plant::IntentsReportedAsHints);
         let must_ship = |view: &Arc<View>| self.node.shared.holds_retired_region_hints(view);
         let is_withheld = (must_deliver && !has_flag) || view.as_ref().is_some_and(must_ship);
         let hint_free_epoch = match self.node.shared.hints.backlog().count {

@@ -6,7 +6,8 @@ use ringwood_protocol::topology::{Command, Node, NodeState, Plan, Topology};
 use ringwood_types::NodeId;
 
 use super::{Faults, can_lose};
-use crate::mix::SITES;
+use crate::member::Member;
+use crate::mix::{Aim, SITES};
 use crate::queue::{MILLI, Moment, SECOND};
 use crate::world::Event;
 use crate::world::checks::epochs::check_plan;
@@ -34,6 +35,29 @@ impl Faults {
             return;
         };
         let node = node.identity().node;
+        Self::destroy(sim, control, (member, node), unnoticed_for);
+    }
+
+    /// Takes the next step of [`Aim::HolderLeaves`], if a node holds intents.
+    fn strand_holder(sim: &mut Sim, control: &mut ControlPlane) {
+        let mut nodes = sim.nodes.iter().skip(1).filter_map(Member::serving);
+        let Some(holder) = nodes.find(|node| node.intents().backlog().count > 0) else {
+            return;
+        };
+        let node = holder.identity().node;
+        if let Some(founder) = sim.nodes[0].serving().map(|one| one.identity().node) {
+            Self::destroy(sim, control, (0, founder), sim.mix.faults_for);
+        } else if joined_nodes(sim).count() == sim.mix.members {
+            control.propose(sim, Command::Leave { node, fewer: false });
+        }
+    }
+
+    fn destroy(
+        sim: &mut Sim,
+        control: &mut ControlPlane,
+        (member, node): (usize, NodeId),
+        unnoticed_for: Moment,
+    ) {
         sim.report.removed += 1;
         sim.log(|| format!("n{member} dies"));
         if reshapes(sim, 0.5) {
@@ -55,6 +79,9 @@ impl Faults {
     /// and is then cancelled.
     pub(super) fn change_membership(&mut self, sim: &mut Sim, control: &mut ControlPlane) {
         control.epochs.may_move = true;
+        if sim.mix.aim == Some(Aim::HolderLeaves) {
+            return Self::strand_holder(sim, control);
+        }
         if let Some(topology) = sim
             .nodes
             .topology()
