@@ -177,7 +177,9 @@ impl PreparedKeyOp {
                         next = Some(Box::new(next_write));
                         Phase::Read(cx.read(targets, key, now))
                     }
-                    false => match takeover.and_then(|_| cx.bypass_suspects(&next_write, now)) {
+                    false => match takeover
+                        .and_then(|_| cx.bypass_suspects(next_write.writes(&cx, None), now))
+                    {
                         Some(ownerless) => Phase::Ownerless(Box::new(ownerless)),
                         None => Phase::Write(cx.multi_value_write(targets, &next_write, None, now)),
                     },
@@ -449,6 +451,10 @@ impl Coordinator for KeyCoordinator {
                         let known = state.object().cloned().unwrap_or_default();
                         if let Err(error) = next_write.change.check_known(&cx.namespace, &known) {
                             return Some(Effect::Reply(Err(error)));
+                        }
+                        if let Some(ownerless) = cx.bypass_senior(&next_write, &known, *now) {
+                            *phase = Phase::Ownerless(Box::new(ownerless));
+                            continue;
                         }
                         let location = (&*cx.namespace, cx.partition);
                         let stored = || cx.node.shared.stored_targets(location, cx.consistency);

@@ -146,18 +146,27 @@ fn intents_of_a_removed_senior_replica_delay_neither_other_intents_nor_a_reducti
 }
 
 #[test]
-fn sloppy_write_that_names_an_intent_stays_in_its_region() {
-    let cluster = Cluster::in_regions_with_spares(&["eu", "us", "us", "us"], &["us"]);
-    let mut outage = Outage::of(cluster);
-    outage.settle();
-    let carts = outage.cluster.nodes[4].create("carts", policy_with(ConflictPolicy::Siblings));
-    outage.down = &[1, 2, 3];
-    let first = outage.run(4, Level::One, put_request(carts.clone(), put(KEY, "")));
-    let Ok(Reply::Key(KeyReply::Stored { context, .. })) = first else {
-        panic!("{first:?}");
-    };
-    outage.sent.take();
-    let request = delete_request(carts, bytes(KEY), Some(context.as_str().to_owned()));
-    outage.run(4, Level::One, request).unwrap();
-    assert!(outage.sent.take().iter().all(|&(to, _)| to != 0));
+fn sloppy_delete_that_names_an_intent_stays_in_its_region() {
+    for conflicts in [ConflictPolicy::Siblings, ConflictPolicy::OrSet] {
+        let cluster = Cluster::in_regions_with_spares(&["eu", "us", "us", "us"], &["us"]);
+        let mut outage = Outage::of(cluster);
+        outage.settle();
+        for world in &outage.cluster.nodes {
+            world.create("carts", policy_with(conflicts));
+        }
+        let carts = outage.cluster.nodes[4].namespace("carts");
+        outage.down = &[1, 2, 3];
+        let first = outage.run(4, Level::One, put_request(carts.clone(), put(KEY, "")));
+        let Ok(Reply::Key(KeyReply::Stored { context, .. })) = first else {
+            panic!("{first:?}");
+        };
+        outage.down = &[];
+        outage.sent.take();
+        let request = delete_request(carts, bytes(KEY), Some(context.as_str().to_owned()));
+        outage.run(4, Level::One, request).unwrap();
+        assert!(outage.sent.take().iter().all(|&(to, _)| to != 0));
+        outage.settle();
+        assert_eq!(outage.intents(), [0; 5]);
+        assert_eq!(read(&outage, 4, Level::All), None);
+    }
 }

@@ -16,7 +16,7 @@ use ringwood_protocol::intents::write::{self as machine, Input, IntentWrite};
 use ringwood_protocol::intents::{OwnerlessFailure, are_allowed, holders_needed};
 use ringwood_protocol::quorum::{Attempt, Failure, Health, read, write};
 use ringwood_protocol::topology::{Feature, NodeRole, NodeState, View};
-use ringwood_types::{Dot, Epoch, Hlc, Incarnation, NodeId, Version};
+use ringwood_types::{Dot, Epoch, Hlc, Incarnation, NodeId, Object, Version};
 
 use super::{Context, NextWrite};
 use crate::error::{NodeError, Outcome, QuorumFailure};
@@ -163,8 +163,8 @@ impl Context {
     /// Starts an ownerless write at once if no possible origin of a multi-value write is healthy. A
     /// request to a silent replica would leave the write in doubt, and so prevent a later takeover.
     /// A senior replica in another region is bypassed too, so that the write does not wait for the WAN.
-    pub(super) fn bypass_suspects(&self, next: &NextWrite, now: Time) -> Option<OwnerlessWrite> {
-        let (writes, local) = (next.writes(self, None), self.replicas.local());
+    pub(super) fn bypass_suspects(&self, writes: Writes, now: Time) -> Option<OwnerlessWrite> {
+        let local = self.replicas.local();
         let fixed = self.choose_origin(&writes);
         let origins = fixed.as_ref().map_or(local.nodes(), std::slice::from_ref);
         if origins
@@ -184,6 +184,25 @@ impl Context {
             is_waiting: true,
         };
         self.take_over(stalled, Hlc::ZERO, now)
+    }
+
+    /// Like [`Context::bypass_suspects`], for a sloppy removal of a set element that must cancel an
+    /// intent. Its read has returned `known`, so it no longer depends on the stored versions.
+    pub(super) fn bypass_senior(
+        &mut self,
+        next: &NextWrite,
+        known: &Object,
+        now: Time,
+    ) -> Option<OwnerlessWrite> {
+        if self.obstacle != Some(OwnerlessFailure::NeedsVersions) {
+            return None;
+        }
+        let writes = next.writes(self, Some(known));
+        if !matches!(&writes, Writes::MultiValue { draft, .. } if draft.needs_senior()) {
+            return None;
+        }
+        self.obstacle = None;
+        self.bypass_suspects(writes, now)
     }
 
     /// Starts an ownerless write in place of `stalled`, if that is allowed.
