@@ -21,6 +21,7 @@
 //! - `split-7`: a parent merges only if it has no keys and no idempotency records at its committed seal.
 //!   The child logs the higher fence of its parents with its activation.
 
+mod congestion;
 mod copier;
 mod feed;
 mod handover;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_wire::Encoded;
 
+use super::congestion::Congestion;
 use crate::commit::{Message, Receipt};
 use crate::format::{Effects, Origin, Stage};
 use crate::injected_bugs::{Plant, is_planted};
@@ -26,6 +27,7 @@ pub(super) struct Feed {
     /// The row of the newest import.
     last: Origin,
     send_at: Time,
+    pub(super) congestion: Congestion,
     /// The time of the latest receipt, or of the start.
     pub(super) confirmed_at: Time,
     /// A revision at which the child has reached [`Stage::Copied`].
@@ -44,6 +46,7 @@ impl Feed {
             queue: [(first.clone(), Effects::default().to_vec().into())].into(),
             last: first,
             send_at: now,
+            congestion: Congestion::default(),
             confirmed_at: now,
             copied: None,
             is_replicated: false,
@@ -76,6 +79,7 @@ impl Feed {
         // Copies of one large value must not fill the link.
         let mebibytes = u32::try_from(effects.len() >> 20).unwrap_or(u32::MAX);
         self.send_at = now.after(pause + RESEND_PAUSE_MIN * mebibytes);
+        self.congestion.on_sent(now);
         let message = Message::Import {
             origin: origin.to_vec().into(),
             effects: effects.clone(),
@@ -92,6 +96,7 @@ impl Feed {
             return false;
         };
         (self.send_at, self.confirmed_at) = (now, now);
+        self.congestion.on_confirmed(now);
         if origin.stage >= Stage::Copied {
             let copied = *self.copied.get_or_insert(receipt.revision);
             self.is_replicated =

@@ -158,7 +158,14 @@ impl Handover {
         revision: Revision,
     ) -> Option<Step> {
         let backlog = self.feeds[0].backlog().max(self.feeds[1].backlog());
+        // A busy parent allows no rest, because its changes would accumulate.
+        let is_busy = self.changed.len >= self.chunk_len;
+        let needs_rest = self
+            .feeds
+            .iter()
+            .any(|feed| feed.congestion.needs_rest(now));
         let is_due = match self.copier.as_ref()?.is_complete() {
+            false if needs_rest && !is_busy => false,
             // The next chunk is read while the previous one is in flight.
             false => backlog <= 1,
             true if matches!(self.phase, Phase::Sealed { .. }) => true,

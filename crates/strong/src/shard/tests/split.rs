@@ -364,6 +364,35 @@ fn parent_slows_a_fast_writer_until_the_children_catch_up() {
     assert_eq!(keys[0] + keys[1], written);
 }
 
+#[test]
+fn copy_rests_after_a_slow_import_unless_the_parent_is_busy() {
+    for is_busy in [false, true] {
+        let mut family = Family::new();
+        let write = |family: &mut Family, count| {
+            for number in 0..count {
+                let key = family.key(PARENT, number);
+                family.shards[PARENT].run(put(&key, "1")).unwrap();
+            }
+        };
+        let copied =
+            |family: &Family| [LOWER, UPPER].map(|child| family.shards[child].leader.usage().keys);
+        write(&mut family, 200);
+        // The next leader starts a pass in which these keys do not count as changes.
+        family.shards[PARENT].elect();
+        family.run_for(200);
+        family.unreachable = Some(UPPER);
+        family.run_for(400);
+        family.unreachable = None;
+        family.run_for(200);
+        let before = copied(&family);
+        write(&mut family, if is_busy { 10 } else { 1 });
+        family.run_for(400);
+        assert_eq!(copied(&family) != before, is_busy);
+        family.finish();
+        assert_eq!(copied(&family).iter().sum::<i64>(), 200);
+    }
+}
+
 #[cfg(feature = "plant")]
 #[test]
 fn injected_bugs_fail_their_tests() {
