@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ringwood_protocol::topology::{Command, Home, Survivor, Topology};
+use ringwood_protocol::topology::{Command, Home, ShardState, Survivor, Topology};
 use ringwood_types::{NamespaceId, NodeId};
 
 use super::{GroupSurvey, ShardsReport, is_active};
@@ -68,11 +68,20 @@ impl HomeChange {
         if let Some(&node) = group.hosts.iter().find(is_awaited) {
             return Err(HomeObstacle::Unreported(node));
         }
-        let (node, _) = survey.best_copy().ok_or(HomeObstacle::NoCopy(shard))?;
+        // The command drops a filling or retired shard, so such a shard needs no copy.
+        let owns_keys = topology
+            .groups()
+            .state(group.id)
+            .is_none_or(ShardState::serves);
+        let may_stand_in = |node: &NodeId| {
+            !owns_keys && is_active(topology, *node) && survey.reports.contains_key(node)
+        };
+        let best = survey.best_copy().map(|(node, _)| node);
+        let node = best.or_else(|| group.hosts.iter().copied().find(may_stand_in));
         Ok(Survivor {
             shard,
             generation: group.generation,
-            node,
+            node: node.ok_or(HomeObstacle::NoCopy(shard))?,
         })
     }
 }
@@ -103,6 +112,26 @@ mod tests {
         let reports = BTreeMap::from([1, 2].map(|n| report(&topology, n, (1, 9))));
         let command = change.command(&topology, &reports);
         assert!(matches!(command, Ok(Command::SetHome { survivors, .. }) if survivors.is_empty()));
+    }
+
+    #[test]
+    fn failover_aborts_a_split_whose_children_have_no_copy_yet() {
+        let (mut topology, change) = two_regions();
+        let group = topology.groups().iter().next().unwrap().id;
+        let split = Command::BeginSplit {
+            group,
+            boundary: None,
+            homes: Vec::new(),
+        };
+        apply(&mut topology, split);
+        let reports = BTreeMap::from([4, 5, 6].map(|n| report(&topology, n, (1, n))));
+        let command = change.command(&topology, &reports).unwrap();
+        apply(&mut topology, command);
+        let groups = topology
+            .groups()
+            .iter()
+            .map(|one| (one.id, one.founders[0].node));
+        assert_eq!(Vec::from_iter(groups), [(group, NodeId::new(6))]);
     }
 
     #[test]
