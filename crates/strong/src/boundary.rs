@@ -23,7 +23,7 @@ const READ_LEN_MAX: u64 = 8 << 20;
 /// The number of keys at the median, and at the end, whose ages show whether the keys ascend.
 const AGE_SAMPLE: usize = 16;
 /// The percentage of the bytes that the lower half gets if the keys ascend.
-const ASCENDING_PERCENT: u64 = 90;
+pub const ASCENDING_PERCENT: u64 = 90;
 
 /// The keys at which the upper half of a shard could start. Both halves contain a key.
 #[derive(Clone, Debug, PartialEq, Eq)]

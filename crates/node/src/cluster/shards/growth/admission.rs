@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ringwood_protocol::topology::{
     AbortReason, Boundary, Command, GROUPS_MAX, Group, GroupId, ShardState,
 };
+use ringwood_strong::boundary::ASCENDING_PERCENT;
 use ringwood_types::NodeId;
 
 use super::report::{Division, LoadRequest};
@@ -98,11 +99,14 @@ impl<'a> Admission<'a> {
         self.check_limits(group, policy)?;
         let (_, load) = survey.led.get(&group).ok_or(SplitObstacle::Unreachable)?;
         let has_ranges = policy.partitioning == Partitioning::Range;
+        // If the lower child had to split again at once, a series of uneven splits would copy the same
+        // keys many times.
+        let may_be_uneven = load.bytes / 100 * ASCENDING_PERCENT <= policy.split_threshold();
         let boundary: Option<&Boundary> = match (&load.division, cause) {
             _ if !has_ranges => None,
             (Division::Impossible | Division::Empty, _) => return Err(SplitObstacle::Indivisible),
             (Division::Unknown, _) => None,
-            (Division::At { for_growth, .. }, Cause::Size) => Some(for_growth),
+            (Division::At { for_growth, .. }, Cause::Size) if may_be_uneven => Some(for_growth),
             (Division::At { median, .. }, _) => Some(median),
         };
         if !parent.is_settled() {

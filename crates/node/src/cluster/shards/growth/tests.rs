@@ -353,27 +353,29 @@ fn round_splits_each_shard_once_in_turn_up_to_the_limit() {
 }
 
 #[test]
-fn range_shard_waits_for_its_boundary() {
-    let mut world = World::new(
-        1,
-        &Policy {
-            partitioning: Partitioning::Range,
-            ..auto(1)
-        },
-        (5 * GIB, 0),
-    );
-    assert_eq!(world.run(10), 0);
-    assert_eq!(world.planner.request().divide, [world.serving()[0].id]);
-    let mut reports = world.reports();
-    let [median, for_growth] = [b"m", b"y"].map(|key| key[..].into());
-    reports.values_mut().next().unwrap().lanes[0].shards[0].division =
-        Division::At { median, for_growth };
-    let manual = SplitRound::plan(&world.topology, &reports, NAMESPACE, None).commands;
-    let by_size = world.planner.plan(Time::ZERO, &world.topology, &reports);
-    for (commands, key) in [(manual, b"m"), (by_size, b"y")] {
-        assert!(
-            matches!(&commands[..], [Command::BeginSplit { boundary: Some(at), .. }] if **at == *key)
+fn range_shard_waits_for_its_boundary_and_is_halved_if_it_is_far_too_large() {
+    for (bytes, expected) in [(4 * GIB + GIB / 4, b"y"), (5 * GIB, b"m")] {
+        let mut world = World::new(
+            1,
+            &Policy {
+                partitioning: Partitioning::Range,
+                ..auto(1)
+            },
+            (bytes, 0),
         );
+        assert_eq!(world.run(10), 0);
+        assert_eq!(world.planner.request().divide, [world.serving()[0].id]);
+        let mut reports = world.reports();
+        let [median, for_growth] = [b"m", b"y"].map(|key| key[..].into());
+        reports.values_mut().next().unwrap().lanes[0].shards[0].division =
+            Division::At { median, for_growth };
+        let manual = SplitRound::plan(&world.topology, &reports, NAMESPACE, None).commands;
+        let by_size = world.planner.plan(Time::ZERO, &world.topology, &reports);
+        for (commands, key) in [(manual, b"m"), (by_size, expected)] {
+            assert!(
+                matches!(&commands[..], [Command::BeginSplit { boundary: Some(at), .. }] if **at == *key)
+            );
+        }
     }
 }
 
