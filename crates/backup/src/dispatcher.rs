@@ -302,6 +302,9 @@ mod tests {
         first.on_report(at(2), local, done(100));
         let progress = first.progress(at(2));
         assert_eq!(progress.seconds_left(), Some(78));
+        let mut uneven = progress.clone();
+        uneven.bytes_in_flight = 1 << 40;
+        assert_eq!(uneven.seconds_left(), None);
 
         let mut second = Dispatcher::new(progress, at(5));
         while let Some(partition) = second.assign(at(5), B, |_| true) {

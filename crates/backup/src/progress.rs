@@ -72,13 +72,14 @@ impl Progress {
             .unwrap_or_default()
     }
 
-    /// Estimates the remaining time, assuming that all partitions have the same size.
+    /// Estimates the remaining time, assuming that all partitions have the same size. There is no
+    /// estimate once the running partitions have disproved that, as those of a strong namespace can.
     #[must_use]
     pub fn seconds_left(&self) -> Option<u64> {
         let done = u64::from(self.partitions_done());
         let left = u64::from(self.partitions).saturating_sub(done);
         let bytes = self.tally.bytes.checked_div(done)?.saturating_mul(left);
-        let bytes = bytes.saturating_sub(self.bytes_in_flight);
+        let bytes = bytes.checked_sub(self.bytes_in_flight)?;
         bytes.checked_div(self.bytes_per_second)
     }
 
