@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ringwood_env::UnixMillis;
 use ringwood_node::Namespace;
+use ringwood_protocol::topology::Span;
 use ringwood_types::Ring;
 
 use crate::cipher::Cipher;
@@ -352,6 +353,13 @@ fn describe(
 ) -> NamespaceEntry {
     let id = namespace.id().get();
     let cut = cuts.0.get(&id).filter(|_| namespace.policy().auto_split);
+    let spans = settings.and_then(|all| all.spans.get(&id));
+    // A rescue has no cut.
+    let shards = cut.map(|pins| pins.len()).or(spans.map(Vec::len));
+    let boundary = |span: &Span| match span {
+        Span::Range { end, .. } => end.as_deref().map(<[u8]>::to_vec),
+        Span::Hash { .. } => None,
+    };
     NamespaceEntry {
         id,
         name: namespace.name().to_owned(),
@@ -359,7 +367,8 @@ fn describe(
         keys: 0,
         bytes: 0,
         generation: None,
-        shards: cut.and_then(|pins| pins.len().try_into().ok()),
+        shards: shards.and_then(|count| count.try_into().ok()),
+        boundaries: spans.into_iter().flatten().filter_map(boundary).collect(),
         home: settings.and_then(|all| all.homes.get(&id).cloned()),
     }
 }

@@ -55,6 +55,9 @@ pub struct LastBackup {
 }
 
 impl Ledger {
+    /// The name of the register in which the metadata group stores the ledger.
+    pub const REGISTER: &str = "backup";
+
     /// Decodes a stored ledger.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_env::UnixMillis;
 use ringwood_node::Policy;
-use ringwood_protocol::topology::Generation;
+use ringwood_protocol::topology::{Generation, Span};
 use ringwood_strong::injected_bugs::{Plant, is_planted};
 use ringwood_types::{PartitionId, Ring};
 use serde::{Deserialize, Serialize};
@@ -152,6 +152,8 @@ pub struct ClusterSettings {
     pub auto_rebalance: Option<bool>,
     /// The [home](NamespaceEntry::home) of each strong namespace, by its id.
     pub homes: BTreeMap<u32, String>,
+    /// The spans of the shards of each namespace that has split, in order and by its id.
+    pub spans: BTreeMap<u32, Vec<Span>>,
 }
 
 /// A namespace in a backup.
@@ -170,9 +172,12 @@ pub struct NamespaceEntry {
     /// The highest generation of the shards of a strong namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u16>,
-    /// The number of shards in the shared cut of a namespace that splits.
+    /// The number of shards of a namespace that splits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
+    /// The keys that separate the shards of a range namespace, in ascending order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub boundaries: Vec<Vec<u8>>,
     /// The home of a strong namespace in a cluster with regions: a region, or `all`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,

@@ -1,15 +1,17 @@
-//! Runs the planners of splits: on an operator's request, and continuously on the metadata leader.
+//! Runs the planners of splits: for an operator, for a restore, and continuously on the metadata leader.
 
 use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{SplitReply, UnsplitShard};
+use ringwood_backup::ledger::{Ledger, Work};
 use ringwood_node::cluster::growth::{
     LoadReports, LoadRequest, PlannerSettings, ShardPlanner, SplitRound,
 };
 use ringwood_node::{Cluster, Namespace};
-use ringwood_protocol::topology::{Refused, SplitRefusal};
-use tokio::time::sleep;
+use ringwood_protocol::topology::{Boundary, Command, Refused, SplitRefusal, Topology};
+use ringwood_types::NamespaceId;
+use tokio::time::{Instant, sleep};
 
 use super::commit::commit;
 use super::namespaces::Namespaces;
@@ -23,6 +25,9 @@ use crate::task::spawn_blocking;
 /// The planner runs once a second in a small cluster, and less often in a larger one.
 const REPORTS_PER_SECOND: usize = 32;
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a restore waits for the split of an empty shard, and how often it checks.
+const EMPTY_SPLIT_TIMEOUT: Duration = Duration::from_secs(30);
+const EMPTY_SPLIT_POLL: Duration = Duration::from_millis(100);
 
 impl<'a> Namespaces<'a> {
     /// Starts the splits that can run now, among the shards with a number under `below`. Without
@@ -52,20 +57,9 @@ impl<'a> Namespaces<'a> {
             }
             request.divide.extend(round.request.divide);
         };
-        let context = RequestContext {
-            deadline: context.deadline.restarted(),
-            ..*context
-        };
-        for command in round.commands {
-            match commit(self.backend, &context, command).await? {
-                // Another planner may have started the same split.
-                Ok(_)
-                | Err(Refused::Split {
-                    why: SplitRefusal::AnotherStage,
-                }) => {}
-                Err(refused) => return Err(snapshot.rejection(&refused)),
-            }
-        }
+        let done = round.is_done();
+        self.begin_splits(context, &snapshot, round.commands)
+            .await?;
         let [waiting, skipped] = [true, false].map(|is_transient| {
             let chosen = round
                 .obstacles
@@ -80,11 +74,65 @@ impl<'a> Namespaces<'a> {
         Ok(SplitReply {
             below: round.below,
             shards: shards.try_into().unwrap_or(u32::MAX),
-            done: round.running.is_empty() && waiting.is_empty(),
+            done,
             running: round.running,
             waiting,
             skipped,
         })
+    }
+
+    /// Divides the empty shards of a range namespace at the ascending `boundaries`, as far as the limits
+    /// on shards allow, and waits for that. The call can be repeated.
+    pub(crate) async fn split_at(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        boundaries: &[Boundary],
+    ) -> Result<()> {
+        let namespace = self.resolve(Some(name))?;
+        let (id, member) = (namespace.id(), self.member_for_splits(&namespace)?);
+        let (mut shards, mut grown_at) = (0, Instant::now());
+        while grown_at.elapsed() < EMPTY_SPLIT_TIMEOUT {
+            let snapshot = ClusterSnapshot::take(self.backend).await?;
+            let reports = collect(self.backend, member, &snapshot, &LoadRequest::default()).await;
+            let round = SplitRound::plan_at(&snapshot.topology, reports, id, boundaries);
+            if round.is_done() {
+                return Ok(());
+            }
+            let serving = snapshot.topology.groups().serving(id).count();
+            if serving > shards {
+                (shards, grown_at) = (serving, Instant::now());
+            }
+            self.begin_splits(context, &snapshot, round.commands)
+                .await?;
+            sleep(EMPTY_SPLIT_POLL).await;
+        }
+        let detail =
+            format!("the splits have stopped at {shards} shards, because nodes are down or busy");
+        Err(ServiceError::new(Code::Unavailable, detail))
+    }
+
+    async fn begin_splits(
+        self,
+        context: &RequestContext<'_>,
+        snapshot: &ClusterSnapshot,
+        commands: Vec<Command>,
+    ) -> Result<()> {
+        let context = RequestContext {
+            deadline: context.deadline.restarted(),
+            ..*context
+        };
+        for command in commands {
+            match commit(self.backend, &context, command).await? {
+                // Another planner may have started the same split.
+                Ok(_)
+                | Err(Refused::Split {
+                    why: SplitRefusal::AnotherStage,
+                }) => {}
+                Err(refused) => return Err(snapshot.rejection(&refused)),
+            }
+        }
+        Ok(())
     }
 
     fn member_for_splits(self, namespace: &Namespace) -> Result<&'a Member> {
@@ -146,6 +194,10 @@ async fn plan_once(
     }
     let snapshot = ClusterSnapshot::take(backend).await.ok()?;
     let reports = collect(backend, member, &snapshot, planner.request()).await;
+    // A restore creates all shards first, and may reach the last one hours later.
+    for namespace in being_restored(&snapshot.topology).unwrap_or_default() {
+        planner.postpone_merges(namespace);
+    }
     let now = member.time();
     let plan = move || (planner.plan(now, &snapshot.topology, &reports), planner);
     let (commands, planner) = spawn_blocking(plan).await.ok()?;
@@ -155,6 +207,17 @@ async fn plan_once(
         }
     }
     Some(planner)
+}
+
+/// Returns the namespaces of the running restore, if there is one.
+fn being_restored(topology: &Topology) -> Option<Vec<NamespaceId>> {
+    let ledger = Ledger::decode(&topology.find_register(Ledger::REGISTER)?.value).ok()?;
+    let Work::Restore(restore) = &ledger.running()?.work else {
+        return None;
+    };
+    let is_target = |name: &str| restore.targets.iter().any(|one| one.name == name);
+    let targets = topology.namespaces().filter(|one| is_target(&one.name));
+    Some(targets.map(|one| one.id).collect())
 }
 
 /// Asks this node and its healthy peers for their load.

@@ -15,7 +15,7 @@ use ringwood_backup::ledger::{Ledger, Restore, RestoreTarget};
 use ringwood_backup::{Manifest, NamespaceEntry};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange, Scan};
-use ringwood_protocol::topology::{Feature, Generation, Home, NodeRole, Refused};
+use ringwood_protocol::topology::{Boundary, Feature, Generation, Home, NodeRole, Refused};
 
 use super::job_context;
 use crate::admin::{ClusterControl, LatestPlan, Namespaces};
@@ -224,7 +224,33 @@ impl<'a> RestoredNamespaces<'a> {
             let id = self.backend.node.namespace(name)?.id().get();
             target.id.get_or_insert(id);
         }
+        for target in &restore.targets {
+            self.divide(target).await;
+        }
         Ok(())
+    }
+
+    /// Gives a range namespace the shards that it had, so that its keys spread from the start. The
+    /// restore does not depend on that, because a large shard also splits later.
+    async fn divide(&self, target: &RestoreTarget) {
+        let keys = self
+            .entry(target)
+            .into_iter()
+            .flat_map(|one| &one.boundaries);
+        let boundaries = Vec::from_iter(keys.map(|key| Boundary::from(&key[..])));
+        if boundaries.is_empty() || self.backend.member().is_none() {
+            return;
+        }
+        let admin = Namespaces::new(self.backend);
+        if let Err(error) = admin
+            .split_at(&job_context(), &target.name, &boundaries)
+            .await
+        {
+            tracing::warn!(
+                namespace = target.name, %error,
+                "cannot create all shards of the backup; restoring the namespace into fewer"
+            );
+        }
     }
 
     /// Returns the home in the backup if this cluster can provide it, and otherwise `None`, which stands

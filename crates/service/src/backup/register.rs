@@ -21,7 +21,7 @@ use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
 use crate::task::spawn_blocking;
 
-const NAME: &str = "backup";
+const NAME: &str = Ledger::REGISTER;
 /// The pause before a change is built again from a ledger that has changed in the meantime.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(20);
 

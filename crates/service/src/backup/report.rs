@@ -150,8 +150,13 @@ pub(super) fn cluster_settings(topology: &Topology) -> ClusterSettings {
         let home = group.region.name(regions)?;
         Some((group.id.namespace.get(), home.to_owned()))
     });
+    let spans = topology.namespaces().filter_map(|one| {
+        let spans = topology.groups().table(one.id)?.spans().iter();
+        Some((one.id.get(), spans.map(|(span, _)| span.clone()).collect()))
+    });
     ClusterSettings {
         json,
+        spans: spans.collect(),
         homes: homes.collect(),
         auto_rebalance: topology.supports(Feature::AutoRebalance).then_some(is_on),
     }

@@ -1,4 +1,4 @@
-//! Backups, rescues and recoveries of a strong namespace that splits on three nodes.
+//! Backups, rescues and recoveries of strong namespaces that split.
 
 use std::collections::BTreeMap;
 
@@ -63,4 +63,52 @@ fn backup_4_cut_survives_a_split_and_a_lost_leader_and_the_disks_stay_usable() {
     run(ringwood(&["recover", "--yes", "--data-dir"]).arg(survivor)).assert_ok();
     nodes[0].restart();
     assert_values(&nodes[0], "s", LAST_LEN);
+}
+
+/// Returns the sorted numbers of keys in the serving shards of a namespace.
+fn keys_by_shard(node: &Server, namespace: &str) -> Vec<Option<u64>> {
+    let reply = get(node, "/v1/cluster/shards");
+    let rows = reply["shards"].as_array().unwrap().iter();
+    let serving = rows.filter(|row| row["namespace"] == namespace && row["role"] == "serving");
+    let mut counts = Vec::from_iter(serving.map(|row| row["keys"].as_u64()));
+    counts.sort_unstable();
+    counts
+}
+
+#[test]
+fn restore_of_a_backup_or_a_rescue_keeps_the_shards() {
+    let site = Site::new();
+    let mut old = start_cluster(&site, "old", 1).remove(0);
+    for name in ["hash", "range"] {
+        site.run(
+            &old,
+            &format!("namespace create {name} --mode strong --shards auto --partitioning {name}"),
+        );
+        put_keys(&old, name, 0..KEYS, NEW_LEN);
+        site.run(&old, &format!("namespace split {name}"));
+    }
+    site.run(&old, "namespace split range");
+    let assert_restored = |node: &Server, name: &str| {
+        assert_values(node, name, NEW_LEN);
+        wait_until("each of four shards has a share of the keys", || {
+            let counts = keys_by_shard(node, name);
+            counts.len() == 4 && counts[0] > Some(KEYS as u64 / 5)
+        });
+    };
+    site.run(&old, "backup create URL");
+    site.run(&old, "restore URL -n range --as copy");
+    assert_restored(&old, "copy");
+
+    old.kill();
+    let rescue = run(ringwood(&site.words("-o json backup rescue URL")).arg(site.path("old0")));
+    let id = rescue.assert_ok().json()["backup"]["id"].take();
+    let restore = format!("restore URL --id {}", id.as_str().unwrap());
+    let new = start_cluster(&site, "new", 1).remove(0);
+    site.run(&new, &restore);
+    assert_restored(&new, "range");
+    assert_eq!(keys_by_shard(&new, "hash").len(), 2);
+
+    let standalone = site.node("standalone");
+    site.run(&standalone, &restore);
+    assert_values(&standalone, "range", NEW_LEN);
 }

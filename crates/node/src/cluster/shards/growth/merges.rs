@@ -38,6 +38,11 @@ impl Merges {
         self.empty = empty.collect();
     }
 
+    /// Starts a new period for the empty shards of `namespace`.
+    pub(super) fn postpone(&mut self, namespace: NamespaceId) {
+        self.empty.retain(|id, _| id.namespace != namespace);
+    }
+
     /// Returns the merges to begin, and chooses the next pairs. `pause` maps retries to the time between them.
     pub(super) fn plan(
         &mut self,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, GroupId, ShardState, Topology};
+use ringwood_types::NamespaceId;
 
 use super::admission::{Admission, Cause, SplitObstacle};
 use super::balance::{self, Change};
@@ -82,6 +83,11 @@ impl ShardPlanner {
     #[must_use]
     pub const fn request(&self) -> &LoadRequest {
         &self.request
+    }
+
+    /// Keeps the empty shards of `namespace` for another [period](PlannerSettings::merge_after).
+    pub fn postpone_merges(&mut self, namespace: NamespaceId) {
+        self.merges.postpone(namespace);
     }
 
     /// Returns the commands to propose now. A command that is lost is planned again later.

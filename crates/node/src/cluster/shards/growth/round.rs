@@ -1,13 +1,13 @@
-//! [`SplitRound`]: splits each shard of a namespace once, for an operator.
+//! [`SplitRound`]: splits each shard of a namespace once, for an operator or a restore.
 //!
 //! Shard ids only increase, so one number identifies the shards that existed when the round began. The
 //! client keeps that number. The cluster stores nothing, and any node can plan the next step.
 
-use ringwood_protocol::topology::{Command, ShardTable, Topology};
+use ringwood_protocol::topology::{Boundary, Command, ShardTable, Span, Topology};
 use ringwood_types::NamespaceId;
 
 use super::admission::{Admission, Cause, SplitObstacle};
-use super::report::{LoadReports, LoadRequest};
+use super::report::{Division, LoadReports, LoadRequest};
 use super::survey::Survey;
 
 /// A round stops retrying once its aborted splits outnumber the others by this much.
@@ -75,6 +75,49 @@ impl SplitRound {
         }
         round.request = admission.request;
         round
+    }
+
+    /// Plans a step that divides the empty shards of a range namespace at the ascending `boundaries`.
+    /// Each shard splits at the middle one of those inside it, which needs the fewest generations.
+    #[must_use]
+    pub fn plan_at(
+        topology: &Topology,
+        mut reports: LoadReports,
+        namespace: NamespaceId,
+        boundaries: &[Boundary],
+    ) -> Self {
+        let middle = |shard| {
+            let entry = topology
+                .groups()
+                .table(namespace)
+                .and_then(|table| table.get(shard));
+            let Span::Range { start, end } =
+                entry.map_or_else(Span::all_keys, |one| one.span.clone())
+            else {
+                return None;
+            };
+            let later = &boundaries[boundaries.partition_point(|at| *at <= start)..];
+            let inside = later.partition_point(|at| end.as_ref().is_none_or(|end| at < end));
+            later[..inside].get(inside / 2)
+        };
+        let lanes = reports.values_mut().flat_map(|report| &mut report.lanes);
+        let loads = lanes.flat_map(|lane| &mut lane.shards);
+        for load in loads.filter(|load| load.group.namespace == namespace) {
+            load.division = match middle(load.group.shard).filter(|_| load.keys == 0) {
+                Some(at) => Division::At {
+                    median: at.clone(),
+                    for_growth: at.clone(),
+                },
+                None => Division::Impossible,
+            };
+        }
+        Self::plan(topology, &reports, namespace, None)
+    }
+
+    /// Returns whether no split runs, and none waits for a transient obstacle.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        self.running.is_empty() && !self.obstacles.iter().any(|(_, why)| why.is_transient())
     }
 }
 

@@ -408,6 +408,31 @@ fn empty_ranges() -> World {
 }
 
 #[test]
+fn empty_ranges_split_at_given_boundaries_and_stay_while_merges_are_postponed() {
+    let mut world = empty_ranges();
+    // Shard 3, from "a" to "b", has keys.
+    world.empty = (0..30)
+        .filter(|&shard| shard != 3)
+        .map(|shard| (shard, Division::Empty))
+        .collect();
+    let boundaries = ["aa", "b", "e", "f", "g"].map(|key| key.as_bytes().into());
+    for expected in [Some("f"), Some("e"), Some("g"), None] {
+        let round = SplitRound::plan_at(&world.topology, world.reports(), NAMESPACE, &boundaries);
+        let boundary = match &round.commands[..] {
+            [Command::BeginSplit { boundary, .. }] => boundary.as_deref(),
+            _ => None,
+        };
+        assert_eq!(boundary, expected.map(str::as_bytes));
+        assert_eq!(round.is_done(), expected.is_none());
+        world.perform(round.commands);
+    }
+    assert_eq!(world.run(590), 0);
+    world.planner.postpone_merges(NAMESPACE);
+    assert_eq!(world.run(590), 0);
+    assert_ne!(world.run(100), 0);
+}
+
+#[test]
 fn shards_merge_down_to_two_after_ten_minutes_without_a_key() {
     let mut world = empty_ranges();
     assert_eq!(world.run(590), 0);
