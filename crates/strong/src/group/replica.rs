@@ -34,6 +34,7 @@ use super::replay::open_shard;
 use super::rest::RaftClock;
 use super::watchers::Watchers;
 use super::{earliest, mix};
+use crate::format::Stage;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::{self, CopyRecord, Durable, Member, Position, Retention};
 use crate::model::{Error, Now};
@@ -489,8 +490,13 @@ impl Replica {
         let floor = self.record().floor.index;
         let held = (followers.map(|one| one.matched).filter(|&at| at >= floor))
             .chain(snapshots.map(|snapshot| snapshot.held_after()));
+        // Imports yield no events, and keeping them would double the disk space of a split.
+        let time = match self.storage.shard.split_rows().stage() {
+            Some(Stage::Copying) => settings.history_min,
+            _ => config.history.max(settings.history_min),
+        };
         Retention {
-            time: config.history.max(settings.history_min),
+            time,
             len_max: settings.history_len_max,
             held_after: held.min(),
         }

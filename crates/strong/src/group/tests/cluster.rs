@@ -9,7 +9,7 @@ use ringwood_env::{CrashMode, FaultyDisk, SeededRandom};
 use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions, Options};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Role;
-use ringwood_protocol::topology::{self, Command, Generation, GroupId, GroupMember};
+use ringwood_protocol::topology::{self, Command, Generation, GroupId, GroupMember, ShardTable};
 use ringwood_types::{
     Epoch, Incarnation, NamespaceId, NodeId, PartitionCount, PartitionId, Routing,
 };
@@ -25,10 +25,6 @@ use crate::model::{Now, Sharding};
 use crate::shard::{RequestId, ShardRequest};
 
 const STEP: Duration = Duration::from_millis(10);
-const GROUP: GroupId = GroupId {
-    namespace: NamespaceId::new(1),
-    shard: 0,
-};
 
 pub(super) struct Cluster {
     pub(super) random: SeededRandom,
@@ -79,6 +75,8 @@ pub(super) struct Process {
 /// The topology's description of the group, with its rules.
 #[derive(Default)]
 pub(super) struct Metadata {
+    shard: u16,
+    table: Option<Arc<ShardTable>>,
     generation: Generation,
     founders: Vec<GroupMember>,
     former_founders: Vec<NodeId>,
@@ -92,9 +90,16 @@ pub(super) struct Metadata {
 }
 
 impl Metadata {
+    const fn id(&self) -> GroupId {
+        GroupId {
+            namespace: NamespaceId::new(1),
+            shard: self.shard,
+        }
+    }
+
     pub(super) fn group(&self) -> topology::Group {
         let mut to = Writer::new();
-        ((GROUP, PartitionId::new(0)), self.generation).write(&mut to);
+        ((self.id(), PartitionId::new(0)), self.generation).write(&mut to);
         (self.founders.clone(), self.former_founders.clone()).write(&mut to);
         (self.target.clone(), self.target_since).write(&mut to);
         (self.voters.clone(), self.reported).write(&mut to);
@@ -190,6 +195,18 @@ impl Cluster {
         self
     }
 
+    /// Restarts all nodes, so that the group is the lower child in a split of shard 0.
+    pub(super) fn with_filling_shard(mut self) -> Self {
+        let mut table = ShardTable::hashed(1);
+        self.metadata.shard = table.begin(0, None).unwrap()[0];
+        self.metadata.table = Some(Arc::new(table));
+        for node in 0..self.nodes.len() {
+            self.crash(node);
+            self.start(node);
+        }
+        self
+    }
+
     /// Starts a generation, as the creation of a namespace and `ForceGroup` do.
     pub(super) fn found(&mut self, generation: Generation, founders: &[usize]) {
         self.retarget(founders);
@@ -232,7 +249,7 @@ impl Cluster {
         let host = Host::new(store.clone(), self.settings, direct_reads.clone());
         let stored = Group::stored(&host, seed).unwrap().pop();
         self.nodes[node].process = Some(Process {
-            group: stored.unwrap_or_else(|| Group::new(&host, GROUP, seed)),
+            group: stored.unwrap_or_else(|| Group::new(&host, self.metadata.id(), seed)),
             store,
             host,
             direct_reads,
@@ -488,7 +505,8 @@ impl Cluster {
             let config = Config {
                 me: self.nodes[node].member,
                 group: self.metadata.group(),
-                sharding: Sharding::new(PartitionCount::new(1).unwrap(), 0, Routing::WholeKey),
+                sharding: Sharding::new(PartitionCount::new(1).unwrap(), 0, Routing::WholeKey)
+                    .with_table(self.metadata.table.clone()),
                 history: self.history,
             };
             self.with(node, |group, now, out| group.configure(now, config, out));

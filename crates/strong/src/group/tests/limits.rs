@@ -1,11 +1,45 @@
 //! Stalled and full disks, and the limits on memory.
 
+use ringwood_protocol::topology::Span;
+use ringwood_wire::Encoded;
+
 use super::*;
+use crate::commit::Message;
+use crate::format::{Effects, Origin, Stage};
+use crate::model::ShardId;
 
 fn started(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(seed, 3, 3);
     cluster.converge();
     cluster
+}
+
+#[test]
+fn child_keeps_no_history_until_its_copy_is_complete() {
+    let mut cluster = Cluster::new(1, 3, 3).with_filling_shard();
+    cluster.converge();
+    for (number, stage) in [(0, Stage::Copying), (1, Stage::Copied)] {
+        let first = Origin::new(ShardId::new(0), Span::slice(0, 2), Revision::NONE);
+        let import = Message::Import {
+            origin: Origin {
+                stage,
+                number,
+                ..first
+            }
+            .to_vec()
+            .into(),
+            effects: Effects::default().to_vec().into(),
+        };
+        let leader = cluster.leader();
+        cluster.with(leader, |group, now, out| group.deliver(now, import, out));
+        cluster.run_for(30 * SECOND);
+        for node in 0..3 {
+            assert_eq!(
+                cluster.status(node).history_len == 0,
+                stage == Stage::Copying
+            );
+        }
+    }
 }
 
 #[test]
