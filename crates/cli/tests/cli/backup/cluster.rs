@@ -31,11 +31,11 @@ pub(super) fn start_cluster(site: &Site, prefix: &str, size: usize) -> Vec<Serve
         let starts: Vec<_> = starts.map(|one| scope.spawn(move || start(one))).collect();
         starts.into_iter().map(|one| one.join().unwrap()).collect()
     });
-    wait_until("the cluster is idle and has three voters", || {
+    wait_until("the cluster is idle and has its voters", || {
         let members = get(&nodes[0], "/v1/cluster/nodes")["nodes"].take();
         let members = members.as_array().unwrap();
         let cluster = get(&nodes[0], "/v1/cluster");
-        members.iter().filter(|one| one["votes"] == true).count() >= 3
+        members.iter().filter(|one| one["votes"] == true).count() >= size.min(3)
             && (cluster["moves"] == 0 && cluster["partitions_under_replicated"] == 0)
     });
     nodes
