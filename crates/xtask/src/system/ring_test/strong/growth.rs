@@ -51,6 +51,9 @@ pub(crate) struct Arguments {
     /// Run only this part.
     #[arg(long)]
     only: Option<Part>,
+    /// Only check the results. Do not wait for the balance, and do not compare pages.
+    #[arg(long, conflicts_with = "only")]
+    short: bool,
     /// Also run the client commands of this earlier `ringwood` binary on the split namespace.
     #[arg(long)]
     old_binary: Option<PathBuf>,
@@ -75,7 +78,10 @@ enum Part {
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let binary = arguments.binary.path(root)?;
     let seed = (arguments.seed).unwrap_or_else(|| u64::from(std::process::id()));
-    let is_wanted = |part: &&Part| arguments.only.is_none_or(|only| only == **part);
+    let is_wanted = |part: &&Part| match arguments.only {
+        Some(only) => only == **part,
+        None => !arguments.short || **part != Part::Pages,
+    };
     for &part in Part::value_variants().iter().filter(is_wanted) {
         let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
         let directory = directory.path();
@@ -92,7 +98,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         nodes.urls().until_whole()?;
         let figures = match part {
             Part::Pages => pages::compare(&nodes, Draw(seed))?,
-            Part::Hash | Part::Range => trial(&mut nodes, directory, part, seed)?,
+            Part::Hash | Part::Range => trial(&mut nodes, directory, part, seed, arguments.short)?,
         };
         println!("{:#}", json!({ format!("{part:?}"): figures }));
         if let Some(old) = arguments
@@ -110,7 +116,13 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-fn trial(nodes: &mut Nodes, directory: &Path, part: Part, seed: u64) -> Result<Value> {
+fn trial(
+    nodes: &mut Nodes,
+    directory: &Path,
+    part: Part,
+    seed: u64,
+    is_short: bool,
+) -> Result<Value> {
     let (urls, is_hashed) = (nodes.urls().clone(), part == Part::Hash);
     shards::create_namespace(&urls, NAME, if is_hashed { "hash" } else { "range" })?;
     let mut seeds = Draw(seed);
@@ -141,8 +153,10 @@ fn trial(nodes: &mut Nodes, directory: &Path, part: Part, seed: u64) -> Result<V
     let mut figures = json!({
         "longest_write_before_ms": probe.longest_write(&(began..began + BASELINE)).as_millis(),
         "rounds": Vec::from_iter(rounds.iter().zip(KILLS).map(describe)),
-        "balance": shards::balance(nodes, NAME)?,
     });
+    if !is_short {
+        figures["balance"] = shards::balance(nodes, NAME)?;
+    }
     if is_hashed {
         figures["locks"] = lock.check()?.into();
         figures["jobs"] = queue.check()?.into();
