@@ -142,7 +142,7 @@ fn a_flush_hears_of_its_own_failures_only() {
         site.put(0).unwrap();
         other.put(b"key", b"value", Durability::Buffered).unwrap();
     };
-    for _ in 0..8 {
+    for _ in 0..12 {
         put_both();
         site.db.flush().unwrap();
     }
