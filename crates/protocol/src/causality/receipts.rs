@@ -162,7 +162,7 @@ pub fn without_marks(past: &CausalHistory) -> Cow<'_, CausalHistory> {
 }
 
 /// Turns the names in the context of a read into receipts. The reader knows the dots of those
-/// intents, so its next write does not depend on the senior replica.
+/// intents, so any replica that has received them can mint its next write.
 #[must_use]
 pub fn read_context(context: CausalHistory) -> CausalHistory {
     let Cow::Owned(mut versions) = without_marks(&context) else {
