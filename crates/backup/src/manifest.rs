@@ -190,7 +190,8 @@ impl NamespaceEntry {
     #[must_use]
     pub fn restored_generation(&self, margin: u16) -> Option<Generation> {
         let stored = self.generation.map_or(Generation::FIRST, Generation::new);
-        let splits = Policy::deserialize(&self.policy).map_or(0, |one| one.split_generations());
+        let splits =
+            Policy::deserialize(&self.policy).map_or(0, |one| one.split_generations(stored));
         match is_planted(Plant::RestoreReusesGeneration) {
             true => Some(stored),
             false => stored.after(margin.saturating_add(splits)),

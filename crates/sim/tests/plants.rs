@@ -249,7 +249,7 @@ fn bugs_in_merges_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::MergeDropsKeys, &[17, 33], 30, 0),
         (Strong::MergeDropsRecords, &[32], 30, 0),
-        (Strong::MergeIgnoresPrepared, ANY, 100, 0),
+        (Strong::MergeIgnoresPrepared, ANY, 250, 21),
         (Strong::WatchSkipsOtherParent, &[33], 100, 0),
     ];
     assert_detected(Plant::Strong, cases);

@@ -65,7 +65,7 @@ pub struct ShardRow {
     pub role: String,
     /// The shard from which this one is being filled.
     pub parent: Option<u16>,
-    /// The reason why the latest split of this shard was aborted.
+    /// The reason why the latest split or merge of this shard was aborted.
     pub split_failure: Option<String>,
     /// The home partition, whose replicas become the voters and the learners.
     pub partition: u16,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ringwood_lsm::Durability;
 use ringwood_protocol::quorum::Level;
-use ringwood_protocol::topology::GROUPS_MAX;
+use ringwood_protocol::topology::{GROUPS_MAX, Generation, HASH_DEPTH_MAX};
 use ringwood_types::Routing;
 use serde::{Deserialize, Serialize};
 
@@ -316,13 +316,12 @@ impl Policy {
         self.split_bytes.unwrap_or(SPLIT_BYTES_DEFAULT)
     }
 
-    /// Returns the number of generations that splits can use. A restore or a recovery skips them in
-    /// addition to its margin. Range shards can use more, and the margin must then cover the rest.
+    /// Returns the number of generations after `highest` that splits and merges can use. A restore or a
+    /// recovery skips them in addition to its margin.
     #[must_use]
-    pub const fn split_generations(&self) -> u16 {
-        use ringwood_protocol::topology::{HASH_DEPTH_MAX, RANGE_DEPTH_MAX};
+    pub fn split_generations(&self, highest: Generation) -> u16 {
         match self.partitioning {
-            Partitioning::Range => RANGE_DEPTH_MAX,
+            Partitioning::Range => highest.range_reach(),
             Partitioning::Hash if self.auto_split => HASH_DEPTH_MAX,
             Partitioning::Hash => 0,
         }

@@ -48,7 +48,8 @@ pub(super) fn reconcile(old: &Topology, copies: &[Evidence]) -> Result<Topology,
 /// Adds to `margin` the generations that splits may have used without the survivors' knowledge.
 pub(super) fn generation_margin(topology: &Topology, margin: u16) -> u16 {
     let policies = (topology.namespaces()).filter_map(|one| catalog::decode(&one.policy));
-    let splits = policies.map(|one| one.split_generations()).max();
+    let highest = topology.groups().highest_generation();
+    let splits = policies.map(|one| one.split_generations(highest)).max();
     margin.saturating_add(splits.unwrap_or(0))
 }
 

@@ -107,7 +107,7 @@ pub struct ShardEntry {
     pub sealed: u64,
     /// The number of times that its leader has confirmed a split.
     pub confirmations: u32,
-    /// The reason why its latest split was aborted, until the next one begins.
+    /// The reason why its latest split or merge was aborted, until the next one begins.
     pub aborted: Option<AbortReason>,
 }
 
@@ -234,6 +234,22 @@ impl ShardTable {
             .sum()
     }
 
+    /// Returns, for each id, the length of the longest chain of splits and merges that leads to its shard.
+    pub(super) fn depths(&self) -> Vec<u16> {
+        let mut depths = alloc::vec![0u16; self.next_id.into()];
+        // A parent has a lower id than its children.
+        for one in self.iter() {
+            let parents = one
+                .merge
+                .into_iter()
+                .flat_map(|merge| merge.parents)
+                .chain(one.parent);
+            let depth = parents.map(|id| depths[usize::from(id)] + 1).max();
+            depths[usize::from(one.id)] = depth.unwrap_or(0);
+        }
+        depths
+    }
+
     /// Returns whether two ids are left, which a split or a merge needs.
     pub(super) const fn has_ids(&self) -> bool {
         self.next_id <= u16::MAX - 2
@@ -329,7 +345,7 @@ impl ShardTable {
     /// Aborts the unfinished split or merge in which `shard` takes part, and returns its children.
     pub(super) fn abort(&mut self, shard: u16, reason: AbortReason) -> Option<[u16; 2]> {
         let Some((parent, children)) = self.unfinished(shard) else {
-            return self.abort_merge(shard).map(|child| [child; 2]);
+            return self.abort_merge(shard, reason).map(|child| [child; 2]);
         };
         self.entries.retain(|id, _| !children.contains(id));
         self.update(parent, |one| {

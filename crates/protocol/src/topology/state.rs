@@ -39,6 +39,7 @@ mod regions;
 mod registers;
 mod restarts;
 mod sources;
+mod split_budget;
 mod splits;
 mod tokens;
 

@@ -20,6 +20,8 @@ const BUDGET_WARNING_PERCENT: usize = 75;
 pub(super) struct ShardReports<'a> {
     snapshot: &'a ClusterSnapshot,
     pub(super) reports: BTreeMap<NodeId, ShardsReport>,
+    /// The percentage of this node's room for shard tables that is used.
+    room_used: usize,
 }
 
 impl<'a> ShardReports<'a> {
@@ -35,7 +37,11 @@ impl<'a> ShardReports<'a> {
             let own = backend.replication.strong.report().await;
             reports.extend(own.map(|report| (me, report)));
         }
-        Self { snapshot, reports }
+        Self {
+            snapshot,
+            reports,
+            room_used: backend.node.shard_table_room_used(),
+        }
     }
 
     fn surveys(&self) -> Vec<GroupSurvey<'_>> {
@@ -66,9 +72,10 @@ impl<'a> ShardReports<'a> {
         }
         let outgrown = |one: &Namespace| self.outgrown(one, *largest.get(&one.id)?);
         summary.outgrown = topology.namespaces().filter_map(outgrown).collect();
-        let budgets = topology
-            .namespaces()
-            .map(|one| (one.name.clone(), topology.split_budget_used(one.id)));
+        let budgets = topology.namespaces().filter_map(|one| {
+            let used = topology.split_budget_used(one.id)?;
+            Some((one.name.clone(), used.max(self.room_used)))
+        });
         summary.split_budgets = budgets
             .filter(|&(_, used)| used >= BUDGET_WARNING_PERCENT)
             .collect();

@@ -3,7 +3,7 @@
 //! Each of the three shards reports once that it is ready. The last report finishes the merge, and an
 //! abort discards the earlier ones. `models/splits/merge.py` checks these rules.
 
-use super::{ShardEntry, ShardState, ShardTable, Span, SplitRefusal};
+use super::{AbortReason, ShardEntry, ShardState, ShardTable, Span, SplitRefusal};
 
 /// The origin of a shard that replaces two empty ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,9 @@ impl ShardTable {
         };
         self.entries.insert(child, entry);
         for parent in parents {
-            self.update(parent, |one| one.state = ShardState::Merging { child });
+            self.update(parent, |one| {
+                (one.state, one.aborted) = (ShardState::Merging { child }, None)
+            });
         }
         Ok(child)
     }
@@ -103,14 +105,14 @@ impl ShardTable {
     }
 
     /// Aborts the unfinished merge in which `shard` takes part, and returns its child.
-    pub(super) fn abort_merge(&mut self, shard: u16) -> Option<u16> {
+    pub(super) fn abort_merge(&mut self, shard: u16, reason: AbortReason) -> Option<u16> {
         let (parents, child) = self.unfinished_merge(shard)?;
         self.entries.remove(&child);
-        // The missing ids count the aborts, at two for each.
+        // Skip one id, because callers count two unused ids as one abort.
         self.next_id = self.next_id.saturating_add(1);
         for parent in parents {
             self.update(parent, |one| {
-                (one.state, one.sealed) = (ShardState::Serving, 0)
+                (one.state, one.sealed, one.aborted) = (ShardState::Serving, 0, Some(reason))
             });
         }
         Some(child)

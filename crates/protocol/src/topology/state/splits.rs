@@ -12,68 +12,11 @@ use super::super::command::Refused;
 use super::super::feature::Feature;
 use super::super::group::{Group, GroupId};
 use super::super::injected_bugs::Plant;
-use super::super::shard_table::{
-    AbortReason, HASH_DEPTH_MAX, RANGE_DEPTH_MAX, ShardState, ShardTable, SplitRefusal,
-};
+use super::super::shard_table::{AbortReason, ShardState, ShardTable, SplitRefusal};
 use super::super::span::Boundary;
 use super::{Change, Changed, Topology};
 
-/// The budget for the tables of all namespaces, in bytes. A snapshot must fit into one stored value.
-const TABLES_LEN_MAX: usize = 4 << 20;
-/// The budget of generations. The remaining quarter is reserved for restores and recoveries.
-const GENERATIONS_MAX: usize = 24_576;
-
 impl Topology {
-    /// Returns the percentage of its budget for splits and merges that a range namespace has used. The
-    /// scarcest of three resources counts: shard ids, generations, and room for the former shards.
-    #[must_use]
-    pub fn split_budget_used(&self, namespace: NamespaceId) -> usize {
-        let has_ranges = |table: &&Arc<ShardTable>| table.spans()[0].0.start().is_some();
-        let Some(table) = self.groups.table(namespace).filter(has_ranges) else {
-            return 0;
-        };
-        let generation = self
-            .groups
-            .of(namespace)
-            .map(|one| one.generation.get())
-            .max();
-        let tables_len = self
-            .groups
-            .tables
-            .values()
-            .map(|one| one.encoded_len())
-            .sum();
-        let resources = [
-            (usize::from(table.next_id()), usize::from(u16::MAX - 1)),
-            (generation.map_or(0, usize::from), GENERATIONS_MAX),
-            (tables_len, TABLES_LEN_MAX),
-        ];
-        resources
-            .into_iter()
-            .map(|(used, limit)| 100 * used.min(limit) / limit)
-            .fold(0, usize::max)
-    }
-
-    /// Returns whether a shard cannot split, because it or its namespace has split too often.
-    #[must_use]
-    pub fn has_exhausted_splits(&self, id: GroupId) -> bool {
-        let Some(table) = self.groups.table(id.namespace) else {
-            return false;
-        };
-        let has_depth = |depth: u16| table.lineage(id.shard).nth(depth.into()).is_some();
-        let is_too_deep = match table.spans()[0].0.start() {
-            None => has_depth(HASH_DEPTH_MAX),
-            Some(_) => has_depth(RANGE_DEPTH_MAX) && !self.allows_merges(id.namespace),
-        };
-        is_too_deep || !table.has_ids()
-    }
-
-    /// Returns whether all members support merges and deep splits, and a range namespace has budget left.
-    #[must_use]
-    pub fn allows_merges(&self, namespace: NamespaceId) -> bool {
-        self.supports(Feature::Merges) && self.split_budget_used(namespace) < 100
-    }
-
     /// Finishes the unfinished split or merge of `parent`, if it has one.
     /// A recovery calls this when a stored copy proves that the lost cluster had finished the split.
     #[must_use]

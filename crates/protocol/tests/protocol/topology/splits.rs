@@ -287,13 +287,14 @@ fn accepted_loss_and_recovery_abort_an_unproven_merge() {
 }
 
 #[test]
-fn moving_window_passes_the_depth_of_255_and_stops_at_its_budget() {
+fn spans_5_moving_window_passes_the_depth_of_255_and_stops_within_the_reach_of_a_restore() {
+    let first = Generation::new(20_480 - 260);
     let mut cluster = Cluster::of(1);
     cluster.must(Command::CreateStrongNamespace {
         name: "data".into(),
         policy: (*b"{}").into(),
         shards: 1,
-        generation: Generation::new(24_576 - 260),
+        generation: first,
     });
     let remove = |shard| Command::RemoveShard { group: id(shard) };
     cluster.must(begin(0, Some("000")));
@@ -313,7 +314,20 @@ fn moving_window_passes_the_depth_of_255_and_stops_at_its_budget() {
         (dead, newest) = (child, upper);
     }
     assert_eq!(shards(&cluster.topology).0, [newest, dead]);
-    assert_eq!(cluster.topology.split_budget_used(NAMESPACE), 100);
+    assert_eq!(cluster.topology.split_budget_used(NAMESPACE), Some(100));
+    assert_eq!(
+        cluster.topology.groups().highest_generation().get(),
+        first.get() + first.range_reach()
+    );
+    assert_eq!(
+        [Generation::FIRST, Generation::LAST].map(Generation::range_reach),
+        [4096, 255]
+    );
+    // A merge does not reset the depth.
+    assert_eq!(
+        cluster.refuses(begin(dead, Some("1"))),
+        SplitRefusal::Exhausted.into()
+    );
     assert_eq!(
         cluster.refuses(begin(newest, Some("x"))),
         SplitRefusal::Exhausted.into()

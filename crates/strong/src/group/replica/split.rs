@@ -4,7 +4,7 @@ use super::{Replica, Turn};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log;
 use crate::model::Revision;
-use crate::shard::{Report, Role, Shard, SplitSettings};
+use crate::shard::{Role, Shard, SplitSettings};
 
 impl Replica {
     /// Adopts a new description of the group.
@@ -45,11 +45,6 @@ impl Replica {
         let report = self.call_shard(turn, None, |shard, context, out| {
             shard.review_split(context, settings, out)
         });
-        if let (Some(Report::Abort { reason, .. }), Role::Merging { .. }) =
-            (report, &self.storage.shard.standing().role)
-        {
-            tracing::info!(group = %turn.config.group.id, %reason, "aborting a merge");
-        }
         turn.out
             .reports
             .extend(report.map(|one| one.into_command(turn.config.group.id)));

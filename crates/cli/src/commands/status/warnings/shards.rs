@@ -55,7 +55,7 @@ fn split_budget(name: &str, percent: usize) -> Warning {
         ),
         action:
             "Raise its `--split-bytes` so that it splits less often, or copy its keys into a new \
-                 namespace and drop this one."
+                 namespace and drop this one. A `storage.log_segment_len` below 16 MiB lowers the budget."
                 .to_owned(),
     }
 }

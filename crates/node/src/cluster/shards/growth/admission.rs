@@ -37,6 +37,8 @@ pub enum SplitObstacle {
         "the cluster has {GROUPS_MAX} shards, or the namespace has split too often and must be copied into a new one"
     )]
     Exhausted,
+    #[error("the list of former shards has outgrown a node's log; raise storage.log_segment_len")]
+    TablesFull,
     #[error("its split was aborted: {0}")]
     Aborted(AbortReason),
 }
@@ -104,7 +106,10 @@ impl<'a> Admission<'a> {
         let may_be_uneven = load.bytes / 100 * ASCENDING_PERCENT <= policy.split_threshold();
         let boundary: Option<&Boundary> = match (&load.division, cause) {
             _ if !has_ranges => None,
-            (Division::Impossible | Division::Empty, _) => return Err(SplitObstacle::Indivisible),
+            _ if survey.are_tables_full() => return Err(SplitObstacle::TablesFull),
+            (Division::Impossible | Division::Empty | Division::NoRoom, _) => {
+                return Err(SplitObstacle::Indivisible);
+            }
             (Division::Unknown, _) => None,
             (Division::At { for_growth, .. }, Cause::Size) if may_be_uneven => Some(for_growth),
             (Division::At { median, .. }, _) => Some(median),

@@ -58,7 +58,7 @@ impl Merges {
         };
         let mut commands = Vec::new();
         for pair @ [lower, upper] in std::mem::take(&mut self.asked) {
-            let begins = pair.iter().all(is_empty);
+            let begins = pair.iter().all(is_empty) && !survey.are_tables_full();
             // If only one shard is the obstacle, its partner may try its other neighbour at once.
             for id in pair.iter().filter(|id| begins || !is_empty(id)) {
                 if let Some((ready_at, attempts)) = self.empty.get_mut(id) {

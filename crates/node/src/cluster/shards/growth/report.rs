@@ -67,6 +67,8 @@ pub enum Division {
     Impossible,
     /// The shard stores no keys and no idempotency records, so it can merge. This needs protocol 14.
     Empty,
+    /// The node has no room for further former shards. It reports this unasked, from protocol 14 on.
+    NoRoom,
     /// The shard can split.
     At {
         /// Divides the bytes evenly.
@@ -95,6 +97,7 @@ encoded_variants!(Division {
     2 => Impossible {},
     3 => At { median, for_growth },
     4 => Empty {},
+    5 => NoRoom {},
 });
 
 impl RpcRequest for LoadRequest {
@@ -108,8 +111,10 @@ impl Node {
     #[must_use]
     pub fn load_report(&self, request: &LoadRequest, mut lanes: Vec<LaneLoad>) -> LoadReport {
         let shards = lanes.iter_mut().flat_map(|lane| &mut lane.shards);
-        for shard in shards.filter(|one| request.divide.contains(&one.group)) {
+        let is_full = self.supports(Feature::Merges) && self.shard_table_room_used() == 100;
+        for shard in shards.filter(|one| is_full || request.divide.contains(&one.group)) {
             let found = match shard.keys {
+                _ if is_full => Some(Division::NoRoom),
                 0 => self.can_merge(shard.group).then_some(Division::Empty),
                 _ => self.find_division(shard.group),
             };
@@ -124,6 +129,15 @@ impl Node {
                 .saturating_sub(engine.disk_headroom),
         };
         LoadReport { free_bytes, lanes }
+    }
+
+    /// Returns the percentage of this node's room for shard tables that is used. A snapshot of the topology
+    /// is one write, so the tables may fill only a quarter of a log segment.
+    #[must_use]
+    pub fn shard_table_room_used(&self) -> usize {
+        let used = self.groups().map_or(0, |view| view.groups.tables_len());
+        let room = self.shared.limits.batch_len_max / 2;
+        100 * used.min(room) / room
     }
 
     fn can_merge(&self, group: GroupId) -> bool {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ringwood_protocol::topology::{Group, GroupId, ShardState, Topology};
 use ringwood_types::{NamespaceId, NodeId};
 
-use super::report::{LoadReports, ShardLoad};
+use super::report::{Division, LoadReports, ShardLoad};
 use crate::namespace::Policy;
 use crate::storage::catalog;
 
@@ -71,6 +71,13 @@ impl<'a> Survey<'a> {
         let shard = children.into_iter().find(|&one| one != group.shard)?;
         let sibling = GroupId { shard, ..group };
         (table.get(shard)?.state.serves() && self.led.contains_key(&sibling)).then_some(sibling)
+    }
+
+    /// Returns whether a node has reported that the shard tables must not grow.
+    pub(super) fn are_tables_full(&self) -> bool {
+        self.led
+            .values()
+            .any(|(_, load)| load.division == Division::NoRoom)
     }
 
     /// Returns whether `node` has reported room for a new copy of `bytes`. The copy needs twice its size

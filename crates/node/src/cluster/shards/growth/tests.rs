@@ -122,7 +122,10 @@ impl World {
                 division: self
                     .empty
                     .get(&group.id.shard)
-                    .filter(|_| self.planner.request().divide.contains(&group.id))
+                    .filter(|one| {
+                        **one == Division::NoRoom
+                            || self.planner.request().divide.contains(&group.id)
+                    })
                     .map_or(Division::Unknown, Division::clone),
             });
         }
@@ -456,4 +459,13 @@ fn shard_with_idempotency_records_does_not_keep_others_from_merging() {
         Vec::from_iter(world.serving().iter().map(|one| one.id.shard)),
         [1, 8, 10]
     );
+}
+
+#[test]
+fn node_without_room_for_the_tables_stops_merges_and_range_splits() {
+    let mut world = empty_ranges();
+    world.empty.insert(8, Division::NoRoom);
+    assert_eq!(world.run(3600), 0);
+    let round = SplitRound::plan(&world.topology, &world.reports(), NAMESPACE, None);
+    assert_eq!(round.obstacles[0], (1, SplitObstacle::TablesFull));
 }
