@@ -36,7 +36,8 @@ pub(super) fn start_cluster(site: &Site, prefix: &str, size: usize) -> Vec<Serve
         let members = members.as_array().unwrap();
         let cluster = get(&nodes[0], "/v1/cluster");
         members.iter().filter(|one| one["votes"] == true).count() >= size.min(3)
-            && (cluster["moves"] == 0 && cluster["partitions_under_replicated"] == 0)
+            && cluster["moves"] == 0
+            && (size < 3 || cluster["partitions_under_replicated"] == 0)
     });
     nodes
 }
