@@ -377,6 +377,7 @@ fn copy_rests_after_a_slow_import_unless_the_parent_is_busy() {
         let copied =
             |family: &Family| [LOWER, UPPER].map(|child| family.shards[child].leader.usage().keys);
         write(&mut family, 200);
+        family.shards[PARENT].commit();
         // The next leader starts a pass in which these keys do not count as changes.
         family.shards[PARENT].elect();
         family.run_for(200);
