@@ -1,17 +1,20 @@
 //! Multi-value intents whose senior replica, node 0, is lost or in another region.
 
+use std::sync::Arc;
+
 use ringwood_node::{
     ConflictPolicy, Consistency, KeyReply, PeerReply, PeerRequest, Reply, Request,
 };
 use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::Level;
-use ringwood_protocol::topology::Command;
+use ringwood_protocol::topology::{Command, View};
+use ringwood_types::ClusterId;
 
 use super::outage::{Outage, REPLICAS};
 use crate::builders::{delete_request, policy_with, put_request, scan_all};
 use crate::incarnation_gc::settle;
-use crate::replicated::Cluster;
-use crate::world::{bytes, put};
+use crate::replicated::{Cluster, content};
+use crate::world::{bytes, expiring_put, put};
 
 const KEY: &str = "cart\0milk";
 
@@ -143,6 +146,33 @@ fn intents_of_a_removed_senior_replica_delay_neither_other_intents_nor_a_reducti
     outage.settle();
     assert_eq!(outage.intents(), [0, 0, 0, 70, 70]);
     assert!(is_drained(&outage));
+}
+
+/// Node 4 still holds the intent, and would apply it again if its receipt were gone.
+#[test]
+fn compaction_on_a_sole_replica_keeps_an_expired_sibling_that_has_a_receipt() {
+    let mut outage = with_intents(ConflictPolicy::Siblings, 1);
+    outage.down = &[4];
+    outage.settle();
+    let mut replacement = expiring_put(KEY, "", 1);
+    replacement.context = read(&outage, 0, Level::Quorum);
+    for put in [replacement, expiring_put("other", "", 1)] {
+        let request = put_request(outage.cluster.nodes[0].namespace("carts"), put);
+        outage.run_as(0, strict(Level::Quorum), request).unwrap();
+    }
+    outage.settle();
+    assert_eq!(read(&outage, 0, Level::Quorum), None);
+
+    let (topology, survivor) = (outage.cluster.topology.clone(), outage.cluster.id(0));
+    let alone = topology.survived_by(survivor, ClusterId::new(2), 1, 0);
+    outage.cluster.nodes[0].restart();
+    let (node, view) = (outage.node(0), Arc::new(View::new(&alone.unwrap())));
+    node.placement().set_view(view).unwrap();
+    node.engine().flush().unwrap();
+    node.engine().keyspace("data").unwrap().compact().unwrap();
+    let records = content(&outage.cluster.nodes[0]);
+    let holds = |key: &str| records.iter().any(|one| one.0.ends_with(key.as_bytes()));
+    assert_eq!((holds(KEY), holds("other")), (true, false));
 }
 
 #[test]
