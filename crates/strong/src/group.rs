@@ -391,6 +391,7 @@ fn stored_status(record: &CopyRecord, state: CopyState) -> Status {
         last: crate::log::revision(record.last.index),
         commit: applied,
         applied,
+        stored: applied,
         floor: crate::log::revision(record.floor.index),
         ..Status::default()
     }

@@ -1,10 +1,12 @@
 //! Describes this node's copies of shards for status, quotas, splits and `accept-loss`.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use ringwood_protocol::raft::Role;
 use ringwood_protocol::topology::GroupId;
 use ringwood_strong::group::{CopyState, Status};
+use ringwood_strong::model::Revision;
 
 use super::Strong;
 use crate::cluster::growth::{Division, LaneLoad, ShardLoad};
@@ -57,6 +59,17 @@ impl Strong {
                 .unwrap_or(u64::MAX),
             shards: shards.collect(),
         }
+    }
+
+    /// Returns each led shard whose engine rows lag behind its log, with its stored and its last revision.
+    #[must_use]
+    pub fn unstored(&self) -> Vec<(GroupId, Range<Revision>)> {
+        let statuses = self.driver.groups().map(|one| (one.id(), one.status()));
+        let lagging =
+            statuses.filter(|(_, one)| one.role == Some(Role::Leader) && one.stored < one.last);
+        lagging
+            .map(|(id, one)| (id, one.stored..one.last))
+            .collect()
     }
 
     /// Combines the [reports](Self::report) of all lanes. Returns `None` if any lane has none.

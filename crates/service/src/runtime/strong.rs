@@ -5,6 +5,7 @@
 //! request thus costs one queue entry and one reply channel. Its engine batch, its frames and its timer
 //! are shared with the other requests of the turn. A read on a sole voter usually reaches no lane.
 
+mod load;
 mod queue;
 mod sampler;
 mod supervisor;
@@ -17,7 +18,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ringwood_env::UnixMillis;
-use ringwood_node::cluster::growth::{LoadReport, LoadRequest};
 use ringwood_node::{Durability, Namespace, Node, NodeError, ShardsReport, Strong};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, Feature, GroupId};
@@ -32,7 +32,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::admission::{Deadline, Scheduler};
 use crate::peer::Peers;
-use crate::task::spawn_blocking;
 use queue::{Message, Sender};
 use sampler::Arrival;
 use supervisor::LaneHandles;
@@ -238,14 +237,6 @@ impl StrongRuntime {
     /// Describes this node's copies of shards. Returns `None` if they are not open.
     pub(crate) async fn report(&self) -> Option<ShardsReport> {
         Strong::merge_reports(self.inspect_all(Strong::report).await?)
-    }
-
-    /// Reports this node's free space and load. Returns `None` if a lane does not respond.
-    pub(crate) async fn load_report(&self, request: LoadRequest) -> Option<LoadReport> {
-        let (node, lanes) = (self.node.clone(), self.inspect_all(Strong::load).await?);
-        spawn_blocking(move || node.load_report(&request, lanes))
-            .await
-            .ok()
     }
 
     /// Asks other nodes to take over the groups that this node leads, and waits briefly for that.

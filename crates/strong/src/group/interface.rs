@@ -237,6 +237,8 @@ pub struct Status {
     pub commit: Revision,
     /// The last applied entry.
     pub applied: Revision,
+    /// The last entry whose changes are in the engine.
+    pub stored: Revision,
     /// The last entry that the history has dropped.
     pub floor: Revision,
     /// The approximate size of the history, in bytes.

@@ -116,3 +116,18 @@ fn moving_window_splits_beyond_its_limit_of_shards_and_loses_no_key_or_event() {
     nodes[2].restart();
     assert_eq!(keys(&nodes[2], "s"), live);
 }
+
+/// A replicated shard writes its rows to the engine some time after it has acknowledged them.
+#[test]
+fn range_shard_splits_right_after_its_first_writes() {
+    let site = Site::new();
+    let nodes = start_nodes::<3>(&site.path(""), "4", &[]);
+    wait_until("the partitions are replicated", || is_replicated(&nodes[0]));
+    site.run(
+        &nodes[0],
+        "namespace create s --mode strong --shards auto --partitioning range",
+    );
+    put_keys(&nodes[0], "s", 0..2, 10);
+    site.run(&nodes[0], "namespace split s");
+    assert_eq!(serving(&nodes[0]), 2);
+}

@@ -57,6 +57,7 @@ impl Replica {
             last: log::revision(last),
             commit: log::revision(hard.commit),
             applied: self.storage.shard.applied(),
+            stored: log::revision(self.storage.stored()),
             floor: log::revision(self.record().floor.index),
             history_len: self.storage.history_len(),
             usage: self.storage.shard.usage(),
