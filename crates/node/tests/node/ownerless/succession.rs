@@ -1,14 +1,12 @@
 //! Multi-value intents whose senior replica, node 0, is lost or in another region.
 
-use std::sync::Arc;
-
+use ringwood_lsm::ReadOptions;
 use ringwood_node::{
     ConflictPolicy, Consistency, KeyReply, PeerReply, PeerRequest, Reply, Request,
 };
 use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::Level;
-use ringwood_protocol::topology::{Command, View};
-use ringwood_types::ClusterId;
+use ringwood_protocol::topology::Command;
 
 use super::outage::{Outage, REPLICAS};
 use crate::builders::{delete_request, policy_with, put_request, scan_all};
@@ -148,9 +146,10 @@ fn intents_of_a_removed_senior_replica_delay_neither_other_intents_nor_a_reducti
     assert!(is_drained(&outage));
 }
 
-/// Node 4 still holds the intent, and would apply it again if its receipt were gone.
+/// Node 4 still holds the intent, and would apply it again if its receipt were gone. On a sole
+/// replica, a compaction drops every record that has expired in the engine.
 #[test]
-fn compaction_on_a_sole_replica_keeps_an_expired_sibling_that_has_a_receipt() {
+fn sibling_with_a_receipt_expires_for_clients_but_not_in_the_engine() {
     let mut outage = with_intents(ConflictPolicy::Siblings, 1);
     outage.down = &[4];
     outage.settle();
@@ -163,16 +162,18 @@ fn compaction_on_a_sole_replica_keeps_an_expired_sibling_that_has_a_receipt() {
     outage.settle();
     assert_eq!(read(&outage, 0, Level::Quorum), None);
 
-    let (topology, survivor) = (outage.cluster.topology.clone(), outage.cluster.id(0));
-    let alone = topology.survived_by(survivor, ClusterId::new(2), 1, 0);
-    outage.cluster.nodes[0].restart();
-    let (node, view) = (outage.node(0), Arc::new(View::new(&alone.unwrap())));
-    node.placement().set_view(view).unwrap();
-    node.engine().flush().unwrap();
-    node.engine().keyspace("data").unwrap().compact().unwrap();
+    let data = outage.node(0).engine().keyspace("data").unwrap();
     let records = content(&outage.cluster.nodes[0]);
-    let holds = |key: &str| records.iter().any(|one| one.0.ends_with(key.as_bytes()));
-    assert_eq!((holds(KEY), holds("other")), (true, false));
+    let options = ReadOptions {
+        show_expired: true,
+        ..ReadOptions::default()
+    };
+    let expires = |key: &str| {
+        let stored = records.iter().find(|one| one.0.ends_with(key.as_bytes()));
+        let found = data.get_with(&stored.unwrap().0, &options).unwrap();
+        found.unwrap().deadline.is_some()
+    };
+    assert_eq!((expires(KEY), expires("other")), (false, true));
 }
 
 #[test]
