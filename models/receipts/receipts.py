@@ -146,8 +146,8 @@ def faults(state: State, at: int, _: Variant) -> Steps:
     """A lost replica is rebuilt from the other one. Its messages arrive until incarnation GC."""
     survivor = state.replicas[1 - at]
     if state.losses < LOSSES_MAX:
-        replicas = (survivor, survivor._replace(has_applied=False))
-        lost = state._replace(replicas=replicas, losses=state.losses + 1)
+        rebuilt = (survivor, survivor._replace(has_applied=False))
+        lost = state._replace(replicas=rebuilt, losses=state.losses + 1)
         yield "lose", lost._replace(awaits_gc=state.awaits_gc or at == 0)
     if state.awaits_gc and survivor.seen == state.replicas[at].seen:
         settled = frozenset(range(state.dots)) - {state.delete}
