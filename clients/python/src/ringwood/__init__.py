@@ -3,6 +3,8 @@
 `Client` blocks, and `AsyncClient` has the same operations for asyncio. All times are in seconds.
 """
 
+from pkgutil import extend_path
+
 from ._blocking import Client, Download, Lease, Lock, Namespace, Scan, Watch
 from ._client import AsyncClient
 from ._errors import Outcome, RingwoodError
@@ -22,6 +24,10 @@ from ._model import (
 )
 from ._namespace import AsyncNamespace
 from ._streams import AsyncDownload, AsyncScan, AsyncWatch
+
+# The code that protoc generates for gRPC is the package `ringwood.v1`, in a folder of the
+# application. This package would hide it.
+__path__ = extend_path(__path__, __name__)
 
 __all__ = [
     "AsyncClient",
