@@ -17,6 +17,7 @@ use std::sync::{Mutex, PoisonError};
 
 use ringwood_env::Random;
 use ringwood_lsm::{Batch, Db, Durability, Keyspace};
+use ringwood_protocol::topology::{Feature, Release};
 use ringwood_types::{ClusterId, Incarnation, NodeId, PartitionCount, Ring};
 use serde::{Deserialize, Serialize};
 
@@ -30,34 +31,20 @@ pub(crate) const DIRECTORY_KEY: &[u8] = b"strong-directory";
 const KEY: &[u8] = b"identity";
 
 /// The format version of a node's store. A store has the lowest one that describes its contents.
+/// `docs/internals/file-formats.md` lists the contents that need each format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum NodeFormat {
-    /// Every release reads the store.
-    Baseline = 1,
-    /// The store has a recorded protocol version, intents, or a policy with default consistency
-    /// levels. It needs release 0.5.0.
-    RecordedProtocol = 2,
-    /// The store has a strong namespace, or metadata that can describe one. It needs release 0.6.0.
-    StrongNamespaces = 3,
-    /// The store may have collections, the log entries of programs, or a namespace that the Redis
-    /// listener created. It needs release 0.7.0.
-    Programs = 4,
-    /// The store has an issued token, or metadata that can describe one. It needs release 0.8.0.
-    Tokens = 5,
-    /// The store has a large value, the default level `each-quorum`, or metadata that can describe
-    /// regions. It needs release 0.9.0.
-    LargeValues = 6,
-    /// The store belongs to a cluster that has recorded peer protocol 9. It needs release 0.10.0.
-    WaitQueues = 7,
-    /// The store may have a dot journal, log rows with several entries, or shards whose state skips
-    /// the write-ahead log. It needs release 0.11.0.
-    Batches = 8,
-    /// The store may have streams, stored scripts or other Redis data that needs release 0.14.0.
-    ExtendedRedis = 9,
-    /// The store may have shards that split, or other data that needs release 0.15.0.
-    Splits = 10,
-    /// The store belongs to a cluster that has recorded peer protocol 14. It needs release 0.16.0.
-    Merges = 11,
+pub(crate) struct NodeFormat(u32);
+
+impl NodeFormat {
+    /// Returns the format that a store needs before it holds data of `feature`.
+    pub(crate) const fn of(feature: Feature) -> Self {
+        Self::of_protocol(feature.protocol())
+    }
+
+    /// Returns the format of the members of a cluster that has recorded `protocol`.
+    pub(crate) const fn of_protocol(protocol: u16) -> Self {
+        Self(Release::of(protocol).node_format)
+    }
 }
 
 /// Raises the format of an open store.
@@ -79,24 +66,24 @@ impl FormatUpgrades {
         system: &Keyspace,
         format: NodeFormat,
     ) -> ringwood_lsm::Result<()> {
-        if self.reached.load(Ordering::Acquire) >= format as u32 {
+        if self.reached.load(Ordering::Acquire) >= format.0 {
             return Ok(());
         }
         let _guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         let stored = system.get(KEY)?;
         let stored = stored.and_then(|json| serde_json::from_slice::<StoredFormat>(&json).ok());
-        if stored.map_or(FIRST_FORMAT, |stored| stored.format) < format as u32 {
+        if stored.map_or(FIRST_FORMAT, |stored| stored.format) < format.0 {
             let mut batch = Batch::new().allow_on_full_disk();
-            batch.put(system.id(), KEY, &identity.to_json(format as u32))?;
+            batch.put(system.id(), KEY, &identity.to_json(format.0))?;
             db.write(&batch, Durability::Synced)?;
         }
-        self.reached.fetch_max(format as u32, Ordering::Release);
+        self.reached.fetch_max(format.0, Ordering::Release);
         Ok(())
     }
 }
 
-const FIRST_FORMAT: u32 = NodeFormat::Baseline as u32;
-const FORMAT: u32 = NodeFormat::Merges as u32;
+const FIRST_FORMAT: u32 = 1;
+const FORMAT: u32 = Release::NEWEST.node_format;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

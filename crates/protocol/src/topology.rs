@@ -51,6 +51,7 @@ pub mod placement;
 mod plan;
 mod refusal;
 mod region;
+mod release;
 mod shard_table;
 mod span;
 mod state;
@@ -79,6 +80,7 @@ pub use plan::{Load, Move, MoveReason, Plan};
 pub use region::{
     DEFAULT_REGION, REGIONS_MAX, Region, RegionRefusal, RegionState, Regions, is_region_name,
 };
+pub use release::Release;
 pub use shard_table::{
     AbortReason, HASH_DEPTH_MAX, Merge, RANGE_DEPTH_MAX, ShardEntry, ShardState, ShardTable,
     SplitRefusal,

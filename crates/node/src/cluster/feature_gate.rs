@@ -1,5 +1,5 @@
 //! Raises the recorded version of the peer protocol once every member supports a later one. The
-//! recorded version decides which [`Feature`]s are available.
+//! recorded version decides which features are available.
 //!
 //! While the recorded version is below its own, the leader asks the members for theirs. A member of
 //! an earlier release does not understand the request, so it holds the version back. So does a
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::{BASELINE_PROTOCOL, Command, Feature, Node, NodeState, Topology};
+use ringwood_protocol::topology::{BASELINE_PROTOCOL, Command, Node, NodeState, Topology};
 use ringwood_types::NodeId;
 
 use super::context::Context;
@@ -105,16 +105,9 @@ impl FeatureGate {
     /// release then reports a newer directory, instead of damaged cluster metadata.
     pub(super) fn on_topology(cx: &Context) {
         let format = match cx.metadata.topology() {
-            Some(one) if one.supports(Feature::Merges) => NodeFormat::Merges,
-            Some(one) if one.supports(Feature::Splits) => NodeFormat::Splits,
-            Some(one) if one.supports(Feature::ExtendedRedis) => NodeFormat::ExtendedRedis,
-            Some(one) if one.supports(Feature::BatchedLog) => NodeFormat::Batches,
-            Some(one) if one.supports(Feature::WaitQueues) => NodeFormat::WaitQueues,
-            Some(one) if one.supports(Feature::LargeValues) => NodeFormat::LargeValues,
-            Some(one) if one.supports(Feature::Tokens) => NodeFormat::Tokens,
-            Some(one) if one.supports(Feature::Programs) => NodeFormat::Programs,
-            Some(one) if one.supports(Feature::StrongNamespaces) => NodeFormat::StrongNamespaces,
-            Some(one) if one.protocol() > BASELINE_PROTOCOL => NodeFormat::RecordedProtocol,
+            Some(one) if one.protocol() > BASELINE_PROTOCOL => {
+                NodeFormat::of_protocol(one.protocol())
+            }
             _ => return,
         };
         if let Err(error) = cx.node.shared.upgrade_format(format) {

@@ -119,7 +119,10 @@ impl Upload {
         let put = Put { value, ..put };
         node.require(Feature::LargeValues)?;
         Validator::new(&node.shared, namespace).upload(&put, options.len, node.now())?;
-        (node.shared.upgrade_format(NodeFormat::LargeValues)).map_err(NodeError::from)?;
+        (node
+            .shared
+            .upgrade_format(NodeFormat::of(Feature::LargeValues)))
+        .map_err(NodeError::from)?;
         let chunks = Chunks::of(io, namespace)?;
         let len_max = CHUNK_LEN.min(node.shared.limits.batch_len_max / 2);
         let chunk_len = u32::try_from(options.chunk_len.min(len_max).max(1));

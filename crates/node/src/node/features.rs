@@ -45,7 +45,9 @@ impl Node {
     /// As [`require`](Self::require), or the errors of a synced write.
     pub fn enable_programs(&self) -> Result<(), NodeError> {
         self.require(Feature::Programs)?;
-        Ok(self.shared.upgrade_format(NodeFormat::Programs)?)
+        Ok(self
+            .shared
+            .upgrade_format(NodeFormat::of(Feature::Programs))?)
     }
 
     /// Like [`enable_programs`](Self::enable_programs), for a request that may store data of
@@ -55,12 +57,12 @@ impl Node {
     /// As [`require`](Self::require), or the errors of a synced write.
     pub fn enable_extended_redis(&self) -> Result<(), NodeError> {
         self.require(Feature::ExtendedRedis)?;
-        self.raise_format(NodeFormat::ExtendedRedis)
+        self.raise_format(NodeFormat::of(Feature::ExtendedRedis))
     }
 
     /// Raises the format for [`Feature::ReversibleStrings`], which the cluster must support.
     pub(crate) fn enable_reversible_strings(&self) -> Result<(), NodeError> {
-        self.raise_format(NodeFormat::Splits)
+        self.raise_format(NodeFormat::of(Feature::Splits))
     }
 
     /// Unlike `upgrade_format`, this leaves the dot journal of a standalone node off.
@@ -92,7 +94,7 @@ impl NodeInner {
         let (db, system) = (self.store.db(), self.store.system());
         self.format.raise(&self.identity, db, system, format)?;
         // INVARIANT journal-4: release 0.9.0 would ignore the journal, and now refuses the store.
-        if format >= NodeFormat::Batches {
+        if format >= NodeFormat::of(Feature::BatchedLog) {
             self.store.enable_journal();
         }
         Ok(())

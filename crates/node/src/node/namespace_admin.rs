@@ -6,7 +6,9 @@
 
 use std::sync::Arc;
 
-use ringwood_protocol::topology::{self, Generation, GroupView, NewNode, Origin, Topology, View};
+use ringwood_protocol::topology::{
+    self, Feature, Generation, GroupView, NewNode, Origin, Topology, View,
+};
 use ringwood_types::{ClusterId, NamespaceId, PartitionId};
 
 use super::{Node, NodeInner};
@@ -225,19 +227,19 @@ impl NamespaceAdmin<'_> {
     fn upgrade_format_for(self, policy: &Policy) -> Result<(), NodeError> {
         if policy.is_strong() {
             let format = if policy.auto_split {
-                NodeFormat::Splits
+                NodeFormat::of(Feature::Splits)
             } else {
-                NodeFormat::Batches
+                NodeFormat::of(Feature::BatchedLog)
             };
             return Ok(self.shared.upgrade_format_for_shards(format)?);
         }
         let format = match (policy.read_consistency, policy.write_consistency) {
             (Some(DefaultLevel::EachQuorum), _) | (_, Some(DefaultLevel::EachQuorum)) => {
-                NodeFormat::LargeValues
+                NodeFormat::of(Feature::LargeValues)
             }
-            _ if policy.created_by.is_some() => NodeFormat::Programs,
+            _ if policy.created_by.is_some() => NodeFormat::of(Feature::Programs),
             (None, None) => return Ok(()),
-            _ => NodeFormat::RecordedProtocol,
+            _ => NodeFormat::of(Feature::DefaultLevels),
         };
         Ok(self.shared.upgrade_format(format)?)
     }

@@ -12,6 +12,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ringwood_lsm::{
     Batch, Db, Durability, Error, ExpiryFilter, Keyspace, KeyspaceOptions, OpenReport,
 };
+use ringwood_protocol::topology::Feature;
 use ringwood_strong::format::STATE_KEYSPACE;
 use ringwood_strong::log::LOG_KEYSPACE;
 
@@ -162,7 +163,9 @@ impl Node {
         // unflushed state, so they never serve such state, whatever the node format.
         if is_standalone
             && has_shards
-            && let Err(error) = node.shared.upgrade_format_for_shards(NodeFormat::Batches)
+            && let Err(error) = node
+                .shared
+                .upgrade_format_for_shards(NodeFormat::of(Feature::BatchedLog))
         {
             tracing::warn!(%error, "cannot upgrade the format of the data directory; retrying at the next start");
         }

@@ -43,7 +43,7 @@ use super::command::{
     TargetPlacement,
 };
 use super::dedup::DedupTable;
-use super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
+use super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL};
 use super::group::{Group, Groups};
 use super::injected_bugs::Planted;
 use super::model::{
@@ -51,6 +51,7 @@ use super::model::{
     RetirementStage, Settings, Stage, Transition,
 };
 use super::region::Regions;
+use super::release::Release;
 use super::state::Topology;
 use super::token::{Role, Token, TokenHash, TokenRefusal, TokenScope, Tokens};
 
@@ -58,14 +59,11 @@ const FORMAT: u8 = 1;
 const FORMAT_WITH_REGISTERS: u8 = 2;
 const FORMAT_WITH_PROTOCOL: u8 = 3;
 const FORMAT_WITH_GROUPS: u8 = 4;
-const FORMAT_WITH_PROGRAMS: u8 = 5;
 const FORMAT_WITH_TOKENS: u8 = 6;
 const FORMAT_WITH_REGIONS: u8 = 7;
-const FORMAT_WITH_WAIT_QUEUES: u8 = 8;
-const FORMAT_WITH_BATCHES: u8 = 9;
-const FORMAT_WITH_STREAMS: u8 = 10;
 const FORMAT_WITH_SPLITS: u8 = 11;
 const FORMAT_WITH_MERGES: u8 = 12;
+const NEWEST_FORMAT: u8 = Release::NEWEST.metadata_format;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -73,7 +71,7 @@ const FORMAT_WITH_MERGES: u8 = 12;
 pub enum Unreadable {
     /// Another version wrote this format. The caller must stop applying the log here.
     #[error(
-        "the cluster metadata has format {0}, but this version reads formats up to {FORMAT_WITH_MERGES}"
+        "the cluster metadata has format {0}, but this version reads formats up to {NEWEST_FORMAT}"
     )]
     Format(u8),
     /// The bytes are truncated, corrupt or inconsistent.
@@ -125,39 +123,11 @@ impl Command {
             | Self::RemoveShard { .. }
             | Self::PlaceGroup { .. } => FORMAT_WITH_SPLITS,
             Self::BeginMerge { .. } | Self::ReadyToMerge { .. } => FORMAT_WITH_MERGES,
-            Self::RaiseProtocol { version } if *version >= Feature::Merges.protocol() => {
-                FORMAT_WITH_MERGES
-            }
-            Self::RaiseProtocol { version } if *version >= Feature::Splits.protocol() => {
-                FORMAT_WITH_SPLITS
-            }
-            Self::RaiseProtocol { version } if *version >= Feature::ExtendedRedis.protocol() => {
-                FORMAT_WITH_STREAMS
-            }
-            Self::RaiseProtocol { version } if *version >= Feature::BatchedLog.protocol() => {
-                FORMAT_WITH_BATCHES
-            }
-            Self::RaiseProtocol { version } if *version >= Feature::WaitQueues.protocol() => {
-                FORMAT_WITH_WAIT_QUEUES
-            }
-            Self::RaiseProtocol { version } if *version >= Feature::Regions.protocol() => {
-                FORMAT_WITH_REGIONS
-            }
-            Self::RaiseProtocol { version } if *version >= Feature::Tokens.protocol() => {
-                FORMAT_WITH_TOKENS
-            }
-            Self::RaiseProtocol { version } if *version >= Feature::Programs.protocol() => {
-                FORMAT_WITH_PROGRAMS
-            }
-            Self::RaiseProtocol { version } if *version >= Feature::StrongNamespaces.protocol() => {
-                FORMAT_WITH_GROUPS
-            }
+            Self::RaiseProtocol { version } => Release::of(*version).metadata_format,
             Self::CreateStrongNamespace { .. }
             | Self::GroupMembers { .. }
             | Self::ForceGroup { .. } => FORMAT_WITH_GROUPS,
-            Self::RaiseProtocol { .. }
-            | Self::SetAutoRebalance { .. }
-            | Self::AutoRebalance { .. } => FORMAT_WITH_PROTOCOL,
+            Self::SetAutoRebalance { .. } | Self::AutoRebalance { .. } => FORMAT_WITH_PROTOCOL,
             _ => FORMAT,
         }
     }
@@ -237,26 +207,8 @@ impl Topology {
     }
 
     fn format(&self) -> u8 {
-        if self.supports(Feature::Merges) {
-            FORMAT_WITH_MERGES
-        } else if self.supports(Feature::Splits) {
-            FORMAT_WITH_SPLITS
-        } else if self.supports(Feature::ExtendedRedis) {
-            FORMAT_WITH_STREAMS
-        } else if self.supports(Feature::BatchedLog) {
-            FORMAT_WITH_BATCHES
-        } else if self.supports(Feature::WaitQueues) {
-            FORMAT_WITH_WAIT_QUEUES
-        } else if self.supports(Feature::Regions) {
-            FORMAT_WITH_REGIONS
-        } else if self.supports(Feature::Tokens) {
-            FORMAT_WITH_TOKENS
-        } else if self.supports(Feature::Programs) {
-            FORMAT_WITH_PROGRAMS
-        } else if self.supports(Feature::StrongNamespaces) {
-            FORMAT_WITH_GROUPS
-        } else if self.protocol >= FIRST_RECORDED_PROTOCOL {
-            FORMAT_WITH_PROTOCOL
+        if self.protocol >= FIRST_RECORDED_PROTOCOL {
+            Release::of(self.protocol).metadata_format
         } else if self.registers.is_empty() {
             FORMAT
         } else {
@@ -333,7 +285,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT..=FORMAT_WITH_MERGES), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=NEWEST_FORMAT), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -528,32 +480,6 @@ encoded_fields!(Token {
     expires_at
 });
 
-encoded_variants!(Feature {
-    1 => DefaultLevels {},
-    2 => OwnerlessWrites {},
-    3 => CoordinatorRole {},
-    4 => AutoRebalance {},
-    5 => StrongNamespaces {},
-    6 => Programs {},
-    7 => Tokens {},
-    8 => EncryptedBackups {},
-    9 => Regions {},
-    10 => LargeValues {},
-    11 => WaitQueues {},
-    12 => PartialFailures {},
-    13 => ConditionalReads {},
-    14 => BatchedLog {},
-    15 => Scheduling {},
-    16 => ExtendedRedis {},
-    17 => Splits {},
-    18 => OwnerlessSiblings {},
-    19 => ParallelBackups {},
-    20 => Expire {},
-    21 => ReversibleStrings {},
-    22 => Merges {},
-    23 => IntentRecovery {},
-});
-
 encoded_variants!(AutoRebalance {
     1 => Off {},
     2 => Idle {},
@@ -676,11 +602,11 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[13, 0]), Err(Unreadable::Format(13)));
+        assert_eq!(Request::from_bytes(&[14, 0]), Err(Unreadable::Format(14)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
-            Topology::from_snapshot(&[13]).err(),
-            Some(Unreadable::Format(13))
+            Topology::from_snapshot(&[14]).err(),
+            Some(Unreadable::Format(14))
         );
         assert_eq!(Request::from_bytes(&[1; 3]), Err(Unreadable::Malformed));
     }

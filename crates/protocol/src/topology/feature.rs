@@ -4,148 +4,118 @@
 //! available once that version has reached the one that introduced the feature. The recorded
 //! version never decreases, so a caller may check a feature once and rely on it afterwards.
 //!
-//! To gate a new feature, add a variant with the protocol version of its release. If it adds a
+//! To gate a new feature, add a row with the protocol version of its [`Release`]. If it adds a
 //! command, also list the command in `Command::feature`.
 
 use core::fmt;
+
+use super::release::Release;
 
 /// The protocol version of a cluster that has recorded none. Every release supports it.
 pub const BASELINE_PROTOCOL: u16 = 2;
 /// The first protocol version whose nodes can decode a recorded version.
 pub(super) const FIRST_RECORDED_PROTOCOL: u16 = 4;
 
-/// A feature that may be used only when every member supports it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Feature {
+/// Declares [`Feature`]. A row has the tag on the wire, which is never reused, the name, the first
+/// protocol version, and the words by which error messages refer to the feature.
+macro_rules! features {
+    ($($(#[$doc:meta])* $tag:literal => $name:ident, protocol $protocol:literal, $words:literal;)*) => {
+        /// A feature that may be used only when every member supports it.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[non_exhaustive]
+        pub enum Feature {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Feature {
+            /// Returns the version of the peer protocol that introduced the feature.
+            #[must_use]
+            pub const fn protocol(self) -> u16 {
+                match self {
+                    $(Self::$name => $protocol,)*
+                }
+            }
+        }
+
+        impl fmt::Display for Feature {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(match self {
+                    $(Self::$name => $words,)*
+                })
+            }
+        }
+
+        ringwood_wire::encoded_variants!(Feature { $($tag => $name {}),* });
+    };
+}
+
+features! {
     /// A namespace policy sets default read and write levels.
-    DefaultLevels,
+    1 => DefaultLevels, protocol 4, "a default consistency level";
     /// A sloppy write succeeds while all replicas of its key are down.
-    OwnerlessWrites,
+    2 => OwnerlessWrites, protocol 4, "a write without a live replica";
     /// A member holds no data and only coordinates requests.
-    CoordinatorRole,
+    3 => CoordinatorRole, protocol 4, "the coordinator role";
     /// The leader gives a joining node its share of the partitions.
-    AutoRebalance,
+    4 => AutoRebalance, protocol 4, "automatic rebalancing";
     /// A namespace is replicated by Raft groups and is strictly serializable.
-    StrongNamespaces,
+    5 => StrongNamespaces, protocol 5, "a strong namespace";
     /// The leader of a shard runs programs, and a shard stores collections. Redis commands in a
     /// strong namespace need both.
-    Programs,
+    6 => Programs, protocol 6, "Redis data in a strong namespace";
     /// The cluster issues tokens with roles.
-    Tokens,
+    7 => Tokens, protocol 7, "an issued token";
     /// A backup job encrypts its objects.
-    EncryptedBackups,
+    8 => EncryptedBackups, protocol 7, "an encrypted backup";
     /// Nodes belong to named regions, and each region has its own replicas.
-    Regions,
+    9 => Regions, protocol 8, "a region";
     /// A value is stored as chunks and a manifest.
-    LargeValues,
+    10 => LargeValues, protocol 8, "a large value";
     /// The leader of a shard queues the clients that wait for a lock or for an element.
-    WaitQueues,
+    11 => WaitQueues, protocol 9, "waiting in order of arrival";
     /// Nodes report slow disks and cut links, and route requests around them.
-    PartialFailures,
+    12 => PartialFailures, protocol 9, "routing around a slow disk or a cut link";
     /// A replica omits a record that is not newer than the coordinator's.
-    ConditionalReads,
+    13 => ConditionalReads, protocol 10, "a conditional read of a replica";
     /// A row of a shard's log holds several entries, and a snapshot has several chunks in flight.
-    BatchedLog,
+    14 => BatchedLog, protocol 10, "a log row with several entries";
     /// Nodes rank work by class, and report the causes of slow requests to each other.
-    Scheduling,
+    15 => Scheduling, protocol 11, "scheduling across nodes";
     /// Redis clients use scripts, streams, publish and subscribe, and the other commands, messages
     /// and stored kinds that were added with them.
-    ExtendedRedis,
+    16 => ExtendedRedis, protocol 12, "this Redis command or data type";
     /// The shards of a strong namespace split, and may own ranges of keys.
-    Splits,
+    17 => Splits, protocol 13, "a namespace whose shards split";
     /// Ownerless writes include siblings, set additions and counter increments.
-    OwnerlessSiblings,
+    18 => OwnerlessSiblings, protocol 13, "a write of siblings without a live replica";
     /// Several nodes copy the shards of a strong namespace into one backup.
-    ParallelBackups,
+    19 => ParallelBackups, protocol 13, "a parallel backup of shards";
     /// Requests change only the expiry of a key, list leases, and ask peers for sizes.
-    Expire,
+    20 => Expire, protocol 13, "changing a TTL or listing leases";
     /// A partial change of a string logs the replaced bytes for watches, instead of the whole value.
-    ReversibleStrings,
+    21 => ReversibleStrings, protocol 13, "a partial write of a watched string";
     /// Empty range shards merge, and a range shard may have more than 255 ancestors.
-    Merges,
+    22 => Merges, protocol 14, "a merge of shards";
     /// A status reports intents apart from hints, and the context of a set lists receipts.
-    IntentRecovery,
+    23 => IntentRecovery, protocol 14, "reporting intents apart from hints";
+    /// A restore fills hidden namespaces, and replaces the visible ones in one commit.
+    24 => StagedRestores, protocol 15, "a restore that keeps the old data until it ends";
+    /// A policy protects a namespace from being dropped, flushed or overwritten.
+    25 => ProtectedNamespaces, protocol 15, "a protected namespace";
+    /// A shard logs the remaining time of its leases.
+    26 => LeaseCheckpoints, protocol 15, "logging the remaining time of a lease";
+    /// Nodes report why a change of a shard is blocked.
+    27 => ShardProblems, protocol 15, "reporting blocked shards";
+    /// Redis functions belong to the id of a namespace, not to its name.
+    28 => FunctionsById, protocol 15, "storing functions by namespace id";
+    /// Ownerless siblings and increments are delivered once a quorum is available.
+    29 => QuorumDelivery, protocol 15, "delivering ownerless siblings to a quorum";
 }
 
 impl Feature {
-    /// Returns the version of the peer protocol that introduced the feature.
-    #[must_use]
-    pub const fn protocol(self) -> u16 {
-        match self {
-            Self::DefaultLevels
-            | Self::OwnerlessWrites
-            | Self::CoordinatorRole
-            | Self::AutoRebalance => 4,
-            Self::StrongNamespaces => 5,
-            Self::Programs => 6,
-            Self::Tokens | Self::EncryptedBackups => 7,
-            Self::LargeValues | Self::Regions => 8,
-            Self::WaitQueues | Self::PartialFailures => 9,
-            Self::ConditionalReads | Self::BatchedLog => 10,
-            Self::Scheduling => 11,
-            Self::ExtendedRedis => 12,
-            Self::Splits
-            | Self::OwnerlessSiblings
-            | Self::ParallelBackups
-            | Self::Expire
-            | Self::ReversibleStrings => 13,
-            Self::Merges | Self::IntentRecovery => 14,
-        }
-    }
-
     /// Returns the release that introduced the feature.
     #[must_use]
     pub const fn release(self) -> &'static str {
-        match self {
-            Self::DefaultLevels
-            | Self::OwnerlessWrites
-            | Self::CoordinatorRole
-            | Self::AutoRebalance => "0.5.0",
-            Self::StrongNamespaces => "0.6.0",
-            Self::Programs => "0.7.0",
-            Self::Tokens | Self::EncryptedBackups => "0.8.0",
-            Self::LargeValues | Self::Regions => "0.9.0",
-            Self::WaitQueues | Self::PartialFailures => "0.10.0",
-            Self::ConditionalReads | Self::BatchedLog => "0.11.0",
-            Self::Scheduling => "0.13.0",
-            Self::ExtendedRedis => "0.14.0",
-            Self::Splits
-            | Self::OwnerlessSiblings
-            | Self::ParallelBackups
-            | Self::Expire
-            | Self::ReversibleStrings => "0.15.0",
-            Self::Merges | Self::IntentRecovery => "0.16.0",
-        }
-    }
-}
-
-impl fmt::Display for Feature {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::DefaultLevels => "a default consistency level",
-            Self::OwnerlessWrites => "a write without a live replica",
-            Self::CoordinatorRole => "the coordinator role",
-            Self::AutoRebalance => "automatic rebalancing",
-            Self::StrongNamespaces => "a strong namespace",
-            Self::Programs => "Redis data in a strong namespace",
-            Self::Tokens => "an issued token",
-            Self::EncryptedBackups => "an encrypted backup",
-            Self::Regions => "a region",
-            Self::LargeValues => "a large value",
-            Self::BatchedLog => "a log row with several entries",
-            Self::WaitQueues => "waiting in order of arrival",
-            Self::PartialFailures => "routing around a slow disk or a cut link",
-            Self::ConditionalReads => "a conditional read of a replica",
-            Self::Scheduling => "scheduling across nodes",
-            Self::ExtendedRedis => "this Redis command or data type",
-            Self::Splits => "a namespace whose shards split",
-            Self::OwnerlessSiblings => "a write of siblings without a live replica",
-            Self::ParallelBackups => "a parallel backup of shards",
-            Self::Expire => "changing a TTL or listing leases",
-            Self::ReversibleStrings => "a partial write of a watched string",
-            Self::Merges => "a merge of shards",
-            Self::IntentRecovery => "reporting intents apart from hints",
-        })
+        Release::of(self.protocol()).version
     }
 }

@@ -39,7 +39,7 @@ fn supports(world: &World, at: usize) -> bool {
 fn has_new_format(world: &World, at: usize) -> bool {
     let system = world.node(at).engine().keyspace("system").unwrap();
     let identity = system.get(b"identity").unwrap().unwrap();
-    identity.starts_with(br#"{"format":11,"#)
+    identity.starts_with(br#"{"format":12,"#)
 }
 
 #[test]

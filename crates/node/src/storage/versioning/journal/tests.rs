@@ -9,6 +9,7 @@ use ringwood_env::faulty::{CrashMode, FaultPlan};
 use ringwood_env::{FaultyDisk, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::ReadTier;
 use ringwood_protocol::causality::Answer;
+use ringwood_protocol::topology::Feature;
 use ringwood_types::{DotSet, Epoch, Hlc, Record, RecordHead, Version};
 
 use super::*;
@@ -52,7 +53,7 @@ fn truncated_records_and_extreme_counters_cause_no_panic() {
 
 #[test]
 fn journal_4_store_of_an_earlier_format_writes_only_the_earlier_clock_records() {
-    let replica = Replica::open(FaultyDisk::new(1), NodeFormat::LargeValues).unwrap();
+    let replica = Replica::open(FaultyDisk::new(1), NodeFormat::of(Feature::LargeValues)).unwrap();
     assert!(replica.receive(1..=DUE));
     replica.store().fold_journal().unwrap();
     assert_eq!(replica.records(), (0, 8));
@@ -211,7 +212,7 @@ fn truncated_record_or_unknown_partition_is_reported_as_damage() {
         let (replica, mut batch) = (Replica::new(), Batch::new());
         (batch.put(replica.store().system().id(), &key_of(1), value)).unwrap();
         (replica.node.engine().write(&batch, Durability::Synced)).unwrap();
-        let opened = Replica::open(replica.disk.image(1), NodeFormat::Batches);
+        let opened = Replica::open(replica.disk.image(1), NodeFormat::of(Feature::BatchedLog));
         assert!(matches!(opened, Err(OpenError::DamagedSystemRecord { .. })));
     }
 }
@@ -254,7 +255,7 @@ struct Replica {
 
 impl Replica {
     fn new() -> Self {
-        Self::open(FaultyDisk::new(1), NodeFormat::Batches).unwrap()
+        Self::open(FaultyDisk::new(1), NodeFormat::of(Feature::BatchedLog)).unwrap()
     }
 
     fn open(disk: FaultyDisk, format: NodeFormat) -> Result<Self, OpenError> {
@@ -278,7 +279,7 @@ impl Replica {
 
     fn crash(self, mode: CrashMode) -> Self {
         self.disk.crash(mode);
-        Self::open(self.disk.image(1), NodeFormat::Batches).unwrap()
+        Self::open(self.disk.image(1), NodeFormat::of(Feature::BatchedLog)).unwrap()
     }
 
     fn store(&self) -> &PartitionStore {

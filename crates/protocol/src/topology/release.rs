@@ -1,0 +1,84 @@
+//! The table of the releases whose peer protocol a cluster can record, with their stored formats.
+//!
+//! A cluster that records a protocol version moves to that release's formats, so that earlier
+//! releases refuse its metadata and its data directories.
+
+use ringwood_wire::Versions;
+
+/// In ascending order: the version, the peer protocol, the metadata format and the node format.
+const RELEASES: &[Release] = &[
+    Release::new("0.5.0", 4, 3, 2),
+    Release::new("0.6.0", 5, 4, 3),
+    Release::new("0.7.0", 6, 5, 4),
+    Release::new("0.8.0", 7, 6, 5),
+    Release::new("0.9.0", 8, 7, 6),
+    Release::new("0.10.0", 9, 8, 7),
+    Release::new("0.11.0", 10, 9, 8),
+    Release::new("0.13.0", 11, 9, 8),
+    Release::new("0.14.0", 12, 10, 9),
+    Release::new("0.15.0", 13, 11, 10),
+    Release::new("0.16.0", 14, 12, 11),
+    Release::new("0.17.0", 15, 13, 12),
+];
+
+const _: () = assert!(Release::NEWEST.protocol == Versions::OURS.newest());
+
+/// A release that introduced a version of the peer protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Release {
+    /// The version of the program, such as `0.16.0`.
+    pub version: &'static str,
+    /// The newest peer protocol that the release speaks.
+    pub protocol: u16,
+    /// The newest format of commands and snapshots of the topology that the release reads.
+    pub metadata_format: u8,
+    /// The newest format of a node's store that the release reads.
+    pub node_format: u32,
+}
+
+impl Release {
+    /// The release that introduced the newest protocol of this build.
+    pub const NEWEST: Self = RELEASES[RELEASES.len() - 1];
+
+    /// Returns the release that introduced `protocol`, or the nearest one in the table.
+    #[must_use]
+    pub const fn of(protocol: u16) -> Self {
+        let mut at = RELEASES.len() - 1;
+        while at > 0 && RELEASES[at].protocol > protocol {
+            at -= 1;
+        }
+        RELEASES[at]
+    }
+
+    const fn new(version: &'static str, protocol: u16, metadata: u8, node: u32) -> Self {
+        Self {
+            version,
+            protocol,
+            metadata_format: metadata,
+            node_format: node,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+
+    #[test]
+    fn manual_lists_each_release_with_its_protocol_and_formats() {
+        let manual = include_str!("../../../../docs/operations/upgrades.md");
+        let mut previous = None;
+        for release in RELEASES {
+            let (metadata, node) = (release.metadata_format, release.node_format);
+            let mut row = format!("| {} | {} | ", release.version, release.protocol);
+            if previous.replace((metadata, node)) != Some((metadata, node)) {
+                row += &format!("Metadata {metadata}, node {node}");
+            }
+            assert!(manual.contains(&row), "the manual lacks `{row}`");
+            assert_eq!(Release::of(release.protocol), *release);
+        }
+    }
+}
