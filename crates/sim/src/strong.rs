@@ -46,7 +46,7 @@ pub use history::Counts;
 pub(crate) use leases::LEASE_TTL;
 pub(crate) use progress::{ADAPTS_WITHIN, requested_wait};
 pub(crate) use session::{Command, Phase};
-pub(crate) use transient::draw_slot;
+pub(crate) use transient::{UNUSED_BOUNDARIES, draw_slot};
 
 /// A violation: the number of the invariant, and a description.
 pub(crate) type Broken = (u8, String);

@@ -42,13 +42,11 @@ fn splits_by_hash_and_by_range_keep_histories_strictly_serializable() {
 
 #[test]
 fn merges_keep_histories_strictly_serializable() {
-    let merges = (0..budget::seeds("SPLIT")).map(|seed| {
+    for seed in 0..budget::seeds("SPLIT") {
         let lived = World::new(Mix::draw(seed).with_strong().with_splits().with_merges()).live();
-        lived
-            .unwrap_or_else(|violation| panic!("{violation}"))
-            .merges
-    });
-    assert_ne!(merges.sum::<u64>(), 0);
+        let report = lived.unwrap_or_else(|violation| panic!("{violation}"));
+        assert_ne!(report.merges, 0, "seed {seed}");
+    }
 }
 
 #[test]

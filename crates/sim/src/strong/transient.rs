@@ -20,6 +20,9 @@ const SLOTS: [u32; 4] = [1, 2, 3, 4];
 /// This exceeds the number of requests in a run.
 const SLOT_LEN: u32 = 10_000_000;
 
+/// Two ascending boundaries above all keys of the clients.
+pub(crate) const UNUSED_BOUNDARIES: [&[u8]; 2] = [b"unused-1", b"unused-2"];
+
 /// Returns the start of a random slot.
 pub(crate) fn draw_slot(random: &SeededRandom) -> Bytes {
     Key::Transient(*random.pick(&SLOTS)).name()
@@ -35,7 +38,9 @@ pub(super) async fn run(session: Session, mix: MergeMix) -> Result<(), Broken> {
             independent: random.chance(0.5),
             ..Transaction::default()
         };
-        if random.chance(mix.idempotent) {
+        let spares_shard =
+            mix.is_required && keys.iter().any(|&key| is_in_last_shard(&session, key));
+        if random.chance(mix.idempotent) && !spares_shard {
             write = write.with_idempotency_key(keys[0].name());
         }
         let is_written = send(&session, &write).await.is_some();
@@ -58,6 +63,11 @@ pub(super) async fn run(session: Session, mix: MergeMix) -> Result<(), Broken> {
         }
     }
     Ok(())
+}
+
+fn is_in_last_shard(session: &Session, key: Key) -> bool {
+    let layout = session.layout();
+    layout.sharding.of_key(&key.name()) == layout.sharding.of_key(UNUSED_BOUNDARIES[0])
 }
 
 /// Returns the verdict of `transaction` if all its operations have succeeded.

@@ -116,7 +116,7 @@ impl Workload for Strong {
             Step::RollBackFounder => roll_back_founder(sim, control),
             Step::Inspect => {
                 self.inspect(sim);
-                splits::count_splits(sim);
+                self.splits.count(sim);
                 self.splits.plan(sim, control);
                 accept_loss(sim, control);
                 schedule_strong(sim, SECOND / 2, Step::Inspect);
@@ -155,6 +155,7 @@ impl World {
         self.run_for(WELL_AFTER)?;
         self.strong.expect_success(true);
         self.split_without_faults()?;
+        self.require_merge()?;
         self.run_for(WELL_FOR)?;
 
         self.strong.enter(&self.sim, Phase::Stopping);

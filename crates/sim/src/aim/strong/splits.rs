@@ -56,6 +56,7 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Option<Mix> {
             splits.merges = Some(MergeMix {
                 clients: 4,
                 idempotent,
+                is_required: false,
             });
             (splits.is_ranged, splits.act_every) = (true, 50 * MILLI);
             splits.retire_after = Duration::from_secs(600);

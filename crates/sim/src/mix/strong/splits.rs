@@ -31,6 +31,9 @@ pub struct MergeMix {
     pub clients: usize,
     /// Probability that their write has an idempotency key. Its shard cannot merge for the rest of the run.
     pub idempotent: f64,
+    /// Whether the run must finish a merge. The last shard then gets no idempotency records, so that
+    /// the operator can split and merge it if the faults have prevented every other merge.
+    pub is_required: bool,
 }
 
 /// A fault that strikes as soon as a parent is sealed.
@@ -79,6 +82,7 @@ impl Mix {
             } else {
                 0.0
             },
+            is_required: true,
         };
         let strong = self.strong.and_then(|strong| {
             Some(strong.with_splits(SplitMix {

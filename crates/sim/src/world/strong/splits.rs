@@ -16,11 +16,12 @@ use ringwood_strong::model::ShardId;
 use ringwood_types::Routing;
 
 use super::faults::{isolate, strike};
-use super::{NAMESPACE, Step, schedule_strong, strong_mix};
+use super::{NAMESPACE, PATIENCE, Step, schedule_strong, strong_mix};
 use crate::member::Member;
 use crate::mix::{SealFault, SplitMix};
 use crate::queue::{MILLI, SECOND};
-use crate::strong::{Broken, draw_slot};
+use crate::strong::invariant::LIVENESS;
+use crate::strong::{Broken, UNUSED_BOUNDARIES, draw_slot};
 use crate::world::World;
 use crate::world::control::ControlPlane;
 use crate::world::faults::fill_disk;
@@ -41,6 +42,8 @@ const PLANNER: PlannerSettings = PlannerSettings {
 pub(super) struct Splits {
     /// The splits whose seal has been seen, by their lower child.
     sealed: BTreeSet<GroupId>,
+    /// The children of each finished split or merge. The table forgets them with their parents.
+    finished: BTreeSet<[u16; 2]>,
     /// The planner of each node that has led the metadata group.
     planners: BTreeMap<usize, ShardPlanner>,
 }
@@ -50,6 +53,23 @@ impl World {
     pub(super) fn split_without_faults(&mut self) -> Result<(), Broken> {
         if strong_mix(&self.sim).splits.is_some() {
             act(&mut self.sim, &mut self.control);
+            self.run_for(SECOND)?;
+            self.until(|world| unfinished_split(&world.sim))?;
+        }
+        Ok(())
+    }
+
+    /// Splits and merges an unused range of the healed cluster, if the run still lacks its merge.
+    pub(super) fn require_merge(&mut self) -> Result<(), Broken> {
+        let merges = strong_mix(&self.sim)
+            .splits
+            .and_then(|splits| splits.merges);
+        let deadline = self.sim.now + PATIENCE;
+        while merges.is_some_and(|mix| mix.is_required) && self.sim.report.merges == 0 {
+            if self.sim.now >= deadline {
+                return Err((LIVENESS, "without faults, empty shards do not merge".into()));
+            }
+            change_unused_range(&mut self.sim, &mut self.control);
             self.run_for(SECOND)?;
             self.until(|world| unfinished_split(&world.sim))?;
         }
@@ -87,6 +107,28 @@ impl Splits {
             control.propose_at(sim, leader, command, PROPOSAL_TIMEOUT);
         }
         Some(())
+    }
+
+    /// Updates the counts of splits and merges in the report.
+    pub(super) fn count(&mut self, sim: &mut Sim) {
+        let Some(table) = table(sim) else { return };
+        self.finished
+            .extend(table.iter().filter_map(|one| one.state.successors()));
+        let merges = self
+            .finished
+            .iter()
+            .filter(|[lower, upper]| lower == upper)
+            .count();
+        let aborted = (0..table.next_id())
+            .filter(|&id| table.is_aborted(id))
+            .count()
+            / 2;
+        let lacked_space = table
+            .iter()
+            .any(|one| one.aborted == Some(AbortReason::DiskFull));
+        sim.report.splits = (self.finished.len() - merges) as u64;
+        (sim.report.merges, sim.report.splits_aborted) = (merges as u64, aborted as u64);
+        sim.report.split_lacked_space |= lacked_space;
     }
 
     /// Injects faults if a copy on `member` is the first to show a seal.
@@ -140,25 +182,6 @@ pub(super) fn unfinished_split(sim: &Sim) -> Option<String> {
     Some(format!("a split does not end: {parent:?}"))
 }
 
-/// Updates the counts of splits in the report.
-pub(super) fn count_splits(sim: &mut Sim) {
-    let Some(table) = table(sim) else { return };
-    let retired = table.iter().filter(|one| one.state.successors().is_some());
-    let (merged, split): (Vec<_>, Vec<_>) =
-        retired.partition(|one| one.state.merges_into().is_some());
-    let (finished, merges) = (split.len(), merged.len() / 2);
-    let aborted = (0..table.next_id())
-        .filter(|&id| table.is_aborted(id))
-        .count()
-        / 2;
-    let lacked_space = table
-        .iter()
-        .any(|one| one.aborted == Some(AbortReason::DiskFull));
-    (sim.report.splits, sim.report.splits_aborted) = (finished as u64, aborted as u64);
-    sim.report.merges = merges as u64;
-    sim.report.split_lacked_space |= lacked_space;
-}
-
 fn act(sim: &mut Sim, control: &mut ControlPlane) {
     let serving = (0..sim.nodes.len()).filter(|&at| sim.nodes[at].serving().is_some());
     let mut serving = Vec::from_iter(serving);
@@ -184,7 +207,7 @@ fn draw_command(sim: &Sim, member: &Member) -> Option<Command> {
     let namespace = node.namespace(NAMESPACE).ok()?;
     let layout = node.strong_layout(&namespace);
     if strong_mix(sim).splits?.merges.is_some() && sim.random.chance(0.8) {
-        return toggle_boundary(sim, &layout);
+        return toggle_boundary(&layout, &draw_slot(&sim.random));
     }
     let sharding = layout.sharding;
     let shard: ShardId = *sim.random.pick(&Vec::from_iter(sharding.shards()));
@@ -216,13 +239,23 @@ fn draw_command(sim: &Sim, member: &Member) -> Option<Command> {
     })
 }
 
-/// Returns a command that splits at the start of a slot, or merges the shards that meet there. They need
-/// not be empty.
-fn toggle_boundary(sim: &Sim, layout: &Layout) -> Option<Command> {
-    let (sharding, key) = (&layout.sharding, draw_slot(&sim.random));
-    let (upper, namespace) = (sharding.of_key(&key), layout.namespace);
+/// Proposes the next step towards a merge: a split at each unused boundary, then a merge at the second.
+fn change_unused_range(sim: &mut Sim, control: &mut ControlPlane) -> Option<()> {
+    let leader = metadata_leader(sim)?;
+    let node = sim.nodes[leader].serving()?;
+    let layout = node.strong_layout(&*node.namespace(NAMESPACE).ok()?);
+    let [first, second] = UNUSED_BOUNDARIES.map(|key| toggle_boundary(&layout, key));
+    let split = first.filter(|command| matches!(command, Command::BeginSplit { .. }));
+    control.propose_at(sim, leader, split.or(second)?, PROPOSAL_TIMEOUT);
+    Some(())
+}
+
+/// Returns a command that splits at `key`, or merges the shards that meet there. They need not be empty.
+fn toggle_boundary(layout: &Layout, key: &[u8]) -> Option<Command> {
+    let sharding = &layout.sharding;
+    let (upper, namespace) = (sharding.of_key(key), layout.namespace);
     let id = |shard| GroupId { namespace, shard };
-    if let boundary @ Some(_) = sharding.boundary_at(upper, &key) {
+    if let boundary @ Some(_) = sharding.boundary_at(upper, key) {
         return Some(Command::BeginSplit {
             group: id(upper.get()),
             boundary,
