@@ -1,7 +1,7 @@
 //! Sloppy writes on real servers while all replicas of their key are down.
 
-use crate::cluster::{start_nodes, wait_until};
-use crate::support::{Ran, Server};
+use crate::cluster::{is_replicated, start_nodes, wait_until};
+use crate::support::{Ran, Server, must};
 
 fn sloppy(node: &Server, command: &[&str]) -> Ran {
     node.run(&[command, &["--sloppy", "--consistency", "one"]].concat())
@@ -89,6 +89,45 @@ fn last_node_accepts_writes_across_a_restart_and_delivers_them() {
         let command = [command, &["key", "--consistency", "all"]].concat();
         wait_until(expected, || replicas[0].run(&command).out == expected);
     }
+}
+
+/// The addition is stored, but the read of the resulting set has no quorum.
+#[test]
+fn sloppy_set_addition_succeeds_with_one_live_replica() {
+    let directory = tempfile::tempdir().unwrap();
+    let [survivor, others @ ..] = &mut start_nodes::<3>(directory.path(), "8", &[]);
+    wait_until("every partition has three replicas", || {
+        is_replicated(survivor)
+    });
+    must(
+        survivor,
+        "namespace create sets --conflicts or-set --sloppy true --write-consistency one",
+    );
+    others.iter_mut().for_each(Server::kill);
+    must(survivor, "-o json set add key red");
+    assert_eq!(must(survivor, "set get key --consistency one").out, "red\n");
+}
+
+/// An increment becomes an intent if its read has no quorum.
+#[test]
+fn one_namespace_cannot_take_all_room_for_intents() {
+    let directory = tempfile::tempdir().unwrap();
+    let [survivor, others @ ..] = &mut start_nodes::<3>(directory.path(), "8", &[]);
+    wait_until("ownerless writes are enabled", || {
+        is_replicated(survivor)
+            && metric(survivor, "ringwood_ownerless_writes_enabled") == Some(1.0)
+    });
+    must(survivor, "cluster settings --max-hints-per-node 3000");
+    for name in ["busy", "quiet"] {
+        let policy = "--conflicts pn-counter --sloppy true --write-consistency one";
+        must(survivor, &format!("namespace create {name} {policy}"));
+    }
+    others.iter_mut().for_each(Server::kill);
+    let add = |name| survivor.run(&["-n", name, "counter", "add", "key", "1"]);
+    wait_until("the busy namespace has filled its share", || {
+        add("busy").code != 0 && metric(survivor, "ringwood_intent_bytes") > Some(2000.0)
+    });
+    wait_until("another namespace can write", || add("quiet").code == 0);
 }
 
 #[test]

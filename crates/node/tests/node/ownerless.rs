@@ -1,5 +1,7 @@
 //! Ownerless writes: sloppy writes while all replicas of their keys are down.
 
+mod isolation;
+mod monotonic;
 mod outage;
 mod recovery;
 mod succession;

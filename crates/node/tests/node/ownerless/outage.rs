@@ -6,18 +6,27 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringwood_node::{
-    Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, Node, NodeError,
-    PeerReply, PeerRequest, Reply, Request,
+    ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, Node,
+    NodeError, PeerReply, PeerRequest, Reply, Request,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Failure, Level};
 use ringwood_wire::Encoded;
 
-use crate::builders::{delete_request, put_request};
+use crate::builders::{delete_request, policy_with, put_request};
 use crate::replicated::Cluster;
 use crate::world::{bytes, put};
 
 pub(super) const REPLICAS: &[usize] = &[0, 1, 2];
+
+/// Returns strict quorums with the read level `read`.
+pub(super) fn strict(read: Level) -> Consistency {
+    Consistency {
+        read,
+        write: Level::Quorum,
+        sloppy: Some(false),
+    }
+}
 
 pub(super) struct Outage {
     pub(super) cluster: Cluster,
@@ -36,6 +45,15 @@ impl Outage {
         let outage = Self::of(Cluster::replicas(3, 2));
         outage.settle();
         assert!((0..5).all(|at| outage.node(at).intents().is_enabled()));
+        outage
+    }
+
+    /// Like [`Outage::new`], with a namespace `carts` that has this conflict policy.
+    pub(super) fn with_carts(conflicts: ConflictPolicy) -> Self {
+        let outage = Self::new();
+        for world in &outage.cluster.nodes {
+            world.create("carts", policy_with(conflicts));
+        }
         outage
     }
 

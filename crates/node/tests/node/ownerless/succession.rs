@@ -1,14 +1,12 @@
 //! Multi-value intents whose senior replica, node 0, is lost or in another region.
 
 use ringwood_lsm::ReadOptions;
-use ringwood_node::{
-    ConflictPolicy, Consistency, KeyReply, PeerReply, PeerRequest, Reply, Request,
-};
+use ringwood_node::{ConflictPolicy, KeyReply, PeerReply, PeerRequest, Reply, Request};
 use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::Level;
 use ringwood_protocol::topology::Command;
 
-use super::outage::{Outage, REPLICAS};
+use super::outage::{Outage, REPLICAS, strict};
 use crate::builders::{delete_request, policy_with, put_request, scan_all};
 use crate::incarnation_gc::settle;
 use crate::replicated::{Cluster, content};
@@ -18,24 +16,13 @@ const KEY: &str = "cart\0milk";
 
 /// Returns a cluster whose replicas are down, and in which nodes 3 and 4 hold `count` puts of `KEY`.
 fn with_intents(conflicts: ConflictPolicy, count: usize) -> Outage {
-    let mut outage = Outage::new();
-    for world in &outage.cluster.nodes {
-        world.create("carts", policy_with(conflicts));
-    }
+    let mut outage = Outage::with_carts(conflicts);
     outage.down = REPLICAS;
     for _ in 0..count {
         let request = put_request(outage.cluster.nodes[3].namespace("carts"), put(KEY, ""));
         outage.run(3, Level::Quorum, request).unwrap();
     }
     outage
-}
-
-fn strict(read: Level) -> Consistency {
-    Consistency {
-        read,
-        write: Level::Quorum,
-        sloppy: Some(false),
-    }
 }
 
 /// Reads `KEY` or its set through node `at`. Returns the context if there is a value.
