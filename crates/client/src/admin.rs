@@ -136,6 +136,11 @@ impl PolicySpec {
         self.with("evict", evict)
     }
 
+    /// Sets whether the namespace refuses to be dropped, flushed or overwritten by a restore.
+    pub fn protected(self, protected: bool) -> Self {
+        self.with("protected", protected)
+    }
+
     fn with(mut self, field: &str, value: impl Into<Value>) -> Self {
         self.0.insert(field.to_owned(), value.into());
         self
@@ -210,6 +215,8 @@ pub struct Policy {
     pub shards_max: Option<u32>,
     /// The size in bytes above which a shard splits, unless it is the default.
     pub split_bytes: Option<u64>,
+    /// Whether the namespace refuses to be dropped, flushed or overwritten by a restore.
+    pub protected: bool,
 }
 
 /// A summary of the cluster, as one node sees it.

@@ -111,6 +111,18 @@ pub enum NodeError {
     #[error("the default namespace cannot be dropped")]
     DefaultNamespace,
 
+    /// The policy `protected` forbids deleting all keys of the namespace.
+    #[error(
+        "namespace {name:?} is protected, so it cannot be {action}; an administrator can lift the \
+         protection with `ringwood namespace set {name} --protected false`"
+    )]
+    ProtectedNamespace {
+        /// The name of the namespace.
+        name: String,
+        /// The refused action, such as `dropped`.
+        action: &'static str,
+    },
+
     /// Every namespace id has been used.
     #[error("no more namespaces can be created because all 2 billion namespace ids have been used")]
     NamespacesExhausted,

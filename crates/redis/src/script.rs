@@ -5,7 +5,7 @@
 //! no tokens. A command whose script is unknown stays unbound, and the leader answers it with an error.
 //!
 //! ```text
-//! argument 0    `|` | the encoded binding
+//! argument 0    `|` | the encoded binding | the rule for `FLUSHDB`, from peer protocol 15 on
 //! argument 1    the source, or nothing if the program [has it already](omit_repeated_sources)
 //! the rest      unchanged: the number of keys, the keys and the arguments
 //! ```
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_strong::model::Program;
-use ringwood_wire::{Encoded, Writer, encoded_fields};
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields, encoded_variants};
 
 pub use self::libraries::Libraries;
 pub use self::trail::{Ending, Trail, Use};
@@ -60,14 +60,20 @@ pub struct Caller {
     pub is_audited: bool,
     /// The limits on the client's node.
     pub limits: Limits,
+    /// The rule for `FLUSHDB`, or `None` while a member may be unable to decode it.
+    pub flush: Option<Flush>,
 }
 
-encoded_fields!(Caller {
-    prefix,
-    is_resp3,
-    is_audited,
-    limits
-});
+/// The way in which the leader handles a script's `FLUSHDB`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flush {
+    /// The command runs, and appears in a [`Trail`] even if the caller is not audited.
+    Reported,
+    /// The command fails, because the namespace is protected.
+    Refused,
+}
+
+encoded_variants!(Flush { 1 => Reported {}, 2 => Refused {} });
 
 /// The code that a command names.
 #[derive(Clone, Debug)]
@@ -90,12 +96,39 @@ pub struct Binding {
     is_read_only_command: bool,
 }
 
-encoded_fields!(Binding {
-    caller,
-    digest,
-    function,
-    is_read_only_command
-});
+impl Encoded for Binding {
+    fn write(&self, to: &mut Writer) {
+        self.caller.prefix.write(to);
+        self.caller.is_resp3.write(to);
+        self.caller.is_audited.write(to);
+        self.caller.limits.write(to);
+        self.digest.write(to);
+        self.function.write(to);
+        self.is_read_only_command.write(to);
+        if let Some(flush) = self.caller.flush {
+            flush.write(to);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let mut binding = Self {
+            caller: Caller {
+                prefix: Encoded::read(from)?,
+                is_resp3: Encoded::read(from)?,
+                is_audited: Encoded::read(from)?,
+                limits: Encoded::read(from)?,
+                flush: None,
+            },
+            digest: Encoded::read(from)?,
+            function: Encoded::read(from)?,
+            is_read_only_command: Encoded::read(from)?,
+        };
+        if !from.is_empty() {
+            binding.caller.flush = Some(Flush::read(from)?);
+        }
+        Some(binding)
+    }
+}
 
 /// Binds a command that [calls a script](is_call).
 pub fn bind(command: &mut Command, code: Code, caller: &Caller) {

@@ -136,7 +136,9 @@ impl Session {
     #[must_use]
     pub fn can_pipeline(&self, request: &Request) -> bool {
         let is_plain = |command: &Command| {
-            command.spec().scope != Scope::Connection
+            // The node checks and reports each `FLUSHDB` on its own.
+            command.spec().id != Id::FlushDb
+                && command.spec().scope != Scope::Connection
                 && !(command.spec().blocks() && command.blocking().is_some())
         };
         self.queue.is_none() && !self.is_listening() && request.as_ref().is_ok_and(is_plain)

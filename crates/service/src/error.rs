@@ -179,7 +179,9 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::TooManyNamespaces { .. } | NodeError::NamespacesExhausted => {
             Code::NamespacesExhausted
         }
-        NodeError::DefaultNamespace => Code::NamespaceProtected,
+        NodeError::DefaultNamespace | NodeError::ProtectedNamespace { .. } => {
+            Code::NamespaceProtected
+        }
         NodeError::InvalidNamespaceName { .. } | NodeError::UnsupportedPolicy { .. } => {
             Code::NamespaceInvalid
         }

@@ -38,6 +38,7 @@ pub mod encryption;
 mod error;
 mod gate;
 mod housekeeping;
+mod mass_deletion;
 pub mod network;
 pub mod operations;
 pub mod peer;

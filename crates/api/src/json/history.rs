@@ -103,8 +103,8 @@ pub struct EventsReply {
 pub struct EventRow {
     /// When the first node observed the change, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// `node`, `fault`, `storage`, `leader`, `placement`, `namespace`, `settings` or `backup`.
-    /// Later versions may add kinds.
+    /// `node`, `fault`, `storage`, `leader`, `placement`, `namespace`, `settings`, `backup` or
+    /// `deletion`. Later versions may add kinds.
     pub kind: String,
     /// Whether the change is a problem.
     pub warning: bool,

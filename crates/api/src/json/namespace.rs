@@ -181,6 +181,9 @@ pub struct Policy {
     /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evict: Option<bool>,
+    /// Whether the namespace refuses to be dropped, flushed or overwritten by a restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protected: Option<bool>,
     /// The Redis setting `notify-keyspace-events`, which `CONFIG SET` changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keyspace_events: Option<String>,
@@ -238,6 +241,9 @@ pub struct PolicyChange {
     /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evict: Option<bool>,
+    /// Whether the namespace refuses to be dropped, flushed or overwritten by a restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protected: Option<bool>,
     /// Whether the shards of a strong namespace split. It cannot be turned off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_split: Option<bool>,

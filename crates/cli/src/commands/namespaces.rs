@@ -181,6 +181,9 @@ struct Policy {
     /// Use a strong namespace as a cache: delete old keys above --bytes-max.
     #[arg(long, value_name = "true|false")]
     evict: Option<bool>,
+    /// Refuse to drop the namespace, to delete all its keys at once, and to overwrite it in a restore.
+    #[arg(long, value_name = "true|false")]
+    protected: Option<bool>,
     /// Number of shards at which splits stop. The default is 256.
     #[arg(long, value_name = "N")]
     shards_max: Option<u32>,
@@ -263,6 +266,7 @@ impl Policy {
                 .map(|limit| limit.0.map(|Rate(rate)| rate)),
             bytes_max: self.bytes_max.map(bytes),
             evict: self.evict,
+            protected: self.protected,
             auto_split: None,
             shards_max: self.shards_max,
             split_bytes: self.split_bytes.map(|Bytes(bytes)| bytes),
@@ -476,6 +480,7 @@ fn row(namespace: &NamespaceReply) -> [String; 3] {
             .bytes_max
             .map(|bytes| format!("at most {}", human::bytes(bytes))),
         (policy.evict == Some(true)).then(|| "evicts".to_owned()),
+        (policy.protected == Some(true)).then(|| "protected".to_owned()),
     ];
     let limits: Vec<_> = limits.into_iter().flatten().collect();
     [name.clone(), policy.durability.clone(), limits.join(", ")]

@@ -36,7 +36,7 @@ impl Cluster {
         shared
             .catalog
             .check_new(name, &policy, shared.limits.namespaces_max)?;
-        self.check_splits(&policy)?;
+        self.check_features(&policy)?;
         let (is_strong, shards) = (policy.is_strong(), policy.shard_count());
         let (name, policy) = (name.to_owned(), catalog::encode(&policy));
         let own_region = |topology: &Topology| {
@@ -75,12 +75,8 @@ impl Cluster {
         change: &PolicyChange,
     ) -> Result<Command, NodeError> {
         let known = self.find_namespace(name)?;
-        let policy = catalog::decode(&known.policy).ok_or(NodeError::UnsupportedPolicy {
-            field: "of a newer version",
-            why: "this node cannot read it; ask a node that runs that version",
-        })?;
-        let policy = policy.updated(change)?;
-        self.check_splits(&policy)?;
+        let policy = policy_of(known)?.updated(change)?;
+        self.check_features(&policy)?;
         Ok(Command::UpdateNamespace {
             id: known.id,
             revision: known.revision,
@@ -91,18 +87,21 @@ impl Cluster {
     /// Returns the command that drops a namespace and all of its keys.
     ///
     /// # Errors
-    /// [`NodeError::NoSuchNamespace`].
+    /// [`NodeError::NoSuchNamespace`] or [`NodeError::ProtectedNamespace`].
     pub fn drop_namespace(&self, name: &str) -> Result<Command, NodeError> {
-        let id = self.find_namespace(name)?.id;
-        Ok(Command::DropNamespace { id })
+        let known = self.find_namespace(name)?;
+        policy_of(known)?.check_unprotected(name, "dropped")?;
+        let (id, revision) = (known.id, known.revision);
+        // The namespace may have been protected by a change that this node has not applied yet.
+        Ok(match self.cx.node.supports(Feature::ProtectedNamespaces) {
+            true => Command::DropUnchangedNamespace { id, revision },
+            false => Command::DropNamespace { id },
+        })
     }
 
-    /// Rejects the fields for splits while a member may be unable to decode them.
-    fn check_splits(&self, policy: &Policy) -> Result<(), NodeError> {
-        match policy.auto_split {
-            true => self.cx.node.require(Feature::Splits),
-            false => Ok(()),
-        }
+    /// Rejects a policy while a member may be unable to decode it.
+    fn check_features(&self, policy: &Policy) -> Result<(), NodeError> {
+        (policy.features()).try_for_each(|feature| self.cx.node.require(feature))
     }
 
     fn find_namespace(&self, name: &str) -> Result<&topology::Namespace, NodeError> {
@@ -110,4 +109,11 @@ impl Cluster {
         let found = known.find(|one| one.name == name);
         found.ok_or_else(|| catalog::no_such(name))
     }
+}
+
+fn policy_of(namespace: &topology::Namespace) -> Result<Policy, NodeError> {
+    catalog::decode(&namespace.policy).ok_or(NodeError::UnsupportedPolicy {
+        field: "of a newer version",
+        why: "this node cannot read it; ask a node that runs that version",
+    })
 }

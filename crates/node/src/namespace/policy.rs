@@ -3,14 +3,14 @@
 //! The JSON form of these types is both the HTTP representation and the stored format. Releases
 //! before 0.5.0 reject a policy with the fields for default consistency levels, releases before 0.6.0
 //! reject those for strong namespaces, releases before 0.7.0 reject `created_by`, releases before
-//! 0.14.0 reject `evict`, and releases before 0.15.0 reject the fields for splits.
-//! These fields are therefore omitted while they are unset.
+//! 0.14.0 reject `evict`, releases before 0.15.0 reject the fields for splits, and releases before
+//! 0.17.0 reject `protected` and `tenant`. These fields are therefore omitted while they are unset.
 
 use std::time::Duration;
 
 use ringwood_lsm::Durability;
 use ringwood_protocol::quorum::Level;
-use ringwood_protocol::topology::{GROUPS_MAX, Generation, HASH_DEPTH_MAX};
+use ringwood_protocol::topology::{Feature, GROUPS_MAX, Generation, HASH_DEPTH_MAX};
 use ringwood_types::Routing;
 use serde::{Deserialize, Serialize};
 
@@ -211,6 +211,9 @@ pub struct Policy {
     /// Whether a strong namespace is a cache, which deletes old keys when it exceeds `bytes_max`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub evict: bool,
+    /// Whether the namespace refuses to be dropped, flushed or overwritten by a restore.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub protected: bool,
     /// The letters of the Redis setting `notify-keyspace-events`. `None`: no notifications. Releases
     /// before 0.14.0 reject the field.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -218,6 +221,10 @@ pub struct Policy {
     /// The part of the server that created the namespace. Clients can neither set nor change it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_by: Option<Creator>,
+    /// Distinguishes the namespace from earlier ones with its name, for the Redis functions that are
+    /// stored outside it. Unlike the namespace id, it survives a restore. Clients never see it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<u64>,
 }
 
 impl Default for Policy {
@@ -242,8 +249,10 @@ impl Default for Policy {
             requests_per_second: None,
             bytes_max: None,
             evict: false,
+            protected: false,
             keyspace_events: None,
             created_by: None,
+            tenant: None,
         }
     }
 }
@@ -282,6 +291,8 @@ pub struct PolicyChange {
     pub bytes_max: Option<Option<u64>>,
     /// See [`Policy::evict`].
     pub evict: Option<bool>,
+    /// See [`Policy::protected`].
+    pub protected: Option<bool>,
     /// See [`Policy::auto_split`].
     pub auto_split: Option<bool>,
     /// See [`Policy::shards_max`].
@@ -337,6 +348,29 @@ impl Policy {
     #[must_use]
     pub fn cache_bytes(&self) -> Option<u64> {
         self.bytes_max.filter(|_| self.evict)
+    }
+
+    /// Checks that all keys of the namespace `name` may be deleted. `action` completes the sentence
+    /// "it cannot be".
+    ///
+    /// # Errors
+    /// [`NodeError::ProtectedNamespace`].
+    pub fn check_unprotected(&self, name: &str, action: &'static str) -> Result<(), NodeError> {
+        if self.protected {
+            let name = name.to_owned();
+            return Err(NodeError::ProtectedNamespace { name, action });
+        }
+        Ok(())
+    }
+
+    /// Returns the features that a node needs to decode the fields for splits, protection and tenants.
+    pub fn features(&self) -> impl Iterator<Item = Feature> {
+        let fields = [
+            (self.auto_split, Feature::Splits),
+            (self.protected, Feature::ProtectedNamespaces),
+            (self.tenant.is_some(), Feature::FunctionsById),
+        ];
+        (fields.into_iter()).filter_map(|(is_set, feature)| is_set.then_some(feature))
     }
 
     /// Returns the size in bytes at which the shards refuse to grow.
@@ -549,6 +583,7 @@ impl Policy {
         let mut policy = self.clone();
         policy.history_seconds = change.history_seconds.or(self.history_seconds);
         policy.evict = change.evict.unwrap_or(self.evict);
+        policy.protected = change.protected.unwrap_or(self.protected);
         policy.auto_split |= change.auto_split == Some(true);
         policy.shards_max = change.shards_max.or(self.shards_max);
         policy.split_bytes = change.split_bytes.or(self.split_bytes);

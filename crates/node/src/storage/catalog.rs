@@ -288,6 +288,7 @@ impl Catalog {
         let _changing = self.lock();
         let namespace = self.find(name)?;
         namespace.check_alive()?;
+        namespace.policy.check_unprotected(name, "dropped")?;
         self.remove(store, &namespace)
     }
 

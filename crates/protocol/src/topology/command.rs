@@ -321,6 +321,13 @@ pub enum Command {
         /// The namespace.
         id: NamespaceId,
     },
+    /// Like `DropNamespace`, provided that the policy is still the one that the proposer has checked.
+    DropUnchangedNamespace {
+        /// The namespace.
+        id: NamespaceId,
+        /// The revision of that policy.
+        revision: u64,
+    },
     /// Changes the cluster settings, as a compare-and-swap.
     SetSettings {
         /// The expected current settings.

@@ -361,6 +361,7 @@ encoded_variants!(Command {
     29 => SetSettings { before, after },
     30 => Left { node, clear },
     31 => Cancel { from },
+    32 => DropUnchangedNamespace { id, revision },
     40 => SetRegister { name, revision, value },
     41 => RaiseProtocol { version },
     42 => SetAutoRebalance { enabled },

@@ -293,6 +293,9 @@ impl Topology {
                 revision,
                 policy,
             } => self.update_namespace(*id, *revision, policy),
+            Command::DropUnchangedNamespace { id, revision } => {
+                self.drop_unchanged_namespace(*id, *revision)
+            }
             Command::DropNamespace { id } => self.drop_namespace(*id),
             Command::SetRegister {
                 name,

@@ -26,7 +26,7 @@ use crate::command::{Command, Id, ScanOptions, Scope, Spec, args};
 use crate::lua::{self, Call, Limits, Stop};
 use crate::pubsub::revealed_prefix;
 use crate::resp::{ErrorReply, Protocol, Reply};
-use crate::script::{self, Binding, Caller, DIGEST_LEN, Ending, Trail};
+use crate::script::{self, Binding, Caller, DIGEST_LEN, Ending, Flush, Trail};
 use crate::working_memory::FREE_LEN;
 
 const LANE_TIME: Duration = Duration::from_millis(8);
@@ -104,8 +104,9 @@ fn evaluate(db: &Db<'_>, binding: &Binding, all: &[Bytes]) -> Outcome {
         }
     };
     db.end_script(took)?;
-    Ok(match caller.is_audited {
-        true => commands.trail.take().attach(&reply, call.protocol),
+    let trail = commands.trail.take();
+    Ok(match caller.is_audited || !trail.is_empty() {
+        true => trail.attach(&reply, call.protocol),
         false => reply,
     })
 }
@@ -153,7 +154,8 @@ impl lua::Host for Commands<'_, '_> {
                 reply => (reply, Ending::Done),
             },
         };
-        if self.caller.is_audited {
+        let is_flush = command.spec().id == Id::FlushDb;
+        if self.caller.is_audited || is_flush && self.caller.flush == Some(Flush::Reported) {
             let memory =
                 self.trail
                     .borrow_mut()
@@ -220,6 +222,9 @@ impl Commands<'_, '_> {
         }
         let is_data = spec.scope != Scope::Connection && !script::is_call(command);
         match (spec.id, &args[1..]) {
+            (Id::FlushDb, _) if self.caller.flush == Some(Flush::Refused) => fail(
+                "ERR the namespace is protected, so it cannot be flushed (NAMESPACE_PROTECTED, not applied)",
+            ),
             (Id::Ping, []) => Ok(Reply::Status("PONG")),
             (Id::Ping | Id::Echo, [text]) => Ok(Reply::Bulk(text.clone())),
             (Id::Time, _) => {

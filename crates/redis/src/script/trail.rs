@@ -1,4 +1,4 @@
-//! [`Trail`]: the commands that a script has called, for the audit log of the caller's node.
+//! [`Trail`]: the commands that a script has called, for the audit log and the events of the caller's node.
 //!
 //! ```text
 //! 1 | the encoded list of uses | the script's reply
@@ -56,6 +56,7 @@ pub struct Trail {
 
 impl Trail {
     /// Removes the trail from the front of `reply`, if it has one.
+    #[inline]
     pub fn detach(reply: &mut Reply) -> Option<Vec<Use>> {
         let Reply::Encoded(bytes) = reply else {
             return None;
@@ -65,6 +66,10 @@ impl Trail {
         let len = bytes.len() - reader.0.len();
         bytes.advance(len);
         Some(uses)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.uses.is_empty()
     }
 
     /// Adds a call, and returns the memory of the whole trail in bytes.

@@ -300,6 +300,7 @@ export function data(cluster, pageTest) {
       "Default TTL in seconds": "",
       "Largest value in KiB": "1.5",
       "At the quota": { choose: "delete old keys" },
+      "Drop, flush and overwrite": { choose: "refuse" },
     });
     const after = await cluster.call("GET", "v1/namespaces/tuned");
     assert.deepEqual(after.policy, {
@@ -307,7 +308,11 @@ export function data(cluster, pageTest) {
       default_ttl: null,
       value_len_max: 1536,
       evict: true,
+      protected: true,
     });
+    await sees(row(page, "tuned"), "Protected");
+    assert.equal(await button(page, "Drop tuned").count(), 0);
+    await cluster.call("PUT", "v1/namespaces/tuned", { protected: false });
     await cluster.call("DELETE", "v1/namespaces/tuned");
   });
 

@@ -5,12 +5,16 @@
 //!
 //! Counters, sets and the databases of the Redis protocol have built-in namespaces, which this
 //! module creates on first use.
+//!
+//! The scripts and functions of a namespace's tokens are stored in [`SCRIPTS_NAMESPACE`], and so
+//! outlive a drop. [`Policy::tenant`] keeps them from the next namespace with that name (decision 145).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{NamespaceList, NamespaceReply};
+use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{
     Cluster, ConflictPolicy, Creator, DEFAULT_NAMESPACE, DefaultLevel, Mode, Namespace, NodeError,
     Policy, PolicyChange,
@@ -22,7 +26,11 @@ use super::commit::{commit, wait_for_namespace, wait_for_peers};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
+use crate::mass_deletion::MassDeletion;
 use crate::runtime::Member;
+
+/// The built-in namespace that stores Redis scripts and functions.
+pub(crate) const SCRIPTS_NAMESPACE: &str = "redis-scripts";
 
 /// How often to check whether a committed namespace has reached the local catalog.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -104,6 +112,7 @@ impl<'a> Namespaces<'a> {
         self.check_default_levels([policy.read_consistency, policy.write_consistency])?;
         // A client may have copied the policy of a built-in namespace.
         policy.created_by = None;
+        policy.tenant = self.new_tenant();
         let replicas = self.replication_factor().await;
         if let Some(requested) = requested_replicas {
             check_replicas(requested, replicas, self.backend.member().is_none())?;
@@ -161,10 +170,12 @@ impl<'a> Namespaces<'a> {
     /// Drops a namespace and all its keys.
     ///
     /// # Errors
-    /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_PROTECTED` or `CLUSTER_UNDECIDED`.
+    /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_PROTECTED`, `CHANGED_MEANWHILE` or `CLUSTER_UNDECIDED`.
     pub async fn remove(self, context: &RequestContext<'_>, name: &str) -> Result<()> {
+        let deletion =
+            MassDeletion::begin(self.backend, context, format!("Drop of namespace {name}"));
         let (node, name) = (self.backend.node.clone(), name.to_owned());
-        match self.backend.member() {
+        deletion.finish(match self.backend.member() {
             None => {
                 self.change_locally(context, move || node.namespace_admin().remove(&name))
                     .await
@@ -173,7 +184,30 @@ impl<'a> Namespaces<'a> {
                 let command = move |cluster: &Cluster| cluster.drop_namespace(&name);
                 self.change_in_cluster(context, member, command).await
             }
+        })
+    }
+
+    /// Returns the tenant of a namespace that a restore creates as `name`. In the backup, that namespace
+    /// is called `source` and has the tenant `saved`. A `whole` backup brings its functions with it.
+    pub(crate) fn restored_tenant(
+        self,
+        name: &str,
+        source: &str,
+        saved: Option<u64>,
+        whole: bool,
+    ) -> Option<u64> {
+        match self.backend.node.namespace(name) {
+            Ok(replaced) if !whole => replaced.policy().tenant,
+            _ if name == source => saved,
+            _ => self.new_tenant(),
         }
+    }
+
+    /// Returns the tenant of a new namespace. It needs none while there is no code to inherit.
+    fn new_tenant(self) -> Option<u64> {
+        let node = &self.backend.node;
+        let has_code = node.namespace(SCRIPTS_NAMESPACE).is_ok();
+        (has_code && node.supports(Feature::FunctionsById)).then(|| SystemRandom.next_u64())
     }
 
     /// Rejects default consistency levels while a member may be unable to decode them. That member
@@ -280,8 +314,9 @@ impl<'a> Namespaces<'a> {
         self,
         context: &RequestContext<'_>,
         name: &str,
-        policy: Policy,
+        mut policy: Policy,
     ) -> Result<Arc<Namespace>> {
+        policy.tenant = self.new_tenant();
         match (self.add(context, name.to_owned(), policy, Generation::FIRST, None)).await {
             Err(error) if error.code() == Code::NamespaceExists => {}
             Err(error) => return Err(first_use_failed(name, error)),
@@ -382,6 +417,7 @@ impl<'a> Namespaces<'a> {
             name: namespace.name().to_owned(),
             policy: Policy {
                 replicas,
+                tenant: None,
                 ..namespace.policy().clone()
             },
             home: self.backend.node.namespace_admin().home(namespace.id()),

@@ -80,6 +80,9 @@ impl<'a> RestoredNamespaces<'a> {
             if self.manifest.extended_kinds.contains(&target.source) {
                 self.backend.node.enable_extended_redis()?;
             }
+            policy
+                .features()
+                .try_for_each(|feature| self.backend.node.require(feature))?;
             self.check_large_values(target)?;
             if policy.is_strong() {
                 target.generation = Some(self.generation(target, request)?.get());
@@ -102,6 +105,9 @@ impl<'a> RestoredNamespaces<'a> {
                 );
                 return Err(ServiceError::new(Code::NamespaceNotEmpty, detail));
             }
+            existing
+                .policy()
+                .check_unprotected(name, "overwritten by a restore")?;
             match is_default {
                 true => restore.clears = Some(self.backend.node.identity().ring.partitions().get()),
                 false => target.replaces = Some(existing.id().get()),
@@ -193,11 +199,15 @@ impl<'a> RestoredNamespaces<'a> {
         let admin = Namespaces::new(self.backend);
         for target in &mut restore.targets {
             let name = &target.name;
+            let saved = self.policy(target)?;
+            let source = self.entry(target).map_or(name, |entry| &entry.name);
             let policy = Policy {
+                tenant: admin.restored_tenant(name, source, saved.tenant, restore.with_settings),
+                protected: false,
                 value_len_max: None,
                 requests_per_second: None,
                 bytes_max: None,
-                ..self.policy(target)?
+                ..saved
             };
             // The id tells the replaced namespace from the one that an earlier attempt created.
             if self
@@ -331,6 +341,7 @@ impl<'a> RestoredNamespaces<'a> {
             requests_per_second: Some(policy.requests_per_second),
             bytes_max: Some(policy.bytes_max),
             evict: Some(policy.evict),
+            protected: policy.protected.then_some(true),
             auto_split: policy.auto_split.then_some(true),
             shards_max: policy.shards_max,
             split_bytes: policy.split_bytes,

@@ -4,7 +4,7 @@
 //!
 //! | Module | Subject |
 //! |---|---|
-//! | `connection` | Takes the steps of a session: pipelines, transactions, `SELECT`, `FLUSHALL` |
+//! | `connection` | Takes the steps of a session: pipelines, transactions, `SELECT` |
 //! | `access` | The permission and the audit line of each command |
 //! | `database` | Runs commands in one namespace, usually as one program on the leader of a shard |
 //! | `combine` | Runs the concurrent additions to one collection, or calls of one script, as one program |
@@ -12,6 +12,7 @@
 //! | `blocking`, `stream_wait` | Commands that wait for an element, or for an entry of a stream |
 //! | `notify` | The messages of scripts, and keyspace notifications |
 //! | `control` | `CLIENT KILL` and `CLIENT UNBLOCK` |
+//! | `flush` | `FLUSHDB` and `FLUSHALL` |
 //! | `reply_memory` | Reserves the memory for replies |
 //! | `scan` | `SCAN` |
 //! | `scripts` | The sources of scripts and functions, `SCRIPT` and `FUNCTION` |
@@ -28,6 +29,7 @@ mod control;
 mod database;
 mod errors;
 mod eventual;
+mod flush;
 mod info;
 mod latency;
 mod notify;

@@ -113,7 +113,7 @@ impl Guarded<'_, Namespaces<'_>> {
     }
 }
 
-/// Returns the first field of `change` that limits the resources of the namespace.
+/// Returns the first field of `change` that limits the resources or the rights of a tenant.
 fn changed_limit(change: &PolicyChange) -> Option<&'static str> {
     // The pattern has no `..`, so that a new field must be classified here.
     let PolicyChange {
@@ -122,6 +122,7 @@ fn changed_limit(change: &PolicyChange) -> Option<&'static str> {
         requests_per_second,
         bytes_max,
         evict,
+        protected,
         auto_split,
         shards_max,
         split_bytes,
@@ -138,6 +139,7 @@ fn changed_limit(change: &PolicyChange) -> Option<&'static str> {
         ("requests_per_second", requests_per_second.is_some()),
         ("bytes_max", bytes_max.is_some()),
         ("evict", evict.is_some()),
+        ("protected", protected.is_some()),
         ("auto_split", auto_split.is_some()),
         ("shards_max", shards_max.is_some()),
         ("split_bytes", split_bytes.is_some()),

@@ -5,6 +5,9 @@
 //! undone between two observations is missed. Events are kept in memory. All nodes observe the
 //! changes of the cluster, so those events outlive the restart of any one node, and [`merge`] shows
 //! each of them once.
+//!
+//! Mass deletions are recorded directly. An application may repeat one all the time, so repetitions
+//! share an event, and deletions fill at most half of the list.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -16,6 +19,9 @@ use ringwood_env::UnixMillis;
 pub const EVENTS_MAX: usize = 500;
 /// Equal events of different nodes within this time describe the same change.
 const SAME_CHANGE_MS: u64 = 30_000;
+/// Equal deletions within this time after the first share its event.
+const REPETITION_MS: u64 = 60_000;
+const DELETION: &str = "deletion";
 
 /// A statement that holds at the moment.
 pub(crate) struct Fact {
@@ -31,7 +37,13 @@ pub(crate) struct Facts(BTreeMap<(&'static str, String), Fact>);
 
 /// The events that this node has observed, newest first.
 #[derive(Default)]
-pub(crate) struct EventLog(Mutex<VecDeque<EventRow>>);
+pub(crate) struct EventLog(Mutex<VecDeque<Recorded>>);
+
+/// An event, and the number of times that it has occurred.
+struct Recorded {
+    event: EventRow,
+    times: u64,
+}
 
 impl Facts {
     /// Adds a fact. `subject` identifies it among those of its kind.
@@ -102,8 +114,33 @@ impl EventLog {
         let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for event in events {
             log.truncate(EVENTS_MAX - 1);
-            log.push_front(EventRow { at, ..event });
+            let event = EventRow { at, ..event };
+            log.push_front(Recorded { event, times: 1 });
         }
+    }
+
+    /// Records a mass deletion. Returns `false` if it only repeats a recent one.
+    pub(crate) fn record_deletion(&self, at: UnixMillis, message: &str) -> bool {
+        let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent =
+            (log.iter_mut()).take_while(|one| at.abs_diff(one.event.at) < REPETITION_MS);
+        if let Some(first) = recent.find(|one| one.event.message == message) {
+            first.times += 1;
+            return false;
+        }
+        let mut deletions = (0..log.len()).filter(|&index| log[index].event.kind == DELETION);
+        if let Some(oldest) = deletions.nth(EVENTS_MAX / 2 - 1) {
+            log.remove(oldest);
+        }
+        let event = EventRow {
+            at,
+            kind: DELETION.to_owned(),
+            message: message.to_owned(),
+            ..EventRow::default()
+        };
+        log.truncate(EVENTS_MAX - 1);
+        log.push_front(Recorded { event, times: 1 });
+        true
     }
 
     /// Returns the latest events, or only those that affect `node`.
@@ -111,8 +148,18 @@ impl EventLog {
         let log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let wanted = log
             .iter()
-            .filter(|one| node.is_none() || one.node.as_deref() == node);
-        wanted.take(limit).cloned().collect()
+            .filter(|one| node.is_none() || one.event.node.as_deref() == node);
+        wanted.take(limit).map(Recorded::row).collect()
+    }
+}
+
+impl Recorded {
+    fn row(&self) -> EventRow {
+        let mut row = self.event.clone();
+        if self.times > 1 {
+            row.message = format!("{} ({} times within a minute)", row.message, self.times);
+        }
+        row
     }
 }
 
@@ -180,6 +227,21 @@ mod tests {
         let kept = log.latest(usize::MAX, None);
         assert_eq!((kept.len(), kept[0].at), (EVENTS_MAX, 1999));
         assert!(log.latest(1, Some("n1")).is_empty());
+    }
+
+    #[test]
+    fn frequent_deletions_share_events_and_leave_room_for_others() {
+        let log = EventLog::default();
+        log.record(0, vec![EventRow::default()]);
+        for second in (0..60_000).step_by(20) {
+            assert_eq!(
+                log.record_deletion(second * 1000, "Flush"),
+                second % 60 == 0
+            );
+        }
+        let kept = log.latest(usize::MAX, None);
+        assert_eq!(kept[0].message, "Flush (3 times within a minute)");
+        assert_eq!(kept[EVENTS_MAX / 2..], [EventRow::default()]);
     }
 
     #[test]

@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
+use ringwood_api::error::Code;
 use ringwood_api::json::KeyText;
 use ringwood_client::CausalContext;
 use ringwood_client::blocking::Wait;
+use ringwood_node::NodeError;
 use serde_json::{Value, json};
 
 use super::display::{namespace_label, quoted, warn_of_pattern};
@@ -46,7 +48,7 @@ pub(crate) struct Delete {
     /// Delete all keys with this prefix, which must not be empty.
     #[arg(long)]
     prefix: Option<String>,
-    /// Delete all keys of the namespace.
+    /// Delete all keys of the namespace, unless it is protected.
     #[arg(long)]
     all: bool,
     /// Skip the confirmation prompt.
@@ -81,7 +83,10 @@ impl Delete {
                 .with_help("use --all to delete all keys of the namespace")
                 .into()),
             Some(prefix) => self.delete_prefix(client, prefix, format),
-            None if self.all => self.delete_prefix(client, "", format),
+            None if self.all => {
+                check_unprotected(client)?;
+                self.delete_prefix(client, "", format)
+            }
             None => self.delete_keys(client, format),
         }
     }
@@ -165,6 +170,22 @@ impl Delete {
             }
         }
     }
+}
+
+/// Refuses `--all` in a protected namespace. The server cannot, because it sees only named keys.
+fn check_unprotected(client: &Client) -> Result<(), ClientError> {
+    let namespace = client.admin().namespace(client.namespace()).wait()?;
+    if namespace.policy.protected != Some(true) {
+        return Ok(());
+    }
+    let refusal = NodeError::ProtectedNamespace {
+        name: namespace.name,
+        action: "emptied",
+    };
+    Err(ClientError::new(
+        Code::NamespaceProtected,
+        &refusal.to_string(),
+    ))
 }
 
 /// The results of a delete by prefix.

@@ -48,6 +48,13 @@ impl Topology {
         Ok(Changed::Something)
     }
 
+    pub(super) fn drop_unchanged_namespace(&mut self, id: NamespaceId, revision: u64) -> Change {
+        match self.namespaces.get(&id) {
+            Some(present) if present.revision != revision => Err(Refused::NamespaceChanged { id }),
+            _ => self.drop_namespace(id),
+        }
+    }
+
     pub(super) fn drop_namespace(&mut self, id: NamespaceId) -> Change {
         if id == DEFAULT_NAMESPACE {
             return Err(Refused::DefaultNamespace);

@@ -88,6 +88,7 @@ impl Command {
             Self::CreateStrongNamespace { .. }
             | Self::GroupMembers { .. }
             | Self::ForceGroup { .. } => Some(Feature::StrongNamespaces),
+            Self::DropUnchangedNamespace { .. } => Some(Feature::ProtectedNamespaces),
             Self::CreateToken { .. } | Self::RevokeToken { .. } => Some(Feature::Tokens),
             Self::BeginSplit { .. }
             | Self::ConfirmSplit { .. }

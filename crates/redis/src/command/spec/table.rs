@@ -375,9 +375,9 @@ commands! {
         Config "config" -2 Connection NONE, [EVENTUAL] "Returns the settings that tools ask for.";
         DbSize "dbsize" 1 Database NONE, [FAST] "Returns the number of keys.";
         FlushAll "flushall" -1 Connection NONE, [WRITE] "Deletes the keys of all databases."
-            / "Clears only the namespaces that the Redis listener created.";
+            / "Clears only the namespaces that the Redis listener created, and none if one of them is protected.";
         FlushDb "flushdb" -1 Database NONE, [WRITE] "Deletes all keys of the database."
-            / "`SYNC` and `ASYNC` have the same effect.";
+            / "A protected namespace refuses it. `SYNC` and `ASYNC` have the same effect.";
         Info "info" -1 Connection NONE, [EVENTUAL] "Returns facts about the server.";
         Latency "latency" -2 Connection NONE, [CONTAINER EVENTUAL] "Shows the slow log as the event `command`."
             / "Not allowed in a transaction.";

@@ -27,6 +27,7 @@ impl Client {
             prefix: Bytes::new(),
             is_resp3: false,
             is_audited: false,
+            flush: None,
             limits: LIMITS,
         };
         Self {

@@ -155,6 +155,7 @@ fn policy(given: &pb::NamespacePolicy) -> Result<Policy> {
         requests_per_second: given.requests_per_second,
         bytes_max: given.bytes_max,
         evict: given.evict.unwrap_or(default.evict),
+        protected: given.protected.unwrap_or(default.protected),
         auto_split: given.auto_split.unwrap_or(default.auto_split),
         partitioning: decode(&PARTITIONINGS, "partitioning", given.partitioning)?
             .unwrap_or_default(),
@@ -190,6 +191,7 @@ fn policy_change(given: &pb::NamespacePolicy) -> Result<PolicyChange> {
         requests_per_second: policy.requests_per_second.map(Some),
         bytes_max: policy.bytes_max.map(Some),
         evict: given.evict,
+        protected: given.protected,
         auto_split: given.auto_split,
         shards_max: given.shards_max,
         split_bytes: given.split_bytes,
@@ -240,6 +242,7 @@ fn describe(
         requests_per_second: policy.requests_per_second,
         bytes_max: policy.bytes_max,
         evict: policy.evict.then_some(true),
+        protected: policy.protected.then_some(true),
         auto_split: policy.auto_split.then_some(true),
         partitioning: encode(
             &PARTITIONINGS,

@@ -343,8 +343,8 @@ impl<'a> Connection<'a> {
             commands = database.first_program(commands);
             passes = access::begin_all(gate, context, commands, selected)?.into_iter();
             let answer = |mut reply: Reply| {
+                scripts::log_calls(self.redis, context, selected, &mut reply);
                 if let Some(pass) = passes.next() {
-                    scripts::log_calls(gate, context, selected, &mut reply);
                     access::record(pass, &reply);
                 }
                 output.push(reply, protocol);

@@ -277,14 +277,6 @@ impl<'a> Database<'a> {
         Ok(())
     }
 
-    /// Deletes all keys.
-    pub(super) async fn flush(&self, context: &RequestContext<'_>) -> Result<()> {
-        match &self.run_bare(context, "flushdb").await?[..] {
-            b"+OK\r\n" => Ok(()),
-            _ => Err(ServiceError::unexpected_write_reply()),
-        }
-    }
-
     /// Returns the number of keys, or `None` if the namespace cannot report it.
     pub(super) async fn size(&self, context: &RequestContext<'_>) -> Option<i64> {
         let reply = self.run_bare(context, "dbsize").await.ok()?;
@@ -303,7 +295,11 @@ impl<'a> Database<'a> {
     }
 
     /// Runs a command that has no arguments, and returns its reply in RESP2.
-    async fn run_bare(&self, context: &RequestContext<'_>, name: &'static str) -> Result<Bytes> {
+    pub(super) async fn run_bare(
+        &self,
+        context: &RequestContext<'_>,
+        name: &'static str,
+    ) -> Result<Bytes> {
         let command = Command::parse(vec![name.into()]).expect("the command is in the table");
         // The reply is a number or a status, so it needs none of the node's budget.
         let budget = Budget::new(0);

@@ -8,21 +8,22 @@ mod registry;
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_protocol::topology::Feature;
-use ringwood_redis::command::args::Keyword;
 use ringwood_redis::command::{Command, Id, Spec};
 use ringwood_redis::resp::{Protocol, Reply};
-use ringwood_redis::script::{self, Caller, DIGEST_LEN, Ending, Libraries, Limits, Trail};
-use ringwood_redis::session::Database;
+use ringwood_redis::script::{
+    self, Caller, DIGEST_LEN, Ending, Flush, Libraries, Limits, Trail, Use,
+};
+use ringwood_redis::session::{Database, Session};
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
 pub(super) use self::registry::Cache;
 use self::registry::Registry;
-use super::{Redis, access};
+use super::{Redis, access, flush};
 use crate::auth::{Extent, Operation, Target, policy};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
-use crate::gate::Gate;
+use crate::mass_deletion::MassDeletion;
 use crate::task::spawn_blocking;
 
 /// A script may use this fraction of the request timeout. The writes that wait behind it, and the
@@ -44,7 +45,7 @@ impl<'a> Scripts<'a> {
     pub(super) fn open(
         redis: Redis<'a>,
         context: &'a RequestContext<'a>,
-        protocol: Protocol,
+        session: &Session,
     ) -> Result<Self> {
         let memory = redis.backend.admission.limits.script_bytes as u64;
         if memory == 0 {
@@ -54,18 +55,26 @@ impl<'a> Scripts<'a> {
         redis.backend.node.require(Feature::ExtendedRedis)?;
         let time = context.deadline.timeout() / TIMEOUT_DIVISOR;
         let prefix = context.principal().scope().map_or("", |scope| scope.prefix);
+        let (node, name) = (&redis.backend.node, session.database().namespace());
+        let flush = match node.in_namespace(name, |one| one.policy().protected) {
+            Ok(true) => Some(Flush::Refused),
+            _ => node
+                .supports(Feature::ProtectedNamespaces)
+                .then_some(Flush::Reported),
+        };
         let caller = Caller {
             prefix: Bytes::copy_from_slice(prefix.as_bytes()),
-            is_resp3: protocol == Protocol::Resp3,
+            is_resp3: session.protocol() == Protocol::Resp3,
             is_audited: redis.gate.has_audit_log(),
             limits: Limits {
                 time_ms: time.as_millis().try_into().unwrap_or(u64::MAX),
                 memory,
             },
+            flush,
         };
         Ok(Self {
             context,
-            registry: Registry::new(redis, context),
+            registry: Registry::new(redis, context)?,
             caller,
         })
     }
@@ -98,8 +107,7 @@ impl<'a> Scripts<'a> {
     /// Runs a subcommand of `SCRIPT` or `FUNCTION`.
     pub(super) async fn manage(&mut self, command: &Command) -> Result<Reply> {
         let (spec, args) = (command.spec(), &command.args()[2..]);
-        let is_mode = |mode: &Bytes| matches!(&*Keyword::new(mode), b"sync" | b"async");
-        let has_bad_mode = args.len() > 1 || !args.iter().all(is_mode);
+        let has_bad_mode = !flush::is_mode(args);
         Ok(match spec.id {
             Id::ScriptLoad => self.load(args[0].clone()).await?,
             Id::ScriptExists => {
@@ -205,17 +213,30 @@ impl<'a> Scripts<'a> {
     }
 }
 
-/// Moves the trail of a script from its `reply` into the audit log. Other replies have none.
+/// Moves the trail of a script from its `reply` into the audit log and the events. Other replies have
+/// none.
+#[inline]
 pub(super) fn log_calls(
-    gate: &Gate,
+    redis: Redis<'_>,
     context: &RequestContext<'_>,
     database: &Database,
     reply: &mut Reply,
 ) {
-    for used in Trail::detach(reply).unwrap_or_default() {
+    if let Some(uses) = Trail::detach(reply) {
+        log_uses(redis, context, database, &uses);
+    }
+}
+
+fn log_uses(redis: Redis<'_>, context: &RequestContext<'_>, database: &Database, uses: &[Use]) {
+    let gate = redis.gate;
+    for used in uses {
         let Some(spec) = Spec::find(used.command.as_bytes()) else {
             continue;
         };
+        if (spec.id, used.ending) == (Id::FlushDb, Ending::Done) {
+            let operation = format!("FLUSHDB of namespace {} in a script", database.namespace());
+            MassDeletion::begin(redis.backend, context, operation).done();
+        }
         let extents = used.keys.iter().map(|(key, is_prefix)| match is_prefix {
             true => Extent::Prefix(key),
             false => Extent::Key(key),

@@ -8,8 +8,8 @@ use ringwood_protocol::quorum::Level;
 use ringwood_protocol::topology::Feature;
 use ringwood_strong::client::{RangeToken, Request, Response};
 use ringwood_strong::model::{
-    self, Check, Comparison, Condition, Error, LeaseId, Limit, OpResult, Operation, Revision,
-    Transaction, Verdict, limits,
+    self, Check, Comparison, Condition, Error, KeyRange, LeaseId, Limit, OpResult, Operation,
+    Revision, Transaction, Verdict, limits,
 };
 
 use super::Strong;
@@ -19,6 +19,7 @@ use crate::admission::Admission;
 use crate::context::RequestContext;
 use crate::data::WriteOptions;
 use crate::error::{Result, ServiceError};
+use crate::mass_deletion::MassDeletion;
 
 /// The options that all writes of a strong namespace share.
 #[derive(Clone, Debug, Default)]
@@ -63,7 +64,7 @@ impl<T> Committed<T> {
 /// The results of a batch, one for each item. The revision is [`Revision::NONE`] across shards.
 pub type StrongBatch = Committed<Vec<Result<OpResult>>>;
 
-impl Strong<'_> {
+impl<'a> Strong<'a> {
     /// Builds the operation for a put. A key with a lease does not get the namespace's default TTL.
     pub(crate) fn put_operation(
         namespace: &Namespace,
@@ -200,10 +201,34 @@ impl Strong<'_> {
             otherwise,
             ..Transaction::default()
         };
-        let mut verdict = self.commit(context, transaction, write).await?;
+        let deletion = self.begin_range_deletion(context, &transaction)?;
+        let verdict = self.commit(context, transaction, write).await;
+        if let Some(deletion) = deletion {
+            deletion.finish_if(&verdict, has_deleted_keys);
+        }
+        let mut verdict = verdict?;
         let origin = |index: u32| origins.get(index as usize).copied().unwrap_or(index);
         verdict.failed = verdict.failed.map(origin);
         Ok(verdict)
+    }
+
+    /// Starts the report of a transaction that deletes ranges. The range of all keys counts as a flush.
+    fn begin_range_deletion(
+        self,
+        context: &RequestContext<'_>,
+        transaction: &Transaction,
+    ) -> Result<Option<MassDeletion<'a>>> {
+        let (name, mut has_range) = (self.namespace.name(), false);
+        for operation in transaction.then.iter().chain(&transaction.otherwise) {
+            if let Operation::DeleteRange { range } = operation {
+                has_range = true;
+                if has_all_keys(range) {
+                    self.namespace.policy().check_unprotected(name, "emptied")?;
+                }
+            }
+        }
+        let operation = has_range.then(|| format!("Range delete in namespace {name}"));
+        Ok(operation.map(|operation| MassDeletion::begin(self.backend, context, operation)))
     }
 
     /// Runs several gets, puts and deletes. Each item has its own result, and the items of one shard
@@ -295,6 +320,16 @@ impl Strong<'_> {
             }
         }
     }
+}
+
+/// A key is never empty, so the first possible key is a zero byte.
+fn has_all_keys(range: &KeyRange) -> bool {
+    range.end.is_none() && range.contains(b"\0")
+}
+
+fn has_deleted_keys(verdict: &Verdict) -> bool {
+    let has_deleted = |result| matches!(result, &OpResult::Deleted { keys: 1.. });
+    !verdict.replayed && verdict.results.iter().any(has_deleted)
 }
 
 /// Returns the result of a transaction with one operation, whose conditions are `checks`.

@@ -3,7 +3,7 @@
 use std::iter;
 
 use bytes::Bytes;
-use ringwood_api::error::Code;
+use ringwood_api::error::{Code, Outcome};
 use ringwood_node::{BatchItem, DEFAULT_NAMESPACE, Put, Ttl};
 use ringwood_strong::model::{self, Check, LeaseId, OpResult, limits};
 
@@ -18,8 +18,12 @@ use crate::data::{
 };
 use crate::error::{Result, ServiceError};
 use crate::gate::Pass;
+use crate::mass_deletion::MassDeletion;
 use crate::operations::strong::own_write;
 use crate::operations::targets;
+
+/// A batch with this many deletes is a mass deletion. Clients delete a prefix with such batches.
+const MASS_DELETES: usize = 100;
 
 /// One write whose options its namespace has accepted. The methods have the errors that
 /// [`Guarded`](crate::Guarded) describes.
@@ -192,14 +196,30 @@ impl<'a> Writer<'a> {
             let (operation, target) = targets::batch(&namespace, &items);
             self.handle.keys.gate.enter(context, operation, &target)?
         };
-        let Some(strong) = self.handle.strong() else {
+        let deletes = items
+            .iter()
+            .filter(|item| matches!(item, BatchItem::Delete { .. }));
+        let deletion = (deletes.count() >= MASS_DELETES).then(|| {
+            let name = namespace.name();
+            let operation = format!("Batch of {MASS_DELETES} or more deletes in namespace {name}");
+            MassDeletion::begin(self.handle.keys.backend, context, operation)
+        });
+        let batched = if let Some(strong) = self.handle.strong() {
+            let done = strong.batch(context, items, own_write(context, self.write));
+            let done = pass.finish_batch(done.await, |done| &done.result);
+            done.map(PerMode::Strong)
+        } else {
             let results = kv.batch(context, namespace, items, self.write.options);
             let results = pass.finish_batch(results.await, |results| &results.items);
-            return results.map(PerMode::Eventual);
+            results.map(PerMode::Eventual)
         };
-        let done = strong.batch(context, items, own_write(context, self.write));
-        let done = pass.finish_batch(done.await, |done| &done.result);
-        done.map(PerMode::Strong)
+        if let Some(deletion) = deletion {
+            deletion.finish_if(&batched, |batched| match batched {
+                PerMode::Strong(done) => !done.replayed && !are_refused(&done.result),
+                PerMode::Eventual(results) => !are_refused(&results.items),
+            });
+        }
+        batched
     }
 
     /// Passes the gate. The caller needs the rights for the key and for the lease.
@@ -215,6 +235,11 @@ impl<'a> Writer<'a> {
         let target = Target::namespace(name).extents(extents);
         self.handle.keys.gate.enter(context, operation, &target)
     }
+}
+
+/// Returns whether all items of a batch have failed without an effect.
+fn are_refused<T>(items: &[Result<T>]) -> bool {
+    (items.iter()).all(|item| matches!(item, Err(error) if error.outcome() == Outcome::NotApplied))
 }
 
 fn check_strong_increment(increment: &Increment, write: &StrongWrite) -> Result<()> {

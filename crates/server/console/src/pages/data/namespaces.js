@@ -153,7 +153,7 @@ function namespaceTable(namespaces, quotas, sizes, session, refresh) {
           edit(one),
           session.can("administer") && [
             one.home && move(one.name, one.home),
-            one.name !== "default" && drop(one.name),
+            one.policy.protected ? muted("Protected") : one.name !== "default" && drop(one.name),
           ],
         ],
       },

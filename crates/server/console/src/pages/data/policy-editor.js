@@ -72,6 +72,7 @@ function settingsOf(policy, withLimits) {
       !isStrong && choice("Write level", LEVELS, policy.write_consistency ?? "quorum"),
     sloppy: !isStrong && flag("Write quorum", ["strict", "sloppy"], policy.sloppy),
     ...(withLimits && {
+      protected: flag("Drop, flush and overwrite", ["allow", "refuse"], policy.protected === true),
       value_len_max: amount(
         "Largest value in KiB",
         policy.value_len_max,

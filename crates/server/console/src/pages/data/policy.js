@@ -49,6 +49,7 @@ export function policyFacts(policy) {
     ["Largest value", typeof policy.value_len_max === "number" && bytes(policy.value_len_max)],
     ["Storage quota", typeof policy.bytes_max === "number" && bytes(policy.bytes_max)],
     ["At the quota", policy.evict === true && "Evicts old keys"],
+    ["Protection", policy.protected === true && "Refuses drop, flush and overwrite"],
     [
       "Rate limit",
       typeof policy.requests_per_second === "number" && `${count(policy.requests_per_second)}/s`,

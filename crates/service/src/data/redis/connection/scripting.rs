@@ -62,7 +62,7 @@ impl Connection<'_> {
             .iter()
             .any(|command| command.spec().group == Group::Scripting)
         {
-            let mut scripts = Scripts::open(self.redis, context, self.protocol())?;
+            let mut scripts = Scripts::open(self.redis, context, &self.session)?;
             for command in all {
                 if (command.spec().group, command.spec().scope)
                     == (Group::Scripting, Scope::Connection)
@@ -79,7 +79,7 @@ impl Connection<'_> {
 
     /// Binds the commands from the index `ready` on, and advances it past each of them.
     async fn bind_batch(&mut self, context: &RequestContext<'_>, ready: &mut usize) -> Result<()> {
-        let mut scripts = Scripts::open(self.redis, context, self.protocol())?;
+        let mut scripts = Scripts::open(self.redis, context, &self.session)?;
         for command in &mut self.batch[*ready..] {
             scripts.bind(command).await?;
             *ready += 1;

@@ -5,9 +5,8 @@
 //! need no token. A queued command is logged when its transaction runs.
 
 use bytes::Bytes;
-use ringwood_api::error::{Code, Outcome};
-use ringwood_node::Creator;
-use ringwood_redis::command::args::{Keyword, SYNTAX};
+use ringwood_api::error::Code;
+use ringwood_redis::command::args::SYNTAX;
 use ringwood_redis::command::{Command, Group, Id, Scope};
 use ringwood_redis::interpreter::size;
 use ringwood_redis::resp::{Output, Reply};
@@ -20,7 +19,7 @@ use crate::data::redis::access::{self, ClientView};
 use crate::data::redis::blocking::{Attempt, Blocked};
 use crate::data::redis::database::{Database, Watches};
 use crate::data::redis::scripts::{self, Scripts};
-use crate::data::redis::{errors, info, latency, reply_memory, scan, sentinel, slow_log};
+use crate::data::redis::{errors, flush, info, latency, reply_memory, scan, sentinel, slow_log};
 use crate::error::{Result, ServiceError};
 use crate::gate::Pass;
 
@@ -257,12 +256,14 @@ impl<'a> Connection<'a> {
                 .await
             }
             _ if command.spec().group == Group::Scripting => {
-                let mut scripts = Scripts::open(redis, context, self.protocol())?;
+                let mut scripts = Scripts::open(redis, context, &self.session)?;
                 let reply = Box::pin(scripts.manage(command)).await?;
                 self.covered(reply)?
             }
             Id::Select => self.select(&args[0])?,
-            Id::FlushAll => self.flush_all(context, args).await?,
+            Id::FlushAll | Id::FlushDb if !flush::is_mode(args) => SYNTAX.into(),
+            Id::FlushAll => flush::all(redis, context).await?,
+            Id::FlushDb => flush::one(&database.await?, context, "FLUSHDB").await?,
             Id::Scan => {
                 let page = scan::scan(&database.await?, context, args).await?;
                 self.covered(page)?
@@ -308,17 +309,17 @@ impl<'a> Connection<'a> {
         let mut results = Vec::new().into_iter();
         if !data.is_empty() || !watches.is_empty() {
             let database = Database::open(self.redis, context, self.session.database()).await?;
-            match (database.transaction(context, &data, watches, self.protocol(), &mut self.memory))
-                .await?
-            {
+            let deletion = flush::begin_transaction(&database, context, &data)?;
+            let ran = database
+                .transaction(context, &data, watches, self.protocol(), &mut self.memory)
+                .await;
+            if let Some(deletion) = deletion {
+                deletion.finish_if(&ran, Option::is_some);
+            }
+            match ran? {
                 Some(mut replies) => {
                     for reply in &mut replies {
-                        scripts::log_calls(
-                            self.redis.gate,
-                            context,
-                            self.session.database(),
-                            reply,
-                        );
+                        scripts::log_calls(self.redis, context, self.session.database(), reply);
                     }
                     results = replies.into_iter();
                 }
@@ -350,30 +351,6 @@ impl<'a> Connection<'a> {
             self.redis.backend.node.namespace(database.namespace())?;
         }
         self.session.select(database);
-        Ok(Reply::OK)
-    }
-
-    /// Clears the namespaces that a Redis listener has created, one after another.
-    async fn flush_all(&self, context: &RequestContext<'_>, args: &[Bytes]) -> Result<Reply> {
-        match args {
-            [] => {}
-            [mode] if matches!(&*Keyword::new(mode), b"sync" | b"async") => {}
-            _ => return Ok(SYNTAX.into()),
-        }
-        let namespaces = self.redis.backend.node.namespace_admin().all();
-        let own =
-            (namespaces.into_iter()).filter(|one| one.policy().created_by == Some(Creator::Redis));
-        for (cleared, namespace) in own.enumerate() {
-            let context = RequestContext {
-                deadline: context.deadline.restarted(),
-                ..*context
-            };
-            match Database::of(self.redis, namespace).flush(&context).await {
-                Err(error) if error.code() == Code::NamespaceNotFound => {}
-                Err(error) if cleared > 0 => return Err(error.with_outcome(Outcome::Unknown)),
-                flushed => flushed?,
-            }
-        }
         Ok(Reply::OK)
     }
 

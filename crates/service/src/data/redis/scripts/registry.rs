@@ -1,7 +1,8 @@
 //! [`Registry`]: the loaded scripts and the function libraries of one token scope.
 //!
 //! They are ordinary hashes in a strong namespace, so they are replicated, backed up and exported like
-//! other data. `SCOPE` is empty for a token without a scope, and `NAMESPACE:PREFIX` otherwise.
+//! other data. `SCOPE` is empty for a token without a scope, and `NAMESPACE#TENANT:PREFIX` otherwise. A
+//! namespace without a [tenant](ringwood_node::Policy::tenant) has `NAMESPACE:PREFIX`.
 //!
 //! | Key | Fields |
 //! |---|---|
@@ -21,14 +22,15 @@ use ringwood_redis::command::Command;
 use ringwood_redis::program::{Batch, pack};
 use ringwood_redis::resp::Protocol;
 use ringwood_redis::script::{self, Libraries};
+use ringwood_types::NamespaceId;
 
-use crate::admin::Namespaces;
+use crate::admin::{Namespaces, SCRIPTS_NAMESPACE as NAMESPACE};
 use crate::context::RequestContext;
 use crate::data::redis::Redis;
 use crate::data::strong::{Strong, Watched};
 use crate::error::{Result, ServiceError};
+use crate::mass_deletion::MassDeletion;
 
-const NAMESPACE: &str = "redis-scripts";
 const SCRIPTS: &str = "scripts";
 const FUNCTIONS: &str = "functions";
 
@@ -43,7 +45,16 @@ pub(in crate::data::redis) struct Cache(Mutex<Entries>);
 
 type Entries = quick_cache::unsync::Cache<Key, Entry, Size>;
 /// A scope and a digest.
-type Key = (String, String);
+type Key = (Scope, String);
+
+/// The owner of a set of scripts and functions.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+struct Scope {
+    /// The `SCOPE` in the stored keys.
+    name: String,
+    /// Separates the scripts that `EVAL` has only cached, for which a namespace gets no tenant.
+    namespace: Option<NamespaceId>,
+}
 
 #[derive(Clone)]
 enum Entry {
@@ -61,7 +72,7 @@ impl Weighter<Key, Entry> for Size {
             Entry::Script(source) => source.len(),
             Entry::Libraries(_, len) => *len,
         };
-        (ENTRY_OVERHEAD + scope.len() + len) as u64
+        (ENTRY_OVERHEAD + scope.name.len() + len) as u64
     }
 }
 
@@ -74,21 +85,29 @@ impl Default for Cache {
 pub(super) struct Registry<'a> {
     redis: Redis<'a>,
     context: &'a RequestContext<'a>,
-    scope: String,
+    scope: Scope,
     /// The libraries, if this batch has read them.
     libraries: Option<Arc<Libraries>>,
 }
 
 impl<'a> Registry<'a> {
-    pub(super) fn new(redis: Redis<'a>, context: &'a RequestContext<'a>) -> Self {
-        let scope = context.principal().scope();
-        let scope = scope.map(|scope| format!("{}:{}", scope.namespace, scope.prefix));
-        Self {
+    pub(super) fn new(redis: Redis<'a>, context: &'a RequestContext<'a>) -> Result<Self> {
+        let mut scope = Scope::default();
+        if let Some(limit) = context.principal().scope() {
+            let (name, prefix) = (limit.namespace, limit.prefix);
+            let namespace = redis.backend.node.namespace(name)?;
+            scope.namespace = Some(namespace.id());
+            scope.name = match namespace.policy().tenant {
+                Some(tenant) => format!("{name}#{tenant:016x}:{prefix}"),
+                None => format!("{name}:{prefix}"),
+            };
+        }
+        Ok(Self {
             redis,
             context,
-            scope: scope.unwrap_or_default(),
+            scope,
             libraries: None,
-        }
+        })
     }
 
     /// Returns the source of a script that is cached or stored.
@@ -147,7 +166,7 @@ impl<'a> Registry<'a> {
     }
 
     pub(super) async fn flush_scripts(&self) -> Result<()> {
-        self.run(vec!["del".into(), self.key(SCRIPTS)], &[]).await?;
+        self.flush(SCRIPTS, "SCRIPT FLUSH").await?;
         self.cache().retain(|(scope, _), _| *scope != self.scope);
         Ok(())
     }
@@ -185,9 +204,15 @@ impl<'a> Registry<'a> {
     }
 
     pub(super) async fn flush_libraries(&self) -> Result<()> {
-        self.run(vec!["del".into(), self.key(FUNCTIONS)], &[])
-            .await
-            .map(drop)
+        self.flush(FUNCTIONS, "FUNCTION FLUSH").await
+    }
+
+    async fn flush(&self, hash: &str, command: &str) -> Result<()> {
+        let namespace = self.namespace().await?;
+        namespace.policy().check_unprotected(NAMESPACE, "flushed")?;
+        let deletion = MassDeletion::begin(self.redis.backend, self.context, command.to_owned());
+        let deleted = self.run(vec!["del".into(), self.key(hash)], &[]).await;
+        deletion.finish(deleted).map(drop)
     }
 
     async fn stored_script(&self, digest: &str) -> Result<Option<Bytes>> {
@@ -268,7 +293,7 @@ impl<'a> Registry<'a> {
     }
 
     fn key(&self, hash: &str) -> Bytes {
-        format!("{hash}:{}", self.scope).into()
+        format!("{hash}:{}", self.scope.name).into()
     }
 
     fn cached(&self, digest: &str) -> Option<Entry> {
