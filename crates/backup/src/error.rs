@@ -137,6 +137,18 @@ pub enum Error {
         cause: Box<Self>,
     },
 
+    /// A prune would leave only damaged backups in place of one that it removes.
+    #[error(
+        "no backup was pruned, because no intact backup would replace {id}: backup {damaged} is \
+         damaged. Take a new backup, or remove the damaged one with `--id {damaged}`"
+    )]
+    NoIntactSurvivor {
+        /// The backup that would be removed.
+        id: BackupId,
+        /// The latest of the backups that would remain.
+        damaged: BackupId,
+    },
+
     /// A read or write of the cluster's data failed.
     #[error("cannot {action}: {cause}")]
     Cluster {
@@ -177,7 +189,27 @@ pub enum Error {
 /// The number of bytes of a key that an error shows.
 const KEY_SHOWN: usize = 100;
 
-/// Escapes the start of a key for a message.
+/// The words and the quotation mark that precede a key in a message.
+const KEY_OPENINGS: [&str; 2] = ["key \"", "large value of \""];
+
+/// Replaces the user's keys in the text of an [`Error`] with an ellipsis. It works on text, because
+/// workers and the ledger pass errors on as text, also those of earlier releases.
+#[must_use]
+pub fn without_keys(message: &str) -> String {
+    let (mut shown, mut rest) = (String::new(), message.chars());
+    while let Some(next) = rest.next() {
+        shown.push(next);
+        if KEY_OPENINGS.iter().any(|opening| shown.ends_with(opening)) {
+            while rest.find(|one| matches!(one, '"' | '\\')) == Some('\\') {
+                rest.next();
+            }
+            shown.push_str("…\"");
+        }
+    }
+    shown
+}
+
+/// Escapes the start of a key for a message, in which it must follow one of the [`KEY_OPENINGS`].
 pub(crate) fn shown_key(key: &[u8]) -> String {
     key[..key.len().min(KEY_SHOWN)].escape_ascii().to_string()
 }

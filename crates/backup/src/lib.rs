@@ -34,8 +34,9 @@
 //! - `backup-5`: every object of an encrypted backup is encrypted with the key that its plan names.
 //!   Backups share objects only if both are plain or both have the same key.
 //! - `backup-6`: a part index is written only after all bytes of each large value in its partition.
-//! - `backup-7`: a schedule removes a complete backup only after it has verified a later one that
-//!   replaces it. No retention limit removes a backup that a running or unfinished restore needs.
+//! - `backup-7`: a job removes a complete backup only after it has verified a later one that
+//!   replaces it, unless an operator names the backup. No retention limit removes a backup that a
+//!   running or unfinished restore needs.
 
 pub mod catalog;
 mod cipher;
@@ -72,11 +73,11 @@ pub use cuts::{Cuts, Pin, Share, ShareId};
 pub use dispatcher::message::{Report, Request, Task};
 pub use dispatcher::{Dispatcher, LEASE, STALL_LIMIT, TASKS_PER_NODE};
 pub use document::FORMAT;
-pub use error::{Error, Result};
+pub use error::{Error, Result, without_keys};
 pub use id::{BackupId, ClusterTag, InvalidId};
 pub use manifest::{ClusterSettings, Manifest, NamespaceEntry, Origin, Plan};
 pub use progress::{Progress, Tally};
-pub use prune::{Pruned, Retention, prune};
+pub use prune::{Pruned, Retention, prune, verify_survivors};
 pub use replicas::{Replicas, RequestError};
 pub use restore::{clear_partition, restore_partition};
 pub use source::Source;

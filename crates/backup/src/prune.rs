@@ -20,6 +20,7 @@
 //! key (`backup-5`), so prune keeps all of those.
 
 mod retention;
+mod survivors;
 
 use std::collections::BTreeSet;
 
@@ -35,6 +36,7 @@ use crate::manifest::PartIndex;
 use crate::store::{self, Store};
 
 pub use retention::Retention;
+pub use survivors::verify_survivors;
 
 /// How often the catalog is read before prune gives up waiting for it to stay the same.
 const MARK_ATTEMPTS: usize = 10;

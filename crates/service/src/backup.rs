@@ -50,6 +50,7 @@ use crate::error::Result;
 
 pub use operations::{Backups, DEFAULT_RATE};
 pub use rescue::{Rescued, rescue};
+pub use ringwood_backup::without_keys;
 
 use register::LedgerRegister;
 pub(crate) use target::TargetUrl;

@@ -49,6 +49,9 @@ pub struct PruneBody {
     /// Remove these backups, whatever their age and state.
     #[serde(default)]
     pub ids: Vec<String>,
+    /// The rate at which a remaining backup is verified first, in bytes per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<u64>,
 }
 
 /// A request to restore a backup into this cluster.

@@ -30,7 +30,7 @@ pub struct Retention {
     pub keep_within: Option<u64>,
     /// Remove these backups, whatever their state.
     pub remove: Vec<BackupId>,
-    /// The backups that the unfinished restores of the pruning cluster need.
+    /// The backups that no limit removes, such as those that unfinished restores need.
     #[serde(skip)]
     pub needed: Vec<BackupId>,
     /// The backup that a schedule has just verified. If it is set, the limits remove only backups
@@ -62,6 +62,17 @@ impl<'a> Coverage<'a> {
                 .iter()
                 .all(|name| earlier.half_restored.contains(name))
     }
+}
+
+/// Returns whether both backups are complete, and `one` covers the data of `other`.
+pub(super) fn can_replace(one: &Entry, other: &Entry) -> bool {
+    let (State::Complete(plan, manifest), State::Complete(other_plan, other_manifest)) =
+        (&one.state, &other.state)
+    else {
+        return false;
+    };
+    one.series() == other.series()
+        && Coverage::of(plan, manifest).replaces(Coverage::of(other_plan, other_manifest))
 }
 
 impl Retention {

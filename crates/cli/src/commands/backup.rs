@@ -93,7 +93,8 @@ pub(crate) struct Verify {
 ///
 /// A backup stays if --keep or --keep-within keeps it. Both apply to the backups of each cluster
 /// separately, and always keep its latest one. A backup that is known to be damaged does not count,
-/// and one that a restore needs stays.
+/// and one that a restore needs stays. The job first downloads and verifies a remaining backup, and
+/// removes nothing if only damaged ones would remain.
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("retention").required(true).multiple(true))]
 pub(crate) struct Prune {
@@ -109,6 +110,8 @@ pub(crate) struct Prune {
     /// Remove this backup, whatever its age and state. Can be repeated.
     #[arg(long = "id", value_name = "ID", group = "retention")]
     ids: Vec<String>,
+    #[command(flatten)]
+    throttle: Throttle,
     #[command(flatten)]
     detach: Detach,
 }
@@ -164,6 +167,7 @@ impl Prune {
             keep: self.keep,
             keep_within: self.keep_within.map(|Seconds(seconds)| seconds),
             ids: self.ids,
+            rate: self.throttle.bytes_per_second(),
         };
         job::run(client, client.admin().prune(&body), self.detach, format)
     }

@@ -10,8 +10,9 @@ use futures_util::stream::FuturesUnordered;
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Phase, Work};
 use ringwood_backup::{
-    ClusterTag, Dispatcher, HOLD_INTERVAL, LEASE, Report, Request, STALL_LIMIT, Share, ShareId,
-    TASKS_PER_NODE, Task, catalog, hold_cuts, marks, namespaces_to_share, prune, take_shared_cut,
+    ClusterTag, Dispatcher, HOLD_INTERVAL, LEASE, Pruned, Report, Request, STALL_LIMIT, Share,
+    ShareId, TASKS_PER_NODE, Task, catalog, hold_cuts, marks, namespaces_to_share, prune,
+    take_shared_cut, verify_survivors,
 };
 use ringwood_node::Cluster;
 use ringwood_types::{NodeId, PartitionId};
@@ -23,8 +24,9 @@ use super::namespaces::RestoredNamespaces;
 use super::operations::Backups;
 use super::report::cluster_settings;
 use super::target::{Target, TargetUrl};
-use super::{BackupRuntime, open_target};
+use super::{BackupRuntime, job_context, open_target};
 use crate::error::{Result, ServiceError};
+use crate::mass_deletion::MassDeletion;
 
 /// How often a node checks whether it leads a job.
 const TICK: Duration = Duration::from_secs(1);
@@ -237,9 +239,7 @@ impl PhaseRunner<'_> {
                 job.progress.tally.bytes = manifest.namespaces.iter().map(|one| one.bytes).sum();
             }
             (_, Work::Backup { .. } | Work::Prune(_)) => {
-                let retention = self.ledger.retention(self.job);
-                let now = backend.node.majority_time().reached;
-                job.pruned = Some(prune(&target, &retention, &own, now).await?);
+                job.pruned = Some(self.prune(&target, &own).await?);
             }
             (phase, Work::Restore(restore)) => {
                 let (_, manifest) = catalog::find(&target, Some(&restore.id)).await?;
@@ -256,6 +256,40 @@ impl PhaseRunner<'_> {
             (_, Work::Verify { .. }) => {}
         }
         Ok(job)
+    }
+
+    /// Removes old backups. A schedule has verified its new backup already.
+    async fn prune(&self, target: &Target, own: &ClusterTag) -> Result<Pruned> {
+        let backend = &*self.runtime.backend;
+        let (mut retention, now) = (
+            self.ledger.retention(self.job),
+            backend.node.majority_time().reached,
+        );
+        if retention.verified.is_none() {
+            let throttle = Throttle::new(self.job.rate);
+            retention =
+                verify_survivors(target, &self.replicas(&throttle), retention, own, now).await?;
+        }
+        let operation = format!(
+            "Prune of backups in {} by job {}",
+            self.job.url, self.job.number
+        );
+        let deletion = MassDeletion::begin(backend, &job_context(), operation);
+        // A prune that fails may have removed backups, so its outcome stays unknown.
+        let pruned = Ok(prune(target, &retention, own, now).await?);
+        deletion.finish_if(&pruned, |pruned| pruned.backups > 0);
+        pruned
+    }
+
+    fn replicas<'r>(&'r self, throttle: &'r Throttle) -> TaskReplicas<'r> {
+        TaskReplicas {
+            backend: &self.runtime.backend,
+            ledger: &self.runtime.ledger,
+            job: self.job,
+            share: Share::EMPTY,
+            assignment: None,
+            throttle,
+        }
     }
 
     /// Has the workers run a phase, and stores its progress.
@@ -286,14 +320,8 @@ impl PhaseRunner<'_> {
         if self.job.phase == Phase::Upload {
             dispatcher.share_cuts(namespaces_to_share(&backend.node));
         }
-        let replicas = &TaskReplicas {
-            backend,
-            ledger: &self.runtime.ledger,
-            job: self.job,
-            share: Share::EMPTY,
-            assignment: None,
-            throttle: &Throttle::new(self.job.rate),
-        };
+        let throttle = Throttle::new(self.job.rate);
+        let replicas = &self.replicas(&throttle);
         let (mut cutting, mut holding) = (FuturesUnordered::new(), FuturesUnordered::new());
         let mut hold_ticks = interval(HOLD_INTERVAL);
         let mut nodes = self.workers().await;

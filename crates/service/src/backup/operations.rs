@@ -10,11 +10,12 @@ use ringwood_api::json::{
     BackupBody, BackupList, BackupStatus, JobReply, PruneBody, ScheduleBody, VerifyBackupBody,
 };
 use ringwood_backup::ledger::{self, Job, Ledger, Schedule, Work};
-use ringwood_backup::{BackupId, Error, Manifest, Plan, Retention, catalog};
+use ringwood_backup::{BackupId, Error, Manifest, Plan, Retention, catalog, without_keys};
 
 use super::members::Members;
 use super::target::{Target, TargetUrl, promptly};
 use super::{BackupRuntime, keys, new_backup_id, open_target, report};
+use crate::auth::Role;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 use crate::telemetry::Page;
@@ -53,9 +54,17 @@ impl<'a> Backups<'a> {
     ///
     /// # Errors
     /// `UNAVAILABLE` if this node has no topology.
-    pub async fn status(self, _context: &RequestContext<'_>) -> Result<BackupStatus> {
+    pub async fn status(self, context: &RequestContext<'_>) -> Result<BackupStatus> {
         let known = self.runtime.ledger.read().await?;
-        Ok(report::status(&known.ledger, self.now()))
+        let mut status = report::status(&known.ledger, self.now());
+        // An error can name a key, which a monitor may not read.
+        if context.principal().role() != Some(Role::Admin) {
+            for job in &mut status.jobs {
+                job.error = job.error.as_deref().map(without_keys);
+                job.problem = job.problem.as_deref().map(without_keys);
+            }
+        }
+        Ok(status)
     }
 
     /// Appends the backup metrics to `page`.
@@ -134,7 +143,7 @@ impl<'a> Backups<'a> {
             return Err(Error::UnknownBackup(unknown.clone()).into());
         }
         Members(self.runtime).probe(&url, ids.last()).await?;
-        self.start(&url, DEFAULT_RATE, Work::Prune(retention), None)
+        self.start(&url, rate(body.rate)?, Work::Prune(retention), None)
             .await
     }
 

@@ -59,7 +59,7 @@ pub(super) fn progress(job: &JobReply) -> String {
         "clear" => "deleting keys",
         "load" => "writing keys",
         "commit" => return "writing the manifest".to_owned(),
-        "prune" => return "removing old backups".to_owned(),
+        "prune" => return "verifying a kept backup, then removing old ones".to_owned(),
         "prepare" => return "creating namespaces".to_owned(),
         "finish" => return "applying policies and settings".to_owned(),
         other => return format!("in the phase {other}"),
@@ -123,7 +123,9 @@ pub(crate) fn consequence(job: &JobReply) -> String {
                 .to_owned()
         }
         ("backup", _) => "No backup was made, and earlier backups are intact.".to_owned(),
-        ("prune", _) => "The kept backups are intact. Run the prune again to finish it.".to_owned(),
+        ("prune", _) => {
+            "The kept backups are unchanged. Run the prune again to finish it.".to_owned()
+        }
         ("verify", _) if has_failed => format!(
             "Backup {id} is not verified. If it is damaged, take a new backup, which uploads the \
              damaged data again."

@@ -1,7 +1,9 @@
 //! Fetches the reports of a debug bundle.
 //!
 //! Only the routes in the two tables and the list of namespaces are read. None of them returns a
-//! secret, a key or a value. Each node is asked directly, so that a node which is cut off from its
+//! secret or a value. The errors of backup jobs can name keys, which are removed here.
+//!
+//! Each node is asked directly, so that a node which is cut off from its
 //! peers still gives its own view. An advertised address gets the token only after it has named the
 //! expected node.
 
@@ -13,6 +15,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ringwood_api::error::Code;
 use ringwood_api::json::NodeRow;
 use ringwood_client::blocking::Wait;
+use ringwood_service::backup::without_keys;
 use serde_json::Value;
 
 use crate::client::{Client, ClientError, Result};
@@ -161,8 +164,10 @@ impl Reports {
     fn add(&mut self, path: String, report: Result<String>) {
         match report {
             Ok(text) => {
-                let indented =
-                    serde_json::from_str::<Value>(&text).map(|json| format!("{json:#}\n"));
+                let indented = serde_json::from_str::<Value>(&text).map(|mut json| {
+                    hide_keys(&mut json);
+                    format!("{json:#}\n")
+                });
                 self.files.push((path, indented.unwrap_or(text)));
             }
             Err(error) => _ = self.missing.insert(path, error.to_string()),
@@ -174,6 +179,16 @@ impl Reports {
             self.files.extend(part.files);
             self.missing.extend(part.missing);
         }
+    }
+}
+
+/// Removes the keys from all messages in a report.
+fn hide_keys(json: &mut Value) {
+    match json {
+        Value::String(text) => *text = without_keys(text),
+        Value::Array(items) => items.iter_mut().for_each(hide_keys),
+        Value::Object(fields) => fields.values_mut().for_each(hide_keys),
+        _ => {}
     }
 }
 
