@@ -225,12 +225,12 @@ impl NamespaceAdmin<'_> {
     /// Upgrades the node format before a policy with newer fields is stored. An earlier release then
     /// reports a newer directory, instead of a damaged catalog.
     fn upgrade_format_for(self, policy: &Policy) -> Result<(), NodeError> {
+        for feature in policy.features() {
+            self.shared
+                .upgrade_format_for_shards(NodeFormat::of(feature))?;
+        }
         if policy.is_strong() {
-            let format = if policy.auto_split {
-                NodeFormat::of(Feature::Splits)
-            } else {
-                NodeFormat::of(Feature::BatchedLog)
-            };
+            let format = NodeFormat::of(Feature::BatchedLog);
             return Ok(self.shared.upgrade_format_for_shards(format)?);
         }
         let format = match (policy.read_consistency, policy.write_consistency) {
@@ -247,7 +247,8 @@ impl NamespaceAdmin<'_> {
     /// Drops a namespace with all its keys, and revokes the tokens that are scoped to it.
     ///
     /// # Errors
-    /// [`NodeError::NoSuchNamespace`], [`NodeError::DefaultNamespace`], or the errors of a write.
+    /// [`NodeError::NoSuchNamespace`], [`NodeError::DefaultNamespace`],
+    /// [`NodeError::ProtectedNamespace`], or the errors of a write.
     /// If the outcome is unknown, the namespace stays listed and its requests fail with
     /// [`NodeError::NamespaceInDoubt`] until the node is reopened. After any other error the
     /// namespace is unchanged.

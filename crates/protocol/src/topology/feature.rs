@@ -106,8 +106,8 @@ features! {
     26 => LeaseCheckpoints, protocol 15, "logging the remaining time of a lease";
     /// Nodes report why a change of a shard is blocked.
     27 => ShardProblems, protocol 15, "reporting blocked shards";
-    /// Redis functions belong to the id of a namespace, not to its name.
-    28 => FunctionsById, protocol 15, "storing functions by namespace id";
+    /// Redis functions belong to the tenant id of a namespace, not only to its name.
+    28 => FunctionsById, protocol 15, "a namespace with a tenant id";
     /// Ownerless siblings and increments are delivered once a quorum is available.
     29 => QuorumDelivery, protocol 15, "delivering ownerless siblings to a quorum";
 }
