@@ -65,22 +65,13 @@ fn is_formatted(root: &Path, file: &Path) -> Result<bool> {
 fn clippy(root: &Path, package: &Path, files: &[&Path]) -> Result<BTreeSet<String>> {
     let target = cargo::target_directory(root)?;
     let mut command = cargo::command(package);
-    let flags = ["--all-targets", "--message-format", "json"];
+    command.args(["clippy", "--all-targets", "--message-format", "json"]);
     // Capped, so that a lint which is denied by default does not stop at an exempt file.
-    let cap = "--cap-lints=warn";
+    command.args(["--no-deps", "--", "--cap-lints=warn"]);
+    // A check links nothing. With this variable, RocksDB's build script compiles no C++.
+    command.env("ROCKSDB_LIB_DIR", &target);
     if package.starts_with(root.join("fuzz")) {
-        // Lint during a build, which shares all its dependencies with `fuzz/replay`.
-        command.arg("build").args(flags).envs([
-            ("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"),
-            ("CLIPPY_ARGS", cap),
-            ("RUSTFLAGS", "--cfg fuzzing"),
-            ("CARGO_PROFILE_DEV_DEBUG", "0"),
-        ]);
-    } else {
-        command.arg("clippy").args(flags);
-        command.args(["--no-deps", "--", cap]);
-        // A check links nothing. With this variable, RocksDB's build script compiles no C++.
-        command.env("ROCKSDB_LIB_DIR", &target);
+        command.env("RUSTFLAGS", "--cfg fuzzing");
     }
     command.env("CARGO_TARGET_DIR", &target);
     let output = command.stderr(Stdio::inherit()).output()?;

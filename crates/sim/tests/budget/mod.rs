@@ -1,4 +1,6 @@
 //! The number of seeds that each simulation test runs.
+//!
+//! A test with further seeds in CI must also match the profile `further-seeds` in `.config/nextest.toml`.
 
 /// The suite, its seeds by default, and its seeds if `RINGWOOD_SIM_CI` is set.
 const BUDGETS: &[(&str, u64, u64)] = &[

@@ -5,7 +5,7 @@ use super::finding::Finding;
 use super::source::Tree;
 
 /// The modules that may use `unsafe`. Each is small, states its safety argument, and is tested
-/// under Miri or shuttle. `.ci/run` reads this list too.
+/// under Miri or shuttle. `.ci/long` reads this list too.
 const UNSAFE_MODULES: &str = include_str!("unsafe_modules.txt");
 
 /// The number of lines above which a Rust file should be split.
