@@ -13,3 +13,15 @@ pub mod usage;
 pub mod wait;
 
 pub use process::{Process, log_tail, signal};
+
+/// Reports that the calling test cannot run on this machine. `.ci/run` repeats such lines at its end.
+///
+/// nextest shows them only for the tests that `.config/nextest.toml` lists.
+pub fn report_skip(reason: &str) {
+    use std::io::Write;
+
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or("a test");
+    // The test harness would hide the output of `eprintln!`.
+    let _ = writeln!(std::io::stderr(), "{test}: SKIPPED, {reason}");
+}

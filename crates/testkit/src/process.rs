@@ -5,7 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// A child process that is killed on drop, so that a failed test leaves none behind.
@@ -83,10 +84,18 @@ impl Drop for Process {
 
 /// Sends a signal by name, such as `STOP` to pause a process or `CONT` to resume it.
 pub fn signal(child: &Child, name: &str) -> Result<()> {
-    let arguments = [format!("-{name}"), child.id().to_string()];
-    let status = Command::new("kill").args(arguments).status()?;
-    ensure!(status.success(), "cannot send SIG{name} to {}", child.id());
-    Ok(())
+    let signal = match name {
+        "CONT" => Signal::CONT,
+        "HUP" => Signal::HUP,
+        "INT" => Signal::INT,
+        "KILL" => Signal::KILL,
+        "QUIT" => Signal::QUIT,
+        "STOP" => Signal::STOP,
+        "TERM" => Signal::TERM,
+        _ => bail!("the test kit does not know SIG{name}"),
+    };
+    kill_process(Pid::from_child(child), signal)
+        .with_context(|| format!("cannot send SIG{name} to {}", child.id()))
 }
 
 /// Quotes the last 20 lines of a log above the debug level, to explain a failure.

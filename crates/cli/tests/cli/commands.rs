@@ -567,7 +567,7 @@ fn a_directory_that_cannot_be_written_is_verified() {
     let mut probe = Command::new("unshare");
     probe.args(["-m", "sh", "-c", line, "sh"]);
     if run(probe.arg(&data).arg("true")).code != 0 {
-        return;
+        return ringwood_testkit::report_skip("this user cannot mount");
     }
     let used = verify();
     assert_eq!(

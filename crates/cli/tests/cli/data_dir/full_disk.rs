@@ -45,7 +45,7 @@ impl Drop for SmallDisk {
 fn member_starts_without_a_free_byte_and_recovers_when_space_returns() {
     let [mount_point, directory] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let Some(disk) = SmallDisk::mount(&mount_point) else {
-        return eprintln!("skipped: this system allows no mounts");
+        return ringwood_testkit::report_skip("this system allows no mounts");
     };
     // The link keeps the server's log off the small disk.
     let (data, filler) = (directory.path().join("data"), disk.path.join("filler"));
