@@ -7,7 +7,7 @@ use ringwood_wire::{Encoded, Kind};
 
 use crate::cursor::{CursorError, Position, Secret, sign};
 use crate::large::{UploadProbe, UploadReport};
-use crate::offline::region_recovery::{RecoveryPlan, seal_plan};
+use crate::offline::recovery_plan::{RecoveryPlan, seal_plan};
 use crate::storage::large::{Manifest, UploadId, UploadRecord};
 
 const SECRET: Secret = Secret([7; 32]);

@@ -3,7 +3,7 @@
 
 pub(crate) mod force_new_cluster;
 mod lost_records;
-pub(crate) mod region_recovery;
+pub(crate) mod recovery_plan;
 pub(crate) mod reset_clock;
 mod splits;
 pub(crate) mod stopped_cluster;
@@ -12,7 +12,7 @@ pub(crate) mod user_key;
 
 pub use force_new_cluster::{OfflineMember, mark_lost_revisions};
 pub use lost_records::mark_lost_shards;
-pub use region_recovery::{RecoveryError, RecoveryPlan};
+pub use recovery_plan::{RecoveryError, RecoveryPlan};
 pub use reset_clock::{expiry_filters, reset_clock};
 pub use stopped_cluster::{Copies, StoppedCluster, StoppedClusterError};
 pub use time_in_use::TimeInUse;

@@ -4,7 +4,7 @@
 //! The commands open the directory themselves. If a running server holds its lock, `verify` and
 //! `checkpoint` delegate to the server given by `--url`. The others require a stopped node.
 
-mod recover_region;
+mod recovery_plan;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -95,7 +95,7 @@ pub(crate) struct Recover {
     #[arg(long, value_name = "N")]
     generation_margin: Option<u16>,
     #[command(flatten)]
-    region: recover_region::RegionOptions,
+    region: recovery_plan::RegionOptions,
     /// Skip the confirmation prompt.
     #[arg(short, long)]
     yes: bool,

@@ -34,13 +34,13 @@ mod moves;
 mod namespaces;
 mod nodes;
 mod protocol;
-mod region_recovery;
 mod regions;
 mod registers;
 mod restarts;
 mod sources;
 mod split_budget;
 mod splits;
+mod survivors;
 mod tokens;
 
 pub use check::Violation;
