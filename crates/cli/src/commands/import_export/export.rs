@@ -92,13 +92,7 @@ impl ExportArgs {
         let mut pages = Pages::new(client, &retry, range, progress.last_key.clone());
         // ORDER: read a page before the file is opened, so that a rejected scan leaves it intact.
         let mut page = pages.next()?;
-        let replaced = file.filter(|path| self.journal.is_none() && path.is_file());
-        // If the directory cannot be written, the export overwrites the file in place.
-        let (replacement, part) = replaced.and_then(|path| PartFile::begin(path).ok()).unzip();
-        let mut out: Box<dyn Write> = match part {
-            Some(part) => Box::new(BufWriter::new(part)),
-            None => open(file, &progress)?,
-        };
+        let (replacement, mut out) = open(file, has_journal, &mut progress)?;
         if progress.offset == 0 {
             let header = layout.header()?;
             out.write_all(&header)?;
@@ -193,17 +187,33 @@ fn large_size(entry: &EntryReply) -> Option<u64> {
     entry.size.or_else(|| siblings.find_map(|one| one.size))
 }
 
-fn open(file: Option<&Path>, progress: &Progress) -> Result<Box<dyn Write>> {
+/// Opens the output at the offset of `progress`. An earlier file stays until the returned
+/// replacement is finished.
+fn open(
+    file: Option<&Path>,
+    has_journal: bool,
+    progress: &mut Progress,
+) -> Result<(Option<PartFile>, Box<dyn Write>)> {
     let Some(path) = file else {
-        return Ok(Box::new(BufWriter::new(io::stdout().lock())));
+        return Ok((None, Box::new(BufWriter::new(io::stdout().lock()))));
     };
     let about = || format!("cannot write {}", path.display());
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(path)
-        .with_context(about)?;
+    let begun = match progress.offset {
+        0 if has_journal => PartFile::replacing(path, PartFile::resumable),
+        0 => PartFile::replacing(path, PartFile::begin),
+        _ if progress.has_part_file => PartFile::resumable(path).map(Some),
+        _ => Ok(None),
+    };
+    let (replacement, part) = begun.with_context(about)?.unzip();
+    progress.has_part_file = replacement.is_some();
+    let in_place = || {
+        OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)
+    };
+    let mut file = part.map_or_else(in_place, Ok).with_context(about)?;
     let found = file.metadata()?;
     // Only a regular file can be truncated.
     if found.is_file() {
@@ -215,5 +225,5 @@ fn open(file: Option<&Path>, progress: &Progress) -> Result<Box<dyn Write>> {
         file.set_len(progress.offset).with_context(about)?;
         file.seek(SeekFrom::End(0))?;
     }
-    Ok(Box::new(BufWriter::new(file)))
+    Ok((replacement, Box::new(BufWriter::new(file))))
 }

@@ -153,7 +153,14 @@ impl ExportTree {
         fs::create_dir_all(parent)?;
         // Write and rename, so that an interruption leaves no partial file.
         let next = parent.join(format!(".ringwood-export-{}", std::process::id()));
-        let written = fill(&mut File::create(&next)?).and_then(|()| Ok(fs::rename(&next, &path)?));
+        let mut file = File::create(&next)?;
+        let written = fill(&mut file).and_then(|()| {
+            // ORDER: the new contents are durable before an earlier file disappears.
+            if path.exists() {
+                file.sync_data()?;
+            }
+            Ok(fs::rename(&next, &path)?)
+        });
         if written.is_err() {
             // Best-effort cleanup; the write error is the one to report.
             let _ = fs::remove_file(&next);

@@ -235,20 +235,17 @@ impl Get {
 fn save(stream: &mut ValueStream, path: &Path, bar: &ProgressBar) -> Result<()> {
     let about = || format!("cannot write {}", path.display());
     let is_small = stream.range().end - stream.range().start <= ALWAYS_PRINTED_LEN;
-    // A device or a pipe cannot be replaced, and a small value has arrived completely.
-    let (part, mut file) = match is_small || (path.exists() && !path.is_file()) {
-        true => (None, File::create(path).with_context(about)?),
-        false => {
-            let (part, file) = PartFile::begin(path).with_context(about)?;
-            (Some(part), file)
-        }
+    // A small value has arrived completely, so it needs a temporary file only to replace another.
+    let begun = match is_small || (path.exists() && !path.is_file()) {
+        true => PartFile::replacing(path, PartFile::begin),
+        false => PartFile::begin(path).map(Some),
     };
+    let (part, file) = begun.with_context(about)?.unzip();
+    let mut file = file
+        .map_or_else(|| File::create(path), Ok)
+        .with_context(about)?;
     copy(stream, &mut file, bar).with_context(about)?;
-    if let Some(part) = part {
-        file.sync_all().with_context(about)?;
-        part.finish()?;
-    }
-    Ok(())
+    part.map_or(Ok(()), PartFile::finish)
 }
 
 /// Writes all pieces to `out`, and returns the last byte.
