@@ -22,6 +22,7 @@ mod interrupt;
 mod memory;
 mod os;
 mod outcome;
+mod owner_guard;
 mod part_file;
 #[cfg(test)]
 mod reference;

@@ -505,8 +505,9 @@ pub enum OpenError {
     /// The node is a cluster member, and an offline repair of its directory lost data.
     #[error(
         "this data directory lost data in a repair and cannot rejoin its cluster. Start the node with an \
-         empty data directory and the same name and address; the other nodes then rebuild it. If they are lost too, \
-         run `ringwood recover` to continue with the data that is left here"
+         empty data directory and the same name and address; the other nodes then rebuild it. Keep this \
+         directory until they have finished. If they cannot, combine all remaining directories with \
+         `ringwood backup rescue`"
     )]
     LostEntries,
 

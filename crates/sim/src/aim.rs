@@ -60,6 +60,11 @@ impl Plant {
                 mix = with_holder(mix, Aim::HolderRolledBack);
             }
             Self::Coordinator(CoordinatorPlant::NeverFinal) => mix = mix.plain().with_hot_key(),
+            Self::OneSurvivorKept => {
+                mix = mix.without_faults();
+                (mix.members, mix.auto_rebalance, mix.recovers) = (4, true, true);
+                (mix.keys, mix.ttl, mix.faults_for) = (5, 0.0, 3 * SECOND);
+            }
             Self::TtlCountedAnew | Self::TtlShort | Self::TtlLong => mix.ttl = 1.0,
             Self::Node(NodePlant::ExpiredDropped) => (mix.ttl, mix.compact_every) = (1.0, SECOND),
             Self::Node(NodePlant::SaidUnwritten) => mix.aim = Some(Aim::CrashAfterWord),

@@ -52,6 +52,9 @@ struct Arguments {
     /// to eight nodes and 45 seconds. With --strong, it lasts 25 seconds and also moves the home.
     #[arg(long, conflicts_with_all = ["backups", "hot_key", "nodes"])]
     regions: bool,
+    /// Lose two nodes of each site at the end, and make the survivors a new cluster.
+    #[arg(long, conflicts_with_all = ["backups", "large", "progress", "tokens"])]
+    recover: bool,
     /// Write siblings, sets and counters while all their replicas are down. This changes the defaults
     /// to five or six nodes and 30 seconds.
     #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "progress", "large"])]
@@ -98,6 +101,7 @@ impl Arguments {
             mix = mix.with_regions();
         }
         mix.tokens = self.tokens;
+        mix.recovers = self.recover;
         mix.faults_for = self.seconds.map_or(mix.faults_for, |count| count * SECOND);
         mix.members = self.nodes.map_or(mix.members, usize::from);
         if !self.explain {

@@ -107,6 +107,8 @@ pub struct Mix {
     /// Whether nodes are also replaced, cancel a leave, and leave or die when only two nodes would
     /// remain.
     pub reshapes: bool,
+    /// Whether each site loses two nodes at the end, and the survivors form a new cluster.
+    pub recovers: bool,
     /// Number of zones; 0 for none.
     pub zones: u64,
     /// Whether nodes have different weights.
@@ -399,6 +401,7 @@ impl Mix {
             ownerless: random.chance(0.5),
             outage_every: often(&random, 0.5, 5 * SECOND, 20 * SECOND),
             ownerless_siblings: false,
+            recovers: false,
             backups: false,
             store_failures: 0.0,
             tokens: false,

@@ -44,6 +44,8 @@ pub enum Plant {
     SuspectGivenUp,
     /// A request at level `all` succeeds with one replica.
     AllIsOne,
+    /// A recovery keeps one survivor, and the others join with empty disks.
+    OneSurvivorKept,
     /// A bug in the node's replica code.
     Node(NodePlant),
     /// A bug in a coordinator.

@@ -272,6 +272,7 @@ impl World {
         self.run_until(self.sim.now + LAST_READS_FOR);
         let report = self.final_checks()?;
         self.lose_region()?;
+        self.recover_survivors()?;
         Ok(report)
     }
 

@@ -54,6 +54,24 @@ fn a_lost_region_is_removed_or_recovered() {
     }));
 }
 
+#[test]
+fn survivors_keep_all_values_after_each_region_loses_two_nodes() {
+    let four_nodes = |mix| Mix {
+        members: 4,
+        auto_rebalance: true,
+        ..mix
+    };
+    let quiet = Mix::draw(0).without_faults();
+    for mut mix in [
+        four_nodes(quiet.clone()),
+        four_nodes(quiet.with_strong()),
+        first_with(|regions| regions.only_wan_faults && regions.loss.is_none()),
+    ] {
+        (mix.recovers, mix.faults_for) = (true, 5 * SECOND);
+        run(mix);
+    }
+}
+
 /// The metadata group then shrinks to three voters, although five nodes remain.
 #[test]
 fn a_first_region_with_two_nodes_heals() {

@@ -4,6 +4,7 @@
 //! The commands open the directory themselves. If a running server holds its lock, `verify` and
 //! `checkpoint` delegate to the server given by `--url`. The others require a stopped node.
 
+mod recover;
 mod recovery_plan;
 
 use std::fs;
@@ -29,9 +30,11 @@ use crate::config::encryption::KeyOption;
 use crate::config::paths;
 use crate::config::target::Target;
 use crate::outcome::{Outcome, unreadable};
-use crate::ui::confirm;
+use crate::owner_guard::OwnerGuard;
 use crate::ui::human;
 use crate::ui::output::{self, Format, printable};
+
+pub(crate) use recover::Recover;
 
 /// Verify every checksum in a data directory.
 ///
@@ -73,32 +76,6 @@ pub(crate) struct ResetClock {
     /// Data directory of the stopped node.
     #[arg(value_parser = path())]
     data_dir: PathBuf,
-    #[command(flatten)]
-    key: KeyOption,
-}
-
-/// Create a new cluster from one surviving node, or from the survivors of one region.
-///
-/// Use this when a majority of the metadata voters have lost their disks, so that the cluster can
-/// never commit a change again. The node must be stopped. Data that only other nodes held is lost.
-///
-/// Never start a node that was left out with its old data directory. Such nodes can join the new
-/// cluster with empty directories. The command asks for confirmation on a terminal and requires
-/// --yes otherwise.
-#[derive(Args, Debug)]
-pub(crate) struct Recover {
-    /// Data directory of the surviving node. If several survive, choose the one with the most data.
-    #[arg(long, value_parser = path())]
-    data_dir: PathBuf,
-    /// Number of generations that strong namespaces skip, so that no fencing token is issued twice.
-    /// The default is 16. Raise it if this disk is old, or was already used for a recovery.
-    #[arg(long, value_name = "N")]
-    generation_margin: Option<u16>,
-    #[command(flatten)]
-    region: recovery_plan::RegionOptions,
-    /// Skip the confirmation prompt.
-    #[arg(short, long)]
-    yes: bool,
     #[command(flatten)]
     key: KeyOption,
 }
@@ -193,6 +170,7 @@ impl Verify {
     /// # Errors
     /// If the directory holds no store, or is locked by a process that `--url` does not name.
     pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
+        let _owner = OwnerGuard::new(&self.data_dir);
         let options = options(&self.data_dir, &self.key, format)?;
         let report = match ringwood_lsm::verify(&options) {
             Ok(report) => serde_json::to_value(verify_reply(&report))?,
@@ -241,26 +219,31 @@ impl Repair {
     /// # Errors
     /// If the directory is in use or cannot be written, or no node can start from the result.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
+        let _owner = OwnerGuard::new(&self.data_dir);
         let options = options(&self.data_dir, &self.key, format)?;
         let report = ringwood_lsm::repair(&options)
             .with_context(|| format!("cannot repair {}", self.data_dir.display()))?;
+        // ORDER: record the losses before anything is printed. A closed pipe ends the command, and
+        // a second repair would find nothing wrong.
+        let has_losses = !report.lost.is_empty() || report.manifest_rebuilt;
+        let shards = mark_lost_shards(&options, has_losses);
+        let noted = has_losses.then(|| Self::note_losses(&options));
         let names = match report.lost.is_empty() {
             true => UserKeys::default(),
             // Report the losses even if the namespace catalog is unreadable.
             false => UserKeys::read(options.clone()).unwrap_or_default(),
         };
-        let has_losses = !report.lost.is_empty() || report.manifest_rebuilt;
-        let shards = mark_lost_shards(&options, has_losses);
         let mut described = describe_repair(&report, &names);
         match &shards {
             Ok(lost) => described["lost_shards"] = json!(lost),
             Err(_) => described["status"] = "unusable".into(),
         }
         output::show(format, &described, repair_rows)?;
-        let noted = has_losses.then(|| Self::note_losses(&options, format));
         // A lost identity is reported first, because it explains any later error.
         let has_all_shards = shards?.is_empty();
-        noted.transpose()?;
+        if let Some(help) = noted.transpose()?.flatten() {
+            output::info(format, help);
+        }
         Ok(if report.lost.is_empty() && has_all_shards {
             Outcome::Done
         } else {
@@ -270,25 +253,24 @@ impl Repair {
 
     /// Marks the directory of a cluster member as incomplete. Its clocks still cover the lost
     /// versions, so anti-entropy would never restore them. The shards of a node without peers skip
-    /// the revisions that they may have lost.
-    fn note_losses(options: &Options, format: Format) -> Result<()> {
+    /// the revisions that they may have lost. Returns the next steps for a member with peers.
+    fn note_losses(options: &Options) -> Result<Option<String>> {
         ringwood_node::mark_lost_revisions(options)?;
         let member = match OfflineMember::open(options) {
-            Err(OpenError::NoCluster { .. }) => return Ok(()),
+            Err(OpenError::NoCluster { .. }) => return Ok(None),
             member => member?,
         };
         let (name, others) = (member.name().to_owned(), member.others().join(", "));
-        if !others.is_empty() {
-            member.mark_lost_entries()?;
-            let message = format!(
-                "help: {name} is in a cluster with {others}, which can restore the lost data. The \
-                 node will not start from this directory; start it with an empty data directory \
-                 and the same name and address. If the other nodes are lost too, run `ringwood \
-                 recover`"
-            );
-            output::info(format, &message);
+        if others.is_empty() {
+            return Ok(None);
         }
-        Ok(())
+        member.mark_lost_entries()?;
+        Ok(Some(format!(
+            "help: {name} is in a cluster with {others}, which can restore the lost data. The node \
+             will not start from this directory; move it aside, and start the node with an empty \
+             data directory and the same name and address. If the other nodes cannot rebuild it, \
+             combine all remaining directories with `ringwood backup rescue`"
+        )))
     }
 }
 
@@ -403,6 +385,7 @@ impl ResetClock {
     /// # Errors
     /// If the directory is in use or corrupt. Its time is unchanged in that case.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
+        let _owner = OwnerGuard::new(&self.data_dir);
         let options = options(&self.data_dir, &self.key, format)?;
         let reset = ringwood_node::reset_clock(&options).with_context(|| {
             let directory = self.data_dir.display();
@@ -439,87 +422,13 @@ impl ResetClock {
     }
 }
 
-impl Recover {
-    /// Creates the new cluster. The result is durable on return.
-    ///
-    /// # Errors
-    /// If the directory is in use, corrupt, or not a cluster member's. It is unchanged in that
-    /// case.
-    pub(crate) fn run(self, format: Format) -> Result<Outcome> {
-        let options = options(&self.data_dir, &self.key, format)?;
-        let mut survivor = OfflineMember::open(&options)
-            .with_context(|| format!("cannot recover {}", self.data_dir.display()))?;
-        if let Some(margin) = self.generation_margin {
-            survivor = survivor.with_generation_margin(margin);
-        }
-        if self.region.are_given() {
-            return self.region.run(survivor, self.yes, format);
-        }
-        let (name, others) = (survivor.name().to_owned(), survivor.others().join(", "));
-        if survivor.is_coordinator() {
-            bail!(
-                "{name} is a coordinator and stores no data, so it cannot found a cluster; run \
-                 `ringwood recover` on a data node"
-            );
-        }
-        let (partitions, whole) = survivor.partitions();
-        let (shards, shards_held) = survivor.shards();
-        let strong = match shards {
-            0 => String::new(),
-            _ => format!(
-                " It has {shards_held} of {shards} shards of strong namespaces, which may lack \
-                 their latest writes. The others would start empty, and transactions across \
-                 shards may be left partial."
-            ),
-        };
-        let tokens = match survivor.token_count() {
-            0 => String::new(),
-            count => format!(
-                " It would keep its {count} issued tokens, including any whose revocation it has \
-                 missed; check `ringwood token list` afterwards."
-            ),
-        };
-        let cost = format!(
-            "{name} would become the only node of a new cluster, with the {whole} of {partitions} \
-             partitions that are complete on its disk. Data that only other nodes held would be \
-             lost, including acknowledged writes.{strong}{tokens} Never start these nodes with their old \
-             data directories again: {others}"
-        );
-        if !self.yes
-            && !confirm::ask(
-                &format!("{cost}. Continue?"),
-                &format!("{cost}; nothing was changed"),
-            )?
-        {
-            output::info(format, "nothing was changed");
-            return Ok(Outcome::Error);
-        }
-        let cluster = survivor.force_new_cluster()?;
-        let done = json!({
-            "status": "recovered",
-            "cluster": cluster.to_string(),
-            "partitions": partitions,
-            "partitions_whole": whole,
-            "shards": shards,
-            "shards_held": shards_held,
-        });
-        output::show(format, &done, |_| {
-            let message = format!(
-                "{name} is the only member of a new cluster; start it as before, then join other \
-                 nodes with empty data directories"
-            );
-            vec![vec!["recovered".into(), message]]
-        })?;
-        Ok(Outcome::Done)
-    }
-}
-
 impl Vouch {
     /// Marks the copy as up to date. The mark is durable on return.
     ///
     /// # Errors
     /// If the directory is in use, corrupt, known to be stale, or not a cluster member's.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
+        let _owner = OwnerGuard::new(&self.data_dir);
         let options = options(&self.data_dir, &self.key, format)?;
         let member = OfflineMember::open(&options)
             .with_context(|| format!("cannot vouch for {}", self.data_dir.display()))?;
@@ -586,6 +495,7 @@ impl Checkpoint {
     /// If the directory is corrupt or is locked by a process that `--url` does not name, or if the
     /// copy cannot be written.
     pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
+        let _owner = OwnerGuard::new(&self.data_dir);
         let options = options(&self.data_dir, &self.key, format)?;
         match Db::open(options) {
             Ok(db) => {

@@ -8,6 +8,7 @@ mod cluster;
 mod collections;
 mod jobs;
 mod large;
+mod lost_majority;
 mod lost_records;
 mod merges;
 mod restore;

@@ -8,7 +8,7 @@ use ringwood_testkit::Process;
 use crate::support::{Ran, Server, ringwood};
 
 /// Returns a pipe without a reader.
-fn closed() -> Stdio {
+pub(crate) fn closed() -> Stdio {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     writer.into()

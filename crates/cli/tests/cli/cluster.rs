@@ -479,8 +479,22 @@ fn member_refuses_a_repaired_directory_with_lost_entries() {
     let data = directory.path().join("n2");
     let (log, place) = place_in_log(&data, "key/7");
     spoil(&log, place);
-    let repaired = run(ringwood(&["repair"]).arg(&data));
+    let copy = directory.path().join("copy");
+    run(Command::new("cp").arg("-r").args([&data, &copy])).assert_ok();
+    let repaired = run(ringwood(&["repair"]).arg(&copy));
     repaired.assert_exit(6, "n2 is in a cluster with n1");
+    // The loss is recorded even if the report cannot be printed.
+    let unread = run(ringwood(&["repair"])
+        .arg(&data)
+        .stdout(crate::closed::closed()));
+    assert_eq!(unread.code, 141, "{unread:?}");
+    let add = [
+        "recover",
+        "--region=default",
+        "--add-to=plan",
+        "--data-dir=n2",
+    ];
+    run(ringwood(&add).current_dir(directory.path())).assert_exit(1, "backup rescue");
     let member = [
         "serve",
         "--name=n2",

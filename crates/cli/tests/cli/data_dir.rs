@@ -4,6 +4,7 @@
 mod full_disk;
 
 use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -114,4 +115,24 @@ fn shutdown_does_not_wait_for_throttled_background_work() {
     let server = Server::start(&data);
     let last = server.run(&["scan", "--keys-only"]);
     assert_eq!(last.out.lines().count(), 12, "{last:?}");
+}
+
+#[test]
+fn offline_command_leaves_all_files_to_the_owner_of_the_directory() {
+    let (directory, server) = Server::temporary();
+    server.run(&["put", "key", "value"]).assert_ok();
+    drop(server);
+    let data = directory.path().join("data");
+    let files = || fs::read_dir(&data).unwrap().map(|one| one.unwrap().path());
+    // Only root can work in the directory of another user.
+    if rustix::process::geteuid().is_root() {
+        for path in files().chain([data.clone()]) {
+            chown(path, Some(65_532), Some(65_532)).unwrap();
+        }
+    }
+    run(ringwood(&["checkpoint", "data", "copy"]).current_dir(directory.path())).assert_ok();
+    let owner = |path: &Path| fs::metadata(path).unwrap().uid();
+    for path in files() {
+        assert_eq!(owner(&path), owner(&data), "{}", path.display());
+    }
 }

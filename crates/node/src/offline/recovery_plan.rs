@@ -1,4 +1,4 @@
-//! `ringwood recover --region`: makes the surviving nodes of one region a new cluster.
+//! Recovery plans, which make the surviving nodes of a cluster, or of one region, a new cluster.
 //!
 //! The survivors are stopped and may have different metadata logs, but they must all start from the
 //! same topology. They agree on it through a [`RecoveryPlan`], which the operator takes to each of
@@ -13,13 +13,13 @@
 //!
 //! # Format
 //! ```text
-//! "ringwood recovery" | format u8 = 1 | region | new cluster id | generation margin u16 |
+//! "ringwood recovery" | format u8 = 1 | region, or empty for all | new cluster id | generation margin u16 |
 //! survivors | last term, last index | snapshot of the old topology |
 //! if the survivors have shards: list of (node, evidence of a copy) | XXH3-64 of all earlier bytes
 //! ```
 
 use ringwood_protocol::raft::{Index, Term};
-use ringwood_protocol::topology::{Node, NodeRole, NodeState, Refused, Topology};
+use ringwood_protocol::topology::{Node, NodeRole, NodeState, Partition, Refused, Topology};
 use ringwood_strong::salvage::Evidence;
 use ringwood_types::{ClusterId, NodeId};
 use ringwood_wire::{Encoded, Reader, encoded_fields};
@@ -33,7 +33,7 @@ use crate::metadata::MetadataLog;
 
 const PLAN_HEADER: &[u8] = b"ringwood recovery\x01";
 
-/// The survivors of a region, and the most recent topology that any of them has.
+/// The survivors, and the most recent topology that any of them has.
 #[derive(Clone, Debug)]
 pub struct RecoveryPlan {
     record: Record,
@@ -62,7 +62,7 @@ encoded_fields!(Record {
     snapshot
 });
 
-/// The reason why a step of a region's recovery failed. The node's membership is unchanged.
+/// The reason why a step of a recovery failed. The node's membership is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoveryError {
@@ -74,10 +74,21 @@ pub enum RecoveryError {
     AnotherPlan,
     /// The node's directory lacks writes that the node has acknowledged.
     #[error(
-        "the data directory is stale; leave this node out of the plan, and start it with an empty \
-         data directory after the recovery"
+        "the data directory lacks writes that this node acknowledged, so it cannot be in a plan. \
+         To keep its data, combine all directories with `ringwood backup rescue`; otherwise leave \
+         the node out with --without"
     )]
     Stale,
+    /// The directory is a copy, which the new cluster could not confirm to be up to date.
+    #[error(
+        "the data directory is a copy. If it was taken after the node last stopped, run \
+         `ringwood vouch DIR` and repeat the command; otherwise combine all directories with \
+         `ringwood backup rescue`"
+    )]
+    Copied,
+    /// No node of the plan stores data in a serving region.
+    #[error("the first node of a plan must store data in a serving region; add this node later")]
+    NoData,
     /// The node is not in the plan, or has run since it was added.
     #[error(
         "this node is not in the plan, or has run since it was added; add it first, and apply the \
@@ -85,7 +96,7 @@ pub enum RecoveryError {
     )]
     NotAdded,
     /// The survivors cannot form a cluster.
-    #[error("the region cannot be recovered: {0}")]
+    #[error("the survivors cannot form a cluster: {0}")]
     Refused(#[from] Refused),
     /// The store cannot be read or written.
     #[error(transparent)]
@@ -134,21 +145,41 @@ impl RecoveryPlan {
         self.names(|node| self.record.survivors.contains(&node.id))
     }
 
-    /// Returns the sorted names of the region's nodes that have not been added.
+    /// Returns the sorted names of the nodes that have not been added, except the abandoned ones.
     #[must_use]
     pub fn missing(&self) -> Vec<&str> {
         self.names(|node| self.is_local(node) && !self.record.survivors.contains(&node.id))
     }
 
-    /// Returns the sorted names of the nodes of the other regions.
+    /// Returns the sorted names of the nodes outside the plan's region, if it is limited to one.
     #[must_use]
     pub fn abandoned(&self) -> Vec<&str> {
         self.names(|node| !self.is_local(node))
     }
 
+    /// Returns the number of partitions of which no survivor has an in-sync replica.
+    #[must_use]
+    pub fn partitions_missing(&self) -> usize {
+        let is_missing = |partition: &&Partition| {
+            let mut readers = partition.read_set().into_iter();
+            !readers.any(|one| !one.rebuilding && self.record.survivors.contains(&one.node))
+        };
+        self.topology.partitions().iter().filter(is_missing).count()
+    }
+
+    /// Returns the number of serving shards of which no survivor has a copy.
+    #[must_use]
+    pub fn shards_missing(&self) -> usize {
+        splits::count_missing(&self.topology, &self.evidence())
+    }
+
+    fn region(&self) -> Option<&str> {
+        Some(&*self.record.region).filter(|name| !name.is_empty())
+    }
+
     fn is_local(&self, node: &Node) -> bool {
         let region = self.topology.regions().get(node.region);
-        region.is_some_and(|region| region.name == self.record.region)
+        region.is_some_and(|region| self.region().is_none_or(|name| name == region.name))
     }
 
     fn names(&self, is_listed: impl Fn(&Node) -> bool) -> Vec<&str> {
@@ -162,18 +193,24 @@ impl RecoveryPlan {
     /// Returns the old topology with the splits that the survivors prove. Only a finished plan has
     /// all of the evidence.
     fn reconciled(&self) -> Result<Topology, OpenError> {
-        let copies = Vec::from_iter(self.copies.iter().map(|(_, copy)| copy.clone()));
-        splits::reconcile(&self.topology, &copies)
+        splits::reconcile(&self.topology, &self.evidence())
     }
 
-    fn new_cluster(&self, old: Topology) -> Result<Topology, Refused> {
-        let record = &self.record;
-        with_planted_bug(old).survived_by_region(
-            &record.region,
-            &record.survivors,
-            record.cluster,
-            splits::generation_margin(&self.topology, record.generation_margin),
-        )
+    fn evidence(&self) -> Vec<Evidence> {
+        self.copies.iter().map(|(_, copy)| copy.clone()).collect()
+    }
+
+    fn new_cluster(&self, old: Topology) -> Result<Topology, RecoveryError> {
+        let (old, record) = (with_planted_bug(old), &self.record);
+        let margin = splits::generation_margin(&self.topology, record.generation_margin);
+        let new = match self.region() {
+            Some(name) => old.survived_by_region(name, &record.survivors, record.cluster, margin),
+            None => old.survived_by_nodes(&record.survivors, record.cluster, margin),
+        };
+        new.map_err(|refused| match refused {
+            Refused::LastNode => RecoveryError::NoData,
+            refused => refused.into(),
+        })
     }
 }
 
@@ -185,21 +222,22 @@ pub(crate) fn seal_plan(record: &[u8]) -> Vec<u8> {
 }
 
 impl OfflineMember {
-    /// Adds this node to the recovery plan of `region`, or starts a plan. The node's membership does
-    /// not change.
+    /// Adds this node to a recovery plan, or starts one. A `region` limits the plan to its nodes.
+    /// The node's membership does not change.
     ///
     /// # Errors
     /// [`RecoveryError`] if the node cannot be a survivor in this plan. The first node of a plan
     /// must store data.
-    pub fn add_to_recovery(
+    pub fn add_to_recovery<'a>(
         &self,
-        region: &str,
+        region: impl Into<Option<&'a str>>,
         plan: Option<RecoveryPlan>,
     ) -> Result<RecoveryPlan, RecoveryError> {
         self.check_intact()?;
+        let region = region.into();
         let own = RecoveryPlan {
             record: Record {
-                region: region.into(),
+                region: region.unwrap_or_default().into(),
                 cluster: self.cluster,
                 generation_margin: self.generation_margin,
                 survivors: Vec::new(),
@@ -238,9 +276,13 @@ impl OfflineMember {
     ///
     /// # Errors
     /// The errors of [`Self::recover_region`].
-    pub fn check_recovery(&self, region: &str, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
+    pub fn check_recovery<'a>(
+        &self,
+        region: impl Into<Option<&'a str>>,
+        plan: &RecoveryPlan,
+    ) -> Result<(), RecoveryError> {
         self.check_intact()?;
-        self.check_plan(region, plan)?;
+        self.check_plan(region.into(), plan)?;
         if !plan.record.survivors.contains(&self.me) || self.log_end()? > plan.record.log_end {
             return Err(RecoveryError::NotAdded);
         }
@@ -250,25 +292,26 @@ impl OfflineMember {
 
     /// Durably makes this node a member of the cluster that `plan` describes, and returns the
     /// cluster's id. The plan's first data node is the only voter until the others have started.
+    /// `region` is the one to which the plan is limited, if any.
     ///
     /// # Errors
     /// [`RecoveryError`] if the plan does not include this node as it is now, or a synced write
     /// fails.
-    pub fn recover_region(
+    pub fn recover_region<'a>(
         self,
-        region: &str,
+        region: impl Into<Option<&'a str>>,
         plan: &RecoveryPlan,
     ) -> Result<ClusterId, RecoveryError> {
         self.check_recovery(region, plan)?;
         let first = plan.new_cluster(plan.reconciled()?)?;
         let mut survivors = (plan.record.survivors.iter()).filter_map(|&id| first.node(id));
         let voter = survivors.find(|node| node.role() == NodeRole::Data);
-        self.replace_cluster(voter.ok_or(Refused::LastNode)?.id, &first)?;
+        self.replace_cluster(voter.ok_or(RecoveryError::NoData)?.id, &first)?;
         Ok(first.cluster())
     }
 
-    fn check_plan(&self, region: &str, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
-        match plan.record.region == region && plan.topology.cluster() == self.topology.cluster() {
+    fn check_plan(&self, region: Option<&str>, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
+        match plan.region() == region && plan.topology.cluster() == self.topology.cluster() {
             true => Ok(()),
             false => Err(RecoveryError::AnotherPlan),
         }
@@ -276,10 +319,12 @@ impl OfflineMember {
 
     /// The survivors keep their incarnations, so none of them may have lost writes.
     fn check_intact(&self) -> Result<(), RecoveryError> {
-        check_no_lost_entries(&self.system)?;
-        match self.is_stale() {
-            true => Err(RecoveryError::Stale),
-            false => Ok(()),
+        match check_no_lost_entries(&self.system) {
+            Err(OpenError::LostEntries) => Err(RecoveryError::Stale),
+            Err(error) => Err(error.into()),
+            Ok(()) if self.is_stale() => Err(RecoveryError::Stale),
+            Ok(()) if self.is_copied() => Err(RecoveryError::Copied),
+            Ok(()) => Ok(()),
         }
     }
 

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use ringwood_lsm::Db;
 use ringwood_protocol::topology::{GroupId, Topology};
 use ringwood_strong::salvage::{Evidence, Sources};
+use ringwood_types::NamespaceId;
 
 use super::lost_records::open_shards;
 use crate::error::OpenError;
@@ -31,9 +32,7 @@ pub(super) fn evidence(db: &Db, topology: &Topology) -> Vec<Evidence> {
 /// INVARIANT recover-4
 pub(super) fn reconcile(old: &Topology, copies: &[Evidence]) -> Result<Topology, OpenError> {
     let mut new = old.clone();
-    for namespace in BTreeSet::from_iter(old.groups().iter().map(|group| group.id.namespace)) {
-        let table = old.groups().table(namespace).map(|table| &**table);
-        let sources = Sources::choose(namespace, table, copies);
+    for (namespace, sources) in sources(old, copies) {
         if let Some(shard) = sources.misfit() {
             let group = GroupId { namespace, shard };
             return Err(OpenError::InterruptedSplit { group });
@@ -43,6 +42,28 @@ pub(super) fn reconcile(old: &Topology, copies: &[Evidence]) -> Result<Topology,
         }
     }
     Ok(new)
+}
+
+/// Counts the serving shards that have keys for which none of the `copies` is a source.
+pub(super) fn count_missing(topology: &Topology, copies: &[Evidence]) -> usize {
+    let missing = sources(topology, copies).map(|(namespace, sources)| {
+        let serving = topology.groups().serving(namespace);
+        serving.filter(|one| !sources.covers(one.id.shard)).count()
+    });
+    missing.sum()
+}
+
+/// Chooses the best copies of each strong namespace.
+fn sources(
+    topology: &Topology,
+    copies: &[Evidence],
+) -> impl Iterator<Item = (NamespaceId, Sources)> {
+    let groups = topology.groups();
+    let namespaces = BTreeSet::from_iter(groups.iter().map(|group| group.id.namespace));
+    namespaces.into_iter().map(move |namespace| {
+        let table = groups.table(namespace).map(|table| &**table);
+        (namespace, Sources::choose(namespace, table, copies))
+    })
 }
 
 /// Adds to `margin` the generations that splits may have used without the survivors' knowledge.
@@ -59,7 +80,7 @@ mod tests {
     use ringwood_protocol::topology::{self, Command, CommandId, Generation, NewNode, Request};
     use ringwood_strong::format::{Origin, SplitRows, Stage};
     use ringwood_strong::model::{Revision, ShardId};
-    use ringwood_types::{ClusterId, Incarnation, NamespaceId, NodeId, PartitionCount, Ring};
+    use ringwood_types::{ClusterId, Incarnation, NodeId, PartitionCount, Ring};
     use ringwood_wire::Encoded;
 
     use super::*;

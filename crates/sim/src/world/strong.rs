@@ -176,6 +176,11 @@ impl World {
             self.fail_over()?;
         }
         self.lose_region_with_shards()?;
+        if self.sim.mix.recovers {
+            self.strong.expect_success(false);
+            self.recover_survivors()?;
+            self.until(|world| world.sim.nodes.unsettled_copy())?;
+        }
         self.strong.enter(&self.sim, Phase::Verifying);
         self.until(|world| world.strong.running_client())?;
         self.until(|world| world.sim.nodes.unsettled_copy())?;

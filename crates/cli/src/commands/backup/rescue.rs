@@ -16,6 +16,7 @@ use crate::client::ClientError;
 use crate::config::encryption::{KeyOption, read_option};
 use crate::config::paths;
 use crate::outcome::unreadable;
+use crate::owner_guard::OwnerGuard;
 use crate::ui::human;
 use crate::ui::output::{self, Format};
 
@@ -53,6 +54,7 @@ impl Rescue {
         let backup_keys = read_option(self.backup_key_file.as_ref(), format)?.map(|(_, keys)| keys);
         let directories = (self.directories.iter()).map(|path| master_keys.unlock(options(path)?));
         let directories: Vec<Options> = directories.collect::<Result<_>>()?;
+        let _owners = Vec::from_iter(directories.iter().map(|one| OwnerGuard::new(&one.path)));
         if backup_keys.is_none() && directories.iter().any(|one| one.encryption().is_some()) {
             job::warn_of_plain_backup(format);
         }

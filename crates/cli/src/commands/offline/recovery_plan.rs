@@ -1,4 +1,4 @@
-//! `ringwood recover --region`: adds a stopped node to a recovery plan, or applies that plan.
+//! The steps of `ringwood recover` that add a stopped node to a recovery plan, and apply that plan.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use ringwood_node::{OfflineMember, RecoveryPlan};
 use serde_json::json;
@@ -18,13 +19,12 @@ use crate::ui::output::{self, Format};
 /// An upper bound on the size of a plan, in bytes. No more is read of a file that is named by mistake.
 const PLAN_LEN_MAX: u64 = 256 << 20;
 
-/// The options that recover a whole region.
+/// The options that recover several nodes together.
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("step").args(["add_to", "apply"]).requires("region")))]
-pub(super) struct RegionOptions {
-    /// Keep all surviving nodes of this region with their data, and give up the other regions.
-    /// Run the command with --add-to on every survivor, and then with --apply on every survivor.
-    #[arg(long, value_name = "NAME", requires = "step")]
+#[command(group(ArgGroup::new("step").args(["add_to", "apply"])))]
+pub(super) struct PlanOptions {
+    /// Limit the plan to the survivors of this region, and give up all other regions.
+    #[arg(long, value_name = "NAME", requires = "step", value_parser = NonEmptyStringValueParser::new())]
     region: Option<String>,
     /// Add this node to the recovery plan in FILE, or create the file. The node is not changed.
     /// Copy the file to the next survivor afterwards.
@@ -33,8 +33,8 @@ pub(super) struct RegionOptions {
     /// Make this node a member of the new cluster that the finished plan in FILE describes.
     #[arg(long, value_name = "FILE", value_parser = path())]
     apply: Option<PathBuf>,
-    /// The nodes of the region that are lost, separated by commas. --apply refuses a plan that
-    /// lacks any other node of the region.
+    /// The lost nodes, separated by commas. --apply refuses a plan that lacks any other node. With
+    /// --region, name only the nodes of that region.
     #[arg(
         long,
         value_name = "NODES",
@@ -45,25 +45,25 @@ pub(super) struct RegionOptions {
     without: Vec<String>,
 }
 
-impl RegionOptions {
+impl PlanOptions {
     pub(super) const fn are_given(&self) -> bool {
-        self.region.is_some()
+        self.add_to.is_some() || self.apply.is_some()
     }
 
     /// Runs the requested step. `yes` skips the confirmation.
     pub(super) fn run(self, node: OfflineMember, yes: bool, format: Format) -> Result<Outcome> {
-        let region = self.region.unwrap_or_default();
+        let region = self.region.as_deref();
         match (self.add_to, self.apply) {
-            (Some(file), _) => add(&node, &region, &file, format),
+            (Some(file), _) => add(&node, region, &file, format),
             (None, file) => {
                 let file = file.unwrap_or_default();
-                apply(node, &region, &file, &self.without, yes, format)
+                apply(node, region, &file, &self.without, yes, format)
             }
         }
     }
 }
 
-fn add(node: &OfflineMember, region: &str, file: &Path, format: Format) -> Result<Outcome> {
+fn add(node: &OfflineMember, region: Option<&str>, file: &Path, format: Format) -> Result<Outcome> {
     let earlier = match read(file) {
         Ok(bytes) => Some(decode(file, &bytes)?),
         Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -77,7 +77,7 @@ fn add(node: &OfflineMember, region: &str, file: &Path, format: Format) -> Resul
         let next = match missing.is_empty() {
             true => "copy the file to every survivor and run the command there with --apply".into(),
             false => format!(
-                "before any --apply, add those that survive among {}",
+                "before any --apply, add those that survive among {}, and name the rest with --without",
                 missing.join(", ")
             ),
         };
@@ -89,7 +89,7 @@ fn add(node: &OfflineMember, region: &str, file: &Path, format: Format) -> Resul
 
 fn apply(
     node: OfflineMember,
-    region: &str,
+    region: Option<&str>,
     file: &Path,
     without: &[String],
     yes: bool,
@@ -100,32 +100,61 @@ fn apply(
     node.check_recovery(region, &plan)?;
     check_finished(&plan.missing(), without)?;
     let name = node.name().to_owned();
-    let lost = [plan.missing(), plan.abandoned()].concat().join(", ");
-    let cost = format!(
-        "{} would form a new cluster. Writes that have not reached them would be lost, including \
-         acknowledged ones, and transactions across shards may be left partial. Never start these \
-         nodes with their old data directories again: {lost}",
-        plan.survivors().join(", ")
-    );
-    let (question, refusal) = (
-        format!("{cost}. Continue?"),
-        format!("{cost}; nothing was changed"),
-    );
-    if !yes && !confirm::ask(&question, &refusal)? {
-        output::info(format, "nothing was changed");
+    if !accepts(&cost(&plan), yes, format)? {
         return Ok(Outcome::Error);
     }
     let cluster = node.recover_region(region, &plan)?.to_string();
-    let done = json!({"status": "recovered", "cluster": cluster, "survivors": plan.survivors()});
+    let done = json!({
+        "status": "recovered",
+        "cluster": cluster,
+        "survivors": plan.survivors(),
+        "partitions_missing": plan.partitions_missing(),
+        "shards_missing": plan.shards_missing(),
+    });
     output::show(format, &done, |_| {
         let message = format!(
             "{name} is a member of the new cluster {cluster}; apply the same file on the other \
-             survivors, then start all of them as before. If the cluster has strong namespaces, \
-             run `ringwood cluster accept-loss` afterwards"
+             survivors, start all of them as before, and run `ringwood cluster accept-loss`"
         );
         vec![vec!["recovered".into(), message]]
     })?;
     Ok(Outcome::Done)
+}
+
+/// Describes the data that the cluster of `plan` loses.
+fn cost(plan: &RecoveryPlan) -> String {
+    let coverage = match (plan.partitions_missing(), plan.shards_missing()) {
+        (0, 0) => "They have a copy of every partition and shard".to_owned(),
+        (partitions, shards) => format!(
+            "They have no copy of {partitions} partitions and {shards} shards, whose keys are lost"
+        ),
+    };
+    let lost = match [plan.missing(), plan.abandoned()].concat().join(", ") {
+        names if names.is_empty() => names,
+        names => {
+            format!(". Never start these nodes with their old data directories again: {names}")
+        }
+    };
+    format!(
+        "this recovery makes {} a new cluster. {coverage}. Writes that have not reached them are \
+         lost, including acknowledged ones, and transactions across shards may be left partial{lost}",
+        plan.survivors().join(", ")
+    )
+}
+
+/// Shows the `cost` of a recovery, and returns whether the operator accepts it. `yes` skips the
+/// question, but the cost still appears as a warning.
+pub(super) fn accepts(cost: &str, yes: bool, format: Format) -> Result<bool> {
+    if yes {
+        output::warn(format, cost);
+        return Ok(true);
+    }
+    let refusal = format!("{cost}; nothing was changed");
+    let is_accepted = confirm::ask(&format!("{cost}. Continue?"), &refusal)?;
+    if !is_accepted {
+        output::info(format, "nothing was changed");
+    }
+    Ok(is_accepted)
 }
 
 /// Checks that the nodes that the plan lacks are exactly those that `--without` declares lost.
@@ -136,11 +165,11 @@ fn apply(
 fn check_finished(missing: &[&str], without: &[String]) -> Result<(), UsageError> {
     if let Some(name) = (without.iter()).find(|name| !missing.contains(&name.as_str())) {
         let what = format!(
-            "--without names {name:?}, which is in the plan or is not a node of the region; \
+            "--without names {name:?}, which is in the plan or cannot be added to it; \
              nothing was changed"
         );
         return Err(UsageError::new(what).with_help(match missing {
-            [] => "the plan has every node of the region, so omit --without".to_owned(),
+            [] => "the plan has every node, so omit --without".to_owned(),
             _ => format!("the plan lacks {}", missing.join(", ")),
         }));
     }

@@ -98,7 +98,7 @@ impl Topology {
         Ok(Changed::Something)
     }
 
-    /// Starts a generation without a founder in every group, after the recovery of a region. Only the
+    /// Starts a generation without a founder in every group, after a recovery with a plan. Only the
     /// running nodes know which copy is the most advanced, so a later `ForceGroup` names the survivor.
     ///
     /// `margin` is an upper bound on the generations that the lost cluster has used (`groups-3`).

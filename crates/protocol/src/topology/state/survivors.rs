@@ -1,8 +1,9 @@
-//! Disaster recovery: derives a new cluster from the surviving nodes of one region, after the
-//! metadata group has lost its majority with the other regions.
+//! Disaster recovery: derives a new cluster from all surviving nodes, after the metadata group has
+//! lost its majority.
 //!
 //! The survivors keep their replicas and incarnations, so their quorums still intersect and no data
-//! is copied. Every other region is removed.
+//! is copied. The lost nodes keep their places as permanently failed members, and the ordinary
+//! rules for lost disks rebuild their replicas. A region without a survivor is removed.
 //!
 //! INVARIANT topology-26: the new cluster skips incarnation numbers far ahead. A replica accepts
 //! writes from epochs that it has not applied, so the survivors may hold dots of incarnations that
@@ -20,32 +21,32 @@ use super::Topology;
 use crate::region::RegionId;
 
 impl Topology {
-    /// Returns a new cluster that consists of the region `name`. Its nodes that are not among the
-    /// `survivors` become permanently failed. The result depends only on the arguments, so each
+    /// Returns a new cluster that consists of the regions of the `survivors`. The other nodes of
+    /// these regions become permanently failed. The result depends only on the arguments, so each
     /// survivor can compute it alone.
     ///
     /// Every group waits for an operator to name its survivor. `margin` is an upper bound on the
     /// generations that the lost cluster has used without the survivors' knowledge.
     ///
     /// # Errors
-    /// [`Refused`] if the region is unknown or not serving, if a survivor is not a member of it, if
-    /// no survivor stores data, or if no generation is left.
-    pub fn survived_by_region(
+    /// [`Refused`] if a survivor is not a member, if no survivor stores data in a serving region, or
+    /// if no generation is left.
+    pub fn survived_by_nodes(
         mut self,
-        name: &str,
         survivors: &[NodeId],
         cluster: ClusterId,
         margin: u16,
     ) -> Result<Self, Refused> {
-        let id = self.check_survivors(name, survivors)?;
+        self.check_survivors(survivors)?;
+        let kept = Vec::from_iter(survivors.iter().map(|&node| self.region_of(node)));
         self.cluster = cluster;
         if !self.planted.has(Plant::IncarnationsReissued) {
             self.skip_unknown_numbers();
         }
         let others = self.regions.iter().map(|region| region.id);
-        let others: Vec<RegionId> = others.filter(|&other| other != id).collect();
+        let others: Vec<RegionId> = others.filter(|other| !kept.contains(other)).collect();
         others.into_iter().for_each(|other| self.drop_region(other));
-        let nodes: Vec<_> = self.nodes_in(id).map(|one| (one.id, one.state)).collect();
+        let nodes: Vec<_> = self.nodes().map(|one| (one.id, one.state)).collect();
         for (node, state) in nodes {
             match (survivors.contains(&node), state) {
                 (true, NodeState::PermanentlyFailed) => self.set_state(node, NodeState::Joined),
@@ -57,7 +58,10 @@ impl Topology {
             }
         }
         self.strand_groups(margin)?;
-        let nodes = self.nodes.values().filter(|one| one.region != id);
+        let nodes = self
+            .nodes
+            .values()
+            .filter(|one| !kept.contains(&one.region));
         let lost = nodes.filter(|one| one.state != NodeState::Removed);
         for node in lost.map(|one| one.id).collect::<Vec<_>>() {
             self.set_state(node, NodeState::Removed);
@@ -66,23 +70,39 @@ impl Topology {
         Ok(self)
     }
 
-    /// Returns the id of the surviving region.
-    fn check_survivors(&self, name: &str, survivors: &[NodeId]) -> Result<RegionId, Refused> {
+    /// Like [`Self::survived_by_nodes`], for survivors that must all be in the region `name`.
+    ///
+    /// # Errors
+    /// Also [`Refused`] if the region is unknown or not serving, or if a survivor is in another one.
+    pub fn survived_by_region(
+        self,
+        name: &str,
+        survivors: &[NodeId],
+        cluster: ClusterId,
+        margin: u16,
+    ) -> Result<Self, Refused> {
         let region = self.regions.named(name).ok_or(RegionRefusal::Unknown)?;
         if region.state != RegionState::Serving {
             return Err(RegionRefusal::NotServing.into());
         }
+        for &node in survivors {
+            if self.member(node)?.region != region.id {
+                return Err(RegionRefusal::AnotherRegion { node }.into());
+            }
+        }
+        self.survived_by_nodes(survivors, cluster, margin)
+    }
+
+    fn check_survivors(&self, survivors: &[NodeId]) -> Result<(), Refused> {
         let mut stores_data = false;
         for &node in survivors {
             let member = self.member(node)?;
-            if member.region != region.id {
-                return Err(RegionRefusal::AnotherRegion { node }.into());
-            }
             if member.state == NodeState::Removing {
                 return Err(Refused::NodeDeparting { node });
             }
-            stores_data |= member.weight > 0;
+            let serves = self.regions.serving().any(|one| one.id == member.region);
+            stores_data |= serves && member.weight > 0;
         }
-        stores_data.then_some(region.id).ok_or(Refused::LastNode)
+        stores_data.then_some(()).ok_or(Refused::LastNode)
     }
 }

@@ -5,12 +5,12 @@
 //! Instead, every value on which the surviving replicas agreed must be unchanged afterwards, and all
 //! replicas must be equal.
 
+mod recovery;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringwood_env::faulty::CrashMode;
-use ringwood_node::RecoveryError;
 use ringwood_protocol::topology::{Command, Topology};
 use ringwood_types::{Incarnation, PartitionId};
 
@@ -21,7 +21,6 @@ use crate::mix::{RegionLoss, SITES};
 use crate::queue::{Moment, SECOND};
 use crate::strong::Broken;
 use crate::world::World;
-use crate::world::checks::epochs::Epochs;
 use crate::world::health::health_problem;
 use crate::world::outcome::{check_replicas, replica_states};
 use crate::world::state::Sim;
@@ -33,8 +32,6 @@ const SECOND_SITE: usize = 1;
 const COMMAND_WITHIN: Moment = 30 * SECOND;
 /// How long a new region stays cut off from its sources.
 const FILL_BLOCKED_FOR: Moment = 15 * SECOND;
-/// The time after which no message of the old cluster is in flight.
-const SILENCE: Moment = 15 * SECOND;
 /// How long the clients work before the WAN is cut, and again afterwards.
 const LOAD_FOR: Moment = SECOND;
 /// Values are compared as they will be after this time, when every TTL has run out.
@@ -163,24 +160,8 @@ impl World {
     /// without the survivors' knowledge.
     fn recover_region(&mut self, survivors: &[usize], lost: &[usize]) -> Checked {
         let unknown = self.renew_a_replica(0)?;
-        for &at in survivors.iter().chain(lost) {
-            self.sim.note_stop(at);
-            self.sim.nodes[at].crash(CrashMode::LoseAll);
-            // A spare ignores the restart that an earlier crash has scheduled.
-            self.sim.nodes[at].is_spare = true;
-        }
-        self.run_until(self.sim.now + SILENCE);
-        self.sim.network.restore_all();
-        self.sim
-            .log(|| format!("{} is recovered", SITES[SECOND_SITE]));
-        let recovered = apply_recovery_plan(&self.sim, survivors);
-        recovered.map_err(|error| (27, format!("the recovery fails: {error}")))?;
-        (self.control.epochs, self.sim.nodes.needs_second_region) = (Epochs::default(), false);
-        (self.control.epochs.may_move, self.regions.crossings) = (true, Crossings::default());
-        for &at in survivors {
-            self.sim.nodes[at].is_spare = false;
-            self.control.restart(&mut self.sim, at);
-        }
+        self.sim.nodes.needs_second_region = false;
+        self.recover(Some(SITES[SECOND_SITE]), survivors, lost)?;
         self.wait_until_healthy()?;
         match self.renew_a_replica(SECOND_SITE)? {
             issued if issued > unknown => Ok(()),
@@ -243,7 +224,7 @@ impl World {
     /// `expected` values, so no write is lost and no deleted key has returned.
     fn check_values(&mut self, expected: &Values) -> Checked {
         self.wait_until_healthy()?;
-        let explain = |what| format!("after the loss of a region: {what}");
+        let explain = |what| format!("after the loss of nodes: {what}");
         (check_replicas(&mut self.sim)).map_err(|(_, what)| (45, explain(what)))?;
         let all = Vec::from_iter(0..self.sim.nodes.len());
         for (key, found) in agreed_values(&mut self.sim, &all)? {
@@ -279,7 +260,7 @@ impl World {
                 let problem = health_problem(&self.sim).unwrap_or_default();
                 return Err((
                     invariant,
-                    format!("after the loss of a region: {failure}; {problem}"),
+                    format!("after the loss of nodes: {failure}; {problem}"),
                 ));
             }
             self.run_until(self.sim.now + SECOND / 10);
@@ -290,20 +271,8 @@ impl World {
     fn wait_until_healthy(&mut self) -> Checked {
         let whole = self.until_healthy(self.sim.now + self.sim.mix.healing_for);
         self.sim.take_violation()?;
-        whole.map_err(|problem| (27, format!("after the loss of a region: {problem}")))
+        whole.map_err(|problem| (27, format!("after the loss of nodes: {problem}")))
     }
-}
-
-fn apply_recovery_plan(sim: &Sim, survivors: &[usize]) -> Result<(), RecoveryError> {
-    let (region, mut plan) = (SITES[SECOND_SITE], None);
-    for &at in survivors {
-        plan = Some(sim.nodes[at].offline()?.add_to_recovery(region, plan)?);
-    }
-    let plan = plan.expect("the region has nodes");
-    for &at in survivors {
-        sim.nodes[at].offline()?.recover_region(region, &plan)?;
-    }
-    Ok(())
 }
 
 /// Returns the values that are equal on all replicas among the `nodes`.
