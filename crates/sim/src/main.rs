@@ -40,6 +40,9 @@ struct Arguments {
     /// Always split by range, and also merge the shards that become empty.
     #[arg(long, requires = "splits")]
     merges: bool,
+    /// Hold long leases while a strong namespace is converted, splits and changes its leaders.
+    #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "progress", "large", "regions", "ownerless_siblings", "tokens"])]
+    long_leases: bool,
     /// Check the progress of a strong namespace under partial faults, of all kinds or of this one.
     /// This changes the defaults to at most five nodes and 30 seconds.
     #[arg(long, value_name = "FAULT", conflicts_with_all = ["backups", "hot_key", "strong", "large", "regions", "tokens"])]
@@ -87,6 +90,9 @@ impl Arguments {
         }
         if self.merges {
             mix = mix.with_merges();
+        }
+        if self.long_leases {
+            mix = mix.with_long_leases();
         }
         if let Some(fault) = self.progress {
             mix = mix.with_partial_faults(fault.map_or(PartialFault::all(), PartialFault::only));

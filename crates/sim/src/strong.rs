@@ -98,6 +98,9 @@ impl Workload {
         (0..mix.transactors).for_each(|_| workload.spawn(transactions::run));
         (0..mix.expirers).for_each(|_| workload.spawn(expiry::run));
         (0..mix.lockers).for_each(|_| workload.spawn(leases::run));
+        for number in (0..).take(mix.leaseholders) {
+            workload.spawn(|session| leases::long::run(session, number));
+        }
         if let Some(merges) = mix.splits.and_then(|splits| splits.merges) {
             for _ in 0..merges.clients {
                 workload.spawn(|session| transient::run(session, merges));

@@ -206,6 +206,16 @@ fn bugs_in_strong_namespaces_are_detected() {
 }
 
 #[test]
+fn bugs_in_long_leases_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Strong::KeepAliveKeepsCheckpoint, &[34], 30, 0),
+        (Strong::LeaseCheckpointIgnored, &[34], 30, 0),
+        (Strong::MovedLeaseNotForwarded, &[34], 30, 0),
+    ];
+    assert_detected(Plant::Strong, cases);
+}
+
+#[test]
 fn bugs_in_strong_lanes_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::CopyInWrongLane, ANY, 30, 0),

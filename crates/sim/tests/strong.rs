@@ -50,6 +50,15 @@ fn merges_keep_histories_strictly_serializable() {
 }
 
 #[test]
+fn leases_keep_their_keys_and_their_remaining_time_across_splits_and_elections() {
+    for seed in 0..budget::seeds("SPLIT") {
+        let lived = World::new(Mix::draw(seed).with_long_leases()).live();
+        let report = lived.unwrap_or_else(|violation| panic!("{violation}"));
+        assert_ne!(report.splits, 0, "seed {seed}");
+    }
+}
+
+#[test]
 fn split_that_lacks_disk_space_aborts_and_loses_nothing() {
     let aborts_and_later_finishes = |seed| {
         let mut mix = Mix::draw(seed).without_faults().with_strong().with_splits();

@@ -232,6 +232,13 @@ impl Client {
                 planned.map(|client| *self = client).err().map(Err)
             }
             State::Movable(movable) => {
+                if let Err(Error::LeaseMoved { position }) = result
+                    && let Some(request) = movable.request.call_to_lease()
+                {
+                    let shard = movable.layout.sharding.at(position);
+                    calls.push(Call { shard, request });
+                    return None;
+                }
                 let mut outcome = result.and_then(forwarded);
                 if let (Request::Transact(transaction), Ok(Response::Verdict(verdict))) =
                     (&movable.request, &mut outcome)

@@ -13,6 +13,7 @@
 
 mod command;
 mod effects;
+mod lease;
 mod rows;
 mod split;
 mod staged;
@@ -20,10 +21,10 @@ mod table;
 
 pub(crate) use command::Command;
 pub use effects::{Effect, Effects, Patch};
-pub(crate) use rows::{
-    Deadline, DecisionRow, Expiring, LeaseRow, PreparedRow, RequestRow, lease_key,
-    lease_member_key, lease_of_key, record_header,
+pub(crate) use lease::{
+    LeaseCheckpoint, LeaseHome, LeaseKind, LeaseRow, lease_key, lease_member_key, lease_of_key,
 };
+pub(crate) use rows::{Deadline, DecisionRow, Expiring, PreparedRow, RequestRow, record_header};
 pub use rows::{decode_record, is_valid_row};
 pub use split::{Origin, Seal, SplitRows, Stage};
 pub(crate) use staged::{Progress, piece_key};

@@ -126,6 +126,12 @@ pub enum Plant {
     DeposedLeaderRevokesLease,
     /// A waiter acquires a lock although its lease has ended.
     DeadLeaseAcquires,
+    /// A keep-alive leaves the checkpoint of its lease, so the next leader ends the lease early.
+    KeepAliveKeepsCheckpoint,
+    /// A new leader gives every lease its whole TTL.
+    LeaseCheckpointIgnored,
+    /// A shard reports a lease as ended although a split has moved it.
+    MovedLeaseNotForwarded,
 
     // Watches
     /// A watch advances its cursor past events that it has not delivered.

@@ -72,12 +72,11 @@ pub(crate) use state::DecodedEntry;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use ringwood_lsm::{Batch, ReadTier};
 use ringwood_protocol::Time;
 
 use crate::commit::{Committer, Message};
-use crate::format::{DecisionRow, LeaseRow, PreparedRow, Slot, SplitRows, Table, lease_of_key};
+use crate::format::{DecisionRow, PreparedRow, Slot, SplitRows, Table};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Now, Revision, ShardId, Sharding, Usage};
 use crate::program::{Halt, Interpreter};
@@ -87,6 +86,7 @@ use serve::Server;
 use staging::Staging;
 use state::{State, Through};
 use tasks::Tasks;
+use timers::LeaseTimers;
 use turn::{Tenure, Turn};
 use view::{Extent, View, malformed};
 
@@ -182,7 +182,7 @@ impl Shard {
             view.rows::<PreparedRow>(Table::Prepared)?;
             view.rows::<DecisionRow>(Table::Decisions)?;
             view.bytes(Table::Staged, &[])?;
-            view.rows::<LeaseRow>(Table::Leases).map(drop)
+            LeaseTimers::load(view).map(drop)
         }
         let in_memory = self.state.view(Through::Applied, ReadTier::Memory);
         if read(&in_memory).is_ok() || is_planted(Plant::LeaderBlocksDriver) {
@@ -474,15 +474,14 @@ impl Shard {
         for (_, DecisionRow(decision)) in view.rows(Table::Decisions)? {
             committer.restore_decision(now, decision);
         }
-        for (key, row) in view.rows::<LeaseRow>(Table::Leases)? {
-            let lease = lease_of_key(&key).ok_or_else(|| malformed(Table::Leases))?;
-            self.tenure.timers.start_lease(now, lease, row.ttl_seconds);
+        if self.tenure.timers.leases.count() == 0 || !is_planted(Plant::DeposedLeaderRevokesLease) {
+            self.tenure.timers.leases = LeaseTimers::load(&view)?;
+            self.tenure.timers.resume(now, self.tenure.began);
         }
         if let Some(progress) = view.row(Table::Staged, &[])? {
             self.tenure
                 .begin_staging(now.monotonic, Staging::resume(progress));
         }
-        self.tenure.timers.sweep_by(now, &Bytes::new());
         Ok(committer)
     }
 

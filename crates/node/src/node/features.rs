@@ -65,6 +65,14 @@ impl Node {
         self.raise_format(NodeFormat::of(Feature::Splits))
     }
 
+    /// Raises the format before a lease is granted, unless the cluster does not log checkpoints yet.
+    pub(crate) fn enable_lease_checkpoints(&self) -> Result<(), NodeError> {
+        match self.supports(Feature::LeaseCheckpoints) {
+            true => self.raise_format(NodeFormat::of(Feature::LeaseCheckpoints)),
+            false => Ok(()),
+        }
+    }
+
     /// Unlike `upgrade_format`, this leaves the dot journal of a standalone node off.
     fn raise_format(&self, format: NodeFormat) -> Result<(), NodeError> {
         let node = &self.shared;

@@ -10,7 +10,7 @@ use ringwood_protocol::topology::{Feature, GroupId, Home};
 use ringwood_strong::client::{Layout, Request};
 use ringwood_strong::driver::{ClientId, ClientRequest};
 use ringwood_strong::manifests::StoredCopies;
-use ringwood_strong::model::{Error, Operation, Sharding, Transaction, limits};
+use ringwood_strong::model::{Error, LeaseId, Operation, Sharding, Transaction, limits};
 
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -164,6 +164,7 @@ impl Node {
             Request::Lock(lock) => {
                 check_key(&lock.key)?;
                 self.check_value(namespace, &lock.value)?;
+                self.check_lease(namespace, lock.lease, &lock.key)?;
                 self.shared.counters.keys_put.add(1);
             }
             _ => {}
@@ -278,6 +279,13 @@ impl Node {
                 Some(key) if puts_manifest => check_key(key)?,
                 _ => self.check_strong_operation(namespace, operation)?,
             }
+            if let Some(lease) = operation.lease()
+                && let Some(key) = operation.key()
+            {
+                self.check_lease(namespace, lease, key)?;
+            } else if matches!(operation, Operation::Grant { .. }) {
+                self.enable_lease_checkpoints()?;
+            }
         }
         let counters = &self.shared.counters;
         for operation in &transaction.then {
@@ -298,6 +306,20 @@ impl Node {
             }
         }
         Ok(())
+    }
+
+    /// Limits a lease to its routing group on behalf of the leaders of earlier releases, which do not check
+    /// that.
+    #[cold]
+    fn check_lease(&self, namespace: &Namespace, lease: LeaseId, key: &[u8]) -> Result<(), Error> {
+        let sharding = namespace.sharding(self.identity().ring);
+        let applies = !self.supports(Feature::LeaseCheckpoints)
+            && sharding.is_splittable()
+            && !sharding.is_ranged();
+        match applies && lease.position() != sharding.position(key) {
+            true => Err(Error::LeaseOfOtherShard { lease }),
+            false => Ok(()),
+        }
     }
 
     fn check_value(&self, namespace: &Namespace, value: &[u8]) -> Result<(), NodeError> {

@@ -102,10 +102,8 @@ features! {
     24 => StagedRestores, protocol 15, "a restore that keeps the old data until it ends";
     /// A policy protects a namespace from being dropped, flushed or overwritten.
     25 => ProtectedNamespaces, protocol 15, "a protected namespace";
-    /// A shard logs the remaining time of its leases.
+    /// A shard logs the remaining time of its leases, and a split moves a lease to its keys.
     26 => LeaseCheckpoints, protocol 15, "logging the remaining time of a lease";
-    /// Nodes report why a change of a shard is blocked.
-    27 => ShardProblems, protocol 15, "reporting blocked shards";
     /// Redis functions belong to the tenant id of a namespace, not only to its name.
     28 => FunctionsById, protocol 15, "a namespace with a tenant id";
     /// Ownerless siblings and increments are delivered once a quorum is available.

@@ -52,7 +52,7 @@ pub(super) const fn code_of(error: &Error) -> Code {
         Error::Overflow => Code::CounterOverflow,
         Error::LeaseNotFound { .. } => Code::LeaseNotFound,
         Error::LeaseExists { .. } => Code::LeaseExists,
-        Error::LeaseOfOtherShard { .. } => Code::LeaseOfOtherShard,
+        Error::LeaseOfOtherShard { .. } | Error::LeaseMoved { .. } => Code::LeaseOfOtherShard,
         Error::IdempotencyKeyReused => Code::IdempotencyKeyReused,
         Error::BadCursor { .. } => Code::CursorInvalid,
         Error::HistoryCompacted { .. } => Code::HistoryCompacted,

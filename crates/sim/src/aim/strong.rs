@@ -46,6 +46,11 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
             (strong.transactors, strong.lockers) = (0, 4);
             isolate_stubborn_leaders(&mut strong);
         }
+        Bug::KeepAliveKeepsCheckpoint
+        | Bug::LeaseCheckpointIgnored
+        | Bug::MovedLeaseNotForwarded => {
+            return Mix::draw(seed).with_long_leases();
+        }
         Bug::DeadLeaseAcquires => (strong.transactors, strong.lockers) = (0, 3),
         Bug::ProgressBeforeEvents
         | Bug::ResumeGoesBackwards
@@ -95,6 +100,7 @@ fn quiet_run(seed: u64) -> (Mix, StrongMix) {
         transactors: 4,
         expirers: 0,
         lockers: 0,
+        leaseholders: 0,
         watchers: 0,
         pause_max: 30 * MILLI,
         idempotent: 0.5,

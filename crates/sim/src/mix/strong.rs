@@ -3,6 +3,7 @@
 //! Such a run is shorter than the others, and its faults are shorter and more frequent, because
 //! elections and leases take a second or two.
 
+mod leases;
 mod progress;
 mod splits;
 
@@ -35,6 +36,9 @@ pub struct StrongMix {
     pub expirers: usize,
     /// Number of clients that compete for a lock.
     pub lockers: usize,
+    /// Number of clients with long leases. If there are any, a namespace that splits starts with fixed
+    /// shards, and is converted once they have their first leases.
+    pub leaseholders: usize,
     /// Number of clients that watch all keys.
     pub watchers: usize,
     /// The longest pause between two transactions of a client.
@@ -118,6 +122,7 @@ impl Mix {
             transactors: 2 + random.index(4),
             expirers: random.index(2),
             lockers: 2 * random.index(2),
+            leaseholders: 0,
             watchers: random.index(2),
             // With the longest pause, groups rest between requests.
             pause_max: *random.pick(&[30, 100, 300, 1500]) * MILLI,

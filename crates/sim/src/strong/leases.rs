@@ -5,6 +5,8 @@
 //! request was sent. Simulated monotonic clocks do not drift, so that guarantee is exact: within it
 //! the lease must not end, and no other client may get the lock.
 
+pub(super) mod long;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,7 +24,7 @@ use super::session::Session;
 use super::transactions::draw_key;
 use crate::queue::{Moment, SECOND};
 
-/// The time to live of every lease.
+/// The time to live of the lease of a lock.
 pub(crate) const LEASE_TTL: Moment = TTL_SECONDS as Moment * SECOND;
 const TTL_SECONDS: u32 = 1;
 const LOCK: Key = Key::Lock(0);
@@ -31,13 +33,15 @@ const LOCK: Key = Key::Lock(0);
 struct Holder<'a> {
     session: &'a Session,
     lease: LeaseId,
+    ttl: Moment,
     guaranteed_until: Moment,
     has_ended: bool,
 }
 
 pub(super) async fn run(session: Session) -> Result<(), Broken> {
+    let position = session.layout().sharding.position(&LOCK.name());
     while session.is_working() {
-        if let Some(mut holder) = Holder::grant(&session).await? {
+        if let Some(mut holder) = Holder::grant(&session, position, TTL_SECONDS).await? {
             // Sometimes the lease has expired by the time of the lock request.
             if session.random().chance(0.15) {
                 session.pause(2 * LEASE_TTL).await;
@@ -52,13 +56,17 @@ pub(super) async fn run(session: Session) -> Result<(), Broken> {
 }
 
 impl<'a> Holder<'a> {
-    async fn grant(session: &'a Session) -> Result<Option<Self>, Broken> {
-        let position = session.layout().sharding.position(&LOCK.name());
+    async fn grant(
+        session: &'a Session,
+        position: u16,
+        ttl_seconds: u32,
+    ) -> Result<Option<Self>, Broken> {
         let grant = Transaction::of(Operation::Grant {
             lease: NewLease::At { position },
-            ttl_seconds: TTL_SECONDS,
+            ttl_seconds,
         });
-        let guaranteed_until = session.now() + LEASE_TTL;
+        let ttl = Moment::from(ttl_seconds) * SECOND;
+        let guaranteed_until = session.now() + ttl;
         let Ok(response) = session.send(Request::Transact(grant)).await else {
             return Ok(None);
         };
@@ -68,6 +76,7 @@ impl<'a> Holder<'a> {
         Ok(Some(Self {
             session,
             lease: lease.id,
+            ttl,
             guaranteed_until,
             has_ended: false,
         }))
@@ -127,7 +136,7 @@ impl<'a> Holder<'a> {
             keep_alive: true,
         };
         match self.send(request).await? {
-            Some(_) => self.guarantee(sent + LEASE_TTL),
+            Some(_) => self.guarantee(sent + self.ttl),
             None => Ok(()),
         }
     }
@@ -170,7 +179,10 @@ impl<'a> Holder<'a> {
     /// Sends a request that names the lease. Returns `None` after an error.
     async fn send(&mut self, request: Request) -> Result<Option<Response>, Broken> {
         match self.session.send(request).await {
-            Err(Error::LeaseNotFound { .. }) => self.end().map(|()| None),
+            // The shard of a key does not know a lease that ended before a split could move it.
+            Err(Error::LeaseNotFound { .. } | Error::LeaseOfOtherShard { .. }) => {
+                self.end().map(|()| None)
+            }
             outcome => Ok(outcome.ok()),
         }
     }

@@ -205,7 +205,7 @@ impl World {
             history_seconds: Some(strong.history_seconds),
             ..Policy::default()
         };
-        if let Some(splits) = strong.splits {
+        if let Some(splits) = strong.splits.filter(|_| strong.leaseholders == 0) {
             splits::allow(&mut policy, splits);
         }
         let founder = |world: &Self| world.sim.nodes[0].serving().cloned();
@@ -233,6 +233,9 @@ impl World {
             self.strong.start_clients(&mut self.sim, layout);
         }
         schedule_strong(&mut self.sim, 0, Step::Inspect);
+        if strong.splits.is_some() && !policy.auto_split {
+            self.convert_namespace()?;
+        }
         Ok(())
     }
 

@@ -97,6 +97,20 @@ impl Request {
             _ => None,
         }
     }
+
+    /// Returns the call for a request that concerns only a lease, and so can follow it to any shard.
+    #[cold]
+    pub(super) fn call_to_lease(&self) -> Option<ShardRequest> {
+        match *self {
+            Self::Lease { lease, keep_alive } => Some(ShardRequest::Lease { lease, keep_alive }),
+            Self::Transact(ref one) if one.conditions.is_empty() && one.then.len() == 1 => {
+                Some(ShardRequest::Transact {
+                    transaction: one.clone(),
+                })
+            }
+            _ => None,
+        }
+    }
 }
 
 /// A request for one page of keys, merged from all shards.

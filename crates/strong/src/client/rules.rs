@@ -2,6 +2,7 @@
 //!
 //! Only the keys of one routing group are sure to stay on one shard. The rules apply from the creation
 //! of the namespace, so that an application which needs more fails at once and not at the first split.
+//! The leader checks the keys of a lease, because a lease can be older than these rules.
 
 use crate::model::{
     Condition, Error, KeyRange, OpResult, Operation, Revision, Sharding, Transaction, Verdict,
@@ -24,11 +25,6 @@ pub(super) fn check(transaction: &Transaction, sharding: &Sharding) -> Result<()
             return Err(Error::invalid(
                 "a namespace with range partitioning has no leases or locks; use a namespace with hash partitioning",
             ));
-        }
-        if let (Some(lease), Some(key)) = (lease, operation.key())
-            && lease.position() != sharding.position(key)
-        {
-            return Err(Error::LeaseOfOtherShard { lease });
         }
     }
     Ok(())

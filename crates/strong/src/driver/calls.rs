@@ -79,7 +79,7 @@ pub(super) struct Calls {
     sweep_at: Option<Time>,
     /// The groups of the lane's view.
     pub(super) groups: Arc<Groups>,
-    /// The calls of forwarded requests whose result is [`Error::Moved`], until that result is taken.
+    /// The calls of forwarded requests whose shard or lease has moved, until their result is taken.
     pub(super) moved: BTreeMap<ClientId, Call>,
     /// Results for the clients.
     pub(super) results: Vec<(CallKey, Result<ShardResponse, Error>)>,
@@ -323,6 +323,11 @@ impl Calls {
         release(&self.forwarded, call.attempt.take()?);
         match result {
             Err(Error::Moved) => self.on_moved(now, key),
+            Err(Error::LeaseMoved { .. }) => {
+                // This shard has never had the lease, so no earlier attempt has changed it.
+                call.is_uncertain = false;
+                self.finish(key, result);
+            }
             Err(Error::NotLeader) => self.retry(now, key, from),
             Err(Error::OutcomeUnknown) if call.request.is_repeatable() => {
                 call.is_uncertain = true;
@@ -432,7 +437,7 @@ impl Calls {
             true => Error::OutcomeUnknown,
             false => error,
         });
-        if let ((id, None), Err(Error::Moved)) = (key, &result) {
+        if let ((id, None), Err(Error::Moved | Error::LeaseMoved { .. })) = (key, &result) {
             self.moved.insert(id, call);
         }
         self.results.push((key, result));

@@ -153,7 +153,7 @@ impl Clients {
         for (key @ (id, shard), result) in results.drain(..) {
             let Some(shard) = shard else {
                 match result {
-                    Err(Error::Moved) => self.plan_again(now, id, calls),
+                    Err(Error::Moved | Error::LeaseMoved { .. }) => self.plan_again(now, id, calls),
                     result => self.outcomes.push((id, result.and_then(client::forwarded))),
                 }
                 continue;

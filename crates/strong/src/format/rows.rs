@@ -8,6 +8,7 @@ use ringwood_env::UnixMillis;
 use ringwood_wire::{Encoded, Reader, Writer};
 
 use super::effects::Effects;
+use super::lease::{LeaseCheckpoint, LeaseHome, LeaseRow, lease_of_key};
 use super::split::SplitRows;
 use super::staged::Progress;
 use super::table::{Slot, Table};
@@ -18,7 +19,7 @@ use crate::model::{CollectionId, Error, LeaseId, Record, Revision, Usage, Verdic
 const PLAIN_VALUE: u8 = 1;
 const COLLECTION_HEAD: u8 = 2;
 
-/// The format of the rows of leases, idempotency records, prepared transactions and decisions.
+/// The format of the rows of idempotency records, prepared transactions and decisions.
 const FORMAT: u8 = 1;
 
 /// Returns whether `key` and `value` form a valid row of the state keyspace.
@@ -34,6 +35,10 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
         Table::Deadlines => Deadline::of_row_key(key).is_some() && value.is_empty(),
         Table::Leases => lease_of_key(key).is_some() && LeaseRow::decode(value).is_ok(),
         Table::LeaseKeys => key.len() > size_of::<LeaseId>() && value.is_empty(),
+        Table::LeaseCheckpoints => {
+            lease_of_key(key).is_some() && LeaseCheckpoint::decode(value).is_ok()
+        }
+        Table::LeaseHomes => lease_of_key(key).is_some() && LeaseHome::decode(value).is_ok(),
         Table::Prepared => {
             PreparedRow::index_of_key(key).is_some() && PreparedRow::decode(value).is_ok()
         }
@@ -108,49 +113,6 @@ impl Deadline {
         };
         let key = Bytes::copy_from_slice(from.0);
         Some(Self { time, kind, key })
-    }
-}
-
-/// Returns the key of a lease's row, which is also the prefix of the rows of its keys.
-pub(crate) fn lease_key(lease: LeaseId) -> Bytes {
-    Bytes::copy_from_slice(&lease.get().to_be_bytes())
-}
-
-/// The inverse of [`lease_key`].
-pub(crate) fn lease_of_key(row_key: &[u8]) -> Option<LeaseId> {
-    Some(LeaseId::new(u64::from_be_bytes(row_key.try_into().ok()?)))
-}
-
-/// Returns the key of the row that attaches `key` to `lease`.
-pub(crate) fn lease_member_key(lease: LeaseId, key: &[u8]) -> Bytes {
-    [&lease.get().to_be_bytes()[..], key].concat().into()
-}
-
-/// A row of the leases table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LeaseRow {
-    pub(crate) ttl_seconds: u32,
-    /// The number of attached keys.
-    pub(crate) keys: u64,
-    /// The total size of the attached keys, in bytes.
-    pub(crate) keys_len: u64,
-}
-
-impl Encoded for LeaseRow {
-    fn write(&self, to: &mut Writer) {
-        to.u8(FORMAT);
-        to.u32(self.ttl_seconds);
-        to.varint(self.keys);
-        to.varint(self.keys_len);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Option<Self> {
-        from.u8().filter(|&format| format == FORMAT)?;
-        Some(Self {
-            ttl_seconds: from.u32()?,
-            keys: from.varint()?,
-            keys_len: from.varint()?,
-        })
     }
 }
 

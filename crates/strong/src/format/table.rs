@@ -125,11 +125,15 @@ pub enum Table {
     Staged = 12,
     /// The origin of a shard that a split has created, and the seal of one that is being split.
     Split = 13,
+    /// The remaining time of the leases that have not been renewed for a while.
+    LeaseCheckpoints = 14,
+    /// The positions of the leases that a split has moved to their keys.
+    LeaseHomes = 15,
 }
 
 impl Table {
     /// All tables, in the order of their keys.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 14] = [
         Self::Keys,
         Self::Deadlines,
         Self::Leases,
@@ -142,6 +146,8 @@ impl Table {
         Self::Fence,
         Self::Staged,
         Self::Split,
+        Self::LeaseCheckpoints,
+        Self::LeaseHomes,
     ];
 
     /// The number of bytes that precede the row key in an engine key.
@@ -149,9 +155,9 @@ impl Table {
 
     /// Returns the table's position in [`ALL`](Self::ALL).
     pub(crate) const fn index(self) -> usize {
-        match self {
-            Self::Fence | Self::Staged | Self::Split => self as usize - 2,
-            _ => self as usize - 1,
+        match self as usize {
+            number @ ..10 => number - 1,
+            number => number - 2,
         }
     }
 }

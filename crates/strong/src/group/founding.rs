@@ -17,11 +17,8 @@ use super::job::{Done, Job};
 use super::replay::{Before, Replay, Step, apply_some, open_shard};
 use crate::format::Slot;
 use crate::log::{self, Applied, CopyRecord, Entry, Member, Position, Store};
-use crate::model::Error;
+use crate::model::{Error, Revision};
 use crate::shard::Shard;
-
-/// The number of revisions that a copy skips if it may have lost buffered entries.
-const SKIPPED_REVISIONS: u64 = 1 << 32;
 
 /// A copy whose first record is not stored yet.
 #[derive(Debug)]
@@ -88,7 +85,7 @@ impl Start {
     /// Continues a sole member beyond any revision that it may have issued and lost.
     pub(super) fn skip(store: &Store, config: &Config, old: CopyRecord) -> Result<Self, Error> {
         let position = Position {
-            index: old.last.index.plus(SKIPPED_REVISIONS),
+            index: old.last.index.plus(Revision::GAP_AFTER_LOSS),
             term: old.last.term,
         };
         let mut record = CopyRecord {

@@ -52,7 +52,9 @@ pub enum Error {
         lease: LeaseId,
     },
     /// A key and its lease belong to different shards.
-    #[error("lease {lease} belongs to another shard than the key; grant a lease for this key")]
+    #[error(
+        "lease {lease} belongs to another shard or routing group than the key; grant a lease for this key"
+    )]
     LeaseOfOtherShard {
         /// The lease.
         lease: LeaseId,
@@ -119,6 +121,13 @@ pub enum Error {
     /// effect, and none will. The driver plans the request again, unless the request names the shard.
     #[error("the shard has split, and the request had no effect; retry")]
     Moved,
+    /// A split has moved the lease to its keys. The driver sends the request to that shard, unless the
+    /// request also has other operations.
+    #[error("the lease has moved to another shard; use it in a request of its own")]
+    LeaseMoved {
+        /// The position of the lease on the hash ring.
+        position: u16,
+    },
 }
 
 encoded_variants!(Error {
@@ -145,6 +154,7 @@ encoded_variants!(Error {
     21 => BadCursor { why },
     22 => WrongKind {},
     23 => Moved {},
+    30 => LeaseMoved { position },
 });
 
 impl Error {

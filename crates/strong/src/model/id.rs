@@ -18,6 +18,9 @@ impl Revision {
     /// of a transaction across shards.
     pub const NONE: Self = Self(0);
 
+    /// A log that may have lost entries skips this many revisions, or starts a new generation.
+    pub(crate) const GAP_AFTER_LOSS: u64 = 1 << 32;
+
     /// The number of low bits that count the entries of one generation.
     const GENERATION_SHIFT: u32 = 48;
 
@@ -84,7 +87,8 @@ impl ShardId {
 
 /// The id of a lease, unique within its namespace.
 ///
-/// The top 16 bits are the lease's position on the hash ring, so the id alone determines the shard.
+/// The top 16 bits are the lease's position on the hash ring, so the id alone selects a shard. That
+/// shard has the lease, or knows the position to which a split has moved it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(u64);
 

@@ -171,7 +171,9 @@ impl Operation {
     pub(super) fn validate(&self, sharding: &Sharding) -> Result<(), Error> {
         if let Some(key) = self.key() {
             validate_key(key)?;
+            // If shards split, only the leader knows the position of a lease.
             if let Some(lease) = self.lease()
+                && !sharding.is_splittable()
                 && sharding.of_lease(lease) != sharding.of_key(key)
             {
                 return Err(Error::LeaseOfOtherShard { lease });

@@ -348,10 +348,10 @@ impl Sharding {
             .is_some_and(|span| self.contains(&span, key))
     }
 
-    /// Returns whether `lease` belongs to the span of a shard at any stage.
+    /// Returns whether `position` belongs to the span of a hash shard at any stage.
     #[must_use]
-    pub fn owns_lease(&self, shard: ShardId, lease: LeaseId) -> bool {
-        matches!(self.span(shard).as_deref(), Some(&Span::Hash { first, last }) if (first..=last).contains(&lease.position()))
+    pub fn owns_position(&self, shard: ShardId, position: u16) -> bool {
+        matches!(self.span(shard).as_deref(), Some(&Span::Hash { first, last }) if (first..=last).contains(&position))
     }
 
     /// Returns whether `key` belongs to `span`.

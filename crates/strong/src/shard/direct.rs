@@ -38,6 +38,7 @@ impl DirectReader {
             last: Revision::NONE,
             revision: Revision::NONE,
             leases: 0,
+            has_lease_tables: false,
             is_disk_full: false,
             is_quota_reached: false,
             entry_len_max: usize::MAX,

@@ -52,6 +52,8 @@ pub(super) struct Environment {
     pub(super) revision: Revision,
     /// The number of leases in the shard.
     pub(super) leases: usize,
+    /// See [`Context::has_lease_tables`](super::Context::has_lease_tables).
+    pub(super) has_lease_tables: bool,
     pub(super) is_disk_full: bool,
     pub(super) is_quota_reached: bool,
     /// The maximum size of a log entry, in bytes.

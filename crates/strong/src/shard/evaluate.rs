@@ -1,19 +1,19 @@
 //! The meaning of conditions and operations. Only the leader runs this code.
 
+mod leases;
+
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_wire::Encoded;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::draft::Draft;
-use crate::format::{LeaseRow, Table};
-use crate::injected_bugs::{Plant, is_planted};
+use crate::format::Table;
 use crate::model::{
-    Check, Comparison, Condition, DeleteCause, Error, Expiry, KeyRange, Kind, Lease, LeaseId,
-    Limit, NewLease, OpResult, Operation, Put, RangeState, Record, Revision, Transaction, Verdict,
-    limits, parts_len,
+    Check, Comparison, Condition, DeleteCause, Error, Expiry, KeyRange, Kind, Limit, OpResult,
+    Operation, Put, RangeState, Record, Revision, Transaction, Verdict, limits, parts_len,
 };
 use crate::program::Halt;
+
+pub(super) use leases::{live_lease, live_leases, revoke};
 
 /// Checks the conditions of `transaction`, and runs one of its branches.
 pub(super) fn transact(draft: &mut Draft<'_>, transaction: &Transaction) -> Result<Verdict, Halt> {
@@ -65,42 +65,6 @@ pub(super) fn check_reached(draft: &Draft<'_>, revision: Revision) -> Result<(),
     }
     draft.view.observe(current);
     Err(Error::FutureRevision { revision, current })
-}
-
-/// Reads a lease that must exist.
-pub(super) fn live_lease(draft: &mut Draft<'_>, lease: LeaseId) -> Result<Lease, Halt> {
-    let row = draft.lease(lease)?.ok_or(Error::LeaseNotFound { lease })?;
-    Ok(Lease {
-        id: lease,
-        ttl_seconds: row.ttl_seconds,
-        keys: row.keys,
-    })
-}
-
-/// Reads those of the leases `ids` that still exist.
-pub(super) fn live_leases(draft: &mut Draft<'_>, ids: &[LeaseId]) -> Result<Vec<Lease>, Halt> {
-    // A lease may be missing from `ids` because of an entry that is not committed yet.
-    draft.view.observe(draft.environment.last);
-    let leases = ids.iter().map(|&id| live_lease(draft, id));
-    leases
-        .filter(|lease| !matches!(lease, Err(Halt::Failed(Error::LeaseNotFound { .. }))))
-        .collect()
-}
-
-/// Ends a lease, and returns the number of keys that this deletes.
-pub(super) fn revoke(draft: &mut Draft<'_>, lease: LeaseId) -> Result<u64, Halt> {
-    live_lease(draft, lease)?;
-    let mut keys = 0;
-    for key in draft.keys_of(lease)? {
-        if let Some(record) = draft.get(&key)?
-            && record.lease == Some(lease)
-        {
-            draft.delete(&key, (&record).into(), DeleteCause::LeaseEnded)?;
-            keys += 1;
-        }
-    }
-    draft.set_lease(lease, None);
-    Ok(keys)
 }
 
 fn holds(draft: &mut Draft<'_>, condition: &Condition) -> Result<bool, Halt> {
@@ -190,9 +154,9 @@ fn run(
         }
         Operation::Increment { key, by, expiry } => increment(draft, key, *by, *expiry),
         Operation::Expire { key, expiry } => set_expiry(draft, key, *expiry),
-        Operation::Grant { lease, ttl_seconds } => grant(draft, *lease, *ttl_seconds),
+        Operation::Grant { lease, ttl_seconds } => leases::grant(draft, *lease, *ttl_seconds),
         Operation::Revoke { lease } => revoke(draft, *lease).map(|keys| OpResult::Deleted { keys }),
-        Operation::Lock { key, lease, value } => lock(draft, key, *lease, value),
+        Operation::Lock { key, lease, value } => leases::lock(draft, key, *lease, value),
         Operation::Run { program } => {
             let output = draft.run(program)?;
             count_result(parts_len(&output), results_len)?;
@@ -247,7 +211,7 @@ const fn count_result(len: usize, results_len: &mut usize) -> Result<(), Limit> 
 
 fn put(draft: &mut Draft<'_>, put: &Put) -> Result<OpResult, Halt> {
     if let Some(lease) = put.lease {
-        live_lease(draft, lease)?;
+        leases::check_covers(draft, lease, &put.key)?;
     }
     let expires_at = put.expiry.time(draft.environment.ttl_start);
     let record = Record {
@@ -307,70 +271,4 @@ fn increment(
     draft.put(key, current.as_ref(), record)?;
     let revision = draft.environment.revision;
     Ok(OpResult::Counted { value, revision })
-}
-
-fn grant(draft: &mut Draft<'_>, new: NewLease, ttl_seconds: u32) -> Result<OpResult, Halt> {
-    draft.check_space(0)?;
-    if draft.environment.leases >= limits::LEASES_MAX {
-        return Err(Limit::Leases.into());
-    }
-    let id = match new {
-        NewLease::Chosen { id } if is_unused(draft, id)? => id,
-        NewLease::Chosen { id } => return Err(Error::LeaseExists { lease: id }.into()),
-        NewLease::At { position } => unused_lease_id(draft, position)?,
-    };
-    let row = LeaseRow {
-        ttl_seconds,
-        keys: 0,
-        keys_len: 0,
-    };
-    draft.set_lease(id, Some(row));
-    draft.environment.leases += 1;
-    draft.changes.grows = true;
-    live_lease(draft, id).map(|lease| OpResult::Granted { lease })
-}
-
-/// Hashes the revision, which never repeats. The holder of an ended lease is therefore most unlikely
-/// to meet a new lease with the same id, even after a restore.
-fn unused_lease_id(draft: &mut Draft<'_>, position: u16) -> Result<LeaseId, Halt> {
-    let mut salt = draft.environment.leases as u64;
-    loop {
-        let bits = xxh3_64(&(draft.environment.last, salt).to_vec());
-        let id = LeaseId::at(position, bits);
-        if is_unused(draft, id)? {
-            return Ok(id);
-        }
-        salt += 1;
-    }
-}
-
-/// A lease that this transaction has revoked counts as used, because its timer still runs.
-fn is_unused(draft: &mut Draft<'_>, id: LeaseId) -> Result<bool, Halt> {
-    Ok(!draft.has_written_lease(id) && draft.lease(id)?.is_none())
-}
-
-fn lock(
-    draft: &mut Draft<'_>,
-    key: &Bytes,
-    lease: LeaseId,
-    value: &Bytes,
-) -> Result<OpResult, Halt> {
-    if !is_planted(Plant::DeadLeaseAcquires) {
-        live_lease(draft, lease)?;
-    }
-    let revision = draft.environment.revision;
-    if let Some(holder) = draft.get(key)? {
-        let token = holder.created.or(revision);
-        return Ok(match holder.lease == Some(lease) {
-            true => OpResult::Locked { token },
-            false => OpResult::Busy { token },
-        });
-    }
-    let record = Record {
-        lease: Some(lease),
-        value: value.clone(),
-        ..Record::default()
-    };
-    draft.put(key, None, record)?;
-    Ok(OpResult::Locked { token: revision })
 }

@@ -41,7 +41,11 @@ pub(super) fn record(
 ) -> Result<(), Error> {
     let is_transient = matches!(
         result,
-        Err(Error::DiskFull | Error::QuotaExceeded | Error::TimedOut | Error::Storage { .. })
+        Err(Error::DiskFull
+            | Error::QuotaExceeded
+            | Error::TimedOut
+            | Error::Storage { .. }
+            | Error::LeaseMoved { .. })
     );
     let has_failed = !result.as_ref().is_ok_and(Verdict::succeeded);
     if is_transient || has_failed && is_planted(Plant::FailureNotRecorded) {

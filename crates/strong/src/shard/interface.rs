@@ -31,6 +31,8 @@ pub struct Context {
     pub is_disk_full: bool,
     /// Whether the namespace has reached its quota. The leader then refuses to let the shard grow.
     pub is_quota_reached: bool,
+    /// Whether every member can read the checkpoints and the homes of leases.
+    pub has_lease_tables: bool,
     /// The size of the largest entry that the log can store, in bytes. The leader appends no larger
     /// one. A value above [`limits::TRANSACTION_LEN_MAX`] has no effect.
     pub entry_len_max: usize,
@@ -47,6 +49,7 @@ impl Default for Context {
             last_index: Revision::NONE,
             is_disk_full: false,
             is_quota_reached: false,
+            has_lease_tables: true,
             entry_len_max: limits::TRANSACTION_LEN_MAX,
             step_work: usize::MAX,
             interpreter: &NoInterpreter,

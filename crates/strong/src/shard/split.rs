@@ -25,6 +25,7 @@ mod congestion;
 mod copier;
 mod feed;
 mod handover;
+mod leases;
 mod merger;
 mod standing;
 
@@ -37,6 +38,7 @@ use crate::model::{ShardId, Usage};
 
 pub(super) use copier::Step;
 pub(super) use handover::Handover;
+pub(super) use leases::adopt_checkpoints;
 pub(super) use merger::{Inspection, Merger, inspect};
 pub(crate) use standing::{Division, Report, Role, SplitSettings, Standing};
 
@@ -77,10 +79,15 @@ impl SplitState {
 }
 
 /// Returns the entry that deletes the imported rows of a child, which amount to `usage`.
-pub(super) fn discard_imports(usage: Usage) -> Effects {
+pub(super) fn discard_imports(usage: Usage, uses_lease_tables: bool) -> Effects {
     let mut effects = Effects::default();
     effects.usage -= usage;
-    for table in copier::TABLES.into_iter().chain([Table::Elements]) {
+    let tables = copier::TABLES
+        .into_iter()
+        .chain([Table::Elements, Table::LeaseHomes]);
+    // A member before peer protocol 15 cannot decode an entry that names one of these tables.
+    let is_recent = |table| matches!(table, Table::LeaseCheckpoints | Table::LeaseHomes);
+    for table in tables.filter(|&table| uses_lease_tables || !is_recent(table)) {
         let from = Bytes::new();
         effects.changes.push(Effect::Truncate { table, from });
     }

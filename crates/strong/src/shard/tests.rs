@@ -2,6 +2,7 @@
 
 mod commit;
 mod expiry;
+mod leases;
 mod long;
 mod manifests;
 mod merge;

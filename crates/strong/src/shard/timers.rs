@@ -1,18 +1,20 @@
 //! The leader's timers: one for each lease, and one for the next sweep of the deadline index.
 //!
-//! Timers are not replicated. A new leader restarts the timer of every lease in full, so a lease
-//! never ends early, and it sweeps the index from the start.
+//! Timers are not replicated. A new leader continues each lease from its latest checkpoint, and sweeps
+//! the index from the start.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod leases;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
-use ringwood_wire::Encoded;
 
 use super::expiry::SweepPlan;
-use crate::format::{Deadline, Effect, Effects, LeaseRow, Table, lease_of_key};
-use crate::model::{LeaseId, Now, Sharding};
+use crate::format::{Deadline, Effect, Effects, Table};
+use crate::model::{Now, Revision, Sharding};
+
+pub(super) use leases::LeaseTimers;
 
 /// The minimum time between two sweeps without a backlog. It bounds the number of log entries.
 const SWEEP_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -26,12 +28,7 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Timers {
-    /// The time at which each lease ends.
-    leases: BTreeMap<LeaseId, Time>,
-    /// The time to live of each lease.
-    ttls: BTreeMap<LeaseId, Duration>,
-    /// The leases in the order of their ends, except those that are being ended.
-    ends: BTreeSet<(Time, LeaseId)>,
+    pub(super) leases: LeaseTimers,
     /// No row of the deadline index precedes this key. `None` if the index is empty.
     sweep_from: Option<Bytes>,
     sweep: Sweep,
@@ -53,12 +50,15 @@ impl Timers {
             Sweep::At(time) => Some(time),
             Sweep::Idle | Sweep::Running => None,
         };
-        let lease = self.ends.first().map(|&(end, _)| end);
-        sweep.into_iter().chain(lease).min()
+        sweep.into_iter().chain(self.leases.next_deadline()).min()
     }
 
-    /// Starts and stops timers for an entry that the leader appends.
-    pub(super) fn observe(&mut self, now: Now, effects: &Effects) {
+    /// Starts and stops timers for an entry that the leader is about to append.
+    ///
+    /// If the entry ends a lease, this adds the deletion of its checkpoint. The evaluation cannot do
+    /// that, because a checkpoint may be logged between an evaluation and its entry.
+    pub(super) fn on_append(&mut self, now: Now, effects: &mut Effects) {
+        let mut obsolete = Vec::new();
         for effect in &effects.changes {
             let Effect::Row { table, key, value } = effect else {
                 continue;
@@ -68,75 +68,32 @@ impl Timers {
                     self.added = self.added.map(|added| added + 1);
                     self.sweep_by(now, key);
                 }
-                (Table::Leases, Some(row)) => {
-                    if let (Some(lease), Ok(row)) = (lease_of_key(key), LeaseRow::decode(row)) {
-                        self.start_lease(now, lease, row.ttl_seconds);
+                (Table::Leases | Table::LeaseCheckpoints | Table::LeaseHomes, _) => {
+                    if *table == Table::Leases && value.is_none() && self.leases.has_checkpoint(key)
+                    {
+                        obsolete.push(key.clone());
                     }
-                }
-                (Table::Leases, None) => {
-                    if let Some(lease) = lease_of_key(key) {
-                        self.stop_lease(lease);
-                    }
+                    self.leases
+                        .observe(now.monotonic, *table, key, value.as_deref());
                 }
                 _ => {}
             }
         }
-    }
-
-    pub(super) fn leases(&self) -> usize {
-        self.leases.len()
-    }
-
-    /// Returns the leases in ascending order, starting at `from`.
-    pub(super) fn leases_from(&self, from: LeaseId) -> impl Iterator<Item = LeaseId> {
-        self.leases.range(from..).map(|(&lease, _)| lease)
-    }
-
-    /// Starts the timer of `lease`, unless it has one.
-    pub(super) fn start_lease(&mut self, now: Now, lease: LeaseId, ttl_seconds: u32) {
-        let ttl = Duration::from_secs(ttl_seconds.into());
-        if self.ttls.insert(lease, ttl).is_none() {
-            self.end_lease_in(now, lease, ttl);
+        for key in obsolete {
+            effects.delete_row(Table::LeaseCheckpoints, key);
         }
     }
 
-    /// Restarts every lease in full and sweeps from the start, after a split has kept the shard closed.
-    pub(super) fn restart(&mut self, now: Now) {
-        for (lease, ttl) in self.ttls.clone() {
-            self.end_lease_in(now, lease, ttl);
-        }
+    /// Starts all timers from the state at `last`, after an election or after a split has kept the shard
+    /// closed.
+    pub(super) fn resume(&mut self, now: Now, last: Revision) {
+        self.leases.resume(now.monotonic, last);
         self.stop_sweeping();
         self.sweep_by(now, &Bytes::new());
     }
 
-    pub(super) fn end_lease_in(&mut self, now: Now, lease: LeaseId, wait: Duration) {
-        let end = now.monotonic.after(wait);
-        if let Some(old) = self.leases.insert(lease, end) {
-            self.ends.remove(&(old, lease));
-        }
-        self.ends.insert((end, lease));
-    }
-
-    pub(super) fn stop_lease(&mut self, lease: LeaseId) {
-        self.ttls.remove(&lease);
-        if let Some(end) = self.leases.remove(&lease) {
-            self.ends.remove(&(end, lease));
-        }
-    }
-
-    /// Returns the time until `lease` ends, if it has a timer.
-    pub(super) fn remaining(&self, now: Now, lease: LeaseId) -> Option<Duration> {
-        self.leases.get(&lease).map(|end| end.since(now.monotonic))
-    }
-
-    /// Returns a lease whose time has run out. A keep-alive can still save it until its end is logged.
-    pub(super) fn pop_due_lease(&mut self, now: Now) -> Option<LeaseId> {
-        self.ends.first().filter(|(end, _)| *end <= now.monotonic)?;
-        self.ends.pop_first().map(|(_, lease)| lease)
-    }
-
     /// Makes a sweep reach the index row `row_key` when that row is due.
-    pub(super) fn sweep_by(&mut self, now: Now, row_key: &Bytes) {
+    fn sweep_by(&mut self, now: Now, row_key: &Bytes) {
         if self.sweep_from.as_ref().is_some_and(|from| from <= row_key) {
             return;
         }

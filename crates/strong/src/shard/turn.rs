@@ -82,7 +82,8 @@ impl Turn<'_> {
             ttl_start: self.context.now.latest(),
             last: self.context.last_index,
             revision: self.context.last_index.next(),
-            leases: self.tenure.timers.leases(),
+            leases: self.tenure.timers.leases.count(),
+            has_lease_tables: self.context.has_lease_tables,
             is_disk_full: self.context.is_disk_full,
             is_quota_reached: self.context.is_quota_reached,
             entry_len_max: self.context.entry_len_max.min(limits::TRANSACTION_LEN_MAX),
@@ -125,7 +126,7 @@ impl Turn<'_> {
         match changes.rows {
             _ if !needs_entry => None,
             Some(rows) if rows.revision == self.context.last_index.next() => {
-                let revision = self.log(&changes.effects, changes.grows);
+                let revision = self.log(&mut changes.effects, changes.grows);
                 self.state.propose_built(*rows, changes.effects);
                 Some(revision)
             }
@@ -147,21 +148,21 @@ impl Turn<'_> {
     }
 
     /// Appends an entry, and returns its revision. `grows` states whether it stores new data.
-    pub(super) fn append(&mut self, effects: Effects, grows: bool) -> Revision {
-        let revision = self.log(&effects, grows);
+    pub(super) fn append(&mut self, mut effects: Effects, grows: bool) -> Revision {
+        let revision = self.log(&mut effects, grows);
         self.state.propose(revision, effects);
         revision
     }
 
     #[inline]
-    fn log(&mut self, effects: &Effects, grows: bool) -> Revision {
+    fn log(&mut self, effects: &mut Effects, grows: bool) -> Revision {
         let revision = self.context.last_index.next();
         self.context.last_index = revision;
+        self.tenure.timers.on_append(self.context.now, effects);
         self.out.push(Output::Append {
             revision,
             entry: Command::encode_effects(effects, grows, &mut self.tenure.buffer),
         });
-        self.tenure.timers.observe(self.context.now, effects);
         self.tenure.queues.observe(revision, effects);
         if let Some(handover) = &mut self.tenure.split.handover {
             handover.observe(effects);

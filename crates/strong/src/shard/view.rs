@@ -16,8 +16,8 @@ use super::deletions::Deletions;
 use super::meter::Meter;
 use super::overlay::{Overlay, Row, Version};
 use super::queues::Queues;
-use crate::format::{Slot, Table, decode_record};
-use crate::model::{Error, KeyRange, Record, Revision, Scan, Usage};
+use crate::format::{Slot, Table, decode_record, lease_of_key};
+use crate::model::{Error, KeyRange, LeaseId, Record, Revision, Scan, Usage};
 use crate::program::{Halt, ROW_WORK};
 
 /// The state of a row that a truncation hides.
@@ -180,6 +180,13 @@ impl<'a> View<'a> {
             Ok(ControlFlow::Continue(()))
         })?;
         Ok(rows)
+    }
+
+    /// Reads all rows of a `table` whose keys are the ids of leases.
+    pub(super) fn lease_rows<T: Encoded>(&self, table: Table) -> Result<Vec<(LeaseId, T)>, Halt> {
+        let rows = self.rows(table)?.into_iter();
+        rows.map(|(key, row)| Ok((lease_of_key(&key).ok_or_else(|| malformed(table))?, row)))
+            .collect()
     }
 
     /// Calls `visit` for the rows in `range`, in order, until it breaks.

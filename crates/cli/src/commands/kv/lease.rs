@@ -27,7 +27,7 @@ pub(crate) enum Lease {
     Grant {
         /// Time after the latest keep-alive at which the lease ends, such as 30s.
         ttl: Seconds,
-        /// Key that will use the lease. Required if the namespace has several shards.
+        /// Key that will use the lease. Required if the namespace has several shards, or can split.
         #[arg(long, value_name = "KEY")]
         for_key: Option<String>,
     },

@@ -279,6 +279,7 @@ fn violated_by(sim: &Sim, error: &Error, in_flight: &InFlight) -> Option<u8> {
     match error {
         _ if strong_mix(sim).splits.is_some() && split_explains(error, &in_flight.request) => None,
         Error::LeaseNotFound { .. } | Error::HistoryCompacted { .. } | Error::PinLost => None,
+        Error::LeaseOfOtherShard { .. } if strong_mix(sim).leaseholders > 0 => None,
         Error::DiskFull | Error::Storage { .. } if !has_disk_faults => Some(TRUE_OUTCOMES),
         Error::DiskFull
         | Error::Storage { .. }

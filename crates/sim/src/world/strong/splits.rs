@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringwood_node::cluster::growth::{PlannerSettings, ShardPlanner};
-use ringwood_node::{Partitioning, Policy};
+use ringwood_node::{Partitioning, Policy, PolicyChange};
 use ringwood_protocol::raft::Role;
 use ringwood_protocol::topology::{AbortReason, Command, GroupId, ShardState, ShardTable};
 use ringwood_strong::boundary;
@@ -49,6 +49,28 @@ pub(super) struct Splits {
 }
 
 impl World {
+    /// Lets the clients use the fixed shards for a moment, and then allows splits.
+    pub(super) fn convert_namespace(&mut self) -> Result<(), Broken> {
+        self.run_for(2 * SECOND)?;
+        let change = PolicyChange {
+            auto_split: Some(true),
+            ..PolicyChange::default()
+        };
+        let founder = self.sim.nodes[0]
+            .in_cluster()
+            .expect("no fault has struck yet");
+        let command = founder
+            .cluster
+            .update_namespace(NAMESPACE, &change)
+            .expect("the change is valid");
+        self.control
+            .propose_at(&mut self.sim, 0, command, 10 * PROPOSAL_TIMEOUT);
+        self.until(|world| {
+            let namespace = world.sim.nodes[0].serving()?.namespace(NAMESPACE).ok()?;
+            (!namespace.policy().auto_split).then(|| "the namespace is not converted".to_owned())
+        })
+    }
+
     /// Begins a split in the healed cluster, which must serve every request meanwhile.
     pub(super) fn split_without_faults(&mut self) -> Result<(), Broken> {
         if strong_mix(&self.sim).splits.is_some() {

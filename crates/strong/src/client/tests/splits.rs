@@ -250,18 +250,6 @@ fn rules_apply_before_the_first_split() {
         }
     }
     let lease = LeaseId::at(hashed.sharding.position(b"ann"), 1);
-    let lock = |key: &'static str| {
-        Transaction::of(Operation::Lock {
-            key: key.into(),
-            lease,
-            value: Bytes::new(),
-        })
-    };
-    assert!(start(&hashed, lock("ann/1")).is_ok());
-    assert_eq!(
-        start(&hashed, lock("bob")).err(),
-        Some(Error::LeaseOfOtherShard { lease })
-    );
     let grant = Operation::Grant {
         lease: NewLease::Chosen { id: lease },
         ttl_seconds: 1,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Input;
+use ringwood_protocol::topology::Feature;
 
 use super::super::barriers::Held;
 use super::super::interface::{Output, Request};
@@ -271,6 +272,7 @@ impl Replica {
             last_index: log::revision(self.raft.last()),
             is_disk_full: self.host.store.db.is_disk_full() || self.is_quorum_full(),
             is_quota_reached: turn.is_quota_reached,
+            has_lease_tables: self.host.supports(Feature::LeaseCheckpoints),
             entry_len_max: self.host.settings.entry_len_max,
             step_work: self.host.settings.step_work,
             interpreter: self.host.settings.interpreter,

@@ -6,7 +6,6 @@
 //! neither, so it works without a leader.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_lsm::ReadTier;
@@ -14,6 +13,7 @@ use ringwood_protocol::Time;
 
 use super::{Run, Server};
 use crate::commit::LockSet;
+use crate::format::{Effects, Table, lease_key};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{
     Error, KeyRange, Lease, LeaseId, LeasePage, Page, ReadMode, Revision, Scan, limits,
@@ -132,32 +132,48 @@ impl Server<'_> {
 
     pub(super) fn lease(&mut self, run: Run, id: LeaseId, keep_alive: bool) -> Result<(), Wait> {
         let read = self.admit(run, |draft| evaluate::live_lease(draft, id))?;
-        let (now, timers) = (self.turn.context.now, &mut self.turn.tenure.timers);
-        let result = read.result.map(|lease| {
-            if keep_alive {
-                timers.end_lease_in(now, id, Duration::from_secs(lease.ttl_seconds.into()));
-            }
-            let remaining = timers.remaining(now, id).unwrap_or_default();
-            let remaining_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);
-            ShardResponse::Lease {
-                lease,
-                remaining_ms,
-            }
+        let mut awaited = read.observed;
+        if keep_alive && read.result.is_ok() {
+            awaited = awaited.max(self.renew(id));
+        }
+        let remaining_ms = self.remaining_ms(id);
+        let result = read.result.map(|lease| ShardResponse::Lease {
+            lease,
+            remaining_ms,
         });
         let barrier = match is_planted(Plant::DeposedLeaderRenewsLease) {
-            true => Barrier::Observed(read.observed),
-            false => Barrier::Confirmed(read.observed),
+            true => Barrier::Observed(awaited),
+            false => Barrier::Confirmed(awaited),
         };
         self.respond(run, result, barrier);
         Ok(())
     }
 
+    /// INVARIANT leases-1: restarts the timer of `lease`, and returns the revision that the response awaits.
+    /// No evaluation reads checkpoints, so the entry may pass locks and long writes.
+    fn renew(&mut self, lease: LeaseId) -> Revision {
+        let (context, timers) = (&self.turn.context, &mut self.turn.tenure.timers.leases);
+        let renewal = timers.renew(context.now.monotonic, lease, context.last_index.next());
+        if renewal.clears_checkpoint {
+            let mut effects = Effects::default();
+            effects.delete_row(Table::LeaseCheckpoints, lease_key(lease));
+            self.turn.append(effects, false);
+        }
+        renewal.awaits
+    }
+
+    fn remaining_ms(&self, lease: LeaseId) -> u64 {
+        let timers = &self.turn.tenure.timers.leases;
+        let remaining = timers.remaining(self.turn.context.now.monotonic, lease);
+        remaining.map_or(0, |time| time.as_millis().try_into().unwrap_or(u64::MAX))
+    }
+
     /// Chooses the leases of one page. The leader has a timer for each lease, so this needs no scan.
     #[cold]
     pub(super) fn select_leases(&self, from: LeaseId, limit: u16) -> Work {
-        let mut leases = self.turn.tenure.timers.leases_from(from);
-        let limit = limit.clamp(1, limits::LEASE_PAGE_MAX);
-        let ids = leases.by_ref().take(limit.into()).collect();
+        let limit = usize::from(limit.clamp(1, limits::LEASE_PAGE_MAX));
+        let listed = self.turn.tenure.timers.leases.list(from, limit + 1);
+        let ids = listed.iter().take(limit).map(|&(_, id)| id).collect();
         // The positions of a shard are consecutive, so a binary search finds the last one.
         let shard_at = |position| self.turn.sharding.of_lease(LeaseId::at(position, 0));
         let is_own = |position: &u16| shard_at(*position) == shard_at(from.position());
@@ -165,7 +181,7 @@ impl Server<'_> {
             last.checked_add(1 << bit).filter(is_own).unwrap_or(last)
         });
         let next_shard = last.checked_add(1).map(|position| LeaseId::at(position, 0));
-        let next = leases.next().or(next_shard);
+        let next = listed.get(limit).map(|&(cursor, _)| cursor).or(next_shard);
         Work::Leases { ids, next }
     }
 
@@ -177,11 +193,7 @@ impl Server<'_> {
         next: Option<LeaseId>,
     ) -> Result<(), Wait> {
         let read = self.admit(run, |draft| evaluate::live_leases(draft, ids))?;
-        let (now, timers) = (self.turn.context.now, &self.turn.tenure.timers);
-        let with_timer = |lease: Lease| {
-            let remaining = timers.remaining(now, lease.id).unwrap_or_default();
-            (lease, remaining.as_millis().try_into().unwrap_or(u64::MAX))
-        };
+        let with_timer = |lease: Lease| (lease, self.remaining_ms(lease.id));
         let result = read.result.map(|leases| {
             let leases = leases.into_iter().map(with_timer).collect();
             let page = LeasePage { leases, next };

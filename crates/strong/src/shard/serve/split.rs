@@ -19,7 +19,6 @@ use crate::shard::job::Job;
 use crate::shard::pacing::Pacing;
 use crate::shard::split::{self, Division, Handover, Report, Role, SplitSettings};
 use crate::shard::state::Through;
-use crate::shard::timers::Timers;
 
 /// The resolution of the timers of a running handover.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(20);
@@ -162,8 +161,10 @@ impl Server<'_> {
                 .state
                 .view(Through::Proposed, ReadTier::Memory)
                 .usage;
-            (effects, self.turn.tenure.timers) = (split::discard_imports(usage), Timers::default());
+            let timers = mem::take(&mut self.turn.tenure.timers);
+            effects = split::discard_imports(usage, timers.leases.uses_lease_tables());
         }
+        split::adopt_checkpoints(&mut effects, origin.through, self.turn.context.last_index);
         self.append_origin(origin, effects);
         // A replica applies this entry only after it has stored the range deletes of all imports.
         if self.turn.tenure.split.rows.stage() == Some(Stage::Filled) {
@@ -213,7 +214,10 @@ impl Server<'_> {
             );
         }
         if mem::take(&mut self.turn.tenure.split.is_closed) {
-            self.turn.tenure.timers.restart(now);
+            self.turn
+                .tenure
+                .timers
+                .resume(now, self.turn.context.last_index);
         }
     }
 
@@ -272,10 +276,9 @@ impl Server<'_> {
             }
             _ if split.is_closed => return None,
             _ => Box::new(Handover::new(
-                now,
+                &self.turn.context,
                 self.turn.shard,
                 division,
-                self.turn.context.last_index,
                 settings.chunk_len,
             )),
         };

@@ -13,6 +13,9 @@ use crate::shard::{evaluate, expiry};
 
 /// The maximum number of leases that one call ends, so that other work runs in between.
 const LEASES_PER_CALL_MAX: usize = 128;
+/// The maximum number of checkpoints of leases in one entry, and a bound on the bytes that each adds.
+const CHECKPOINTS_PER_ENTRY_MAX: usize = 1000;
+const CHECKPOINT_LEN_MAX: usize = 64;
 
 impl Server<'_> {
     pub(in crate::shard) fn wake(&mut self) {
@@ -42,19 +45,35 @@ impl Server<'_> {
         }
         self.advance_staging();
         for _ in 0..LEASES_PER_CALL_MAX {
-            let Some(lease) = self.turn.tenure.timers.pop_due_lease(now) else {
+            let Some(lease) = self.turn.tenure.timers.leases.pop_due(now.monotonic) else {
                 break;
             };
             self.start(None, Work::EndLease(lease));
         }
+        self.log_checkpoints();
         if self.turn.tenure.timers.begin_sweep(now) {
             self.start(None, Work::Sweep);
         }
     }
 
+    /// Logs the remaining time of the leases that are due. Checkpoints are optional, so they yield to a
+    /// full disk and to a long write.
+    fn log_checkpoints(&mut self) {
+        let (context, tenure) = (&self.turn.context, &mut *self.turn.tenure);
+        let count = match context.is_disk_full || tenure.pacing.holds_writes() {
+            true => 0,
+            false => CHECKPOINTS_PER_ENTRY_MAX.min(context.entry_len_max / CHECKPOINT_LEN_MAX),
+        };
+        let (now, revision) = (context.now.monotonic, context.last_index.next());
+        let checkpoints = tenure.timers.leases.take_checkpoints(now, revision, count);
+        if !checkpoints.is_empty() {
+            self.turn.append(checkpoints, false);
+        }
+    }
+
     pub(super) fn end_lease(&mut self, run: Run, lease: LeaseId) -> Result<(), Wait> {
-        let now = self.turn.context.now;
-        let remaining = self.turn.tenure.timers.remaining(now, lease);
+        let now = self.turn.context.now.monotonic;
+        let remaining = self.turn.tenure.timers.leases.remaining(now, lease);
         // A keep-alive or a revoke may have arrived while this task waited.
         if remaining.is_none_or(|remaining| !remaining.is_zero()) {
             return Ok(());
@@ -66,12 +85,12 @@ impl Server<'_> {
             })?,
         };
         self.turn.accept(ended.changes);
-        let timers = &mut self.turn.tenure.timers;
+        let timers = &mut self.turn.tenure.timers.leases;
         match ended.result {
-            Ok(_) | Err(Error::LeaseNotFound { .. }) => timers.stop_lease(lease),
+            Ok(_) | Err(Error::LeaseNotFound { .. }) => timers.stop(lease),
             Err(error) => {
                 tracing::warn!(%lease, %error, "cannot end an expired lease; trying again");
-                timers.end_lease_in(now, lease, RETRY_INTERVAL);
+                timers.end_in(now, lease, RETRY_INTERVAL);
             }
         }
         Ok(())

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use ringwood_protocol::topology::AbortReason;
 use ringwood_wire::Encoded;
 
+use super::leases::Homes;
 use super::standing::Division;
 use crate::format::{Deadline, Effect, Effects, Expiring, Table, lease_of_key};
 use crate::injected_bugs::{Plant, is_planted};
@@ -24,13 +25,14 @@ use crate::shard::draft::usage_change;
 use crate::shard::view::{Found, Frozen, View, malformed};
 
 /// The tables that the cursor passes over, in order. Prepares and decisions stay in the parent.
-pub(super) const TABLES: [Table; 6] = [
+pub(super) const TABLES: [Table; 7] = [
     Table::Keys,
     Table::Deadlines,
     Table::Leases,
     Table::LeaseKeys,
     Table::Requests,
     Table::Fence,
+    Table::LeaseCheckpoints,
 ];
 /// The bytes that a row counts in addition to its data. This bounds the number of rows in a chunk.
 const ROW_OVERHEAD: usize = 128;
@@ -52,6 +54,9 @@ pub(super) struct Changed {
 #[derive(Debug)]
 pub(super) struct Copier {
     division: Division,
+    /// Whether every member can read the home of a moved lease.
+    may_move_leases: bool,
+    homes: Homes,
     /// The first row that has not been copied, or `None` after the last table.
     cursor: Option<(Table, Bytes)>,
     /// The collections whose heads have been sent, with the range of their unsent elements.
@@ -98,9 +103,11 @@ impl Changed {
 }
 
 impl Copier {
-    pub(super) const fn new(division: Division) -> Self {
+    pub(super) fn new(division: Division, may_move_leases: bool) -> Self {
         Self {
             division,
+            may_move_leases,
+            homes: Homes::default(),
             cursor: Some((Table::Keys, Bytes::new())),
             unfinished: BTreeMap::new(),
             previous: None,
@@ -139,7 +146,10 @@ impl Step {
             self.copier.previous.replace(Arc::clone(state)),
         );
         let budget = self.budget;
-        let updated = previous.map_or(Ok(()), |old| self.update(&old.view(), &view));
+        let updated = match previous {
+            Some(old) => self.update(&old.view(), &view),
+            None => self.place_leases(&view),
+        };
         // The changed rows do not count, so the cursor moves in every step.
         self.budget = budget;
         if let Err(halt) = updated.and_then(|()| self.advance(&view)) {
@@ -148,6 +158,23 @@ impl Step {
         }
         self.close_chunk(0);
         self.close_chunk(1);
+    }
+
+    /// Chooses the child of each lease. This comes first, so that a lease aborts the split before the copy.
+    fn place_leases(&mut self, view: &View<'_>) -> Result<(), Halt> {
+        let copier = &mut self.copier;
+        if let Some(lease) = copier
+            .homes
+            .plan(view, &copier.division, copier.may_move_leases)?
+        {
+            tracing::warn!(%lease, "a split would separate a lease from some of its keys; aborting the split");
+            self.failure = Some(AbortReason::LeaseSpansBoth);
+        }
+        for row in self.copier.homes.rows() {
+            self.push(0, row.clone(), Usage::default());
+            self.push(1, row, Usage::default());
+        }
+        Ok(())
     }
 
     /// Sends the changed rows that the children already have, or that the cursor would miss.
@@ -285,11 +312,11 @@ impl Step {
                 let deadline = Deadline::of_row_key(key).ok_or_else(|| malformed(table))?;
                 (deadline.kind == Expiring::Key).then(|| division.side_of_key(&deadline.key))
             }
-            Table::Leases | Table::LeaseKeys => {
+            Table::Leases | Table::LeaseKeys | Table::LeaseCheckpoints => {
                 let (lease, member) = key.split_at(size_of::<LeaseId>().min(key.len()));
-                let side =
-                    division.side_of_lease(lease_of_key(lease).ok_or_else(|| malformed(table))?);
-                // Only a lease from before the conversion of its namespace can have such a key.
+                let lease = lease_of_key(lease).ok_or_else(|| malformed(table))?;
+                let side = self.copier.homes.side_of(division, lease);
+                // A client has attached such a key during the copy.
                 if value.is_some() && !member.is_empty() && division.side_of_key(member) != side {
                     self.failure = Some(AbortReason::LeaseSpansBoth);
                 }

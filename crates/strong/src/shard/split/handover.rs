@@ -15,6 +15,7 @@ use crate::commit::{Message, Receipt};
 use crate::format::{Effects, Origin, Stage};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Revision, ShardId};
+use crate::shard::interface::Context;
 
 /// A complete copy takes a step at least this often, which shows that the children still respond.
 const IDLE_STEP: Duration = Duration::from_millis(100);
@@ -69,14 +70,14 @@ enum Phase {
 }
 
 impl Handover {
-    /// Starts a pass at the leader's last entry, `pass`. A committed `pass` exceeds all earlier ones.
+    /// Starts a pass at the leader's last entry. Once committed, that revision exceeds all earlier passes.
     pub(in crate::shard) fn new(
-        now: Time,
+        context: &Context,
         parent: ShardId,
         division: &Division,
-        pass: Revision,
         chunk_len: usize,
     ) -> Self {
+        let (now, pass) = (context.now.monotonic, context.last_index);
         let (lower, upper) = division.children;
         let feed = |child, side: usize| {
             let span = division.spans[side].clone();
@@ -88,7 +89,7 @@ impl Handover {
             feeds: [feed(lower, 0), feed(upper, 1)],
             changed: Changed::default(),
             admitted_len: 0,
-            copier: Some(Copier::new(division.clone())),
+            copier: Some(Copier::new(division.clone(), context.has_lease_tables)),
             running: None,
             stepped_at: now,
             copied_at: None,

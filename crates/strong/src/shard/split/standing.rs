@@ -7,7 +7,7 @@ use ringwood_protocol::topology::{AbortReason, Command, GroupId, ShardState, Spa
 
 use crate::format::Seal;
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, LeaseId, Revision, ShardId, Sharding};
+use crate::model::{Error, Revision, ShardId, Sharding};
 use crate::shard::request::ShardRequest;
 
 /// A shard's place in one view. The view can be older or newer than the shard's log.
@@ -36,7 +36,7 @@ pub(crate) struct Division {
     pub(in crate::shard) children: (ShardId, ShardId),
     pub(in crate::shard) confirmations: u64,
     pub(super) spans: [Span; 2],
-    sharding: Sharding,
+    pub(super) sharding: Sharding,
 }
 
 /// The settings of a group that concern splits.
@@ -187,9 +187,11 @@ impl Division {
         self.sharding.contains(&self.spans[1], key).into()
     }
 
-    /// Like [`side_of_key`](Self::side_of_key), for a lease.
-    pub(super) fn side_of_lease(&self, lease: LeaseId) -> usize {
-        self.sharding.owns_lease(self.children.1, lease).into()
+    /// Like [`side_of_key`](Self::side_of_key), for a position on the hash ring.
+    pub(super) fn side_of_position(&self, position: u16) -> usize {
+        self.sharding
+            .owns_position(self.children.1, position)
+            .into()
     }
 }
 

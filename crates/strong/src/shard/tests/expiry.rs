@@ -158,10 +158,10 @@ fn lease_ends_with_the_keys_that_are_still_attached() {
         matches!(response, Ok(ShardResponse::Lease { lease, remaining_ms: 10_000 }) if lease.keys == 1)
     );
 
-    // A new leader restarts the timer in full.
+    // A new leader continues from the latest checkpoint.
     shard.wait(9_000);
     shard.restart();
-    shard.wait(9_999);
+    shard.wait(999);
     assert_eq!(deletes(&shard), []);
     shard.wait(1);
     assert_eq!(deletes(&shard), [(bytes("a"), DeleteCause::LeaseEnded)]);
@@ -191,6 +191,7 @@ fn renewed_lease_survives_its_first_leader() -> bool {
     shard.wait(9_000);
     let request = |keep_alive| ShardRequest::Lease { lease, keep_alive };
     shard.ask(true, request(true)).0.unwrap();
+    shard.commit();
     shard.elect();
     shard.wait(9_000);
     shard.ask(true, request(false)).0.is_ok()

@@ -1,6 +1,7 @@
 //! The handover of a shard to its children.
 
 mod family;
+mod leases;
 
 use std::collections::BTreeSet;
 
@@ -245,6 +246,8 @@ fn split_4_new_leader_unseals_only_on_seeing_the_abort() {
 #[test]
 fn split_5_child_serves_and_expires_nothing_before_the_finish() {
     let mut family = Family::new();
+    // Such a lease covers any key.
+    family.shards[PARENT].context.has_lease_tables = false;
     let (key, lease) = (family.key(LOWER, 0), family.shards[PARENT].grant(1));
     family.shards[PARENT]
         .run(put_with(&key, Expiry::Never, Some(lease)))
@@ -333,6 +336,8 @@ fn aborted_split_names_its_reason_and_loses_nothing() {
     ] {
         let mut family = Family::new();
         let key = family.key(UPPER, 0);
+        // A lease cannot follow its key until every member is upgraded.
+        family.shards[PARENT].context.has_lease_tables = false;
         let lease =
             (reason == AbortReason::LeaseSpansBoth).then(|| family.shards[PARENT].grant(60));
         family.shards[PARENT]
