@@ -57,7 +57,7 @@ pub use compat::{BatchEntry, CompatBatchBody, CompatDeleteReply, CompatNotFound,
 pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};
 pub use encryption::{EncryptionState, RewriteState};
-pub use fault::{FaultKind, FaultRow};
+pub use fault::{BlockedRow, FaultKind, FaultRow};
 pub use history::{
     EventRow, EventsReply, HistoryReply, NamespaceLoad, NodeLoad, NodeStats, NodeStatsReply,
     PeerLoad,

@@ -14,6 +14,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
+use crate::admin::SplitOutcome;
 use crate::client::Client;
 use crate::error::Result;
 use crate::executor::{namespace_path, region_path, token_path};
@@ -177,6 +178,18 @@ pub enum Probe {
 }
 
 impl Admin<'_> {
+    /// Like [`Client::split_namespace`], and passes each unfinished step to `on_step`.
+    ///
+    /// # Errors
+    /// As [`Client::split_namespace`].
+    pub async fn split_namespace(
+        self,
+        name: &str,
+        on_step: impl FnMut(&SplitReply),
+    ) -> Result<SplitOutcome> {
+        self.0.split_with_progress(name, on_step).await
+    }
+
     /// Returns the text of a probe.
     ///
     /// # Errors

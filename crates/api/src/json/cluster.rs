@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::cluster_shards::ShardsSummary;
-use super::fault::FaultRow;
+use super::fault::{BlockedRow, FaultRow};
 use super::region::RegionRow;
 
 /// A summary of the cluster. The figures for pending work are 0 in an idle, healthy cluster.
@@ -33,6 +33,8 @@ pub struct ClusterReply {
     pub partitions_unavailable: usize,
     /// The faults of running nodes and of their links, the most serious first.
     pub faults: Vec<FaultRow>,
+    /// The work that cannot finish, with its causes. The most urgent comes first.
+    pub blocked: Vec<BlockedRow>,
     /// The shards of strong namespaces.
     pub shards: ShardsSummary,
     /// The regions, as in `/v1/cluster/regions`. The field is absent if no node has a region.

@@ -1,4 +1,4 @@
-//! The faults of nodes that still run, as `/v1/cluster` lists them.
+//! The faults of nodes that still run, and the work that is blocked, as `/v1/cluster` lists them.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -15,6 +15,22 @@ pub struct FaultRow {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<String>,
     /// A description for operators.
+    pub message: String,
+    /// The recommended action.
+    pub action: String,
+}
+
+/// Background work that cannot finish until its cause is removed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct BlockedRow {
+    /// The kind of work: `election`, `rebuild`, `move`, `shard_move`, `decommission`, `rebalance`, `split`
+    /// or `merge`.
+    pub work: String,
+    /// The namespace, if the work concerns its shards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// The work and its obstacle, for operators.
     pub message: String,
     /// The recommended action.
     pub action: String,

@@ -24,6 +24,7 @@ use super::status::Status;
 use crate::client::{Call, Client};
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::confirm;
+use crate::ui::obstacles::Obstacles;
 use crate::ui::output::{self, Format};
 
 pub(crate) use per_node::{Compact, Version};
@@ -33,7 +34,7 @@ use regions::Region;
 use settings::Settings;
 
 /// Polling interval of `--wait`.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 const NOTHING_STUCK: &str = "no partition is stuck, so nothing was changed. If nodes are lost, run \
     `ringwood cluster remove` for each of them first";
@@ -259,10 +260,10 @@ impl Change {
             ensure_not_connected_node(client, node)?;
         }
         let mut reply = self.call.with_json().wait()?;
-        let mut moves = reply.moves;
+        let (mut moves, mut obstacles) = (reply.moves, Obstacles::new(format));
         while self.wait && moves > 0 {
             output::note(format, format_args!("{} to move", rows::partitions(moves)));
-            moves = wait_for_progress(client, moves)?;
+            moves = wait_for_progress(client, moves, &mut obstacles)?;
         }
         if let Some(node) = &self.departing {
             wait_until_gone(client, node, format)?;
@@ -313,7 +314,7 @@ fn ensure_not_connected_node(client: &Client, name: &str) -> Result<()> {
 /// Waits until a leaving node is removed or down. After its partitions, the node must also hand off
 /// its hints and its vote in the metadata group.
 fn wait_until_gone(client: &Client, name: &str, format: Format) -> Result<()> {
-    let mut last_reported = "";
+    let (mut last_reported, mut obstacles) = ("", Obstacles::new(format));
     loop {
         let NodesReply { nodes } = client.admin().nodes().wait()?;
         let is_up = |node: &NodeRow| matches!(&*node.state, "healthy" | "suspicious");
@@ -332,16 +333,18 @@ fn wait_until_gone(client: &Client, name: &str, format: Format) -> Result<()> {
             output::note(format, format_args!("waiting for {name} {awaited}"));
             last_reported = awaited;
         }
+        obstacles.update_moves(&client.admin().cluster().wait()?.blocked, None);
         thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Waits until the number of pending moves differs from `moves`, and returns it. Fails if only
 /// stuck partitions and shards remain, because their moves wait for an operator.
-fn wait_for_progress(client: &Client, moves: usize) -> Result<usize> {
+fn wait_for_progress(client: &Client, moves: usize, obstacles: &mut Obstacles) -> Result<usize> {
     loop {
         thread::sleep(POLL_INTERVAL);
         let cluster = client.admin().cluster().wait()?;
+        obstacles.update_moves(&cluster.blocked, None);
         if cluster.moves != moves {
             return Ok(cluster.moves);
         }

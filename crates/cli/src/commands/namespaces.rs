@@ -1,5 +1,6 @@
 //! The `namespace` commands, which manage namespaces and their policies and quotas.
 
+mod home;
 mod splits;
 
 use std::fmt::Display;
@@ -9,7 +10,7 @@ use std::str::FromStr;
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
 use ringwood_api::error::Code;
-use ringwood_api::json::{HomeBody, NamespaceReply, PolicyChange};
+use ringwood_api::json::{NamespaceReply, PolicyChange};
 use ringwood_client::blocking::Wait as _;
 use serde::Serialize;
 use serde_json::json;
@@ -44,7 +45,7 @@ pub(crate) enum Namespace {
     ///
     /// The shards move their votes in the background, keep serving and lose nothing. If the old home
     /// is lost, stop its nodes and add --accept-loss.
-    Home(NewHome),
+    Home(home::NewHome),
     /// Drop a namespace and all its keys.
     ///
     /// Also revokes the tokens that are limited to it. Asks for confirmation on a terminal and
@@ -109,22 +110,6 @@ pub(crate) struct New {
     /// (siblings), or the keys are counters or sets that merge automatically.
     #[arg(long, value_enum)]
     conflicts: Option<Conflicts>,
-}
-
-/// Arguments of `namespace home`.
-#[derive(Args, Debug)]
-pub(crate) struct NewHome {
-    /// Name of the namespace.
-    name: String,
-    /// The new home: a region, or `all`.
-    region: String,
-    /// Continue each shard that cannot reach its voters from its most advanced surviving copy. This
-    /// may lose acknowledged writes. Asks for confirmation on a terminal and requires --yes otherwise.
-    #[arg(long)]
-    accept_loss: bool,
-    /// Skip the confirmation prompt.
-    #[arg(short, long, requires = "accept_loss")]
-    yes: bool,
 }
 
 /// The consistency mode of a namespace.
@@ -336,53 +321,6 @@ impl Namespace {
                     ),
                 }
             }
-        }
-        Ok(Outcome::Done)
-    }
-}
-
-impl NewHome {
-    fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let Self {
-            name,
-            region,
-            accept_loss,
-            yes,
-        } = self;
-        let risk = format!(
-            "a failover of namespace {name} may lose acknowledged writes and leave transactions across shards partial, and the nodes of its old home must be stopped"
-        );
-        let (question, refused) = (
-            format!("{risk}; fail over to {region}?"),
-            format!("{risk}; nothing was changed"),
-        );
-        if accept_loss && !yes && !confirm::ask(&question, &refused)? {
-            output::info(format, "nothing was changed");
-            return Ok(Outcome::Error);
-        }
-        let body = HomeBody {
-            region,
-            accept_loss,
-        };
-        let reply = client.admin().set_home(&name, &body).with_json().wait()?;
-        let loss = match &reply.forced_shards[..] {
-            // An earlier failover may have lost writes, even one whose response never arrived.
-            [] => ", and this command has lost no write",
-            shards => {
-                let warning = format!("the shards {shards:?} may lack acknowledged writes");
-                output::warn(format, &warning);
-                ""
-            }
-        };
-        match format {
-            Format::Json => output::json(&mut io::stdout(), &reply)?,
-            Format::Table => output::note(
-                format,
-                format_args!(
-                    "the home of namespace {name} is now {}{loss}; `ringwood cluster shards` shows the progress",
-                    body.region
-                ),
-            ),
         }
         Ok(Outcome::Done)
     }

@@ -1,5 +1,8 @@
 //! Strong namespaces under the offline tools, and on a standalone node that grows into a cluster.
 
+mod blocked;
+mod leases;
+
 use std::fs;
 use std::path::Path;
 

@@ -27,9 +27,19 @@ impl Client {
     /// # Errors
     /// `OTHER_KIND` if the shards are fixed, `NODE_ALONE`, or the errors of any write.
     pub async fn split_namespace(&self, name: &str) -> Result<SplitOutcome> {
+        self.split_with_progress(name, |_| {}).await
+    }
+
+    /// Like [`split_namespace`](Self::split_namespace), and passes each unfinished step to `on_step`.
+    pub(crate) async fn split_with_progress(
+        &self,
+        name: &str,
+        mut on_step: impl FnMut(&SplitReply),
+    ) -> Result<SplitOutcome> {
         let mut round = self.continue_splits(name, None).await?;
         let (mut pause, mut last_active) = (PAUSE_MIN, Instant::now());
         while !round.done {
+            on_step(&round);
             sleep(pause).await;
             pause = PAUSE_MAX.min(pause * 2);
             let has_patience = last_active.elapsed() < PATIENCE;

@@ -38,6 +38,11 @@ pub struct NodeReport {
     pub epoch: Option<Epoch>,
 }
 
+impl NodeReport {
+    /// The [problem](Self::problem) of a node that still serves reads, but cannot receive data.
+    pub const DISK_FULL: &str = "its disk is full";
+}
+
 encoded_fields!(NodeReport {
     problem,
     streams,

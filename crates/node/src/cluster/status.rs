@@ -167,7 +167,7 @@ impl Cluster {
         } else if let Some(blocker) = self.startup_blocker() {
             format!("it is not serving data: {blocker}")
         } else if engine.is_disk_full() {
-            "its disk is full".to_owned()
+            NodeReport::DISK_FULL.to_owned()
         } else if self.cx.metadata.has_stopped() {
             "it receives no topology changes until it is restarted".to_owned()
         } else if !self.cx.node.placement().is_known() {

@@ -44,7 +44,7 @@ impl<'a> ShardReports<'a> {
         }
     }
 
-    fn surveys(&self) -> Vec<GroupSurvey<'_>> {
+    pub(super) fn surveys(&self) -> Vec<GroupSurvey<'_>> {
         GroupSurvey::all(&self.snapshot.topology, &self.reports)
     }
 

@@ -67,7 +67,7 @@ impl<'a> Namespaces<'a> {
                 .filter(|(_, why)| why.is_transient() == is_transient);
             Vec::from_iter(chosen.map(|&(shard, why)| UnsplitShard {
                 shard,
-                reason: why.to_string(),
+                reason: format!("{why}. {}", why.remedy()),
             }))
         });
         let shards = snapshot.topology.groups().serving(namespace.id()).count();
@@ -221,7 +221,7 @@ fn being_restored(topology: &Topology) -> Option<Vec<NamespaceId>> {
 }
 
 /// Asks this node and its healthy peers for their load.
-async fn collect(
+pub(super) async fn collect(
     backend: &Backend,
     member: &Member,
     snapshot: &ClusterSnapshot,

@@ -1,6 +1,8 @@
 //! Read-only reports on the cluster: a summary, the nodes, the partitions, the shards and the running
 //! moves.
 
+mod blocked;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -49,6 +51,14 @@ impl<'a> ClusterView<'a> {
             faults::collect(self.backend, &snapshot),
             upgrade_blockers(self.backend, &snapshot)
         );
+        let blocked = Box::pin(blocked::find(
+            self.backend,
+            &snapshot,
+            &reports,
+            &faults,
+            &shards,
+        ))
+        .await;
         let backlogs = reports.values().map(|report| report.backlog);
         let backlog = backlogs
             .reduce(RepairBacklog::and)
@@ -57,6 +67,7 @@ impl<'a> ClusterView<'a> {
             partitions_unavailable: count_unavailable(self.backend, &snapshot, &reports),
             regions: regions::rows(self.backend, &snapshot, &reports, &shipping),
             shards: shards.summary(),
+            blocked,
             faults,
             upgrade_blocked_by,
             ..summarize(&snapshot, backlog, reports.len().max(1))
@@ -144,8 +155,8 @@ impl<'a> ClusterView<'a> {
 }
 
 /// Builds the summary from a `backlog` that covers `nodes_reporting` nodes. The unavailable
-/// partitions, the shards, the faults, the regions and the members that block an upgrade need the
-/// nodes' reports, and are left empty.
+/// partitions, the shards, the faults, the blocked work, the regions and the members that block an
+/// upgrade need the nodes' reports, and are left empty.
 pub(super) fn summarize(
     snapshot: &ClusterSnapshot,
     backlog: RepairBacklog,
@@ -172,6 +183,7 @@ pub(super) fn summarize(
         partitions_unavailable: 0,
         shards: ShardsSummary::default(),
         faults: Vec::new(),
+        blocked: Vec::new(),
         regions: Vec::new(),
         moves: snapshot.moving_partitions().count(),
         rebalance_pending: topology.auto_rebalance() == AutoRebalance::Due,

@@ -11,6 +11,7 @@ use ringwood_client::blocking::Wait as _;
 use super::{POLL_INTERVAL, Wait, rows};
 use crate::client::Client;
 use crate::outcome::{Outcome, UsageError};
+use crate::ui::obstacles::Obstacles;
 use crate::ui::output::{self, Format};
 use crate::ui::{confirm, human};
 
@@ -88,7 +89,7 @@ fn add(client: &Client, name: &str, replicas: u8, wait: Wait, format: Format) ->
         ..SettingsBody::default()
     };
     client.admin().change_settings(&body).wait()?;
-    let mut last_reported = String::new();
+    let (mut last_reported, mut obstacles) = (String::new(), Obstacles::new(format));
     loop {
         let cluster = client.admin().cluster().wait()?;
         let region = cluster.regions.iter().find(|one| one.name == name);
@@ -117,6 +118,7 @@ fn add(client: &Client, name: &str, replicas: u8, wait: Wait, format: Format) ->
             "the change is committed, but {name} has too few data nodes for {replicas} replicas; \
              join more with --region {name}"
         );
+        obstacles.update_moves(&cluster.blocked, None);
         thread::sleep(POLL_INTERVAL);
     }
 }

@@ -5,13 +5,14 @@ use std::str::FromStr;
 
 use anyhow::Result;
 use clap::ValueEnum;
-use ringwood_api::json::Policy;
+use ringwood_api::json::{Policy, SplitReply};
 use ringwood_client::blocking::Wait as _;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::outcome::Outcome;
+use crate::ui::obstacles::Obstacles;
 use crate::ui::output::{self, Format};
 use crate::ui::{confirm, human};
 
@@ -60,7 +61,17 @@ pub(super) fn run(client: &Client, name: &str, format: Format) -> Result<Outcome
         format,
         "splitting; `ringwood cluster shards` shows the progress",
     );
-    let outcome = client.admin().0.split_namespace(name).wait()?;
+    let mut obstacles = Obstacles::new(format);
+    let on_step = |step: &SplitReply| {
+        // While a split runs, the others wait for their turn.
+        let waiting = step.waiting.iter().filter(|_| step.running.is_empty());
+        obstacles.update(
+            waiting
+                .map(|one| format!("shard {} is waiting: {}", one.shard, one.reason))
+                .collect(),
+        );
+    };
+    let outcome = client.admin().split_namespace(name, on_step).wait()?;
     let (shards, skipped) = (outcome.shards, outcome.skipped);
     match format {
         Format::Json => {
@@ -85,8 +96,8 @@ pub(super) fn run(client: &Client, name: &str, format: Format) -> Result<Outcome
 /// Asks whether a namespace with fixed shards shall be converted.
 pub(super) fn confirm_conversion(name: &str) -> Result<bool> {
     let effect = format!(
-        "with --shards auto, each lease, script and transaction with `else` in namespace {name} is \
-         limited to the keys of one routing group, and this cannot be undone"
+        "with --shards auto, each new lease, script and transaction with `else` in namespace {name} is \
+         limited to the keys of one routing group, a lease needs `for_key`, and this cannot be undone"
     );
     confirm::ask(
         &format!("{effect}; continue?"),

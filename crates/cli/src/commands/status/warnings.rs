@@ -58,6 +58,7 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
     warnings.extend(cluster::detect(now));
     warnings.extend(shards::damaged(now.damaged_shards()));
     warnings.extend(shards::detect(&now.cluster.summary.shards));
+    warnings.extend(faults::blocked(&now.cluster.summary.blocked));
     warnings.extend(intents::detect(now));
     warnings.extend(placement::detect(now));
     warnings.extend(now.backups.iter().flat_map(backups::detect));

@@ -15,9 +15,11 @@
 //! | `merges` | Chooses the empty range shards to merge |
 //! | `balance` | Chooses the next move of a leader or a shard |
 //! | `planner`, `round` | Choose the shards to split: automatically, or for an operator |
+//! | `diagnosis` | Finds out why oversized shards do not split |
 
 mod admission;
 mod balance;
+mod diagnosis;
 mod heat;
 mod merges;
 mod planner;
@@ -29,6 +31,7 @@ mod survey;
 mod tests;
 
 pub use admission::SplitObstacle;
+pub use diagnosis::{Diagnosis, OversizedShard};
 pub use planner::{PlannerSettings, ShardPlanner};
 pub use report::{Division, LaneLoad, LoadReport, LoadReports, LoadRequest, ShardLoad};
 pub use round::SplitRound;

@@ -52,6 +52,7 @@ export async function simulateLargeCluster(page) {
       partitions: PARTITIONS,
       replicas: 3,
       partitions_under_replicated: 120,
+      blocked: [],
       shards: { count: 0, leaders: {}, outgrown: [], split_budgets: {} },
       moves: 400,
       rebuilding: 0,

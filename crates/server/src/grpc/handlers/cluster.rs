@@ -1,6 +1,6 @@
 //! Handlers for `ClusterService`.
 
-use ringwood_api::json::{ClusterReply, NodeRow, RegionRow, ShardsSummary};
+use ringwood_api::json::{BlockedRow, ClusterReply, NodeRow, RegionRow, ShardsSummary};
 use ringwood_proto::v1 as pb;
 use ringwood_service::Result;
 
@@ -25,6 +25,7 @@ pub(in crate::grpc) async fn status(
         repair: Some(repair(&summary)),
         shards: Some(shards(summary.shards)),
         regions: summary.regions.into_iter().map(region).collect(),
+        blocked: summary.blocked.into_iter().map(blocked).collect(),
         cluster_id: summary.cluster,
         epoch: summary.epoch,
         leader: summary.leader,
@@ -123,6 +124,15 @@ fn shards(summary: ShardsSummary) -> pb::ShardSummary {
         splitting: count(summary.splitting),
         lag_max: summary.lag_max,
         leaders: leaders.map(|(node, led)| (node, count(led))).collect(),
+    }
+}
+
+fn blocked(row: BlockedRow) -> pb::BlockedWork {
+    pb::BlockedWork {
+        work: row.work,
+        namespace: row.namespace,
+        message: row.message,
+        action: row.action,
     }
 }
 

@@ -42,6 +42,7 @@ pub(super) fn components(actions: &[Action]) -> Components {
     schemas.require_fields::<json::CheckpointState>();
     schemas.require_fields::<json::ClusterReply>();
     schemas.require_fields::<json::FaultRow>();
+    schemas.require_fields::<json::BlockedRow>();
     schemas.require_fields::<json::NodeRow>();
     schemas.require_fields::<json::RegionRow>();
     schemas.require_fields::<json::Progress>();

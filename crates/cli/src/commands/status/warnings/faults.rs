@@ -1,6 +1,7 @@
-//! Reports the faults that the nodes have found in their disks, clocks, certificates and links.
+//! Reports the faults that the nodes have found in their disks, clocks, certificates and links, and the
+//! work that cannot finish.
 
-use ringwood_api::json::{FaultKind, FaultRow};
+use ringwood_api::json::{BlockedRow, FaultKind, FaultRow};
 
 use super::Warning;
 use crate::commands::status::reading::Reading;
@@ -13,7 +14,7 @@ pub(super) fn detect(now: &Reading, has_clock_warning: bool) -> Vec<Warning> {
     let is_own = |fault: &FaultRow| {
         !(now.members.iter()).any(|one| one.name == fault.node && one.id != now.node.node)
     };
-    let mut faults = now
+    let faults = now
         .cluster
         .summary
         .faults
@@ -31,11 +32,26 @@ pub(super) fn detect(now: &Reading, has_clock_warning: bool) -> Vec<Warning> {
         message: format!("{}.", fault.message),
         action: fault.action.clone(),
     };
-    let mut warnings: Vec<_> = faults.by_ref().take(SHOWN_MAX).map(warning).collect();
-    let more = faults.count();
+    first_few(faults.map(warning), "faults of nodes or links")
+}
+
+/// Returns the warnings about the work that cannot finish.
+pub(super) fn blocked(rows: &[BlockedRow]) -> Vec<Warning> {
+    let warning = |row: &BlockedRow| Warning {
+        severe: row.work == "election",
+        message: format!("{}.", row.message),
+        action: row.action.clone(),
+    };
+    first_few(rows.iter().map(warning), "blocked tasks")
+}
+
+/// Returns the first of `all`, and a warning that counts the rest as further `things`.
+fn first_few(mut all: impl Iterator<Item = Warning>, things: &str) -> Vec<Warning> {
+    let mut warnings: Vec<_> = all.by_ref().take(SHOWN_MAX).collect();
+    let more = all.count();
     warnings.extend((more > 0).then(|| Warning {
         severe: false,
-        message: format!("Further faults of nodes or links: {more}."),
+        message: format!("Further {things}: {more}."),
         action: "`ringwood status -o json` lists all of them.".to_owned(),
     }));
     warnings

@@ -25,25 +25,51 @@ pub enum SplitObstacle {
     Unreachable,
     #[error("its leader has not reported a boundary yet")]
     BoundaryUnknown,
-    #[error("the nodes lack the disk space for the new shards; free some space or add nodes")]
+    #[error("the nodes lack the disk space for the new shards")]
     NoSpace,
     #[error("it has too few keys or routing groups to divide")]
     Indivisible,
-    #[error("its last split has not divided its load, so one routing group probably dominates it")]
-    Dominated,
-    #[error("the namespace has reached its limit of shards; raise shards_max")]
-    ShardLimit,
     #[error(
-        "the cluster has {GROUPS_MAX} shards, or the namespace has split too often and must be copied into a new one"
+        "its last split has not divided its load, so one key or routing group probably dominates it"
     )]
+    Dominated,
+    #[error("the namespace has reached its limit of shards")]
+    ShardLimit,
+    #[error("the cluster has {GROUPS_MAX} shards, or the namespace has split too often")]
     Exhausted,
-    #[error("the list of former shards has outgrown a node's log; raise storage.log_segment_len")]
+    #[error("the list of former shards has outgrown a node's log")]
     TablesFull,
     #[error("its split was aborted: {0}")]
     Aborted(AbortReason),
 }
 
 impl SplitObstacle {
+    /// Returns the next action for an operator, in whole sentences.
+    #[must_use]
+    pub const fn remedy(self) -> &'static str {
+        match self {
+            Self::Busy | Self::Moving | Self::BoundaryUnknown => "This usually passes by itself.",
+            Self::Unreachable => "Start the nodes that are down; `ringwood status` names them.",
+            Self::NoSpace | Self::Aborted(AbortReason::DiskFull) => {
+                "Free some space or add nodes. A node needs twice the size of its new copies."
+            }
+            Self::Indivisible | Self::Dominated => {
+                "No split divides a key or a routing group. Spread the data over more of them, or raise \
+                 `--split-bytes`."
+            }
+            Self::ShardLimit => "Raise shards_max (`--shards-max`).",
+            Self::Exhausted => "Drop unused namespaces, or copy the keys into a new namespace.",
+            Self::TablesFull => "Raise `storage.log_segment_len`.",
+            Self::Aborted(AbortReason::LeaseSpansBoth) => {
+                "The log of the shard's leader names the lease. Give each routing group its own lease \
+                 with `for_key`, or let the lease end. Then run `ringwood namespace split`."
+            }
+            Self::Aborted(_) => {
+                "Check the load, the disks and the links of its nodes. Then run `ringwood namespace split`."
+            }
+        }
+    }
+
     /// Returns whether the obstacle usually passes without an operator.
     #[must_use]
     pub const fn is_transient(self) -> bool {
@@ -63,6 +89,7 @@ pub(super) enum Cause {
 }
 
 /// Admits splits so that each node takes part in one at a time.
+#[derive(Clone)]
 pub(super) struct Admission<'a> {
     survey: &'a Survey<'a>,
     scales: Scales,

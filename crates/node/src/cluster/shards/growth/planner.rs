@@ -15,13 +15,11 @@ use super::heat::{Heat, WINDOWS};
 use super::merges::Merges;
 use super::report::{LoadReports, LoadRequest};
 use super::survey::Survey;
-use crate::namespace::Partitioning;
 
 /// The pause after a failed split doubles this often. Each aborted split uses two of 65,536 ids.
 const DOUBLINGS_MAX: u32 = 9;
-/// A shard with this many times the size or the requests of its sibling shows that their split has not
-/// helped. One routing group probably dominates it, so another split would not help either.
-const DOMINANCE: u64 = 9;
+/// The pause doubles only this often while a split cannot start, so it starts soon after the obstacle is gone.
+const BLOCKED_DOUBLINGS_MAX: u32 = 2;
 
 /// The timing of a [`ShardPlanner`].
 #[derive(Clone, Copy, Debug)]
@@ -151,20 +149,21 @@ impl ShardPlanner {
                 true => Err(SplitObstacle::Dominated),
                 false => admission.admit(parent, cause),
             };
+            let mut retries = self
+                .attempts
+                .get(&group)
+                .map_or(0, |(retries, _)| retries + 1);
             match admitted {
                 Ok(command) => {
                     tracing::info!(%group, ?cause, "splitting a shard");
                     commands.push(command);
                 }
                 Err(why) if why.is_transient() || why == SplitObstacle::ShardLimit => continue,
+                Err(_) if retries > BLOCKED_DOUBLINGS_MAX => retries = BLOCKED_DOUBLINGS_MAX,
                 Err(why) => {
                     tracing::warn!(%group, ?cause, %why, "cannot split a shard; retrying later")
                 }
             }
-            let retries = self
-                .attempts
-                .get(&group)
-                .map_or(0, |(retries, _)| retries + 1);
             self.attempts.insert(group, (retries, now));
         }
         self.request = admission.request;
@@ -193,15 +192,9 @@ impl ShardPlanner {
     }
 
     fn is_dominated(&self, survey: &Survey<'_>, group: GroupId, cause: Cause) -> bool {
-        let measure = |one| match cause {
-            Cause::Load => self.heat.requests(one),
-            _ => survey.bytes(one),
-        };
-        // The boundary of a range follows its bytes, so the size of its sibling means nothing.
-        let has_ranges = survey.policies[&group.namespace].partitioning == Partitioning::Range;
-        let sibling = survey
-            .sibling(group)
-            .filter(|_| cause == Cause::Load || !has_ranges);
-        sibling.is_some_and(|sibling| measure(group) / DOMINANCE > measure(sibling))
+        match cause {
+            Cause::Load => survey.dominates_sibling(group, |one| self.heat.requests(one)),
+            Cause::Size | Cause::Operator => survey.outweighs_sibling(group),
+        }
     }
 }

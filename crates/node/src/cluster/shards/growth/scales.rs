@@ -88,7 +88,7 @@ struct Gauges {
 pub(super) struct Scales(BTreeMap<NodeId, Gauges>);
 
 /// The distinct sites for each home that is in use.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Sites(Vec<(Home, Vec<Site>)>);
 
 impl Sites {

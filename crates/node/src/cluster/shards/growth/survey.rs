@@ -6,8 +6,12 @@ use ringwood_protocol::topology::{Group, GroupId, ShardState, Topology};
 use ringwood_types::{NamespaceId, NodeId};
 
 use super::report::{Division, LoadReports, ShardLoad};
-use crate::namespace::Policy;
+use crate::namespace::{Partitioning, Policy};
 use crate::storage::catalog;
+
+/// A shard with this many times the size or the requests of its sibling shows that their split has not
+/// helped. One routing group probably dominates it, so another split would not help either.
+const DOMINANCE: u64 = 9;
 
 pub(super) struct Survey<'a> {
     pub(super) topology: &'a Topology,
@@ -63,9 +67,26 @@ impl<'a> Survey<'a> {
         )
     }
 
+    /// Returns whether a hash shard has nearly all bytes of its parent's span. The boundary of a range
+    /// follows its bytes, so the size of its sibling means nothing.
+    pub(super) fn outweighs_sibling(&self, group: GroupId) -> bool {
+        self.policies[&group.namespace].partitioning == Partitioning::Hash
+            && self.dominates_sibling(group, |one| self.bytes(one))
+    }
+
+    /// Returns whether a shard far exceeds its sibling by `measure`.
+    pub(super) fn dominates_sibling(
+        &self,
+        group: GroupId,
+        measure: impl Fn(GroupId) -> u64,
+    ) -> bool {
+        self.sibling(group)
+            .is_some_and(|sibling| measure(group) / DOMINANCE > measure(sibling))
+    }
+
     /// Returns the other child of a shard's parent, unless that child has split too or has not
     /// reported.
-    pub(super) fn sibling(&self, group: GroupId) -> Option<GroupId> {
+    fn sibling(&self, group: GroupId) -> Option<GroupId> {
         let table = self.topology.groups().table(group.namespace)?;
         let children = table.lineage(group.shard).nth(1)?.state.children()?;
         let shard = children.into_iter().find(|&one| one != group.shard)?;

@@ -226,6 +226,11 @@ impl World {
         }
     }
 
+    fn diagnose(&self) -> Vec<SplitObstacle> {
+        let found = Diagnosis::new(&self.topology, &self.reports());
+        found.shards.iter().map(|one| one.obstacle).collect()
+    }
+
     #[track_caller]
     fn assert_within_a_quarter_of_the_mean(&self) {
         let mut loads = BTreeMap::from_iter(self.topology.nodes().map(|one| (one.id, [0, 0])));
@@ -322,6 +327,18 @@ fn aborted_splits_back_off_and_end_a_round() {
         world.split_all(),
         [(0, SplitObstacle::Aborted(AbortReason::DiskFull))]
     );
+}
+
+#[test]
+fn obstacle_is_diagnosed_while_it_lasts_and_the_split_follows_soon() {
+    let mut world = World::new(3, &auto(1), (5 * GIB, 0));
+    world.free_bytes = GIB;
+    world.run(1500);
+    assert_eq!(world.diagnose(), [SplitObstacle::NoSpace]);
+    (world.free_bytes, world.lower_percent) = (u64::MAX, Some(98));
+    assert_eq!(world.diagnose(), []);
+    world.run(30);
+    assert_eq!(world.diagnose(), [SplitObstacle::Dominated]);
 }
 
 #[test]

@@ -30,11 +30,23 @@ export function findings({ cluster, members, backups, history }, ofServingNode) 
     ...faultFindings(cluster),
     ...memberProblems(members, cluster),
     ...risks(cluster, history),
+    ...blockedWork(cluster),
     ...outgrownNamespaces(cluster),
     ...backupProblems(backups),
     ...ofServingNode,
   ];
   return all.sort((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
+}
+
+/**
+ * @param {ClusterReply} cluster
+ * @returns {Generator<Finding>}
+ */
+function* blockedWork({ blocked }) {
+  for (const { work, namespace, message, action } of blocked) {
+    const tone = work === "election" ? "bad" : "warning";
+    yield { tone, title: message, advice: action, page: namespace ? "shards" : "ring" };
+  }
 }
 
 /**
