@@ -263,7 +263,8 @@ impl Loaded {
     }
 
     fn validate(&self) -> Result<Config, ConfigError> {
-        let config = self.convert()?;
+        let mut config = self.convert()?;
+        config.warnings.extend(self.ineffective_settings(&config));
         let invalid = |key: &str, why: String| self.invalid(key, why);
         match config.node.validate() {
             Ok(()) => {}
@@ -302,6 +303,42 @@ impl Loaded {
             )
         })?;
         Ok(config)
+    }
+
+    /// Returns a warning for each key that is set, but depends on another key that is not.
+    fn ineffective_settings(&self, config: &Config) -> Vec<String> {
+        let missing_key = |key: &str| match key {
+            "cluster.partitions" | "cluster.role" => None,
+            _ if key.starts_with("cluster.") && config.member.is_none() => {
+                Some("cluster.peer_listen")
+            }
+            "cluster.peer_tls_mode" | "cluster.peer_tls_name"
+                if self.raw.cluster.peer_tls_cert.0.is_none() =>
+            {
+                Some("cluster.peer_tls_cert")
+            }
+            "tls.mode" if config.server.tls.is_none() => Some("tls.cert"),
+            "audit.keep_files" | "audit.rotate_size" if config.audit.is_none() => Some("audit.log"),
+            "tracing.sample_one_in"
+                if config.server.tracing.otlp_endpoint.is_none()
+                    && self.raw.tracing.otlp_endpoint.0.is_none() =>
+            {
+                Some("tracing.otlp_endpoint")
+            }
+            _ => None,
+        };
+        let warning = |Setting { key, value, .. }| {
+            let is_set = self.origin(&key) != DEFAULT && !matches!(value.as_str(), "" | "none");
+            let missing = missing_key(&key).filter(|_| is_set)?;
+            Some(
+                self.invalid(&key, format!("has no effect without {missing}"))
+                    .to_string(),
+            )
+        };
+        self.settings(false)
+            .into_iter()
+            .filter_map(warning)
+            .collect()
     }
 
     fn check_distinct_ports(&self, config: &Config) -> Result<(), ConfigError> {
@@ -363,6 +400,7 @@ impl Loaded {
         let resp_listen = self.raw.resp_listen.0.as_ref();
         let resp_listen =
             resp_listen.map(|text| self.listen_address("resp_listen", text, RESP_PORT));
+        let mut warnings = [&self.ignored[..], &self.warnings[..]].concat();
         let mut server = ServerConfig {
             listen: self.listen_address("listen", &self.raw.listen, CLIENT_PORT)?,
             resp_listen: resp_listen.transpose()?,
@@ -372,7 +410,7 @@ impl Loaded {
             allow_from: self.allow_list(Port::Clients)?,
             api_style: self.raw.http.api_style.into(),
             trusted_proxies: self.trusted_proxies()?,
-            tracing: self.tracing()?,
+            tracing: self.tracing(&mut warnings)?,
             grace: self.raw.grace.into(),
             ..ServerConfig::default()
         };
@@ -391,7 +429,6 @@ impl Loaded {
         server.limits.http2_bytes = limits.http2_bytes.len();
         server.limits.request_timeout = limits.request_timeout.into();
         server.limits.idle_timeout = limits.idle_timeout.into();
-        let mut warnings = [&self.ignored[..], &self.warnings[..]].concat();
         let tls = self.tls(&mut warnings)?;
         server.tls = tls.clients;
         Ok(Config {

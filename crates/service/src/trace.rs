@@ -8,18 +8,20 @@
 //! |---|---|
 //! | `entry` | The record of one request, and the choice of its cause |
 //! | `slow_log` | The bounded log, its visibility, and the messages that collect it from peers |
-//! | `context` | W3C trace context |
-//! | `otlp` | The export of spans |
+//! | `context` | W3C trace context, and sampling |
+//! | `otlp`, `collector` | The export of spans, and its connection |
 //!
 //! # Invariants
 //! - `trace-1`: no record contains a key, a value or the text of an error.
 //! - `trace-2`: a request without a valid token leaves no record, and gets no breakdown.
 
+mod collector;
 mod context;
 mod entry;
 mod otlp;
 mod slow_log;
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
@@ -36,8 +38,9 @@ use entry::{Period, Step};
 use otlp::Exporter;
 use slow_log::SlowLog;
 
+pub use collector::{OtlpEndpoint, OtlpOptions};
+pub use context::Sampler;
 pub(crate) use entry::Entry;
-pub use otlp::OtlpEndpoint;
 pub use slow_log::SlowLogReport;
 pub(crate) use slow_log::SlowLogRequest;
 
@@ -56,6 +59,10 @@ pub struct TraceConfig {
     /// One in this many requests without a `traceparent` is exported. The default is 1,000, and 0
     /// exports none of them.
     pub sample_one_in: u32,
+    /// A sampler that replaces `sample_one_in`. By default there is none.
+    pub sampler: Option<Sampler>,
+    /// Attributes of the exported resource. They replace built-in ones, such as `service.name`.
+    pub resource: BTreeMap<String, String>,
 }
 
 impl Default for TraceConfig {
@@ -65,6 +72,8 @@ impl Default for TraceConfig {
             slow_log_len: 1000,
             otlp_endpoint: None,
             sample_one_in: 1000,
+            sampler: None,
+            resource: BTreeMap::new(),
         }
     }
 }
@@ -81,6 +90,7 @@ pub struct Tracer {
 struct Settings {
     config: TraceConfig,
     floor_ms: u16,
+    sampler: Sampler,
     exporter: Option<Exporter>,
 }
 
@@ -296,7 +306,13 @@ impl Settings {
                 0 => u16::MAX,
                 _ => floor_ms.unwrap_or(u16::MAX).min(u16::MAX - 1),
             },
-            exporter: config.otlp_endpoint.clone().map(Exporter::start),
+            exporter: config
+                .otlp_endpoint
+                .clone()
+                .map(|to| Exporter::start(to, config.resource.clone())),
+            sampler: config
+                .sampler
+                .unwrap_or(Sampler::one_in(config.sample_one_in)),
             config,
         }
     }
@@ -306,11 +322,13 @@ impl Settings {
         let exports = self.exporter.is_some();
         // The multiplication spreads consecutive numbers, so that a periodic load is sampled evenly.
         let draw = trace.tag.number().wrapping_mul(0x9e37_79b9);
-        let is_drawn = u32::MAX
-            .checked_div(self.config.sample_one_in)
-            .is_some_and(|most| draw <= most);
-        let root = || (exports && (is_drawn || trace.wants_breakdown)).then(TraceContext::root);
-        let context = traceparent.and_then(TraceContext::parse).or_else(root);
+        let is_wanted =
+            self.sampler.selects(draw) || trace.wants_breakdown && self.sampler.follows_parent;
+        let root = || (exports && is_wanted).then(TraceContext::root);
+        let parent = traceparent.and_then(TraceContext::parse);
+        let context = parent
+            .map(|parent| self.sampler.decide(parent))
+            .or_else(root);
         if trace.wants_breakdown || exports && context.is_some_and(|one| one.is_sampled) {
             trace.tag = trace.tag.without_floor();
         }

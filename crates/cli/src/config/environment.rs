@@ -4,6 +4,10 @@
 //! too. Kubernetes, for example, describes each Service named `ringwood` or `ringwood-…` with
 //! several variables in every pod. Those are ignored without a warning.
 
+mod otel;
+
+pub(super) use otel::OtelVariables;
+
 use super::keys::{PREFIX, closest, keys, variable};
 use super::target::TOKEN_FILE;
 
@@ -26,13 +30,14 @@ const NON_KEY_VARIABLES: &[&str] = &[
     "LEASE",
 ];
 
-/// The `RINGWOOD_*` variables of a process.
+/// The `RINGWOOD_*` and `OTEL_*` variables of a process.
 #[derive(Debug, Default)]
 pub(super) struct Environment {
     /// The keys that are set, with their text. A key may also be a whole section.
     pub(super) settings: Vec<(String, String)>,
     /// One warning for each unknown variable.
     pub(super) unknown: Vec<String>,
+    pub(super) otel: OtelVariables,
     has_client_token_file: bool,
 }
 
@@ -49,6 +54,7 @@ impl Environment {
         let known: Vec<_> = keys.iter().map(String::as_str).chain(sections).collect();
         let mut found = Self::default();
         for (given, value) in variables {
+            found.otel.add(&given, &value);
             let name = given.to_ascii_uppercase().replace('.', "_");
             let Some(bare) = name.strip_prefix(PREFIX) else {
                 continue;

@@ -4,7 +4,7 @@ use ringwood_service::network::{AllowList, Networks, Port, TrustedProxies};
 use ringwood_service::trace::{OtlpEndpoint, TraceConfig};
 
 use super::error::ConfigError;
-use super::sources::Loaded;
+use super::sources::{DEFAULT, Loaded};
 use super::units::Names;
 
 impl Loaded {
@@ -21,7 +21,7 @@ impl Loaded {
         networks.map(TrustedProxies::new)
     }
 
-    pub(super) fn tracing(&self) -> Result<TraceConfig, ConfigError> {
+    pub(super) fn tracing(&self, warnings: &mut Vec<String>) -> Result<TraceConfig, ConfigError> {
         let raw = &self.raw.tracing;
         let endpoint = raw
             .otlp_endpoint
@@ -29,12 +29,19 @@ impl Loaded {
             .as_deref()
             .map(str::parse::<OtlpEndpoint>)
             .transpose();
-        Ok(TraceConfig {
+        let mut config = TraceConfig {
             slow_threshold: raw.slow_threshold.into(),
             slow_log_len: raw.slow_log_entries,
             otlp_endpoint: endpoint.map_err(|why| self.invalid("tracing.otlp_endpoint", why))?,
             sample_one_in: raw.sample_one_in,
-        })
+            ..TraceConfig::default()
+        };
+        let (url, has_rate) = (
+            raw.otlp_endpoint.0.as_deref(),
+            self.origin("tracing.sample_one_in") != DEFAULT,
+        );
+        warnings.extend(self.otel.clone().apply(&mut config, url, has_rate));
+        Ok(config)
     }
 
     fn networks(&self, key: &str, entries: &Names) -> Result<Networks, ConfigError> {

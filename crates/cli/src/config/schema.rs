@@ -256,7 +256,7 @@ pub(crate) struct RawTracing {
     pub(super) slow_threshold: Span,
     /// Number of requests that the slow log keeps. 0 disables it.
     pub(super) slow_log_entries: usize,
-    /// URL of an OTLP/HTTP collector, such as `http://localhost:4318`. Without it, no spans are exported.
+    /// URL of an OTLP/HTTP collector, such as `http://localhost:4318`. Without it, the `OTEL_*` variables apply.
     pub(super) otlp_endpoint: OptionalText,
     /// Exports one in this many requests that have no `traceparent`. 0 exports none of them.
     pub(super) sample_one_in: u32,

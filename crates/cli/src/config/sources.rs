@@ -10,7 +10,7 @@ use clap::Args;
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 
-use super::environment::Environment;
+use super::environment::{Environment, OtelVariables};
 use super::error::{ConfigError, explain};
 use super::keys::{Kind, defaults, variable};
 use super::ranges::PARTITIONS_MAX;
@@ -155,6 +155,7 @@ pub(crate) struct Loaded {
     pub(super) warnings: Vec<String>,
     /// The warnings about environment variables that have no effect.
     pub(super) ignored: Vec<String>,
+    pub(super) otel: OtelVariables,
 }
 
 /// The values of one source, as a figment provider.
@@ -206,6 +207,7 @@ impl Sources {
             figment,
             warnings: Vec::new(),
             ignored: environment.unknown.clone(),
+            otel: environment.otel.clone(),
         };
         if loaded.raw.http.token_file.0.is_none() {
             loaded.ignored.extend(environment.token_file_warning());

@@ -1,4 +1,4 @@
-//! The place of a request in a distributed trace, from the W3C header `traceparent`.
+//! The place of a request in a distributed trace, from the W3C header `traceparent`, and its sampling.
 
 use ringwood_env::{Random, SystemRandom};
 
@@ -37,6 +37,43 @@ impl TraceContext {
             parent: parent.try_into().ok(),
             is_sampled: flags & 1 == 1,
         })
+    }
+}
+
+/// Chooses the requests whose spans are exported.
+#[derive(Clone, Copy, Debug)]
+pub struct Sampler {
+    /// The fraction of the traces to export, from 0 to 1.
+    pub ratio: f64,
+    /// Whether the decision of the client, if it has made one, replaces the ratio.
+    pub follows_parent: bool,
+}
+
+impl Sampler {
+    pub(super) fn one_in(count: u32) -> Self {
+        Self {
+            ratio: if count == 0 {
+                0.0
+            } else {
+                f64::from(count).recip()
+            },
+            follows_parent: true,
+        }
+    }
+
+    /// Returns whether the evenly distributed number `draw` falls within the ratio.
+    pub(super) fn selects(self, draw: u32) -> bool {
+        f64::from(draw) < self.ratio * (f64::from(u32::MAX) + 1.0)
+    }
+
+    /// Decides on a request with a parent. All nodes make the same decision for one trace.
+    pub(super) fn decide(self, mut context: TraceContext) -> TraceContext {
+        if !self.follows_parent {
+            let high_bits_of_low_half = (context.trace_id << 64) >> 96;
+            context.is_sampled =
+                u32::try_from(high_bits_of_low_half).is_ok_and(|draw| self.selects(draw));
+        }
+        context
     }
 }
 

@@ -1,9 +1,9 @@
-//! Sends the spans of sampled requests to an OpenTelemetry collector, as OTLP over HTTP.
+//! Sends the spans of sampled requests to an OpenTelemetry collector.
 //!
 //! A request becomes a server span with one child for each step. It only joins a bounded queue, so a
 //! slow or missing collector loses spans and delays no request.
 
-use std::str::FromStr;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -16,12 +16,11 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use prost::Message;
-use reqwest::header::CONTENT_TYPE;
 use ringwood_api::error::Code;
 use ringwood_api::json::RequestTrace;
 use tokio::sync::mpsc;
-use url::Url;
 
+use super::collector::OtlpEndpoint;
 use super::context::{TraceContext, new_id};
 
 /// The number of requests that may wait for their export.
@@ -30,14 +29,6 @@ const QUEUE_LEN: usize = 1024;
 const BATCH_LEN: usize = 128;
 /// The pause after a message that was not full, or has failed.
 const PAUSE: Duration = Duration::from_millis(50);
-const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The URL of a collector. A URL without a path gets `/v1/traces`.
-#[derive(Clone, Debug)]
-pub struct OtlpEndpoint {
-    url: Url,
-    client: reqwest::Client,
-}
 
 /// The queue of the task that exports. Dropping it ends the task.
 pub(super) struct Exporter {
@@ -52,62 +43,16 @@ struct Sampled {
     request: RequestTrace,
 }
 
-impl FromStr for OtlpEndpoint {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let url = Url::parse(text)
-            .ok()
-            .filter(|url| matches!(url.scheme(), "http" | "https"));
-        let mut url =
-            url.ok_or("expected the URL of an OTLP/HTTP collector, such as http://localhost:4318")?;
-        if !url.username().is_empty() || url.password().is_some() || url.query().is_some() {
-            return Err(
-                "the URL must have no credentials and no query; let a local collector authenticate"
-                    .into(),
-            );
-        }
-        if url.path() == "/" {
-            url.set_path("/v1/traces");
-        }
-        // This fails only if a provider is installed already.
-        #[allow(deprecated)] // `ring` has no post-quantum key exchange, but builds much faster.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut builder = reqwest::Client::builder()
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            .timeout(TIMEOUT);
-        if url.scheme() == "http" {
-            // A minimal container has no CAs to load.
-            builder = builder.tls_certs_only([]);
-        }
-        let client = builder.build().map_err(|error| root_cause(&error))?;
-        Ok(Self { url, client })
-    }
-}
-
-impl OtlpEndpoint {
-    async fn post(&self, message: Vec<u8>) -> Result<(), String> {
-        let request = self.client.post(self.url.clone());
-        let request = request
-            .header(CONTENT_TYPE, "application/x-protobuf")
-            .body(message);
-        match request
-            .send()
-            .await
-            .map_err(|error| root_cause(&error))?
-            .status()
-        {
-            status if status.is_success() => Ok(()),
-            status => Err(format!("the collector responded with {status}")),
-        }
-    }
-}
-
 impl Exporter {
-    pub(super) fn start(endpoint: OtlpEndpoint) -> Self {
+    pub(super) fn start(endpoint: OtlpEndpoint, resource: BTreeMap<String, String>) -> Self {
+        tracing::info!(url = %endpoint.url(), "exporting spans");
         let ((queue, receiver), dropped) = (mpsc::channel(QUEUE_LEN), Arc::default());
-        tokio::spawn(export(endpoint, receiver, Arc::clone(&dropped)));
+        tokio::spawn(export(
+            endpoint,
+            Arc::new(resource),
+            receiver,
+            Arc::clone(&dropped),
+        ));
         Self { queue, dropped }
     }
 
@@ -133,6 +78,7 @@ impl Exporter {
 
 async fn export(
     endpoint: OtlpEndpoint,
+    resource: Arc<BTreeMap<String, String>>,
     mut queue: mpsc::Receiver<Sampled>,
     dropped: Arc<AtomicUsize>,
 ) {
@@ -143,14 +89,15 @@ async fn export(
         if count == 0 {
             return;
         }
-        let result = match crate::task::spawn_blocking(move || encode(&batch)).await {
-            Ok(message) => endpoint.post(message).await,
+        let resource = Arc::clone(&resource);
+        let result = match crate::task::spawn_blocking(move || encode(&batch, &resource)).await {
+            Ok(message) => endpoint.export(message).await,
             Err(error) => Err(error.to_string()),
         };
         if let Err(cause) = &result {
             dropped.fetch_add(count, Relaxed);
             if !is_failing {
-                tracing::warn!(%cause, "cannot export spans, so they are dropped; check tracing.otlp_endpoint");
+                tracing::warn!(%cause, url = %endpoint.url(), "cannot export spans, so they are dropped; check the collector");
             }
         }
         is_failing = result.is_err();
@@ -160,16 +107,22 @@ async fn export(
     }
 }
 
-fn encode(batch: &[Sampled]) -> Vec<u8> {
+fn encode(batch: &[Sampled], resource: &BTreeMap<String, String>) -> Vec<u8> {
+    let mut pairs = BTreeMap::from([
+        ("service.name", Some("ringwood")),
+        ("service.version", Some(env!("CARGO_PKG_VERSION"))),
+        (
+            "service.instance.id",
+            batch.first().map(|one| one.request.node.as_str()),
+        ),
+    ]);
+    pairs.extend(
+        resource
+            .iter()
+            .map(|(key, value)| (key.as_str(), Some(value.as_str()))),
+    );
     let resource = Resource {
-        attributes: attributes(&[
-            ("service.name", Some("ringwood")),
-            ("service.version", Some(env!("CARGO_PKG_VERSION"))),
-            (
-                "service.instance.id",
-                batch.first().map(|one| one.request.node.as_str()),
-            ),
-        ]),
+        attributes: attributes(&Vec::from_iter(pairs)),
         ..Resource::default()
     };
     let spans = batch.iter().flat_map(Sampled::spans).collect();
@@ -246,8 +199,4 @@ fn attributes(pairs: &[(&str, Option<&str>)]) -> Vec<KeyValue> {
         })
     };
     pairs.iter().filter_map(attribute).collect()
-}
-
-fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }

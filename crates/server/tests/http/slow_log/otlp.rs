@@ -2,13 +2,14 @@
 
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
+use ringwood_service::trace::{OtlpEndpoint, OtlpOptions};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
@@ -93,4 +94,56 @@ async fn redis_command_starts_a_trace_whose_loss_is_counted() {
         }
     };
     timeout(PATIENCE, counted).await.unwrap();
+}
+
+#[tokio::test]
+async fn grpc_export_counts_only_a_refused_call_as_lost() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (sender, mut names) = unbounded_channel();
+    let collect = service_fn(move |request: Request<Incoming>| {
+        let sender = sender.clone();
+        async move {
+            assert!(request.uri().path().ends_with(".v1.TraceService/Export"));
+            let body = request.into_body().collect().await.unwrap().to_bytes();
+            assert_eq!(body[..5], (body.len() as u64 - 5).to_be_bytes()[3..]);
+            let mut message = ExportTraceServiceRequest::decode(&body[5..]).unwrap();
+            let name = message.resource_spans[0].scope_spans[0]
+                .spans
+                .pop()
+                .unwrap()
+                .name;
+            sender.send(name.clone()).unwrap();
+            match name.as_str() {
+                "del" => Response::builder()
+                    .header("grpc-status", 16)
+                    .body(String::new()),
+                _ => Response::builder().body("\0".repeat(5)),
+            }
+        }
+    });
+    tokio::spawn(async move {
+        let socket = TokioIo::new(listener.accept().await.unwrap().0);
+        http2::Builder::new(TokioExecutor::new())
+            .serve_connection(socket, collect)
+            .await
+    });
+    let mut config = resp::config();
+    let options = OtlpOptions {
+        is_grpc: true,
+        ..OtlpOptions::default()
+    };
+    config.tracing.otlp_endpoint = Some(OtlpEndpoint::new(&url, &options).unwrap());
+    config.tracing.sample_one_in = 1;
+    let server = Running::with(config).await;
+    let mut redis = Redis::connect(server.resp_address).await;
+    for name in ["incr", "del", "decr"] {
+        redis.call(&format!("{name} k")).await;
+        assert_eq!(
+            timeout(PATIENCE, names.recv()).await.unwrap().unwrap(),
+            name
+        );
+    }
+    let page = Client::connect(server.address).await.get("/metrics").await;
+    assert!(String::from_utf8_lossy(&page.body).contains("\nringwood_traces_dropped_total 1\n"));
 }
