@@ -84,7 +84,7 @@ use writer::{BatchWriter, Progress};
 pub use crate::id_map::{IdHasher, IdMap};
 pub use interface::{
     ClientId, ClientRequest, Configuration, Demotion, Effect, Input, Job, JobResult,
-    NamespaceOptions, Settings,
+    NamespaceOptions, OnOutage, Settings,
 };
 pub use lanes::{Lanes, lane_of};
 pub use waits::Awaited;

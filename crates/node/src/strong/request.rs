@@ -8,9 +8,11 @@ use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Feature, GroupId, Home};
 use ringwood_strong::client::{Layout, Request};
-use ringwood_strong::driver::{ClientId, ClientRequest};
+use ringwood_strong::driver::{ClientId, ClientRequest, OnOutage};
 use ringwood_strong::manifests::StoredCopies;
-use ringwood_strong::model::{Error, LeaseId, Operation, Sharding, Transaction, limits};
+use ringwood_strong::model::{
+    Error, LeaseId, Operation, PinnedRead, Sharding, Transaction, limits,
+};
 
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -139,6 +141,11 @@ impl Node {
             }
             // One watch or one wait makes many polls.
             Request::Watch(_) | Request::Queue { .. } => 0,
+            // The node keeps and ends snapshots on its own behalf.
+            Request::Snapshot {
+                read: PinnedRead::Keep { .. },
+                ..
+            } => 0,
             _ => 1,
         };
         if cost > 0 {
@@ -159,6 +166,10 @@ impl Node {
             }
             Request::Transact(transaction) => self.check_transaction(namespace, transaction)?,
             Request::Pinned { .. } => self.require(Feature::Programs)?,
+            Request::Snapshot {
+                read: PinnedRead::Keep { .. },
+                ..
+            } => self.require(Feature::ScanProgress)?,
             Request::Leases { .. } => self.require(Feature::Expire)?,
             Request::Queue { .. } => self.require(Feature::WaitQueues)?,
             Request::Lock(lock) => {
@@ -177,6 +188,7 @@ impl Node {
             request,
             durability: durability.unwrap_or(namespace.policy().durability),
             deadline,
+            on_outage: OnOutage::Wait,
         })
     }
 

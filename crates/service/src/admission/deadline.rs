@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use ringwood_strong::driver::OnOutage;
 use tokio::time::{Instant, sleep_until};
 
 use crate::waits::{WaitKind, WaitTag};
@@ -24,6 +25,7 @@ pub struct Deadline {
     timeout: Duration,
     is_polled_periodically: bool,
     is_fixed: bool,
+    on_outage: OnOutage,
     tag: WaitTag,
 }
 
@@ -36,6 +38,7 @@ impl Deadline {
             timeout,
             is_polled_periodically: false,
             is_fixed: false,
+            on_outage: OnOutage::Wait,
             tag: WaitTag::NONE,
         }
     }
@@ -63,6 +66,18 @@ impl Deadline {
             is_fixed: true,
             ..self
         }
+    }
+
+    /// Sets whether the request waits for a shard that has long had no leader. By default it does.
+    #[inline]
+    #[must_use]
+    pub fn with_on_outage(self, on_outage: OnOutage) -> Self {
+        Self { on_outage, ..self }
+    }
+
+    #[inline]
+    pub(crate) fn on_outage(&self) -> OnOutage {
+        self.on_outage
     }
 
     /// Names the request to which the waits under this deadline belong.

@@ -132,7 +132,8 @@ impl StrongRuntime {
         let id = self.last_id.fetch_add(1, Relaxed);
         let at = Time::ZERO.after(deadline.started_at() - self.started);
         let until = at.after(deadline.timeout() - DEADLINE_MARGIN.min(deadline.timeout() / 8));
-        let request = (self.node).prepare_strong(id, namespace, request, durability, until)?;
+        let mut request = (self.node).prepare_strong(id, namespace, request, durability, until)?;
+        request.on_outage = deadline.on_outage();
         if let Some(response) = self.read_directly(&request) {
             return Ok(Started::Ended(Box::new(Ok(response))));
         }

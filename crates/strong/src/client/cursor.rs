@@ -168,6 +168,12 @@ encoded_fields!(ScanCursor {
 });
 
 impl ScanCursor {
+    /// Returns whether the scan reads a snapshot.
+    #[must_use]
+    pub const fn is_pinned(&self) -> bool {
+        self.is_pinned
+    }
+
     pub(super) fn new(scan: &Scan, start: WatchCursor, is_pinned: bool, last: Bytes) -> Self {
         Self {
             start,

@@ -15,6 +15,7 @@
 //! - `calls-2`: a write fails with a definite error only if none of its attempts can take effect.
 
 mod moved;
+mod outages;
 #[cfg(test)]
 mod tests;
 
@@ -32,7 +33,7 @@ use ringwood_protocol::topology::{GroupId, Groups};
 use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::Writer;
 
-use super::interface::ClientId;
+use super::interface::{ClientId, OnOutage};
 use super::lock;
 use crate::group;
 use crate::id_map::IdMap;
@@ -77,6 +78,7 @@ pub(super) struct Calls {
     parked: Vec<CallKey>,
     retry_at: Option<Time>,
     sweep_at: Option<Time>,
+    outages: BTreeMap<GroupId, outages::Outage>,
     /// The groups of the lane's view.
     pub(super) groups: Arc<Groups>,
     /// The calls of forwarded requests whose shard or lease has moved, until their result is taken.
@@ -97,6 +99,9 @@ pub(super) struct Call {
     len: OnceCell<usize>,
     pub(super) durability: Durability,
     pub(super) deadline: Time,
+    pub(super) on_outage: OnOutage,
+    /// The end of the search for a leader, once the call has had to wait for one.
+    search_until: Option<Time>,
     /// The number of attempts that have ended without a result.
     pub(super) failures: u32,
     /// The node of the latest such attempt.
@@ -186,6 +191,7 @@ impl Calls {
         request: ShardRequest,
         durability: Durability,
         deadline: Time,
+        on_outage: OnOutage,
     ) {
         let call = Call {
             group,
@@ -193,6 +199,8 @@ impl Calls {
             len: OnceCell::new(),
             durability,
             deadline,
+            on_outage,
+            search_until: None,
             failures: 0,
             failed_at: None,
             attempt: None,
@@ -312,6 +320,9 @@ impl Calls {
     ) -> Option<GroupId> {
         let key = self.by_attempt.remove(&id)?;
         if result.is_ok() {
+            if !self.outages.is_empty() {
+                self.end_outage(key);
+            }
             let call = self.calls.remove(&key)?;
             if let Some(attempt) = call.attempt {
                 release(&self.forwarded, attempt);
@@ -423,7 +434,7 @@ impl Calls {
         (call.failed_at, call.obstacle) = (Some(failed_at), &Error::NoLeader);
         match call.failures <= REDIRECTS_MAX {
             true => self.ready.push(key),
-            false => self.park(now, key, &Error::NoLeader),
+            false => self.await_leader(now, key),
         }
     }
 

@@ -17,7 +17,7 @@ use ringwood_protocol::topology::GroupId;
 use ringwood_types::NamespaceId;
 
 use super::calls::{CallKey, Calls};
-use super::interface::{ClientId, ClientRequest};
+use super::interface::{ClientId, ClientRequest, OnOutage};
 use super::lanes::Lane;
 use super::mail::{ForeignCall, Mail};
 use crate::client::{self, Call, Client, Outcome};
@@ -53,6 +53,7 @@ struct Running {
     namespace: NamespaceId,
     deadline: Time,
     durability: Durability,
+    on_outage: OnOutage,
     timer: Option<Time>,
     /// The shards that have not answered their calls.
     called: BTreeSet<ShardId>,
@@ -66,12 +67,14 @@ impl Running {
         namespace: NamespaceId,
         deadline: Time,
         durability: Durability,
+        on_outage: OnOutage,
     ) -> Self {
         Self {
             client,
             namespace,
             deadline,
             durability,
+            on_outage,
             timer: None,
             called: BTreeSet::new(),
             reports: None,
@@ -106,6 +109,7 @@ impl Clients {
             request,
             durability,
             deadline,
+            on_outage,
         } = request;
         let (has_queues, new_calls) = (self.has_queues, &mut self.new_calls);
         let started =
@@ -119,12 +123,12 @@ impl Clients {
             && self.lane.owns(group)
             && let Some(Call { request, .. }) = self.new_calls.pop()
         {
-            return calls.add((id, None), group, request, durability, deadline);
+            return calls.add((id, None), group, request, durability, deadline, on_outage);
         }
         let client = client.movable(&layout, &self.new_calls);
         self.run(
             id,
-            Running::new(client, layout.namespace, deadline, durability),
+            Running::new(client, layout.namespace, deadline, durability, on_outage),
             calls,
         );
     }
@@ -139,7 +143,14 @@ impl Clients {
     pub(super) fn start_foreign(&mut self, call: ForeignCall, calls: &mut Calls) {
         let (key, group) = (call.key, call.group);
         self.foreign.insert(key, call.client_lane);
-        calls.add(key, group, call.request, call.durability, call.deadline);
+        calls.add(
+            key,
+            group,
+            call.request,
+            call.durability,
+            call.deadline,
+            call.on_outage,
+        );
     }
 
     pub(super) fn cancel_foreign(&mut self, key: CallKey, calls: &mut Calls) {
@@ -258,6 +269,7 @@ impl Clients {
                 request,
                 durability: running.durability,
                 deadline: running.deadline,
+                on_outage: running.on_outage,
             };
             route(&self.lane, call, calls, &mut self.mail);
         }
@@ -281,6 +293,7 @@ fn route(lane: &Lane, call: ForeignCall, calls: &mut Calls, mail: &mut Vec<(usiz
                 call.request,
                 call.durability,
                 call.deadline,
+                call.on_outage,
             );
         }
         owner => mail.push((owner, Mail::Call(Box::new(call)))),

@@ -203,7 +203,7 @@ impl Driver {
         let to =
             nearby.or_else(|| (self.routes).choose(group, followed, call.failed_at, is_usable));
         let Some(to) = to else {
-            return self.calls.park(self.now, key, &Error::NoLeader);
+            return self.calls.await_leader(self.now, key);
         };
         if to == me {
             let request = call.to_local(id, self.now);

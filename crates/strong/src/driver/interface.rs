@@ -34,6 +34,17 @@ pub struct ClientRequest {
     pub durability: Durability,
     /// The reply comes by this time, or a few milliseconds later.
     pub deadline: Time,
+    /// Whether the request waits for a shard that has long had no leader.
+    pub on_outage: OnOutage,
+}
+
+/// The treatment of a request whose shard has long had no leader. Every request waits out an election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnOutage {
+    /// The request waits until its deadline.
+    Wait,
+    /// The request soon fails without effect.
+    Refuse,
 }
 
 impl ClientRequest {

@@ -17,6 +17,7 @@ use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
 
 use super::calls::CallKey;
+use super::interface::OnOutage;
 use super::lock;
 use crate::commit;
 use crate::message::Item;
@@ -74,6 +75,7 @@ pub(super) struct ForeignCall {
     pub(super) request: ShardRequest,
     pub(super) durability: Durability,
     pub(super) deadline: Time,
+    pub(super) on_outage: OnOutage,
 }
 
 impl Mail {

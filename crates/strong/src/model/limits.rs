@@ -67,6 +67,6 @@ pub const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(600);
 /// How long a replica keeps a [pinned](super::Operation::Pin) snapshot that no scan uses.
 pub const PIN_IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The maximum number of pinned snapshots of one shard. A further pin releases the least recently
-/// used one. Backups may hold as many again.
-pub const PINS_MAX: usize = 8;
+/// The maximum number of snapshots that one shard keeps for running scans. A further pin releases the
+/// least recently used one. Ended scans and backups may each have as many again.
+pub const PINS_MAX: usize = 32;

@@ -25,6 +25,9 @@ pub enum PinnedRead {
     /// Keeps the snapshot alive for a backup, and protects it from being displaced by the snapshots of
     /// scans. It needs peer protocol 13.
     Hold,
+    /// Keeps the snapshot alive for a scan. Once the scan `has_ended`, its snapshot no longer displaces
+    /// those of running scans. It needs peer protocol 15.
+    Keep { has_ended: bool },
 }
 
 encoded_variants!(PinnedRead {
@@ -32,6 +35,7 @@ encoded_variants!(PinnedRead {
     2 => Transact { transaction },
     3 => Keys { scan },
     4 => Hold {},
+    5 => Keep { has_ended },
 });
 
 impl PinnedRead {
@@ -41,7 +45,7 @@ impl PinnedRead {
             Self::Rows { after, .. } => after.as_ref().map_or(0, Bytes::len),
             Self::Transact { transaction } => transaction.size(),
             Self::Keys { scan } => scan.range.size(),
-            Self::Hold => 0,
+            Self::Hold | Self::Keep { .. } => 0,
         }
     }
 }

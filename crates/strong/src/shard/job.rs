@@ -196,7 +196,7 @@ fn read_pinned(
             Ok(ShardResponse::Rows { page: rows.page })
         }
         PinnedRead::Keys { scan } => read_page(view, scan).map(|page| ShardResponse::Page { page }),
-        PinnedRead::Hold => Ok(ShardResponse::Rows {
+        PinnedRead::Hold | PinnedRead::Keep { .. } => Ok(ShardResponse::Rows {
             page: RowPage::default(),
         }),
         PinnedRead::Transact { transaction } if transaction.is_read_only() => {

@@ -5,6 +5,9 @@
 //! before it applies that entry. While the snapshot is in use, the leader repeats the marker. Each
 //! replica releases the snapshot by its own timer, so no failure leaves one behind.
 //!
+//! A snapshot outlives its scan, because the client may repeat the last page or read its collections.
+//! Each [`Purpose`] has its own limit, so ended scans displace neither a running scan nor a backup.
+//!
 //! Snapshots live in memory. A replica that has restarted or joined since the pin does not have it.
 //!
 //! # Invariants
@@ -13,7 +16,7 @@
 //!
 //! # Format
 //! A marker deletes a row of [`Table::Prepared`] that never exists, so releases before 0.15.0 apply it
-//! without effect. The row key is `"pin" | is held u8 | revision u64, big-endian`.
+//! without effect. The row key is `"pin" | purpose u8 | revision u64, big-endian`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,31 +26,43 @@ use ringwood_protocol::Time;
 
 use super::view::Frozen;
 use crate::format::{Effects, Table};
-use crate::model::{Revision, limits};
+use crate::model::{PinnedRead, Revision, limits};
 
 const MARKER_PREFIX: &[u8] = b"pin";
 /// The shortest time between two markers that renew one snapshot.
 const MARKER_INTERVAL: Duration = Duration::from_secs(15);
 
+/// The reason why a snapshot is kept. It only changes to a later variant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    RunningScan = 0,
+    EndedScan = 2,
+    Backup = 1,
+}
+
 /// Tells the followers to take or to keep the snapshot at `revision`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Marker {
     pub(super) revision: Revision,
-    is_held: bool,
+    purpose: Purpose,
 }
 
 impl Marker {
     pub(super) fn add_to(self, effects: &mut Effects) {
         let revision = self.revision.get().to_be_bytes();
-        let key = [MARKER_PREFIX, &[self.is_held.into()], &revision].concat();
+        let key = [MARKER_PREFIX, &[self.purpose as u8], &revision].concat();
         effects.delete_row(Table::Prepared, key.into());
     }
 
     pub(super) fn of_row_key(key: &[u8]) -> Option<Self> {
-        let (&is_held, revision) = key.strip_prefix(MARKER_PREFIX)?.split_first()?;
+        let (&purpose, revision) = key.strip_prefix(MARKER_PREFIX)?.split_first()?;
         Some(Self {
             revision: Revision::new(u64::from_be_bytes(revision.try_into().ok()?)),
-            is_held: is_held != 0,
+            purpose: match purpose {
+                0 => Purpose::RunningScan,
+                2 => Purpose::EndedScan,
+                _ => Purpose::Backup,
+            },
         })
     }
 }
@@ -64,8 +79,8 @@ struct Pin {
     used_at: Option<Time>,
     /// When this replica last logged a marker.
     marked_at: Option<Time>,
-    /// Whether a backup holds the snapshot. The snapshots of scans then cannot displace it.
-    is_held: bool,
+
+    purpose: Purpose,
 }
 
 impl Pins {
@@ -76,15 +91,15 @@ impl Pins {
         revision: Revision,
         state: Frozen,
     ) -> Marker {
-        let is_held = false;
-        self.make_room(is_held);
+        let purpose = Purpose::RunningScan;
+        self.make_room(purpose);
         self.0.entry(revision).or_insert_with(|| Pin {
             state: Arc::new(state),
             used_at: now,
             marked_at: now,
-            is_held,
+            purpose,
         });
-        Marker { revision, is_held }
+        Marker { revision, purpose }
     }
 
     /// Returns the snapshot at `revision`, and postpones its release.
@@ -94,11 +109,12 @@ impl Pins {
         Some(Arc::clone(&pin.state))
     }
 
-    /// Records that a backup holds the snapshot at `revision`, if it exists.
-    pub(super) fn hold(&mut self, revision: Revision) {
-        if self.0.get(&revision).is_some_and(|pin| !pin.is_held) {
-            self.make_room(true);
-            (self.0.entry(revision)).and_modify(|pin| (pin.is_held, pin.marked_at) = (true, None));
+    /// Records the purpose that `read` gives to the snapshot at `revision`, if any.
+    pub(super) fn on_read(&mut self, revision: Revision, read: &PinnedRead) {
+        match read {
+            PinnedRead::Hold => self.set_purpose(revision, Purpose::Backup),
+            PinnedRead::Keep { has_ended: true } => self.set_purpose(revision, Purpose::EndedScan),
+            _ => {}
         }
     }
 
@@ -112,14 +128,14 @@ impl Pins {
             return None;
         }
         pin.marked_at = Some(now);
-        let is_held = pin.is_held;
-        Some(Marker { revision, is_held })
+        let purpose = pin.purpose;
+        Some(Marker { revision, purpose })
     }
 
     /// Postpones the release of the snapshot that another replica has marked.
     pub(super) fn on_marker(&mut self, marker: Marker) {
-        if marker.is_held {
-            self.hold(marker.revision);
+        if marker.purpose != Purpose::RunningScan {
+            self.set_purpose(marker.revision, marker.purpose);
         }
         (self.0.entry(marker.revision)).and_modify(|pin| pin.used_at = None);
     }
@@ -147,9 +163,21 @@ impl Pins {
         self.0.values().map(due).min()
     }
 
-    /// Releases the least recently used snapshot of one kind, if that kind is at its limit.
-    fn make_room(&mut self, is_held: bool) {
-        let alike = self.0.iter().filter(|(_, pin)| pin.is_held == is_held);
+    fn set_purpose(&mut self, revision: Revision, purpose: Purpose) {
+        if self
+            .0
+            .get(&revision)
+            .is_some_and(|pin| ![purpose, Purpose::Backup].contains(&pin.purpose))
+        {
+            self.make_room(purpose);
+            (self.0.entry(revision))
+                .and_modify(|pin| (pin.purpose, pin.marked_at) = (purpose, None));
+        }
+    }
+
+    /// Releases the least recently used snapshot with `purpose`, if those are at their limit.
+    fn make_room(&mut self, purpose: Purpose) {
+        let alike = self.0.iter().filter(|(_, pin)| pin.purpose == purpose);
         if alike.clone().count() >= limits::PINS_MAX
             && let Some((&idlest, _)) =
                 alike.min_by_key(|(_, pin)| (pin.used_at.is_none(), pin.used_at))

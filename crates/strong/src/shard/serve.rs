@@ -32,7 +32,7 @@ use super::view::Extent;
 use super::{evaluate, expiry, idempotency, plain, staging};
 use crate::commit::{self, Committer, LockSet};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, PinnedRead, Revision, Transaction};
+use crate::model::{Error, Revision, Transaction};
 use crate::program::Halt;
 
 /// The maximum number of entries that one request appends to delete overdue keys. Beyond them the
@@ -90,9 +90,7 @@ impl Server<'_> {
                 return self.read_pinned(id, deadline, revision, job);
             }
             ShardRequest::ReadPinned { read, revision } => {
-                if matches!(read, PinnedRead::Hold) {
-                    self.turn.state.pins.hold(revision);
-                }
+                self.turn.state.pins.on_read(revision, &read);
                 let environment = self.turn.environment(false);
                 let job = |ticket, state| Job::pinned(ticket, state, read, environment);
                 return self.read_pinned(id, deadline, revision, job);

@@ -10,9 +10,9 @@ use ringwood_api::error::Code;
 use ringwood_node::{DefaultLevel, NodeError, Scan};
 use ringwood_protocol::quorum::Level;
 use ringwood_strong::client::{
-    Request, Response, ScanPage, ScanRequest, WatchCursor, WatchPage, WatchRequest,
+    Request, Response, ScanCursor, ScanPage, ScanRequest, WatchCursor, WatchPage, WatchRequest,
 };
-use ringwood_strong::model::{self, KeyRange, ReadMode, Record, Revision};
+use ringwood_strong::model::{self, KeyRange, PinnedRead, ReadMode, Record, Revision};
 use ringwood_types::NamespaceId;
 
 use super::Strong;
@@ -174,9 +174,44 @@ impl Strong<'_> {
             mode,
             snapshot,
         };
-        match self.call(Request::Scan(request), &context.deadline).await? {
-            Response::Page(page) => Ok(page),
-            _ => Err(ServiceError::unexpected_reply()),
+        let is_pinned = request
+            .cursor
+            .as_ref()
+            .map_or(snapshot, ScanCursor::is_pinned);
+        let Response::Page(page) = self.call(Request::Scan(request), &context.deadline).await?
+        else {
+            return Err(ServiceError::unexpected_reply());
+        };
+        if is_pinned {
+            self.report_progress(&page);
+        }
+        Ok(page)
+    }
+
+    /// Reports to all shards of a snapshot whether its scan continues after `page`. A shard cannot see
+    /// that in its own pages, and a range shard gets no request until the scan reaches it.
+    fn report_progress(self, page: &ScanPage) {
+        let has_ended = page.cursor.is_none();
+        if has_ended
+            || self
+                .backend
+                .node
+                .strong_layout(self.namespace)
+                .sharding
+                .is_ranged()
+        {
+            for &(shard, revision) in page.watch.revisions() {
+                let read = PinnedRead::Keep { has_ended };
+                let request = Request::Snapshot {
+                    shard,
+                    revision,
+                    read,
+                };
+                self.backend
+                    .replication
+                    .strong
+                    .detach(self.namespace, request);
+            }
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ringwood_env::Random;
 use ringwood_strong::client::{Layout, Outcome, Request};
-use ringwood_strong::driver::{ClientId, Input};
+use ringwood_strong::driver::{ClientId, Input, OnOutage};
 use ringwood_strong::model::{Error, Operation};
 
 use super::homes::is_safe_at_home;
@@ -124,6 +124,7 @@ impl Strong {
             ..
         } = &self.clients.requests[&id];
         let (client, mut request) = (*client, Request::clone(request));
+        let may_fail = !*must_succeed && strong_mix(sim).progress.is_none();
         let timeout = if *must_succeed {
             TIMEOUTS[3]
         } else {
@@ -146,9 +147,12 @@ impl Strong {
             node.prepare_strong(id, &namespace, request, None, deadline)
                 .ok()
         });
-        let Some(prepared) = prepared else {
+        let Some(mut prepared) = prepared else {
             return self.end_request(sim, id, Err(Error::NoLeader), CONNECTION_ERROR_AFTER);
         };
+        if may_fail && !is_safe && id % 2 == 1 {
+            prepared.on_outage = OnOutage::Refuse;
+        }
         let in_flight = self
             .clients
             .requests

@@ -22,7 +22,14 @@ fn put(idempotency_key: Option<&'static str>) -> ShardRequest {
 /// Gives each attempt the next of `errors`, or no response for `None`, and returns the result.
 fn outcome(request: ShardRequest, errors: &[Option<Error>]) -> Error {
     let mut calls = Calls::default();
-    calls.add(KEY, GROUP, request, Durability::Synced, DEADLINE);
+    calls.add(
+        KEY,
+        GROUP,
+        request,
+        Durability::Synced,
+        DEADLINE,
+        OnOutage::Wait,
+    );
     for (id, error) in (0..).zip(errors) {
         assert_eq!(mem::take(&mut calls.ready), [KEY]);
         calls.begin(Time::ZERO, KEY, (id, PEER), true);
@@ -73,7 +80,14 @@ fn large_request_waits_until_its_peer_has_answered_earlier_ones() {
     let transaction = Transaction::of(Operation::put("k".into(), value));
     let large = ShardRequest::Transact { transaction };
     for (client, request) in (1..).zip([large.clone(), large, put(None)]) {
-        calls.add((client, None), GROUP, request, Durability::Synced, DEADLINE);
+        calls.add(
+            (client, None),
+            GROUP,
+            request,
+            Durability::Synced,
+            DEADLINE,
+            OnOutage::Wait,
+        );
     }
     let may_forward = |calls: &Calls| {
         [2, 3].map(|client| calls.may_forward(calls.get((client, None)).unwrap(), PEER))
@@ -91,7 +105,14 @@ fn large_request_waits_until_its_peer_has_answered_earlier_ones() {
 fn only_a_repeatable_request_is_sent_again() {
     for (key, expected) in [(None, 0), (Some("i"), 4)] {
         let mut calls = Calls::default();
-        calls.add(KEY, GROUP, put(key), Durability::Synced, DEADLINE);
+        calls.add(
+            KEY,
+            GROUP,
+            put(key),
+            Durability::Synced,
+            DEADLINE,
+            OnOutage::Wait,
+        );
         calls.begin(Time::ZERO, KEY, (1, PEER), true);
         let mut resent = 0;
         while let Some(at) = calls.next_deadline() {
@@ -110,7 +131,14 @@ fn only_a_program_that_writes_is_given_an_idempotency_key() {
     };
     for (request, changes) in [(run(false), true), (run(true), false), (put(None), false)] {
         let mut calls = Calls::default();
-        calls.add(KEY, GROUP, request.clone(), Durability::Synced, DEADLINE);
+        calls.add(
+            KEY,
+            GROUP,
+            request.clone(),
+            Durability::Synced,
+            DEADLINE,
+            OnOutage::Wait,
+        );
         let first = calls
             .make_repeatable(KEY, || "first".into())
             .unwrap()
@@ -125,4 +153,53 @@ fn only_a_program_that_writes_is_given_an_idempotency_key() {
             first
         );
     }
+}
+
+#[test]
+fn calls_4_long_outage_refuses_only_new_calls_without_effect() {
+    let at = |second: u64| Time::from_micros(second * 1_000_000);
+    let arrivals = [
+        (0, OnOutage::Refuse),
+        (4, OnOutage::Refuse),
+        (5, OnOutage::Wait),
+        (6, OnOutage::Refuse),
+        (7, OnOutage::Refuse),
+        (9, OnOutage::Refuse),
+    ];
+    let mut calls = Calls::default();
+    for second in 0..12 {
+        let (now, key) = (at(second), (second, None));
+        if let Some(&(_, on_outage)) = arrivals.iter().find(|one| one.0 == second) {
+            calls.add(
+                key,
+                GROUP,
+                put(Some("i")),
+                Durability::Synced,
+                at(second + 10),
+                on_outage,
+            );
+        }
+        // One write may have been applied. Later, a leader appears just long enough for the first call.
+        let verdict = crate::model::Verdict::default();
+        let response = match second {
+            7 => Some((key, Err(Error::OutcomeUnknown))),
+            9 => Some(((0, None), Ok(ShardResponse::Verdict { verdict }))),
+            _ => None,
+        };
+        if let Some((key, result)) = response {
+            calls.begin(now, key, (second, PEER), true);
+            calls.on_response(now, (second, PEER), result);
+        }
+        for key in calls.keys_where(|_| true) {
+            calls.await_leader(now, key);
+        }
+    }
+    let ended = calls
+        .results
+        .into_iter()
+        .map(|(key, result)| (key.0, result.err()));
+    assert_eq!(
+        Vec::from_iter(ended),
+        [(6, Some(Error::NoLeader)), (0, None)]
+    );
 }

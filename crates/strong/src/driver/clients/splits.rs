@@ -79,6 +79,7 @@ impl Clients {
             layout,
             request,
             durability,
+            on_outage,
             ..
         } = request;
         let reports = match request {
@@ -113,7 +114,7 @@ impl Clients {
             self.has_queues,
             &mut self.new_calls,
         ) {
-            Ok(client) => Running::new(client, namespace, deadline, durability),
+            Ok(client) => Running::new(client, namespace, deadline, durability, on_outage),
             Err(error) => return self.outcomes.push((id, Err(error))),
         };
         if let Some(freshness) = reports {
@@ -147,6 +148,7 @@ impl Clients {
                 request,
                 durability: call.durability,
                 deadline: call.deadline,
+                on_outage: call.on_outage,
             })
         });
         match request {

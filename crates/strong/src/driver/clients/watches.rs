@@ -11,7 +11,7 @@ use super::{Clients, Running, group_of, route};
 use crate::client::subscription::{Next, POLL_WAIT_MAX, Subscription};
 use crate::client::{Call, Client, Layout, Request, Response, WatchRequest};
 use crate::driver::calls::Calls;
-use crate::driver::interface::ClientId;
+use crate::driver::interface::{ClientId, OnOutage};
 use crate::driver::mail::ForeignCall;
 use crate::model::{Error, ShardId};
 use crate::shard::ShardResponse;
@@ -168,7 +168,13 @@ impl Clients {
             Ok(client) => {
                 self.run(
                     id,
-                    Running::new(client, layout.namespace, deadline, Durability::Synced),
+                    Running::new(
+                        client,
+                        layout.namespace,
+                        deadline,
+                        Durability::Synced,
+                        OnOutage::Wait,
+                    ),
                     calls,
                 );
             }
@@ -233,6 +239,7 @@ impl Clients {
             request,
             durability: Durability::Synced,
             deadline: now.after(POLL_WAIT_MAX + POLL_TIMEOUT),
+            on_outage: OnOutage::Wait,
         };
         route(&self.lane, call, calls, &mut self.mail);
     }

@@ -196,6 +196,30 @@ fn snapshots_of_scans_do_not_displace_a_held_one_on_any_replica() {
     }
 }
 
+#[test]
+fn ended_scans_do_not_displace_a_running_one_on_any_replica() {
+    let mut shard = Replicas::new();
+    let (running, mut ended) = (pin(&mut shard), Vec::new());
+    for _ in 0..=crate::model::limits::PINS_MAX {
+        let (read, revision) = (
+            crate::model::PinnedRead::Keep { has_ended: true },
+            shard.last(),
+        );
+        ended.push(pin(&mut shard));
+        shard
+            .ask(true, ShardRequest::ReadPinned { read, revision })
+            .0
+            .unwrap();
+    }
+    for _ in 0..2 {
+        shard.ask(true, running.clone()).0.unwrap();
+        shard.ask(true, ended[1].clone()).0.unwrap();
+        assert_eq!(shard.ask(true, ended[0].clone()).0, Err(Error::PinLost));
+        shard.commit();
+        shard.elect();
+    }
+}
+
 /// Pins the state, and returns a scan of that snapshot.
 fn pin(shard: &mut Replicas) -> ShardRequest {
     let (scan, revision) = (first(5), shard.last());
