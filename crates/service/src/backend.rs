@@ -25,7 +25,8 @@ use ringwood_types::{Epoch, NamespaceId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::admission::{Admission, Deadline, Limits, Scheduler, Stage, ValueReads, work};
+use crate::admission::{Admission, Deadline, Limits, Scheduler, Stage, Tenant, ValueReads, work};
+use crate::auth::Principal;
 use crate::context::RequestContext;
 use crate::encryption::{KeyFile, KeyFiles, MasterKeyFile};
 use crate::error::{Result, ServiceError};
@@ -187,6 +188,14 @@ impl Backend {
     #[inline]
     pub(crate) fn scheduler(&self) -> &Scheduler {
         &self.replication.scheduler
+    }
+
+    /// Returns the owner of the resources of a request that names `namespace`. A token with a scope
+    /// always uses the share of its own namespace, so it can neither fill nor observe another share.
+    pub(crate) fn tenant(&self, principal: &Principal, namespace: Option<&str>) -> Tenant {
+        let name = principal.scope().map(|scope| scope.namespace).or(namespace);
+        let id = name.and_then(|name| self.node.in_namespace(name, |one| one.id()).ok());
+        id.map_or(Tenant::NODE, Tenant::from)
     }
 
     /// Returns whether a read of one key may start without a permit of the scheduler.

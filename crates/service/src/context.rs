@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 use ringwood_types::NamespaceId;
 
-use crate::admission::Deadline;
+use crate::admission::{Deadline, Tenant};
 use crate::auth::Principal;
 
 /// No namespace has this id.
@@ -71,6 +71,12 @@ impl Caller {
             is_logged: AtomicBool::new(false),
             namespace: AtomicU32::new(NO_NAMESPACE),
         }
+    }
+
+    /// Returns the owner of the request's resources, once the request has looked up its namespace.
+    #[inline]
+    pub fn tenant(&self) -> Tenant {
+        self.namespace().map_or(Tenant::NODE, Tenant::from)
     }
 
     /// Returns the namespace of the request, if it exists and the caller may use it.

@@ -18,7 +18,7 @@ use crate::admin::{
     Status, Tokens, follow_key_file, observe_events,
 };
 use crate::admission::Stage;
-use crate::admission::{Limits, RequestPermit, WaiterPermit, Waiters};
+use crate::admission::{Limits, RequestKind, RequestPermit, Tenant, WaiterPermit, Waiters};
 use crate::audit::AuditLog;
 use crate::auth::{
     Authenticator, Credentials, Extent, Operation, Principal, Target, TokenCache, TokenStore,
@@ -236,28 +236,30 @@ impl Service {
     /// checks, cluster views and reads that complete synchronously need no permit.
     ///
     /// # Errors
-    /// `OVERLOADED` if [`Limits::requests`] requests are already in flight.
+    /// `OVERLOADED` if [`Limits::requests`] requests of this kind are in flight, or if `tenant` has
+    /// used up its share of them.
     #[inline]
-    pub fn admit(&self) -> Result<RequestPermit<'_>> {
-        self.backend.admission.admit()
+    pub fn admit(
+        &self,
+        kind: RequestKind,
+        tenant: impl FnOnce() -> Tenant,
+    ) -> Result<RequestPermit<'_>> {
+        self.backend.admission.admit(kind, tenant)
     }
 
-    /// Like [`Service::admit`], for the keep-alive of a lease. Keep-alives are counted separately, so
-    /// that other requests cannot end a lease.
-    ///
-    /// # Errors
-    /// `OVERLOADED` if [`Limits::requests`] keep-alives are already in flight.
-    pub fn admit_keep_alive(&self) -> Result<RequestPermit<'_>> {
-        self.backend.admission.admit_keep_alive()
+    /// Returns the owner of the resources of a request that names `namespace`, before its authorization.
+    #[must_use]
+    pub fn tenant(&self, principal: &Principal, namespace: Option<&str>) -> Tenant {
+        self.backend.tenant(principal, namespace)
     }
 
     /// Counts a watch or a request for a lock until the permit is dropped. These requests need no
     /// [`RequestPermit`].
     ///
     /// # Errors
-    /// `OVERLOADED` if there are already [`Limits::requests`] of them.
-    pub fn admit_waiter(&self) -> Result<WaiterPermit> {
-        self.waiters.admit()
+    /// `OVERLOADED` if there are already [`Limits::requests`] of them, or if `tenant` has used up its share.
+    pub fn admit_waiter(&self, tenant: Tenant) -> Result<WaiterPermit> {
+        self.waiters.admit(tenant)
     }
 
     /// Waits for `work`. A long-lived request uses this method, so that it does not delay a shutdown.

@@ -1,6 +1,8 @@
 //! Everyday cluster operations: replacing a dead node, using a new namespace, and reading the status.
 
 mod bundle;
+mod isolation;
+mod otel;
 
 use std::thread;
 

@@ -11,11 +11,14 @@ use ringwood_testkit::{Process, signal};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::Value;
 
-/// Builds a `ringwood` command without the `RINGWOOD_*` variables of this process.
+/// Builds a `ringwood` command without the `RINGWOOD_*` and `OTEL_*` variables of this process.
 pub(crate) fn ringwood(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringwood"));
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("RINGWOOD_") {
+        if ["RINGWOOD_", "OTEL_"]
+            .iter()
+            .any(|prefix| name.to_string_lossy().starts_with(prefix))
+        {
             command.env_remove(name);
         }
     }

@@ -10,12 +10,13 @@ use hyper::http::request::Parts;
 use prost::Message;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
-use ringwood_service::admission::{Deadline, Reservation};
+use ringwood_service::admission::{Deadline, RequestPermit, Reservation, Tenant};
 use ringwood_service::auth::Operation;
 use ringwood_service::operations::NamespaceHandle;
 use ringwood_service::trace::{Finished, Trace};
 use ringwood_service::waits::WaitKind;
 use ringwood_service::{Caller, Protocol, RequestContext, Result, ServiceError};
+use ringwood_strong::driver::OnOutage;
 use ringwood_strong::model::limits;
 use tokio::time::Instant;
 
@@ -52,7 +53,7 @@ pub(super) struct Call {
     client_deadline: Option<Instant>,
     /// The deadline of a unary call, or of the current step of a stream.
     deadline: Deadline,
-    caller: Caller,
+    pub(super) caller: Caller,
     trace: Trace,
     request_len: usize,
     response_memory: OnceLock<Reservation>,
@@ -102,10 +103,40 @@ impl Call {
         self.start_step(self.started_at)
     }
 
+    /// Admits a call before its request has arrived. [`Call::transfer`] must follow.
+    #[inline]
+    pub(super) fn admit<'a>(&self, app: &'a App) -> Result<Option<RequestPermit<'a>>> {
+        let tenant = || app.service.tenant(&self.caller.principal, None);
+        // A request for a lock counts as a waiter, and needs no other permit.
+        Ok(match self.action().is_waiting() {
+            true => Some(app.admit_waiter(tenant())?),
+            false => app.admit(self.action(), tenant)?,
+        })
+    }
+
+    /// Moves `permit` to the share of the namespace that `request` names.
+    #[inline]
+    pub(super) fn transfer(
+        &self,
+        permit: Option<&mut RequestPermit<'_>>,
+        request: &Received,
+    ) -> Result<()> {
+        permit.map_or(Ok(()), |permit| {
+            permit.transfer(|| self.tenant_of(&request.bytes))
+        })
+    }
+
+    /// Returns the owner of the resources of the request that begins with `start`.
+    pub(super) fn tenant_of(&self, start: &[u8]) -> Tenant {
+        self.app
+            .tenant(&self.caller, self.action(), message::peek_namespace(start))
+    }
+
     /// Reads the request. The result holds its memory reservation.
     pub(super) async fn receive(&self, body: &mut RequestBody) -> Result<Received> {
         let (app, limit) = (&self.app, self.request_len_max() + message::PREFIX_LEN);
-        let read = body.read(limit, Code::BodyTooLarge, &app.limits, &app.bodies);
+        let tenant = |start: &[u8]| self.tenant_of(start);
+        let read = body.read(limit, Code::BodyTooLarge, &app.limits, &app.bodies, &tenant);
         let received = read
             .await
             .map_err(|problem| match self.action().operation {
@@ -163,9 +194,13 @@ impl Call {
     }
 
     pub(super) fn context(&self) -> RequestContext<'_> {
+        let on_outage = self.action.map_or(OnOutage::Wait, Action::on_outage);
         RequestContext {
             caller: &self.caller,
-            deadline: self.deadline.tagged(self.trace.tag()),
+            deadline: self
+                .deadline
+                .with_on_outage(on_outage)
+                .tagged(self.trace.tag()),
             request_id: self.id.as_str(),
         }
     }
@@ -209,7 +244,12 @@ impl Call {
 
     /// Reserves memory for the response to a write with `items`, of which `gets` return a value.
     pub(super) async fn reserve_response(&self, gets: usize, items: usize) -> Result<()> {
-        let reserved = reservations::reserve_response(&self.app, (gets, items), self.request_len);
+        let reserved = reservations::reserve_response(
+            &self.app,
+            &self.caller,
+            (gets, items),
+            self.request_len,
+        );
         if let Some(reservation) = reserved.await? {
             self.response_memory.get_or_init(|| reservation);
         }
@@ -226,7 +266,7 @@ impl Call {
             body.hold(reservation);
         }
         if body.needs_reservation() {
-            body = match Box::pin(self.app.reserve_body(body)).await {
+            body = match Box::pin(self.app.reserve_body(&self.caller, body)).await {
                 Ok(body) => body,
                 Err(problem) => return self.fail(&problem.error.with_outcome(Outcome::Applied)),
             };

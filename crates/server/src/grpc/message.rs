@@ -17,6 +17,16 @@ pub(super) const CONTENT_TYPE: &str = "application/grpc";
 pub(super) const PREFIX_LEN: usize = 5;
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
+/// Returns the namespace of the request that begins with `start`, for admission before it is decoded.
+/// The namespace is field 1 of every request, and encoders write the fields in order.
+pub(super) fn peek_namespace(start: &[u8]) -> Option<&str> {
+    // The tag of a string in field 1. The length of a valid name takes one byte.
+    let [0x0a, len @ 1..0x80, rest @ ..] = start.get(PREFIX_LEN..)? else {
+        return None;
+    };
+    str::from_utf8(rest.get(..usize::from(*len))?).ok()
+}
+
 /// Returns the message format that a content type names, or `None` if the type is not gRPC.
 pub(super) fn format(content_type: &HeaderValue) -> Option<&[u8]> {
     let media_type = content_type.as_bytes().split(|&byte| byte == b';').next()?;

@@ -53,15 +53,12 @@ fn unknown_method() -> ServiceError {
 
 /// Makes a [`Handler`] that admits a call and sends the one message that `$respond` encodes.
 macro_rules! single_response {
-    (|$call:ident, $body:ident| $respond:expr) => {
+    (|$call:ident, $body:ident, $permit:ident| $respond:expr) => {
         move |mut $call: Call, body| {
             ResponseFuture::boxed(async move {
                 let (app, mut $body) = (Arc::clone(&$call.app), RequestBody::of_grpc(body));
                 let result: Result<_> = async {
-                    // A request for a lock counts as a waiter, and needs no other permit.
-                    let is_lock = $call.action().is_waiting();
-                    let _waiter = is_lock.then(|| app.admit_waiter()).transpose()?;
-                    let _permit = app.admit($call.action())?;
+                    let mut $permit = $call.admit(&app)?;
                     Ok($respond)
                 }
                 .await;
@@ -77,8 +74,9 @@ macro_rules! single_response {
 /// Makes a [`Handler`] from a function that takes a request and returns a response.
 macro_rules! inline {
     ($handler:path) => {
-        single_response!(|call, body| {
+        single_response!(|call, body, permit| {
             let mut received = call.receive(&mut body).await?;
+            call.transfer(permit.as_mut(), &received)?;
             let request = call.decode(&mut received)?;
             message::encode(&$handler(&call, request).await?)
         })
@@ -100,8 +98,9 @@ macro_rules! unary {
 }
 
 fn run_unary(call: Call, body: Incoming, handler: UnaryHandler) -> ResponseFuture {
-    let start = single_response!(|call, body| {
+    let start = single_response!(|call, body, permit| {
         let mut received = call.receive(&mut body).await?;
+        call.transfer(permit.as_mut(), &received)?;
         handler(&mut call, &mut received).await?
     });
     start(call, body)
@@ -130,7 +129,9 @@ fn run_streaming(mut call: Call, body: Incoming, open: OpenStream) -> ResponseFu
 /// Makes a [`Handler`] from a function that takes a stream of requests and returns a response.
 macro_rules! client_streaming {
     ($handler:path) => {
-        single_response!(|call, body| message::encode(&$handler(&mut call, &mut body).await?))
+        single_response!(|call, body, permit| {
+            message::encode(&$handler(&mut call, &mut body, permit.as_mut()).await?)
+        })
     };
 }
 

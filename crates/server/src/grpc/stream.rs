@@ -72,5 +72,5 @@ async fn advance(call: &mut Call, source: &mut BoxedSource) -> Result<Option<Res
     };
     // The token may have ended during the wait.
     call.app.service.check_token(call.context().principal())?;
-    Ok(Some(call.app.reserve_body(message).await?))
+    Ok(Some(call.app.reserve_body(&call.caller, message).await?))
 }

@@ -3,7 +3,9 @@
 pub(crate) mod description;
 
 use hyper::Method;
+use ringwood_service::admission::RequestKind;
 use ringwood_service::auth::Operation;
+use ringwood_strong::driver::OnOutage;
 
 use self::description::Description;
 
@@ -60,10 +62,25 @@ impl Action {
         matches!(self.class, Class::Probe)
     }
 
-    /// Returns whether the action counts against the limit on requests in flight. Monitoring is
-    /// exempt, so that it works under overload.
-    pub(crate) fn needs_permit(&self) -> bool {
-        self.is_data() || matches!(self.class, Class::AdminRead | Class::AdminWrite)
+    /// Returns the limit on requests in flight that the action counts against. Monitoring has none, so
+    /// that it works under overload.
+    #[inline]
+    pub(crate) fn request_kind(&self) -> Option<RequestKind> {
+        match self.class {
+            _ if self.operation == Operation::LeaseKeepAlive => Some(RequestKind::KeepAlive),
+            Class::Read | Class::Write => Some(RequestKind::Data),
+            Class::AdminRead | Class::AdminWrite => Some(RequestKind::Administration),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the action waits for a shard that has long had no leader.
+    #[inline]
+    pub(crate) fn on_outage(&self) -> OnOutage {
+        match self.request_kind() {
+            Some(RequestKind::Data) => OnOutage::Refuse,
+            _ => OnOutage::Wait,
+        }
     }
 
     /// Returns whether the action reads or writes data without waiting for other clients.

@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use ringwood_api::error::Code;
 use ringwood_env::{Clock, SystemClock};
-use ringwood_node::Node;
-use ringwood_service::admission::{Budget, ChunkMemory, RequestPermit, WaiterPermit};
-use ringwood_service::auth::Operation;
+use ringwood_node::{DEFAULT_NAMESPACE, Node};
+use ringwood_service::admission::{
+    Budget, ChunkMemory, RequestKind, RequestPermit, Reservation, Tenant, WaiterPermit,
+};
 use ringwood_service::network::{AllowList, TrustedProxies};
+use ringwood_service::operations::implied_namespace;
 use ringwood_service::telemetry::LogLimiter;
-use ringwood_service::{Service, Stage};
+use ringwood_service::{Caller, Service, Stage};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -39,6 +41,9 @@ pub(crate) struct App {
     pub(crate) metrics: Metrics,
     /// Limits the log lines about requests that failed with a 5xx status.
     pub(crate) failure_log: LogLimiter,
+    /// The HTTP/1 and Redis connections that namespaces may use. Each request that waits occupies one.
+    /// The rest of the limit on connections is the reserve for administration and probes.
+    connections: Budget,
     /// The memory for request bodies.
     pub(crate) bodies: Budget,
     /// The part of `bodies` that uploads of large values may hold.
@@ -63,6 +68,7 @@ impl App {
         let tokens = tokens.map(Tokens::into_store);
         Self {
             service: Service::new(node, limits.service(), tokens, &SystemClock, stage),
+            connections: Budget::new(limits.connections - limits.connections / 32),
             bodies: Budget::new(limits.body_bytes),
             uploads: Budget::new(limits.body_bytes / 2),
             turns: Budget::new(limits.body_bytes / 2),
@@ -79,33 +85,58 @@ impl App {
     }
 
     /// Returns the memory for the chunks of uploads.
-    pub(crate) fn upload_memory(&self) -> ChunkMemory<'_> {
+    pub(crate) fn upload_memory(&self, tenant: Tenant) -> ChunkMemory<'_> {
         ChunkMemory {
             total: &self.bodies,
             share: &self.uploads,
+            tenant,
         }
     }
 
+    /// Returns the owner of the resources of a request that names `namespace`, or that names none.
+    pub(crate) fn tenant(
+        &self,
+        caller: &Caller,
+        action: &Action,
+        namespace: Option<&str>,
+    ) -> Tenant {
+        let namespace = match action.is_data() || action.is_waiting() {
+            true => namespace
+                .or(implied_namespace(action.operation))
+                .or(Some(DEFAULT_NAMESPACE)),
+            // A failover must not depend on the share of the namespace that it repairs.
+            false => namespace.filter(|_| !action.is_write()),
+        };
+        self.service.tenant(&caller.principal, namespace)
+    }
+
+    /// Counts a connection against the share of `tenant`. Returns `None` if that share is used up.
+    pub(crate) fn admit_connection(&self, tenant: Tenant) -> Option<Reservation> {
+        self.connections.of(tenant).try_take(1)
+    }
+
     /// Counts a request as in flight, unless its action is exempt from that limit.
-    pub(crate) fn admit(&self, action: &Action) -> Result<Option<RequestPermit<'_>>> {
-        match action.needs_permit() {
-            false => Ok(None),
-            true if action.operation == Operation::LeaseKeepAlive => {
-                Ok(Some(self.service.admit_keep_alive()?))
-            }
-            true if self.responses.is_full() => Err(response_memory_exhausted()),
-            true => Ok(Some(self.service.admit()?)),
+    #[inline]
+    pub(crate) fn admit(
+        &self,
+        action: &Action,
+        tenant: impl FnOnce() -> Tenant,
+    ) -> Result<Option<RequestPermit<'_>>> {
+        match action.request_kind() {
+            None => Ok(None),
+            Some(RequestKind::Data) if self.responses.is_full() => Err(response_memory_exhausted()),
+            Some(kind) => Ok(Some(self.service.admit(kind, tenant)?)),
         }
     }
 
     /// Reserves memory for a large response, waiting briefly if necessary. If no memory becomes
     /// free, `result` becomes an error with [`Code::Overloaded`].
-    pub(crate) async fn reserve(&self, result: &mut Result<FullResponse>) {
+    pub(crate) async fn reserve(&self, caller: &Caller, result: &mut Result<FullResponse>) {
         if let Ok(response) = result
             && response.body().needs_reservation()
         {
             // Without the box, the future of every request would have room for a second body.
-            match Box::pin(self.reserve_body(take(response.body_mut()))).await {
+            match Box::pin(self.reserve_body(caller, take(response.body_mut()))).await {
                 Ok(reserved) => *response.body_mut() = reserved,
                 Err(problem) => *result = Err(problem),
             }
@@ -113,32 +144,43 @@ impl App {
     }
 
     /// Like [`App::reserve`], for a body or a part of a streamed one.
-    pub(crate) async fn reserve_body(&self, mut body: ResponseBody) -> Result<ResponseBody> {
+    pub(crate) async fn reserve_body(
+        &self,
+        caller: &Caller,
+        mut body: ResponseBody,
+    ) -> Result<ResponseBody> {
         if body.needs_reservation() {
             let until = Instant::now() + self.limits.answer_wait;
-            let reservation = self.responses.reserve_for_built(body.len(), until).await;
+            let reservation = self
+                .responses
+                .reserve_for_built(caller.tenant(), body.len(), until)
+                .await;
             body.hold(reservation.ok_or_else(response_memory_exhausted)?);
         }
         Ok(body)
     }
 
     /// Admits a watch or a request for a lock.
-    pub(crate) fn admit_waiter(&self) -> Result<WaiterPermit> {
+    pub(crate) fn admit_waiter(&self, tenant: Tenant) -> Result<WaiterPermit> {
         match self.responses.is_full() {
             true => Err(response_memory_exhausted()),
-            false => Ok(self.service.admit_waiter()?),
+            false => Ok(self.service.admit_waiter(tenant)?),
         }
     }
 
     /// Like [`App::reserve`], but without waiting. Returns `false` if memory is needed and not free.
-    pub(crate) fn try_reserve(&self, result: &mut Result<FullResponse>) -> bool {
+    pub(crate) fn try_reserve(&self, caller: &Caller, result: &mut Result<FullResponse>) -> bool {
         let Some(body) = result.as_mut().ok().map(FullResponse::body_mut) else {
             return true;
         };
         if !body.needs_reservation() {
             return true;
         }
-        let reservation = self.responses.large.try_take(body.len());
+        let reservation = self
+            .responses
+            .large
+            .of(caller.tenant())
+            .try_take(body.len());
         reservation
             .map(|reservation| body.hold(reservation))
             .is_some()

@@ -5,9 +5,10 @@
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Uri, Version};
 use ringwood_api::error::Code;
+use ringwood_service::admission::{Reservation, Tenant};
 use ringwood_service::auth::{Principal, TokenCache};
 use ringwood_service::{Caller, Protocol};
 
@@ -27,6 +28,8 @@ pub(crate) struct Remote {
     is_proxy: bool,
     known_host: OnceLock<Box<[u8]>>,
     tokens: TokenCache,
+    /// Counts an HTTP/1 connection against the namespace of its first request that could wait.
+    share: OnceLock<Reservation>,
 }
 
 impl Remote {
@@ -37,7 +40,28 @@ impl Remote {
             address,
             known_host: OnceLock::new(),
             tokens: TokenCache::default(),
+            share: OnceLock::new(),
         }
+    }
+
+    /// Lets a data request occupy this connection while it waits. An HTTP/2 request occupies none.
+    #[inline]
+    pub(crate) fn occupy(&self, version: Version, tenant: impl FnOnce() -> Tenant) -> Result<()> {
+        match self.share.get().is_some() || version == Version::HTTP_2 {
+            true => Ok(()),
+            false => self.charge(tenant()),
+        }
+    }
+
+    #[cold]
+    fn charge(&self, tenant: Tenant) -> Result<()> {
+        let share = self.app.admit_connection(tenant).ok_or_else(|| {
+let detail = "the namespace has used up its share of this node's connections; use fewer, \
+                          or raise limits.connections";
+Problem::new(Code::Overloaded, detail).header(CONNECTION, HeaderValue::from_static("close"))
+})?;
+        self.share.get_or_init(|| share);
+        Ok(())
     }
 
     /// Returns the sender of a request, not yet identified.

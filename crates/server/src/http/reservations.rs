@@ -3,6 +3,7 @@
 //! The estimates are those of JSON, so they also cover the smaller messages of gRPC.
 
 use ringwood_node::Scan;
+use ringwood_service::Caller;
 use ringwood_service::admission::Reservation;
 use tokio::time::Instant;
 
@@ -20,12 +21,12 @@ const RESERVED_ENTRIES_MAX: usize = 10_000;
 
 /// Reserves response memory for a page before it is read. If none is free, it shrinks the page to a
 /// size that needs no reservation.
-pub(crate) fn reserve_page(app: &App, scan: &mut Scan) -> Option<Reservation> {
+pub(crate) fn reserve_page(app: &App, caller: &Caller, scan: &mut Scan) -> Option<Reservation> {
     let len_max = scan.limit.saturating_mul(BYTES_PER_ENTRY).max(PAGE_LEN_MIN);
     let len_max = len_max.min(app.service.page_len_max());
     let len_max = len_max.min(scan.len_max.unwrap_or(usize::MAX));
     let memory = entries::memory_for(len_max, scan.limit.min(RESERVED_ENTRIES_MAX));
-    let reservation = app.responses.large.try_take(memory);
+    let reservation = app.responses.large.of(caller.tenant()).try_take(memory);
     if reservation.is_some() {
         scan.len_max = Some(len_max);
     } else {
@@ -39,6 +40,7 @@ pub(crate) fn reserve_page(app: &App, scan: &mut Scan) -> Option<Reservation> {
 /// rejected once its writes are applied. Of its `items`, `gets` return a value.
 pub(crate) async fn reserve_response(
     app: &App,
+    caller: &Caller,
     (gets, items): (usize, usize),
     body_len: usize,
 ) -> Result<Option<Reservation>> {
@@ -50,6 +52,11 @@ pub(crate) async fn reserve_response(
         return Ok(None);
     }
     let until = Instant::now() + app.limits.answer_wait;
-    let reservation = app.responses.large.take(len, until).await;
+    let reservation = app
+        .responses
+        .large
+        .of(caller.tenant())
+        .take(len, until)
+        .await;
     reservation.map(Some).ok_or_else(response_memory_exhausted)
 }

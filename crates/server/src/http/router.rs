@@ -18,10 +18,11 @@ use hyper::service::Service;
 use hyper::{Method, Request, StatusCode, Version};
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::Node;
-use ringwood_service::admission::{Deadline, RequestPermit};
+use ringwood_service::admission::{Deadline, RequestKind, RequestPermit};
 use ringwood_service::operations::{GuardedRead, Read, implied_namespace};
 use ringwood_service::trace::{Finished, Trace};
 use ringwood_service::{Caller, Protocol, RequestContext, ServiceError, Stage};
+use ringwood_strong::driver::OnOutage;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -117,20 +118,21 @@ impl Service<Request<Incoming>> for Router {
             Ok(None) => return respond(remote, parts, body, Some(exchange)),
             Err(problem) => Err(problem),
         };
-        if chunks.is_none() && app.try_reserve(&mut result) {
+        if chunks.is_none() && app.try_reserve(&exchange.caller, &mut result) {
             return ResponseFuture::Ready(Some(exchange.finish(app, &mut parts, result)));
         }
-        let app = Arc::clone(app);
+        let remote = Arc::clone(remote);
         ResponseFuture::boxed(async move {
+            let app = &remote.app;
             if let Some(chunks) = chunks {
-                let context = exchange.context(&app);
-                result = match app.service.admit() {
-                    Ok(_permit) => stream(&app, &context, &parts, result, *chunks).await,
-                    Err(error) => Err(error.into()),
+                let context = exchange.context(app);
+                result = match admit_read(&remote, &exchange) {
+                    Ok(_permit) => stream(app, &context, &parts, result, *chunks).await,
+                    Err(problem) => Err(problem),
                 };
             }
-            app.reserve(&mut result).await;
-            exchange.finish(&app, &mut parts, result)
+            app.reserve(&exchange.caller, &mut result).await;
+            exchange.finish(app, &mut parts, result)
         })
     }
 }
@@ -149,6 +151,14 @@ fn admit_to_fast_path(
         && (remote.identify(caller, parts.version, &parts.uri, headers)).is_ok()
 }
 
+/// Admits a raw read that has begun on the fast path and must wait.
+#[inline]
+fn admit_read<'a>(remote: &'a Remote, exchange: &Exchange) -> Result<RequestPermit<'a>> {
+    let tenant = || exchange.caller.tenant();
+    remote.occupy(exchange.version, tenant)?;
+    Ok(remote.app.service.admit(RequestKind::Data, tenant)?)
+}
+
 /// Completes a raw read that left the fast path because it must wait.
 fn finish_read(
     remote: &Arc<Remote>,
@@ -160,9 +170,12 @@ fn finish_read(
     let remote = Arc::clone(remote);
     ResponseFuture::boxed(async move {
         let (app, context) = (&remote.app, exchange.context(&remote.app));
-        let permit = match app.service.admit() {
+        let permit = match admit_read(&remote, &exchange) {
             Ok(permit) => permit,
-            Err(error) => return exchange.finish(app, &mut parts, Err(read.fail(error).into())),
+            Err(mut problem) => {
+                problem.error = read.fail(problem.error);
+                return exchange.finish(app, &mut parts, Err(problem));
+            }
         };
         let mut chunks = None;
         let mut result = match app.service.keys().finish_get(&context, read).await {
@@ -179,7 +192,7 @@ fn finish_read(
             result = Box::pin(stream(app, &context, &parts, result, *chunks)).await;
         }
         drop(permit);
-        app.reserve(&mut result).await;
+        app.reserve(&exchange.caller, &mut result).await;
         exchange.finish(app, &mut parts, result)
     })
 }
@@ -244,7 +257,7 @@ fn respond(
             body.discard();
         }
         let is_applied = result.is_ok() && exchange.action.is_some_and(Action::is_write);
-        app.reserve(&mut result).await;
+        app.reserve(&exchange.caller, &mut result).await;
         if is_applied && let Err(problem) = &mut result {
             // Only the memory for the response was missing.
             problem.error = problem.error.clone().with_outcome(Outcome::Applied);
@@ -297,7 +310,16 @@ fn admit<'a>(
     {
         return Err(denial.into());
     }
-    Ok((route, remote.app.admit(route.action)?))
+    let tenant = || {
+        let namespace = params::namespace(route.namespace).unwrap_or_default();
+        remote
+            .app
+            .tenant(caller, route.action, namespace.as_deref())
+    };
+    if route.action.is_data() || route.action.is_waiting() {
+        remote.occupy(parts.version, tenant)?;
+    }
+    Ok((route, remote.app.admit(route.action, tenant)?))
 }
 
 /// Rejects transfer codings other than `chunked` (RFC 9112, section 6.1). `hyper` does not decode
@@ -370,9 +392,10 @@ impl Exchange {
             (Version::HTTP_2, _) | (_, Some(_)) => deadline,
             _ => deadline.polled_periodically(),
         };
+        let on_outage = self.action.map_or(OnOutage::Wait, Action::on_outage);
         RequestContext {
             caller: &self.caller,
-            deadline: deadline.tagged(self.trace.tag()),
+            deadline: deadline.with_on_outage(on_outage).tagged(self.trace.tag()),
             request_id: self.id.as_str(),
         }
     }

@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use bytes::Buf;
 use futures_util::future::select;
-use ringwood_redis::command::Command;
-use ringwood_redis::resp::{Reply, RequestLimit, RequestParser};
+use ringwood_redis::command::{Command, Scope};
+use ringwood_redis::resp::{ErrorReply, Reply, RequestLimit, RequestParser};
 use ringwood_redis::script;
 use ringwood_redis::session::Request;
 use ringwood_service::Stage;
-use ringwood_service::admission::Deadline;
+use ringwood_service::admission::{Deadline, Reservation, Tenant};
 use ringwood_service::data::redis::{Blocked, Connection, Control, Flow};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -36,6 +36,9 @@ use crate::http::transport::when_woken::when_woken;
 
 /// The reply that a connection beyond the limit gets before it sends a request.
 pub(crate) const OVERLOAD_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
+
+/// The same error for a connection beyond the share of its namespace. Libraries match its exact text.
+const SHARE_EXHAUSTED: ErrorReply = ErrorReply::constant("ERR max number of clients reached");
 
 /// The maximum number of requests that are parsed before they run.
 const BATCH_REQUESTS_MAX: usize = 1024;
@@ -65,6 +68,7 @@ pub(crate) async fn serve<T>(
         ),
         parser: RequestParser::default(),
         requests: VecDeque::new(),
+        share: None,
         request_len_max,
         app,
     };
@@ -107,6 +111,8 @@ struct Handler<'a, T> {
     parser: RequestParser,
     /// The requests that are parsed and have not run.
     requests: VecDeque<Request>,
+    /// Counts the connection against the namespace of its latest data command.
+    share: Option<(Tenant, Reservation)>,
     request_len_max: usize,
     app: &'a App,
 }
@@ -132,6 +138,7 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
 
     async fn serve_requests(&mut self) -> Result<std::convert::Infallible, End> {
         let mut login_due = None;
+        self.transport.input.tenant = self.connection.tenant();
         loop {
             let is_authenticated = self.connection.is_authenticated();
             let parsed = self.parse(is_authenticated);
@@ -201,9 +208,17 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
 
     /// Runs the first of the parsed requests, and those after it that can share its program.
     async fn execute(&mut self) -> Result<(), End> {
+        if self
+            .share
+            .as_ref()
+            .is_none_or(|(tenant, _)| *tenant != self.connection.tenant())
+        {
+            self.charge()?;
+        }
         let (deadline, output) = (self.deadline(), &mut self.transport.output);
         let flow = (self.connection).execute(deadline, &mut self.requests, output);
         let flow = flow.await;
+        self.transport.input.tenant = self.connection.tenant();
         self.keep_reservation();
         match flow {
             Flow::Continue => {}
@@ -215,6 +230,18 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
             self.transport.flush().await?;
         }
         self.transport.retain(self.connection.retained_len()).await
+    }
+
+    /// Counts the connection against the share of its namespace, if the next command uses data.
+    fn charge(&mut self) -> Result<(), End> {
+        if matches!(self.requests.front(), Some(Ok(next)) if next.spec().scope != Scope::Connection)
+        {
+            self.share = None;
+            let tenant = self.connection.tenant();
+            let share = self.app.admit_connection(tenant);
+            self.share = Some((tenant, share.ok_or(End::Refused(SHARE_EXHAUSTED))?));
+        }
+        Ok(())
     }
 
     /// Passes the reservation for the latest replies to the transport, and releases the rest.

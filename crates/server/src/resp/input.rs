@@ -19,7 +19,7 @@ use std::mem::take;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use ringwood_service::admission::{Budget, Reservation};
+use ringwood_service::admission::{Budget, Reservation, Tenant};
 use tokio::time::{Instant, sleep};
 
 /// The initial size of the buffer, in bytes.
@@ -46,6 +46,8 @@ pub(super) struct Input<'a> {
     was_filled: bool,
     backlog: VecDeque<(BytesMut, Option<Reservation>)>,
     budget: &'a Budget,
+    /// The owner of the connection's memory.
+    pub(super) tenant: Tenant,
     /// The size of a buffer that holds the largest request that is not oversized.
     size_max: usize,
     loan: Loan,
@@ -79,6 +81,7 @@ impl<'a> Input<'a> {
             was_filled: false,
             backlog: VecDeque::new(),
             budget,
+            tenant: Tenant::NODE,
             size_max: request_len_max.saturating_add(FREE_LEN),
             loan: Loan::None,
         }
@@ -125,6 +128,7 @@ impl<'a> Input<'a> {
             let (len, len_max) = (memory(size), memory(self.size_max));
             if !(self
                 .budget
+                .of(self.tenant)
                 .cover(&mut self.reservation, len, len_max, until))
             .await
             {
@@ -152,7 +156,11 @@ impl<'a> Input<'a> {
     ) -> bool {
         let size = request.len.max(self.size + self.size / 2).min(len_max) + FREE_LEN;
         let memory = charge(size) + request.arguments * ARGUMENT_OVERHEAD;
-        while !self.budget.try_grow_to(&mut self.reservation, memory) {
+        while !self
+            .budget
+            .of(self.tenant)
+            .try_grow_to(&mut self.reservation, memory)
+        {
             if Instant::now() >= until {
                 return false;
             }
@@ -232,13 +240,13 @@ impl<'a> Input<'a> {
         if charge(size) == 0 {
             return true;
         }
-        let reservation = self.budget.take_spare(charge(size));
+        let reservation = self.budget.of(self.tenant).take_spare(charge(size));
         (reservation.map(|reservation| self.reservation = Some(reservation))).is_some()
     }
 
     fn take_spare(&self, len: usize) -> Option<Reservation> {
         (self.budget.held() + len <= self.budget.capacity() / 4 * 3)
-            .then(|| self.budget.try_take(len))?
+            .then(|| self.budget.of(self.tenant).try_take(len))?
     }
 
     fn is_scarce(&self) -> bool {

@@ -201,7 +201,10 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
 
     /// Sends replies that the socket did not take at once, and fills the backlog meanwhile.
     async fn flush_slowly(&mut self) -> Result<(), End> {
-        let (limits, responses) = (&self.app.limits, &self.app.responses);
+        let (limits, memory) = (
+            &self.app.limits,
+            self.app.responses.large.of(self.input.tenant),
+        );
         let due = Instant::now() + limits.write_timeout;
         let reserved = self.reserved.as_ref().map_or(0, Reservation::len);
         let unreserved = self.output.remaining().saturating_sub(reserved);
@@ -210,7 +213,7 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
         let mut hold_memory = pin!(async {
             let _reservation = match unreserved {
                 ..=SMALL_LEN_MAX => None,
-                _ => responses.large.take(unreserved, due).await,
+                _ => memory.take(unreserved, due).await,
             };
             std::future::pending::<()>().await;
         });
@@ -279,7 +282,8 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
             // Only their clients release this memory, so transactions can block each other. The
             // short wait ends one of them before the requests behind it time out.
             let until = Instant::now() + self.app.limits.body_timeout / 8;
-            let grow = (self.app.bodies).grow(&mut self.retained, needed - held, until);
+            let memory = self.app.bodies.of(self.input.tenant);
+            let grow = memory.grow(&mut self.retained, needed - held, until);
             if !Box::pin(grow).await {
                 return Err(End::Refused(NO_MEMORY));
             }

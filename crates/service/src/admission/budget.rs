@@ -3,6 +3,9 @@
 //! A request reserves bytes and returns them by dropping the reservation. Waiters are served in
 //! FIFO order. Callers reserve only for data that is arriving or is being produced.
 //!
+//! A handle from [`Budget::of`] also charges the [share](super::shares) of a namespace. A request waits
+//! for that share before it joins the common queue.
+//!
 //! A request body grows as it arrives. If bodies could wait at every step, each might hold a part of
 //! the budget and wait for the rest. [`Budget::cover`] prevents that deadlock.
 //!
@@ -18,15 +21,24 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use crate::admission::GaugeGuard;
+use super::gauge_guard::GaugeGuard;
+use super::shares::{Charge, Demand, Shares, Tenant};
 
 /// The most waiters that stay beyond their patience. Each holds a request permit, even if its client
 /// has left.
 const PATIENT_WAITERS_MAX: usize = 256;
 
-/// A fixed number of bytes from which requests reserve.
+/// A handle to a fixed number of bytes, or of other units, from which requests reserve.
 #[derive(Debug)]
 pub struct Budget {
+    pool: Arc<Pool>,
+    /// The tenant whose share the reservations of this handle count against.
+    tenant: Option<Tenant>,
+}
+
+#[derive(Debug)]
+struct Pool {
+    shares: Arc<Shares>,
     bytes: Arc<Semaphore>,
     capacity: u32,
     waiting: AtomicUsize,
@@ -39,38 +51,47 @@ pub struct Budget {
 
 /// Bytes reserved from a [`Budget`] until this value is dropped.
 #[derive(Debug)]
-pub struct Reservation(OwnedSemaphorePermit);
+pub struct Reservation {
+    bytes: OwnedSemaphorePermit,
+    charge: Option<Charge>,
+}
 
 impl Budget {
     /// Creates a budget of `capacity` bytes, capped at `u32::MAX`.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         let capacity = u32::try_from(capacity.min(Semaphore::MAX_PERMITS)).unwrap_or(u32::MAX);
-        Self {
+        let pool = Arc::new(Pool {
+            shares: Shares::new(capacity as usize),
             bytes: Arc::new(Semaphore::new(capacity as usize)),
             capacity,
             waiting: AtomicUsize::new(0),
             turn: Mutex::new(()),
             turns: AtomicUsize::new(0),
             patient_waiters: AtomicUsize::new(0),
+        });
+        Self { pool, tenant: None }
+    }
+
+    /// Returns a handle to the same budget that stays within the share of `tenant`.
+    #[must_use]
+    pub fn of(&self, tenant: Tenant) -> Self {
+        Self {
+            pool: Arc::clone(&self.pool),
+            tenant: Some(tenant),
         }
     }
 
     /// Reserves `len` bytes, or the whole budget if `len` exceeds it. Returns `None` if the bytes
     /// are not free.
+    #[must_use]
     pub fn try_take(&self, len: usize) -> Option<Reservation> {
-        let taken = Arc::clone(&self.bytes).try_acquire_many_owned(self.clamp(len));
-        taken.ok().map(Reservation)
+        self.try_take_more(len, 0)
     }
 
     /// Like [`Budget::try_take`], but waits for the bytes. Returns `None` if `until` passes first.
     pub async fn take(&self, len: usize, until: Instant) -> Option<Reservation> {
-        if let Some(share) = self.try_take(len) {
-            return Some(share);
-        }
-        let _waiting = GaugeGuard::below(&self.waiting, usize::MAX);
-        let taken = Arc::clone(&self.bytes).acquire_many_owned(self.clamp(len));
-        timeout_at(until, taken).await.ok()?.ok().map(Reservation)
+        self.take_more(len, 0, until).await
     }
 
     /// Like [`Budget::take`], but also gives up after a period of `patience` in which no large waiter
@@ -81,21 +102,22 @@ impl Budget {
         patience: Duration,
         until: Instant,
     ) -> Option<Reservation> {
-        let place = GaugeGuard::below(&self.patient_waiters, PATIENT_WAITERS_MAX);
+        let place = GaugeGuard::below(&self.pool.patient_waiters, PATIENT_WAITERS_MAX);
         let mut taking = pin!(async {
-            if len <= self.capacity() / 64 {
+            // INVARIANT shares-1: the holder of the turn may be waiting for its share.
+            if len <= self.capacity() / 64 || self.only_others_wait() {
                 return self.take(len, until).await;
             }
-            let _turn = timeout_at(until, self.turn.lock()).await.ok()?;
+            let _turn = timeout_at(until, self.pool.turn.lock()).await.ok()?;
             let taken = self.take(len, until).await?;
-            self.turns.fetch_add(1, Relaxed);
+            self.pool.turns.fetch_add(1, Relaxed);
             Some(taken)
         });
         loop {
-            let turns = self.turns.load(Relaxed);
+            let turns = self.pool.turns.load(Relaxed);
             match timeout_at(Instant::now() + patience, &mut taking).await {
                 Ok(taken) => return taken,
-                Err(_) if place.is_none() || self.turns.load(Relaxed) == turns => return None,
+                Err(_) if place.is_none() || self.pool.turns.load(Relaxed) == turns => return None,
                 Err(_) => {}
             }
         }
@@ -105,18 +127,19 @@ impl Budget {
     pub async fn grow(&self, share: &mut Option<Reservation>, by: usize, until: Instant) -> bool {
         // A reservation never grows beyond the whole budget.
         let held = share.as_ref().map_or(0, Reservation::len);
-        let by = by.min((self.capacity as usize).saturating_sub(held));
-        merge(share, self.take(by, until).await)
+        let by = by.min((self.pool.capacity as usize).saturating_sub(held));
+        merge(share, self.take_more(by, held, until).await)
     }
 
     /// Enlarges a reservation to `len` bytes. Returns `false` if they are not free.
     pub fn try_grow_to(&self, share: &mut Option<Reservation>, len: usize) -> bool {
         let held = share.as_ref().map_or(0, Reservation::len);
         let by = len.min(self.capacity()).saturating_sub(held);
-        by == 0 || merge(share, self.try_take(by))
+        by == 0 || merge(share, self.try_take_more(by, held))
     }
 
     /// Reserves `len` bytes if half of the budget is still free afterwards.
+    #[must_use]
     pub fn take_spare(&self, len: usize) -> Option<Reservation> {
         let fits = |len: usize| self.held().saturating_add(len) <= self.capacity() / 2;
         // Another thread may reserve between the first check and the reservation.
@@ -141,7 +164,7 @@ impl Budget {
         }
         // INVARIANT growth-1
         let rest = len_max.min(self.capacity() / 2).saturating_sub(held);
-        if rest > 0 && !merge(share, self.take(rest, until).await) {
+        if rest > 0 && !merge(share, self.take_more(rest, held, until).await) {
             return false;
         }
         self.try_grow_to(share, len);
@@ -149,22 +172,77 @@ impl Budget {
     }
 
     /// Returns the number of requests that are waiting for bytes.
+    #[must_use]
     pub fn waiting(&self) -> usize {
-        self.waiting.load(Relaxed)
+        self.pool.waiting.load(Relaxed)
+    }
+
+    /// Returns whether other tenants are waiting for their shares, and this handle's tenant is not.
+    #[must_use]
+    pub fn only_others_wait(&self) -> bool {
+        self.tenant
+            .is_some_and(|tenant| self.pool.shares.only_others_wait(tenant))
     }
 
     /// Returns the number of reserved bytes.
+    #[must_use]
     pub fn held(&self) -> usize {
-        (self.capacity as usize).saturating_sub(self.bytes.available_permits())
+        (self.pool.capacity as usize).saturating_sub(self.pool.bytes.available_permits())
     }
 
     /// Returns the size of the budget in bytes.
+    #[must_use]
     pub fn capacity(&self) -> usize {
-        self.capacity as usize
+        self.pool.capacity as usize
+    }
+
+    /// Reserves `len` bytes for a request that has `held` bytes already.
+    fn try_take_more(&self, len: usize, held: usize) -> Option<Reservation> {
+        let charge = match self.demand(len, held) {
+            Some(demand) => Some(self.pool.shares.try_charge(demand)?),
+            None => None,
+        };
+        let bytes = Arc::clone(&self.pool.bytes).try_acquire_many_owned(self.clamp(len));
+        Some(Reservation {
+            bytes: bytes.ok()?,
+            charge,
+        })
+    }
+
+    async fn take_more(&self, len: usize, held: usize, until: Instant) -> Option<Reservation> {
+        if let Some(reservation) = self.try_take_more(len, held) {
+            return Some(reservation);
+        }
+        let _waiting = GaugeGuard::below(&self.pool.waiting, usize::MAX);
+        // The box keeps the wait out of the future of every request.
+        Box::pin(timeout_at(until, self.wait_for(len, held)))
+            .await
+            .ok()?
+    }
+
+    async fn wait_for(&self, len: usize, held: usize) -> Option<Reservation> {
+        let charge = match self.demand(len, held) {
+            Some(demand) => Some(self.pool.shares.charge(demand).await),
+            None => None,
+        };
+        let bytes = Arc::clone(&self.pool.bytes).acquire_many_owned(self.clamp(len));
+        Some(Reservation {
+            bytes: bytes.await.ok()?,
+            charge,
+        })
+    }
+
+    fn demand(&self, len: usize, held: usize) -> Option<Demand> {
+        let amount = len.min(self.capacity());
+        self.tenant.filter(|_| amount > 0).map(|tenant| Demand {
+            tenant,
+            amount,
+            held,
+        })
     }
 
     fn clamp(&self, len: usize) -> u32 {
-        u32::try_from(len).map_or(self.capacity, |len| len.min(self.capacity))
+        u32::try_from(len).map_or(self.pool.capacity, |len| len.min(self.pool.capacity))
     }
 }
 
@@ -173,12 +251,33 @@ impl Reservation {
     #[must_use]
     #[allow(clippy::len_without_is_empty, reason = "a size, not a collection")]
     pub fn len(&self) -> usize {
-        self.0.num_permits()
+        self.bytes.num_permits()
     }
 
     /// Returns the bytes beyond `len` to the budget.
     pub fn shrink_to(&mut self, len: usize) {
-        drop(self.0.split(self.len().saturating_sub(len)));
+        drop(self.bytes.split(self.len().saturating_sub(len)));
+        if let Some(charge) = &mut self.charge {
+            charge.shrink_to(len);
+        }
+    }
+
+    /// Moves a charged reservation to the share of `tenant`. Returns `false` if it does not fit there.
+    pub(super) fn transfer(&mut self, tenant: Tenant) -> bool {
+        self.charge = self
+            .charge
+            .take()
+            .and_then(|charge| charge.transfer(tenant));
+        self.charge.is_some()
+    }
+
+    fn merge(&mut self, more: Self) {
+        self.bytes.merge(more.bytes);
+        match (&mut self.charge, more.charge) {
+            (Some(charge), Some(more)) => charge.merge(more),
+            (charge @ None, more) => *charge = more,
+            (Some(_), None) => {}
+        }
     }
 }
 
@@ -186,7 +285,7 @@ impl Reservation {
 fn merge(share: &mut Option<Reservation>, more: Option<Reservation>) -> bool {
     match (more, share) {
         (None, _) => return false,
-        (Some(more), Some(share)) => share.0.merge(more.0),
+        (Some(more), Some(share)) => share.merge(more),
         (more, share) => *share = more,
     }
     true
@@ -260,7 +359,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn growth_1_bodies_that_arrive_together_all_complete() {
-        let budget = &Budget::new(100);
+        let budget = &Budget::new(100).of(Tenant::NODE);
         let body = |len_max: usize| async move {
             let mut share = None;
             for len in 1..=len_max {

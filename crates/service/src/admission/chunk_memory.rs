@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::budget::{Budget, Reservation};
+use super::shares::Tenant;
 
 /// The budgets from which the transfers of one direction reserve.
 #[derive(Clone, Copy, Debug)]
@@ -16,6 +17,8 @@ pub struct ChunkMemory<'a> {
     pub total: &'a Budget,
     /// The part of `total` that transfers may hold.
     pub share: &'a Budget,
+    /// The namespace of the transfer, which gets only a part of `share`.
+    pub tenant: Tenant,
 }
 
 /// The memory of one chunk, which is reserved until this value is dropped.
@@ -34,7 +37,7 @@ impl ChunkMemory<'_> {
 
     /// Reserves `len` bytes. Returns `None` if `until` passes first.
     pub(crate) async fn take(self, len: usize, until: Instant) -> Option<ChunkReservation> {
-        let share = self.share.take(len, until).await?;
+        let share = self.share.of(self.tenant).take(len, until).await?;
         let total = self.total.take(len, until).await?;
         Some(ChunkReservation { total, share })
     }
@@ -45,7 +48,7 @@ impl ChunkMemory<'_> {
         if self.share.held() + len > self.share.capacity() / 2 {
             return None;
         }
-        let share = self.share.try_take(len)?;
+        let share = self.share.of(self.tenant).try_take(len)?;
         let total = self.total.try_take(len)?;
         Some(ChunkReservation { total, share })
     }
@@ -79,7 +82,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn transfers_leave_the_memory_beyond_their_share_to_other_requests() {
         let (total, share) = (&Budget::new(100), &Budget::new(40));
-        let memory = ChunkMemory { total, share };
+        let memory = ChunkMemory {
+            total,
+            share,
+            tenant: Tenant::NODE,
+        };
         let soon = || Instant::now() + Duration::from_secs(1);
         let ahead = memory.take_spare(20).unwrap();
         assert!(memory.take_spare(1).is_none(), "half of the share is held");

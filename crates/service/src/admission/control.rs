@@ -4,18 +4,18 @@
 //! while flushes and compactions are behind, so that the engine does not reach a write stall.
 
 use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use ringwood_api::error::Code;
 use ringwood_node::Node;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
+use super::budget::Budget;
 use super::deadline::Deadline;
-use super::gauge_guard::GaugeGuard;
 use super::limits::Limits;
-use crate::error::{Result, ServiceError};
+use super::permits::{Permits, RequestPermit};
+use super::shares::Tenant;
+use crate::error::Result;
 use crate::waits::WaitKind;
 
 /// The engine refuses all writes while 32 groups wait for its log. A chunk fills one group, and the
@@ -24,67 +24,70 @@ const CHUNK_WRITES_MAX: usize = 12;
 /// How long a chunk counts against that limit. A slower one probably waits for another node, and must
 /// not block the uploads that do not need that node.
 const CHUNK_SLOT_TIME: Duration = Duration::from_secs(2);
+/// A chunk is written without a slot after this time.
+const CHUNK_PATIENCE: Duration = Duration::from_secs(60);
 /// A stalled engine asks for this delay again and again.
 const STALL_DELAY: Duration = Duration::from_millis(100);
 
 /// Decides whether and when a request may proceed.
 pub(crate) struct Admission {
     pub(crate) limits: Limits,
-    in_flight: AtomicUsize,
-    keep_alives: AtomicUsize,
+    in_flight: Permits,
+    keep_alives: Permits,
+    administration: Permits,
     /// Limits the chunks that all uploads are writing.
-    chunk_writes: Semaphore,
+    chunk_writes: Budget,
     /// The number of writes of uploads that have met a write stall.
     pub(crate) upload_stalls: AtomicUsize,
 }
 
-/// Counts one request as in flight until it is dropped.
-#[must_use]
-pub struct RequestPermit<'a> {
-    _guard: GaugeGuard<'a>,
+/// The kinds of request that are counted separately, each up to [`Limits::requests`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestKind {
+    /// A read or a write of data.
+    Data,
+    /// The keep-alive of a lease, which other requests must not be able to end.
+    KeepAlive,
+    /// An administrative request, which may be the remedy for an overload.
+    Administration,
 }
 
 impl Admission {
     pub(crate) fn new(limits: Limits) -> Self {
         Self {
+            in_flight: Permits::new("requests in flight", limits.requests),
+            keep_alives: Permits::new("keep-alives in flight", limits.requests),
+            administration: Permits::new("administrative requests", limits.requests),
             limits,
-            in_flight: AtomicUsize::new(0),
-            keep_alives: AtomicUsize::new(0),
             upload_stalls: AtomicUsize::new(0),
-            chunk_writes: Semaphore::new(CHUNK_WRITES_MAX),
+            chunk_writes: Budget::new(CHUNK_WRITES_MAX),
         }
     }
 
-    /// Takes a permit, or returns `OVERLOADED` if the in-flight limit is reached.
-    pub(crate) fn admit(&self) -> Result<RequestPermit<'_>> {
-        self.count(&self.in_flight, "requests")
-    }
-
-    /// Like [`Self::admit`], with a separate count.
-    pub(crate) fn admit_keep_alive(&self) -> Result<RequestPermit<'_>> {
-        self.count(&self.keep_alives, "keep-alives")
-    }
-
-    fn count<'a>(&self, gauge: &'a AtomicUsize, kind: &str) -> Result<RequestPermit<'a>> {
-        let limit = self.limits.requests;
-        match GaugeGuard::below(gauge, limit) {
-            Some(guard) => Ok(RequestPermit { _guard: guard }),
-            None => {
-                let detail =
-                    format!("the server has reached its limit of {limit} {kind} in flight");
-                Err(ServiceError::new(Code::Overloaded, detail))
-            }
-        }
+    /// Takes a permit, or returns `OVERLOADED` if the limit or the share of `tenant` is reached.
+    #[inline]
+    pub(crate) fn admit(
+        &self,
+        kind: RequestKind,
+        tenant: impl FnOnce() -> Tenant,
+    ) -> Result<RequestPermit<'_>> {
+        let permits = match kind {
+            RequestKind::Data => &self.in_flight,
+            RequestKind::KeepAlive => &self.keep_alives,
+            RequestKind::Administration => &self.administration,
+        };
+        permits.take(tenant)
     }
 
     #[inline]
     pub(crate) fn in_flight(&self) -> usize {
-        self.in_flight.load(Relaxed)
+        self.in_flight.count()
     }
 
     /// Runs the write of a chunk when a slot is free.
-    pub(crate) async fn write_chunk<T>(&self, write: impl Future<Output = T>) -> T {
-        let slot = self.chunk_writes.acquire().await;
+    pub(crate) async fn write_chunk<T>(&self, tenant: Tenant, write: impl Future<Output = T>) -> T {
+        let slots = self.chunk_writes.of(tenant);
+        let slot = slots.take(1, Instant::now() + CHUNK_PATIENCE).await;
         let mut write = pin!(write);
         if let Ok(result) = timeout(CHUNK_SLOT_TIME, &mut write).await {
             return result;
@@ -130,11 +133,14 @@ mod tests {
         let admission = Arc::new(Admission::new(Limits::default()));
         for _ in 0..CHUNK_WRITES_MAX {
             let admission = Arc::clone(&admission);
-            tokio::spawn(async move { admission.write_chunk(pending::<()>()).await });
+            tokio::spawn(async move { admission.write_chunk(Tenant::NODE, pending::<()>()).await });
         }
         tokio::time::sleep(CHUNK_SLOT_TIME / 4).await;
         for is_written in [false, true] {
-            let write = timeout(CHUNK_SLOT_TIME / 2, admission.write_chunk(async {}));
+            let write = timeout(
+                CHUNK_SLOT_TIME / 2,
+                admission.write_chunk(Tenant::NODE, async {}),
+            );
             assert_eq!(write.await.is_ok(), is_written);
         }
     }

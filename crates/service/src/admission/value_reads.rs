@@ -42,8 +42,8 @@ const SLOTS: usize = 256;
 /// The memory for the values that replicas are sending to this node.
 pub(crate) struct ValueReads {
     budget: Budget,
-    /// Held by the get that is next in line for the budget.
-    next: Mutex<()>,
+    /// Held by the get of each namespace that is next in line for the budget.
+    next: Box<[Mutex<()>]>,
     estimates: [AtomicUsize; SLOTS],
     /// Whether a result has replaced the initial estimate.
     is_measured: [AtomicBool; SLOTS],
@@ -66,7 +66,7 @@ impl ValueReads {
             window_len,
             windows: std::array::from_fn(|_| Arc::new(Semaphore::new(window_len))),
             budget,
-            next: Mutex::new(()),
+            next: (0..SLOTS).map(|_| Mutex::new(())).collect(),
             estimates: std::array::from_fn(|_| AtomicUsize::new(initial)),
             is_measured: [const { AtomicBool::new(false) }; SLOTS],
         }
@@ -114,12 +114,14 @@ impl ValueReads {
     ) -> Result<oneshot::Sender<()>> {
         let len = self.estimate(namespace).load(Relaxed);
         let until = deadline.expires_at() - deadline.timeout() / 4;
-        let must_wait = self.budget.held() + len > self.budget.capacity();
-        let _timer = must_wait.then(|| deadline.tag().time(WaitKind::Memory));
+        let may_wait = self.budget.held() + len > self.budget.capacity() / 2;
+        let _timer = may_wait.then(|| deadline.tag().time(WaitKind::Memory));
         let taking = async {
-            let _next = timeout_at(until, self.next.lock()).await.ok()?;
+            let next = &self.next[namespace.get() as usize % SLOTS];
+            let _next = timeout_at(until, next.lock()).await.ok()?;
             // The results of the earlier gets may have raised the estimate.
             self.budget
+                .of(namespace.into())
                 .take(self.estimate(namespace).load(Relaxed), until)
                 .await
         };
@@ -201,6 +203,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+    use crate::admission::RequestKind;
 
     #[tokio::test(start_paused = true)]
     async fn burst_after_some_small_values_waits_and_adapts_to_its_first_result() {
@@ -215,7 +218,7 @@ mod tests {
             drop(reads.reserve(id, &deadline).await.unwrap());
         }
         let mut burst = Vec::from_iter((0..40).map(|_| Box::pin(reads.reserve(id, &deadline))));
-        for expected in [15..20, 1..4] {
+        for expected in [13..18, 1..4] {
             settle().await;
             let mut turns = Vec::new();
             burst.retain_mut(|get| {
@@ -238,7 +241,9 @@ mod tests {
         let (id, deadline) = (NamespaceId::new(1), Deadline::after(10 * HOLD_TIME_MAX));
         reads.record(id, 1);
         assert!(!reads.needs_turn(id, &admission));
-        let _requests = Vec::from_iter((0..50).map(|_| admission.admit().unwrap()));
+        let _requests = Vec::from_iter(
+            (0..50).map(|_| admission.admit(RequestKind::Data, || id.into()).unwrap()),
+        );
         assert!(reads.needs_turn(id, &admission));
         let mut burst = Vec::from_iter((0..50).map(|_| Box::pin(reads.take_turn(id, &deadline))));
         for expected in [WINDOW_MIN..=WINDOW_MIN, 1..=3] {

@@ -9,48 +9,36 @@ use std::future::Future;
 use ringwood_api::error::Code;
 use tokio::sync::watch;
 
-use super::budget::{Budget, Reservation};
+use super::permits::{Permits, RequestPermit};
+use super::shares::Tenant;
 use super::stage::Stage;
 use crate::error::{Result, ServiceError};
 
 /// Counts the waiting requests, and ends them at shutdown.
 pub(crate) struct Waiters {
-    limit: usize,
-    places: Budget,
+    permits: Permits,
     stage: watch::Receiver<Stage>,
 }
 
 /// Counts one watch or one request for a lock until it is dropped.
-#[derive(Debug)]
-#[must_use]
-pub struct WaiterPermit {
-    _place: Reservation,
-}
+pub type WaiterPermit = RequestPermit<'static>;
 
 impl Waiters {
     pub(crate) fn new(limit: usize, stage: watch::Receiver<Stage>) -> Self {
         Self {
-            limit,
-            places: Budget::new(limit),
+            permits: Permits::all_shared("watches and requests for locks", limit),
             stage,
         }
     }
 
-    /// Takes a permit, or returns `OVERLOADED` if the limit is reached.
-    pub(crate) fn admit(&self) -> Result<WaiterPermit> {
-        let place = self.places.try_take(1).ok_or_else(|| {
-            let detail = format!(
-                "the server has reached its limit of {} watches and requests for locks",
-                self.limit
-            );
-            ServiceError::new(Code::Overloaded, detail)
-        })?;
-        Ok(WaiterPermit { _place: place })
+    /// Takes a permit, or returns `OVERLOADED` if the limit or the share of `tenant` is reached.
+    pub(crate) fn admit(&self, tenant: Tenant) -> Result<WaiterPermit> {
+        self.permits.take_shared(tenant)
     }
 
     /// Returns the number of permits.
     pub(crate) fn count(&self) -> usize {
-        self.places.held()
+        self.permits.count()
     }
 
     /// Waits for `work`, or returns `UNAVAILABLE` once the server begins to stop.

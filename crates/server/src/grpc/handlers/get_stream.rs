@@ -47,7 +47,7 @@ impl Source for Reader {
         let encode = |head, data| message::to_bytes(&pb::GetStreamResponse { head, data });
         match self {
             Self::New(namespace, request) => {
-                let _permit = call.app.admit(call.action())?;
+                let _permit = call.app.admit(call.action(), || call.caller.tenant())?;
                 let (head, rest) = begin(call, namespace, request).await?;
                 *self = rest;
                 Ok(Some(encode(Some(head), Bytes::new()).into()))
@@ -58,7 +58,10 @@ impl Source for Reader {
                 Ok(Some(encode(None, piece).into()))
             }
             Self::Large(download) => {
-                let (context, memory) = (call.context(), call.app.responses.download_memory());
+                let (context, memory) = (
+                    call.context(),
+                    call.app.responses.download_memory(call.caller.tenant()),
+                );
                 let large = call.app.service.large();
                 let piece = large.next_piece(&context, download, memory).await?;
                 Ok(piece.map(|Piece { bytes, memory }| {
@@ -90,7 +93,10 @@ async fn begin(
     }
     // The value stays in memory until the client has read it.
     let until = Instant::now() + call.app.limits.answer_wait;
-    let memory = call.app.responses.reserve_for_built(data.len(), until);
+    let memory = call
+        .app
+        .responses
+        .reserve_for_built(call.caller.tenant(), data.len(), until);
     let _memory = memory.await.ok_or_else(response_memory_exhausted)?;
     Ok((head, Reader::Small { data, _memory }))
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use ringwood_api::error::Code;
 use ringwood_proto::v1 as pb;
-use ringwood_service::admission::Reservation;
+use ringwood_service::admission::{RequestPermit, Reservation, Tenant};
 use ringwood_service::data::ValueSource;
 use ringwood_service::{Result, ServiceError};
 use ringwood_strong::model::limits;
@@ -28,12 +28,16 @@ const FIELDS_MAX: usize = 2 * limits::OPERATIONS_MAX;
 pub(in crate::grpc) async fn run(
     call: &mut Call,
     body: &mut RequestBody,
+    permit: Option<&mut RequestPermit<'_>>,
 ) -> Result<pb::PutResponse> {
     let app = Arc::clone(&call.app);
-    let stream =
-        BodyStream::new(&app.limits, app.upload_memory(), body, None).taking_turns(&app.turns);
+    let mut stream = BodyStream::new(&app.limits, app.upload_memory(Tenant::NODE), body, None)
+        .taking_turns(&app.turns);
+    stream.find_tenant(|start| call.tenant_of(start)).await?;
     let (mut request, mut pieces) = Pieces::open(stream).await?;
     let namespace = call.namespace_of(&request.namespace, &request.key)?;
+    let tenant = call.caller.tenant();
+    permit.map_or(Ok(()), |permit| permit.transfer(|| tenant))?;
     let size = pieces.size;
     let limit = app.service.value_len_max(&namespace);
     let is_large = size.is_some_and(|size| size > limit as u64) || pieces.collect(limit).await?;
@@ -43,7 +47,7 @@ pub(in crate::grpc) async fn run(
         return kv::put(call, request).await;
     }
     let (writer, put) = kv::decode_put(call.keys(&namespace), request)?;
-    let (context, memory) = (call.context(), app.upload_memory());
+    let (context, memory) = (call.context(), app.upload_memory(tenant));
     let uploaded = writer.upload(&context, (put, size), &mut pieces, memory);
     values::put(uploaded.await?)
 }

@@ -57,7 +57,7 @@ pub(in crate::grpc) async fn v1alpha(call: &Call, requests: Incoming) -> Result<
 }
 
 async fn open(call: &Call, start: &Start, requests: Incoming) -> Result<Relay> {
-    let _permit = call.app.admit_waiter()?;
+    let _permit = call.app.admit_waiter(call.caller.tenant())?;
     call.app.service.describe_api(&call.context())?;
     let Ok(response) = start(requests).await;
     let responses = response.into_body();

@@ -63,10 +63,10 @@ impl Source for Scanner {
         if self.remaining == 0 {
             return Ok(None);
         }
-        let _permit = call.app.admit(call.action())?;
+        let _permit = call.app.admit(call.action(), || call.caller.tenant())?;
         let mut scan = self.scan.clone();
         scan.limit = scan.limit.min(self.remaining);
-        let reservation = reserve_page(&call.app, &mut scan);
+        let reservation = reserve_page(&call.app, &call.caller, &mut scan);
         let (context, keys) = (call.context(), call.keys(&self.namespace));
         let snapshot = options::strong_only("snapshot", self.snapshot, || Ok(true));
         let page = keys.scan(&context, scan, options::read(self.options)?, snapshot);

@@ -48,7 +48,7 @@ pub(in crate::grpc) fn open(call: &Call, request: pb::WatchRequest) -> Result<Wa
         },
         cursor: cursor.map(str::parse).transpose()?,
         wait: Duration::ZERO,
-        _permit: call.app.admit_waiter()?,
+        _permit: call.app.admit_waiter(call.caller.tenant())?,
     })
 }
 

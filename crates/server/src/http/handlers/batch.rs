@@ -43,7 +43,8 @@ async fn run(call: &mut Call<'_>) -> Result<FullResponse> {
     let gets = body.items.iter().filter(|item| item.op == Operation::Get);
     let counts = (gets.count(), body.items.len());
     let items: Vec<_> = body.items.iter().map(decode).collect();
-    let reservation = reserve_response(call.app, counts, received.bytes.len()).await?;
+    let reservation =
+        reserve_response(call.app, call.context.caller, counts, received.bytes.len()).await?;
     let valid = items.iter().flatten().cloned().collect();
     let batched = writer.batch(&call.context, valid).await?;
     let mut response = replies::batch(call, batched, |next| respond(body, items, next));

@@ -209,11 +209,13 @@ impl<'a> Call<'a> {
     }
 
     async fn read_body(&mut self, limit: usize, too_large: Code) -> Result<Received> {
-        let app = self.app;
+        let (app, caller) = (self.app, self.context.caller);
         let whole_len = ranges::whole_body_len(self.headers)?;
         let received = self
             .body
-            .read(limit, too_large, &app.limits, &app.bodies)
+            .read(limit, too_large, &app.limits, &app.bodies, &|_| {
+                caller.tenant()
+            })
             .await?;
         self.accept_body(received, whole_len)
     }

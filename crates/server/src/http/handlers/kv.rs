@@ -166,7 +166,7 @@ async fn scan(call: &mut Call<'_>) -> Result<FullResponse> {
     let encoding = params::named_encoding(query)?.unwrap_or(default_encoding);
     let snapshot = query.take_strong_only(&["snapshot"], |query| query.take_flag("snapshot"));
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
-    let reservation = reserve_page(call.app, &mut scan);
+    let reservation = reserve_page(call.app, call.context.caller, &mut scan);
     let scanned = keys.scan(&call.context, scan, options, snapshot).await?;
     let reply = replies::page(call, scanned, encoding, keys_only);
     let len = ENTRY_OVERHEAD + reply.items.iter().map(entries::json_len).sum::<usize>();

@@ -39,7 +39,10 @@ pub(super) async fn read_value(call: &mut Call<'_>, namespace: &Namespace) -> Re
         return Ok(RawValue::Large(None));
     }
     let (app, whole_len) = (call.app, ranges::whole_body_len(call.headers)?);
-    let received = call.body.read_beyond(limit, &app.limits, &app.bodies);
+    let tenant = |_: &[u8]| namespace.id().into();
+    let received = call
+        .body
+        .read_beyond(limit, &app.limits, &app.bodies, &tenant);
     let received = received.await?;
     if received.bytes.len() > limit {
         call.context.deadline = call.context.deadline.after_upload();
@@ -64,19 +67,21 @@ pub(super) async fn upload(
     {
         return Err(ranges::partial_write());
     }
+    let tenant = call.context.caller.tenant();
     // An upload keeps its prefix while it waits for the memory of a chunk, so the prefixes must not
     // take that memory.
     let turn = |prefix: &Received| {
         call.app
             .turns
+            .of(tenant)
             .try_take(prefix.bytes.len())
             .ok_or_else(memory_exhausted)
     };
     let turn = prefix.as_ref().map(turn).transpose()?;
-    let (len, memory) = (body_len.or(whole_len), call.app.upload_memory());
+    let (len, memory) = (body_len.or(whole_len), call.app.upload_memory(tenant));
     let mut body = BodyStream::new(
         &call.app.limits,
-        call.app.upload_memory(),
+        call.app.upload_memory(tenant),
         call.body,
         prefix,
     );
@@ -120,7 +125,7 @@ impl Sender {
         };
         let (large, memory) = (
             self.app.service.large(),
-            self.app.responses.download_memory(),
+            self.app.responses.download_memory(self.caller.tenant()),
         );
         Ok((large.next_piece(&context, &mut self.download, memory)).await?)
     }

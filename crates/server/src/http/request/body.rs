@@ -22,7 +22,7 @@ use crate::http::request::headers::KnownHeaders;
 use crate::http::response::problem::{Problem, Result};
 use crate::http::transport::hangup;
 use ringwood_api::error::Code;
-use ringwood_service::admission::{Budget, Reservation};
+use ringwood_service::admission::{Budget, Reservation, Tenant};
 
 pub(crate) use stream::BodyStream;
 
@@ -45,6 +45,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const DISCARD_LEN: u64 = 32 << 20;
 const DISCARD_TIME: Duration = Duration::from_secs(5);
 
+/// Returns the owner of a body's memory, given the first bytes of the body.
+type FindTenant<'a> = &'a (dyn Fn(&[u8]) -> Tenant + Sync);
 type Next = Option<std::result::Result<Frame<Bytes>, hyper::Error>>;
 
 /// A request body that has not been read yet.
@@ -97,6 +99,7 @@ impl RequestBody {
         too_large: Code,
         limits: &Limits,
         budget: &Budget,
+        tenant: FindTenant<'_>,
     ) -> Result<Received> {
         let refuse = |len: u64| {
             Problem::new(
@@ -107,7 +110,7 @@ impl RequestBody {
         if let Some(len) = self.announced_len().filter(|&len| len > limit as u64) {
             return Err(refuse(len));
         }
-        let received = self.read_beyond(limit, limits, budget).await?;
+        let received = self.read_beyond(limit, limits, budget, tenant).await?;
         match received.bytes.len() {
             len if len > limit => Err(refuse(len as u64)),
             _ => Ok(received),
@@ -128,6 +131,7 @@ impl RequestBody {
         limit: usize,
         limits: &Limits,
         budget: &Budget,
+        tenant: FindTenant<'_>,
     ) -> Result<Received> {
         let max_len = self.announced_len().and_then(|len| len.try_into().ok());
         let max_len = max_len.unwrap_or(limit).min(limit);
@@ -146,7 +150,8 @@ impl RequestBody {
                 let start = rest.as_deref().unwrap_or(&first);
                 let prefixed = grpc_len(start).filter(|&len| self.is_grpc && len >= received);
                 let max_len = prefixed.map_or(max_len, |len| len.min(max_len));
-                cover(&mut reservation, received, max_len, limits, budget).await?;
+                let budget = budget.of(tenant(if start.is_empty() { &data } else { start }));
+                cover(&mut reservation, received, max_len, limits, &budget).await?;
                 if let Some(pace) = &mut pace {
                     pace.waited(begun.elapsed());
                 }
@@ -298,7 +303,10 @@ async fn cover(
     }
     // A waiting body keeps its unread bytes outside the budget, and not every request has a permit.
     let waiters_max = (budget.capacity() / UNREAD_LEN).max(WAITERS_MIN);
-    if budget.waiting() >= waiters_max.min(limits.requests) && held < max_len {
+    if budget.waiting() >= waiters_max.min(limits.requests)
+        && held < max_len
+        && !budget.only_others_wait()
+    {
         return Err(memory_exhausted());
     }
     let by = (received - held).max(PIECE.min(max_len.saturating_sub(held)));

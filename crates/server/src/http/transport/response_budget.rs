@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use tokio::time::Instant;
 
-use ringwood_service::admission::{Budget, ChunkMemory, Reservation};
+use ringwood_service::admission::{Budget, ChunkMemory, Reservation, Tenant};
 
 /// A response up to this size needs no reservation.
 pub(crate) const SMALL_LEN_MAX: usize = 16 << 10;
@@ -71,22 +71,30 @@ impl ResponseBudget {
     /// first, or if too many responses are waiting.
     pub(crate) async fn reserve_for_built(
         &self,
+        tenant: Tenant,
         len: usize,
         until: Instant,
     ) -> Option<Reservation> {
+        let large = self.large.of(tenant);
         // INVARIANT answers-1
-        match self.built.try_take(len) {
-            Some(_waiting) => self.large.take(len, until).await,
-            None => self.large.try_take(len),
+        match self.built.of(tenant).try_take(len) {
+            Some(_waiting) => large.take(len, until).await,
+            None => large.try_take(len),
         }
     }
 
     /// Returns the memory for the chunks of downloads.
-    pub(crate) fn download_memory(&self) -> ChunkMemory<'_> {
+    pub(crate) fn download_memory(&self, tenant: Tenant) -> ChunkMemory<'_> {
         ChunkMemory {
             total: &self.large,
             share: &self.downloads,
+            tenant,
         }
+    }
+
+    /// Returns whether any request is waiting for the memory of a large response.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.download_memory(Tenant::NODE).is_contended()
     }
 
     /// Returns whether the memory for small responses is used up.

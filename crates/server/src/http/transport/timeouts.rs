@@ -375,7 +375,7 @@ impl ConnectionMonitor {
         let is_unreserved = self.is_multiplexed() && !self.reserve_http2_buffers();
         let mut is_overdue = false;
         let left = if has_unsent {
-            let slack = match self.responses.download_memory().is_contended() {
+            let slack = match self.responses.is_contended() {
                 true => limits.write_timeout.min(CONTENDED_SLACK),
                 false => limits.write_timeout,
             };

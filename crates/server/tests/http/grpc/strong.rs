@@ -315,3 +315,30 @@ async fn expire_needs_a_ttl_and_keeps_the_value_and_the_lease() {
         .into_inner();
     assert_eq!((Some(page.leases[0].id), page.cursor), (lease_id, None));
 }
+
+#[tokio::test]
+async fn call_counts_against_the_share_of_the_namespace_in_its_message() {
+    let mut config = ringwood_server::ServerConfig::default();
+    config.limits.requests = 16;
+    let server = Running::with(config).await;
+    let (channel, mut watches) = (Channel::connect(server.address).await, Vec::new());
+    channel.create_strong().await;
+    while watches.len() < 14 {
+        watches.push(watch(&channel, "").await);
+    }
+    for (namespace, is_refused) in [("s", true), ("default", false)] {
+        let request = pb::AcquireLockRequest {
+            namespace: namespace.into(),
+            ..Default::default()
+        };
+        let status = LockServiceClient::new(channel.clone())
+            .acquire_lock(request)
+            .await
+            .unwrap_err();
+        assert_eq!(
+            status.message().contains("its share"),
+            is_refused,
+            "{status}"
+        );
+    }
+}

@@ -250,7 +250,11 @@ impl<S: ValueSource> Cutter<'_, S> {
                 let work = Work::request(namespace, 1, chunk_len);
                 let _permit = steps_of_chunk.backend.scheduler().slice(work).await;
                 let write = chunks.write_chunk(&steps_of_chunk, index, chunk);
-                steps_of_chunk.backend.admission.write_chunk(write).await
+                steps_of_chunk
+                    .backend
+                    .admission
+                    .write_chunk(namespace.into(), write)
+                    .await
             }));
             (index, patience) = (index + 1, steps.timeout);
         }

@@ -20,7 +20,7 @@ use super::database::Database;
 use super::errors;
 use super::reply_memory::ReplyMemory;
 use super::stream_wait::StreamWait;
-use crate::admission::{Deadline, GaugeGuard, WaiterPermit};
+use crate::admission::{Deadline, GaugeGuard, RequestKind, WaiterPermit};
 use crate::context::{Caller, RequestContext};
 use crate::data::strong::Place;
 use crate::error::{Result, ServiceError};
@@ -201,12 +201,16 @@ impl<'a> Blocked<'a> {
             return Err(error);
         }
         let redis = self.database.redis;
-        let _permit = redis.backend.admission.admit()?;
+        let tenant = self.caller.tenant();
+        let _permit = redis
+            .backend
+            .admission
+            .admit(RequestKind::Data, || tenant)?;
         let streams = StreamWait::prepare(&self.database, context, &self.command).await?;
         let reply = self.pop(context, memory).await?;
         self.streams = streams;
         if reply.is_none() {
-            let permit = redis.waiters.admit()?;
+            let permit = redis.waiters.admit(tenant)?;
             // ORDER: a client that `INFO` counts as blocked has its place.
             if self.streams.is_none() {
                 self.failure = self.place.join(&context.deadline).await.err();

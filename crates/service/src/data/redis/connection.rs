@@ -26,7 +26,7 @@ use super::control::Control;
 use super::database::{Database, Watches, writes};
 use super::reply_memory::ReplyMemory;
 use super::{Redis, access, errors, scripts};
-use crate::admission::{Budget, Deadline, Reservation};
+use crate::admission::{Budget, Deadline, RequestKind, RequestPermit, Reservation, Tenant};
 use crate::auth::{Credentials, Principal, TokenCache, policy};
 use crate::context::{self, Caller, RequestContext};
 use crate::error::{Result, ServiceError};
@@ -82,7 +82,7 @@ impl<'a> Connection<'a> {
         transaction_len_max: usize,
         replies: &'a Budget,
     ) -> Self {
-        Self {
+        let mut connection = Self {
             redis,
             address,
             local_address,
@@ -97,7 +97,16 @@ impl<'a> Connection<'a> {
             window: usize::MAX,
             alone: 0,
             error: OnceLock::new(),
-        }
+        };
+        connection.find_tenant();
+        connection
+    }
+
+    /// Returns the owner of the connection's resources, which is the namespace of its database.
+    #[inline]
+    #[must_use]
+    pub fn tenant(&self) -> Tenant {
+        self.memory.tenant
     }
 
     /// Returns whether the client has a valid token, or needs none. A token that was accepted earlier
@@ -192,6 +201,12 @@ impl<'a> Connection<'a> {
             // The box keeps the future of an ordinary command small.
             flow = Box::pin(self.step(context, request, output)).await;
         }
+        match (caller.namespace(), first.map(|spec| spec.id)) {
+            (_, Some(Id::Auth | Id::Hello | Id::Reset | Id::Select)) => self.find_tenant(),
+            // The namespace may have been created or replaced since it was selected.
+            (Some(id), _) => self.memory.tenant = id.into(),
+            _ => {}
+        }
         let (done, took) = (waiting - requests.len(), started.elapsed());
         self.redis.state.clients.count_batch(done, is_data, took);
         let metrics = &self.redis.backend.replication.diagnostics.namespaces;
@@ -280,6 +295,18 @@ impl<'a> Connection<'a> {
         (self.redis.gate.authenticator()).authenticate(credentials, &self.token_cache)
     }
 
+    fn find_tenant(&mut self) {
+        let selected = Some(self.session.database().namespace());
+        self.memory.tenant = self.authenticate().map_or(Tenant::NODE, |principal| {
+            self.redis.backend.tenant(&principal, selected)
+        });
+    }
+
+    #[inline]
+    fn admit(&self, kind: RequestKind) -> Result<RequestPermit<'a>> {
+        self.redis.backend.admission.admit(kind, || self.tenant())
+    }
+
     fn caller(&self) -> Caller {
         self.caller_of(self.authenticate().unwrap_or(Principal::Unidentified))
     }
@@ -299,7 +326,7 @@ impl<'a> Connection<'a> {
         if !are_gets || self.alone > 0 || self.redis.gate.has_audit_log() {
             return 0;
         }
-        let Ok(_permit) = backend.admission.admit() else {
+        let Ok(_permit) = self.admit(RequestKind::Data) else {
             return 0;
         };
         let (mut left, protocol) = (self.batch.len(), self.protocol());
@@ -337,8 +364,9 @@ impl<'a> Connection<'a> {
         };
         self.alone = self.alone.saturating_sub(1);
         let mut passes = Vec::new().into_iter();
+        let (admission, tenant) = (&self.redis.backend.admission, self.tenant());
         let ran = async {
-            let _permit = self.redis.backend.admission.admit()?;
+            let _permit = admission.admit(RequestKind::Data, || tenant)?;
             let database = Database::open(self.redis, context, selected).await?;
             commands = database.first_program(commands);
             passes = access::begin_all(gate, context, commands, selected)?.into_iter();

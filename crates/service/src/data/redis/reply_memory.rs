@@ -14,7 +14,7 @@ use ringwood_redis::interpreter::exceeded_limit;
 use ringwood_strong::model::Error;
 use ringwood_strong::model::limits::{LARGE_PROGRAM_LEN_MAX, OUTPUT_LEN_MAX};
 
-use crate::admission::{Budget, Deadline, Reservation};
+use crate::admission::{Budget, Deadline, Reservation, Tenant};
 use crate::data::strong::Strong;
 use crate::error::{Result, ServiceError};
 use crate::waits::WaitKind;
@@ -29,6 +29,8 @@ const WAIT_TIMEOUTS_MAX: u32 = 6;
 /// The memory for the replies of one connection's running commands.
 pub(super) struct ReplyMemory<'a> {
     budget: &'a Budget,
+    /// The namespace of the connection's database.
+    pub(super) tenant: Tenant,
     reservation: Option<Reservation>,
     /// It exceeds the reservation only if it is free, or larger than the whole budget.
     room: usize,
@@ -42,6 +44,7 @@ impl<'a> ReplyMemory<'a> {
     pub(super) fn new(budget: &'a Budget) -> Self {
         Self {
             budget,
+            tenant: Tenant::NODE,
             reservation: None,
             room: FREE_ROOM,
             expected: 0,
@@ -60,7 +63,7 @@ impl<'a> ReplyMemory<'a> {
                 .max(with_headroom(node.value_len_max(namespace)));
         }
         if self.expected > self.room
-            && let Some(spare) = self.budget.take_spare(self.expected)
+            && let Some(spare) = self.budget.of(self.tenant).take_spare(self.expected)
         {
             (self.reservation, self.room) = (Some(spare), self.expected);
         }
@@ -75,7 +78,12 @@ impl<'a> ReplyMemory<'a> {
     /// Makes room for replies of `len` bytes. Returns `false` if that would have to wait.
     #[inline]
     pub(super) fn try_cover(&mut self, len: usize) -> bool {
-        if len > self.room && (self.budget).try_grow_to(&mut self.reservation, with_headroom(len)) {
+        if len > self.room
+            && self
+                .budget
+                .of(self.tenant)
+                .try_grow_to(&mut self.reservation, with_headroom(len))
+        {
             self.room = with_headroom(len);
         }
         len <= self.room
@@ -117,6 +125,7 @@ impl<'a> ReplyMemory<'a> {
         let _timer = deadline.tag().time(WaitKind::Memory);
         self.reservation = Some(
             self.budget
+                .of(self.tenant)
                 .take_in_turn(room, patience, until)
                 .await
                 .ok_or_else(exhausted)?,

@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 use std::mem;
 use std::num::NonZeroU32;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,11 +29,11 @@ use ringwood_redis::script;
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
 use ringwood_strong::model::{Error, Limit, OpResult, Operation, Sharding};
 use ringwood_strong::program::{Halt, STEP_WORK};
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use super::notify;
 use super::reply_memory::ReplyMemory;
+use crate::admission::{Budget, Reservation};
 use crate::context::RequestContext;
 use crate::data::strong::Place;
 use crate::data::{Requirement, Strong, StrongWrite, Watched};
@@ -49,7 +50,7 @@ const SMALL_LEN_MAX: usize = 1 << 20;
 const SHARD_ROOM_MIN: usize = 4 << 10;
 
 /// Bounds the memory of the attempts in this process.
-static LARGE_ATTEMPTS: Semaphore = Semaphore::const_new(4);
+static LARGE_ATTEMPTS: LazyLock<Budget> = LazyLock::new(|| Budget::new(4));
 
 /// Returns one reply for each command, or `None` if a `watched` key has changed.
 pub(super) async fn execute(
@@ -199,7 +200,7 @@ struct Attempt<'a> {
     /// The number of heads that fit into one fetch.
     heads_max: usize,
     /// Set once the attempt is large. Its runs then use a blocking thread.
-    permit: Option<SemaphorePermit<'static>>,
+    permit: Option<Reservation>,
 }
 
 /// The replies, the writes and the keyspace events of a complete run, or the data to fetch first.
@@ -245,13 +246,8 @@ impl Attempt<'_> {
             let is_large = |ran: &Ran| ran.is_err() && self.facts.size() > SMALL_LEN_MAX;
             let Some(ran) = ran.filter(|ran| self.permit.is_some() || !is_large(ran)) else {
                 let until = self.context.deadline.expires_at();
-                let acquired = timeout_at(until, LARGE_ATTEMPTS.acquire()).await;
-                self.permit = Some(
-                    acquired
-                        .ok()
-                        .and_then(Result::ok)
-                        .ok_or_else(too_many_large)?,
-                );
+                let permits = LARGE_ATTEMPTS.of(self.strong.namespace().id().into());
+                self.permit = Some(permits.take(1, until).await.ok_or_else(too_many_large)?);
                 continue;
             };
             match ran {

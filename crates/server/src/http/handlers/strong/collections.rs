@@ -51,7 +51,7 @@ async fn get(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullRespo
     let snapshot = call.query.take("as_of")?.as_deref().map(str::parse);
     let snapshot = snapshot.transpose().map_err(ServiceError::from)?;
     call.query.finish()?;
-    let reservation = reserve_page(call.app, &mut size);
+    let reservation = reserve_page(call.app, call.context.caller, &mut size);
     let range = ElementRange {
         offset,
         limit: size.limit,

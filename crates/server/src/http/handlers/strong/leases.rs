@@ -115,7 +115,7 @@ async fn revoke(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullRe
 }
 
 async fn lock(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
-    let _permit = call.app.admit_waiter()?;
+    let _permit = call.app.admit_waiter(call.context.caller.tenant())?;
     let key = Bytes::copy_from_slice(&call.key()?);
     let encoding = params::encoding(&mut call.query)?;
     call.query.finish()?;

@@ -48,7 +48,8 @@ async fn run(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullRespo
     let operations = || body.then.iter().chain(&body.otherwise);
     let gets = operations().filter(|one| one.op == TxnOp::Get).count();
     let counts = (gets, operations().count());
-    let reservation = reserve_response(call.app, counts, received.bytes.len()).await?;
+    let reservation =
+        reserve_response(call.app, call.context.caller, counts, received.bytes.len()).await?;
     let verdict = strong
         .transact(&call.context, requirements, branches, write)
         .await?;

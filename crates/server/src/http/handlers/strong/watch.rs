@@ -52,7 +52,7 @@ async fn open(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResp
     let cursor = cursor.map_err(ServiceError::from)?;
     let encoding = params::encoding(&mut call.query)?;
     call.query.finish()?;
-    let permit = call.app.admit_waiter()?;
+    let permit = call.app.admit_waiter(call.context.caller.tenant())?;
     let first = strong.events(&call.context, range.clone(), cursor, Duration::ZERO);
     let first = first.await?;
     let watcher = Watcher {
@@ -66,7 +66,7 @@ async fn open(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResp
         _permit: permit,
     };
     let line = watcher.line(first.events, &watcher.cursor, None);
-    let line = watcher.app.reserve_body(line).await?;
+    let line = watcher.app.reserve_body(&watcher.caller, line).await?;
     let mut response = FullResponse::new(line.followed_by(watcher.next_line()));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, NDJSON);
@@ -132,7 +132,7 @@ impl Watcher {
         };
         let page = strong.events(&context, range, cursor, HEARTBEAT).await?;
         let line = self.line(page.events, &page.cursor, None);
-        let line = self.app.reserve_body(line).await?;
+        let line = self.app.reserve_body(&self.caller, line).await?;
         self.cursor = page.cursor;
         Ok(line)
     }

@@ -10,7 +10,7 @@
 use std::mem::take;
 
 use bytes::{Bytes, BytesMut};
-use ringwood_service::admission::{Budget, ChunkMemory, Reservation};
+use ringwood_service::admission::{Budget, ChunkMemory, Reservation, Tenant};
 use ringwood_service::data::ValueSource;
 use tokio::time::Instant;
 
@@ -71,6 +71,13 @@ impl<'a> BodyStream<'a> {
         self
     }
 
+    /// Waits for the first bytes, and lets `find` name the owner of the turn from them.
+    pub(crate) async fn find_tenant(&mut self, find: impl FnOnce(&[u8]) -> Tenant) -> Result<()> {
+        self.pending = self.data().await?.unwrap_or_default();
+        self.memory.tenant = find(&self.pending);
+        Ok(())
+    }
+
     /// Shrinks the turn to one message once the `consumed` bytes are too many to be collected.
     pub(crate) fn shrink_turn(&mut self, consumed: u64) {
         if let Some((turn, message_len)) = &mut self.turn
@@ -116,6 +123,7 @@ impl<'a> BodyStream<'a> {
         {
             // The collected bytes can exceed the limit by one message, which is still in memory.
             let len = self.limits.value_len + 2 * message_len;
+            let turns = turns.of(self.memory.tenant);
             let turn = turns.take(len, Instant::now() + self.limits.request_timeout);
             self.turn = Some((turn.await.ok_or_else(memory_exhausted)?, message_len));
         }

@@ -13,6 +13,7 @@ use ringwood_redis::resp::{Output, Reply};
 use ringwood_redis::session::{self, Host, Request, Step};
 
 use super::{Connection, Flow, pubsub, writes};
+use crate::admission::RequestKind;
 use crate::auth::{Extent, Operation, Target, TokenCache};
 use crate::context::RequestContext;
 use crate::data::redis::access::{self, ClientView};
@@ -240,7 +241,15 @@ impl<'a> Connection<'a> {
                 command,
             )));
         }
-        let _permit = self.redis.backend.admission.admit()?;
+        // Health checks and the search for a node must work while the selected database is unavailable.
+        let spec = command.spec();
+        let is_probe =
+            matches!(spec.id, Id::Info | Id::Select) || spec.is_subcommand_of("sentinel");
+        let _permit = self.admit(if is_probe {
+            RequestKind::Administration
+        } else {
+            RequestKind::Data
+        })?;
         let (redis, args) = (self.redis, &command.args()[1..]);
         let selected = self.session.database().clone();
         let database = Database::open(redis, context, &selected);
@@ -294,7 +303,7 @@ impl<'a> Connection<'a> {
         commands: &[Command],
         watches: &Watches,
     ) -> Result<Reply> {
-        let _permit = self.redis.backend.admission.admit()?;
+        let _permit = self.admit(RequestKind::Data)?;
         self.admit_pubsub(context, commands).await?;
         let is_data = |command: &Command| command.spec().scope != Scope::Connection;
         let mut data: Vec<_> = commands
