@@ -13,26 +13,25 @@ async fn main() -> Result<()> {
 pub(crate) async fn run(address: &str) -> Result<()> {
     let client = Client::connect(address).await?;
 
-    // Keys and values are bytes.
-    let kv = client.default_namespace();
-    kv.put("pets/cat", "Tom").await?;
-    kv.put("pets/dog", "Rex")
-        .ttl(Duration::from_secs(60))
-        .await?;
-    if let Some(entry) = kv.get("pets/cat").await? {
-        println!("{:?}", entry.value);
-    }
-    let mut pets = kv.scan().prefix("pets/").stream();
-    while let Some(entry) = pets.next().await {
-        println!("{:?}", entry?.key);
-    }
-
-    // Transactions, watches and locks need a strong namespace.
+    // Conditions, transactions, watches and locks need a strong namespace.
     let jobs = match client.create_namespace("jobs", PolicySpec::strong()).await {
         Err(error) if error.is(Code::NamespaceExists) => client.namespace("jobs"),
         created => created?,
     };
+
+    // Keys and values are bytes.
     jobs.put("queued/7", "resize photos").await?;
+    jobs.put("queued/8", "send a reminder")
+        .ttl(Duration::from_secs(60))
+        .await?;
+    if let Some(entry) = jobs.get("queued/7").await? {
+        println!("{:?}", entry.value);
+    }
+    let mut queued = jobs.scan().prefix("queued/").stream();
+    while let Some(entry) = queued.next().await {
+        println!("{:?}", entry?.key);
+    }
+
     jobs.transact(|txn| async move {
         if let Some(job) = txn.get("queued/7").await? {
             txn.delete("queued/7");

@@ -27,7 +27,7 @@ async fn run(client: &Client, command: &str) -> Result<i128> {
         "get" => (namespace.get(key).await?).map_or(0, |entry| number(&entry.value)),
         "increment" => namespace.counter(key).increment(1).await?.value,
         "update" => {
-            let update = namespace.update(key, |old| Some((old.map_or(0, number) + 1).to_string()));
+            let update = namespace.modify(key, |old| Some((old.map_or(0, number) + 1).to_string()));
             update.await?.as_deref().map_or(0, number)
         }
         "watch" => watch(&namespace, key).await?,

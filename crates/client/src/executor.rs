@@ -65,7 +65,13 @@ impl Executor {
     /// servers use it only in strong namespaces.
     pub(crate) fn new_idempotency_key(&self) -> String {
         let number = self.keys_issued.fetch_add(1, Relaxed);
-        let half = |part: u8| self.key_source.hash_one((number, part)).to_le_bytes();
+        // A client that was built before a fork has the same source and number in each process.
+        let process = std::process::id();
+        let half = |part: u8| {
+            self.key_source
+                .hash_one((process, number, part))
+                .to_le_bytes()
+        };
         let random = [half(0), half(1)];
         let mut key = String::with_capacity(32) + "rw-auto:";
         URL_SAFE_NO_PAD.encode_string(random.as_flattened(), &mut key);

@@ -114,14 +114,30 @@ impl Namespace {
     /// Replaces the value of a key with the result of `change`, which may run several times. `None`
     /// stands for a missing key, in the argument and in the result.
     ///
-    /// Like a put, it replaces the key's time to live. See [`Update::ttl`].
-    pub fn update<V: Into<Bytes>>(
+    /// The key keeps its expiry time, unless you set [`Update::ttl`]. For a key that expires, this
+    /// needs release 0.17. The namespace must be strong or keep siblings. Any other could lose a
+    /// concurrent update, so the request fails with `CONDITION_UNSUPPORTED`.
+    pub fn modify<V: Into<Bytes>>(
         &self,
         key: impl AsRef<[u8]>,
         mut change: impl FnMut(Option<&[u8]>) -> Option<V> + Send + 'static,
     ) -> Update {
         let change = Box::new(move |old: Option<&[u8]>| change(old).map(Into::into));
         Update::new(self.scope.clone(), copy(key), change)
+    }
+
+    /// Like [`Namespace::modify`], but it also runs under last write wins, and replaces the key's
+    /// time to live with the namespace's default.
+    #[deprecated(
+        since = "0.17.0",
+        note = "use `modify`: `update` drops the key's TTL, and loses updates under last write wins"
+    )]
+    pub fn update<V: Into<Bytes>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        change: impl FnMut(Option<&[u8]>) -> Option<V> + Send + 'static,
+    ) -> Update {
+        self.modify(key, change).unguarded()
     }
 
     /// Runs several gets, puts and deletes in one request.

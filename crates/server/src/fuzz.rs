@@ -57,7 +57,7 @@ pub fn target(text: &str) {
     let _ = query.take_number("limit", 1, 10);
     let _ = (query.take_flag("reverse"), query.take_bytes("start"));
     let _ = (query.take("cursor"), query.take("key64"));
-    let _ = (params::ttl(&mut query), params::durability(&mut query));
+    let _ = (params::put_ttl(&mut query), params::durability(&mut query));
     let _ = query.finish();
 }
 

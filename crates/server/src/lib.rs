@@ -12,6 +12,7 @@
 //! The server uses `hyper` without a web framework (decision 6). Keys are arbitrary bytes in the
 //! path, which routers treat as text, and a cached read must complete without allocating a future.
 
+mod expiry;
 #[cfg(fuzzing)]
 #[doc(hidden)]
 pub mod fuzz;

@@ -148,7 +148,7 @@ fn sdk_loads_large_values_in_gets_updates_and_transactions() {
     };
     assert!(cached().value == value(1) && cached().value == value(1));
     let append = |old: Option<&[u8]>| Some([old.unwrap(), b"!"].concat());
-    kv.update("k", append).wait().unwrap();
+    kv.modify("k", append).wait().unwrap();
     assert_eq!(
         kv.scan().wait().unwrap().entries[0].omitted_size,
         Some(LEN as u64 + 1)

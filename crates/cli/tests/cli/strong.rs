@@ -87,6 +87,29 @@ fn conditional_writes_exit_with_4_and_change_nothing() {
 }
 
 #[test]
+fn put_keeps_the_expiry_time_that_get_printed() {
+    let strong = Strong::start("1");
+    for namespace in ["s", "default"] {
+        let run = |arguments: &[&str]| strong.server.run(&[&["-n", namespace], arguments].concat());
+        let expiry = || run(&["get", "k", "-o", "json"]).json()["expires_at"].to_string();
+        let put_until = |time: &str| run(&["put", "k", "new", "--expires-at", time]);
+        for ttl in ["1h", "never"] {
+            run(&["put", "k", "old", "--ttl", ttl]).assert_ok();
+            let before = expiry();
+            put_until(&before).assert_ok();
+            assert_eq!(expiry(), before);
+        }
+        let latest = i64::MAX.to_string();
+        put_until(&latest).assert_ok();
+        let in_seconds = put_until("4102444800");
+        assert!(in_seconds.err.contains("TTL_INVALID"), "{in_seconds:?}");
+        assert_eq!(expiry(), latest);
+        put_until("1000000000000").assert_ok();
+        assert_eq!(run(&["get", "k"]).code, 3);
+    }
+}
+
+#[test]
 fn txn_reads_a_utf16_file_and_runs_nothing_unless_all_of_it_is_valid() {
     let strong = Strong::start("1");
     let text = "\u{feff}{\"if\": [\r\n {\"key\": \"é\", \"revision\": 0}],\r\n \"then\": [\r\n \

@@ -2,12 +2,12 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::write::Put;
 use crate::error::Result;
 use crate::executor::{Reader, Source};
-use crate::model::{CausalContext, Consistency, LeaseId, Written};
+use crate::model::{CausalContext, Consistency, Entry, LeaseId, Written};
 
 /// Defines setters that pass their arguments on to the [`Put`].
 macro_rules! as_for_put {
@@ -59,10 +59,12 @@ impl<'a> PutStream<'a> {
         buffered(),
         context(context: impl Into<Option<CausalContext>>),
         if_revision(revision: u64),
+        if_unchanged(entry: Option<&Entry>),
         if_exists(),
         if_absent(),
         ttl(ttl: Duration),
         no_ttl(),
+        expires_at(time: SystemTime),
         content_type(content_type: impl Into<String>),
         lease(lease: LeaseId),
     );

@@ -1,13 +1,15 @@
 //! Read-modify-write of one key, in a namespace of any mode.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
+use ringwood_api::json::NamespaceReply;
 
 use super::get;
 use super::write::{Delete, Put};
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::executor::{Call, namespace_path};
 use crate::model::{CausalContext, Consistency, Entry, Merge};
 use crate::scope::Scope;
 use crate::time::Contention;
@@ -20,7 +22,7 @@ type Change = Box<dyn FnMut(Option<&[u8]>) -> Option<Bytes> + Send>;
 /// |---|---|
 /// | Strong | The update starts again, until its timeout. No update is lost. |
 /// | Siblings | Both values stay, and the next update [merges](Update::merge) them. |
-/// | Last write wins | One of the two writes is lost. |
+/// | Last write wins | [`modify`](crate::Namespace::modify) refuses to run. With the deprecated `update`, one write is lost. |
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Update {
     scope: Scope,
@@ -28,6 +30,8 @@ pub struct Update {
     change: Change,
     merge: Option<Merge>,
     ttl: Option<Duration>,
+    /// Whether the update refuses last write wins, and keeps the key's expiry time.
+    is_guarded: bool,
 }
 
 awaitable!(Update => Option<Bytes>);
@@ -37,6 +41,8 @@ struct Base {
     entry: Option<Entry>,
     context: Option<CausalContext>,
     is_strong: bool,
+    /// When the last of the values expires.
+    expires_at: Option<SystemTime>,
 }
 
 impl Update {
@@ -47,7 +53,14 @@ impl Update {
             change,
             merge: None,
             ttl: None,
+            is_guarded: true,
         }
+    }
+
+    /// Selects the behaviour of the deprecated `Namespace::update`.
+    pub(crate) fn unguarded(mut self) -> Self {
+        self.is_guarded = false;
+        self
     }
 
     options!(consistency);
@@ -62,8 +75,7 @@ impl Update {
         self
     }
 
-    /// Sets the time to live of the new value. The default is the namespace's, as for a put. The
-    /// key keeps its content type and its lease.
+    /// Gives the key a new time to live. The key keeps its content type and its lease.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
@@ -81,6 +93,10 @@ impl Update {
                 }
                 base => base?,
             };
+            if self.is_guarded && !base.is_strong {
+                self.scope.timeout = contention.time_left();
+                require_siblings(&self.scope).await?;
+            }
             let value = (self.change)(base.entry.as_ref().map(|entry| &entry.value[..]));
             self.scope.timeout = contention.time_left();
             let Err(error) = self.write(base, value.clone()).await else {
@@ -108,6 +124,7 @@ impl Update {
         }
         Ok(Base {
             is_strong: response.header("ringwood-revision").is_some(),
+            expires_at: last_expiry(&siblings.entries),
             context: siblings.context.clone(),
             entry: match &mut self.merge {
                 Some(merge) => siblings.merged(merge),
@@ -123,6 +140,7 @@ impl Update {
         if value.is_none() && base.entry.is_none() {
             return Ok(());
         }
+        let keeps_expiry = self.is_guarded && base.entry.is_some();
         let old = base.entry.unwrap_or_default();
         let revision = base.is_strong.then(|| old.revision.unwrap_or(0));
         let Some(value) = value else {
@@ -132,9 +150,35 @@ impl Update {
         };
         let mut put = Put::new(scope, key, value).context(base.context);
         put = revision.into_iter().fold(put, Put::if_revision);
-        put = self.ttl.into_iter().fold(put, Put::ttl);
+        put = match (self.ttl, base.expires_at) {
+            (Some(ttl), _) => put.ttl(ttl),
+            (None, _) if !keeps_expiry => put,
+            (None, Some(time)) => put.expires_at(time),
+            (None, None) => put.no_ttl(),
+        };
         put = old.lease.into_iter().fold(put, Put::lease);
         put = old.content_type.into_iter().fold(put, Put::content_type);
         put.await.map(drop)
     }
+}
+
+/// Fails unless the eventual namespace keeps concurrent writes. The policy is not cached, because
+/// the namespace may be dropped and created again with another one.
+async fn require_siblings(scope: &Scope) -> Result<()> {
+    let name = &scope.namespace;
+    let response = scope.send(Call::read(namespace_path(name))).await?;
+    if response.json::<NamespaceReply>()?.policy.conflicts == "siblings" {
+        return Ok(());
+    }
+    let detail = format!(
+        "the namespace {name} can lose concurrent updates; use a strong namespace, or one that \
+         keeps siblings"
+    );
+    Err(Error::new(Code::ConditionUnsupported, &detail).with_outcome(Outcome::NotApplied))
+}
+
+/// Returns `None` if there is no value, or if one of them never expires.
+fn last_expiry(entries: &[Entry]) -> Option<SystemTime> {
+    let times: Option<Vec<_>> = entries.iter().map(|entry| entry.expires_at).collect();
+    times?.into_iter().max()
 }

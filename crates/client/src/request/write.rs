@@ -1,14 +1,14 @@
 //! Puts and deletes of one key.
 
 use std::slice;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use hyper::Method;
 
 use crate::error::Result;
 use crate::executor::{Call, Source};
-use crate::model::{CausalContext, LeaseId, Written};
+use crate::model::{CausalContext, Entry, LeaseId, Written};
 use crate::scope::{Scope, WriteOptions};
 use crate::time::whole_seconds;
 use crate::transport::Expected;
@@ -37,6 +37,13 @@ macro_rules! replaces {
             self
         }
 
+        /// Fails with `PRECONDITION_FAILED` if the key has changed since a read returned `entry`.
+        /// `None` requires a missing key. An eventual namespace cannot check this, and refuses the
+        /// write with `CONDITION_UNSUPPORTED`.
+        pub fn if_unchanged(self, entry: Option<&Entry>) -> Self {
+            self.if_revision(entry.and_then(|entry| entry.revision).unwrap_or(0))
+        }
+
         /// In a strong namespace: fails with `PRECONDITION_FAILED` unless the key exists.
         pub fn if_exists(mut self) -> Self {
             self.replaces.if_match = Some("*".to_owned());
@@ -55,7 +62,8 @@ pub struct Put {
     value: Bytes,
     options: WriteOptions,
     replaces: Replaces,
-    ttl: Option<String>,
+    /// The query parameter that sets the expiry, and its value.
+    expiry: Option<(&'static str, String)>,
     content_type: Option<String>,
     lease: Option<LeaseId>,
 }
@@ -70,7 +78,7 @@ impl Put {
             value,
             options: WriteOptions::default(),
             replaces: Replaces::default(),
-            ttl: None,
+            expiry: None,
             content_type: None,
             lease: None,
         }
@@ -87,13 +95,21 @@ impl Put {
 
     /// Sets the time to live, rounded up to whole seconds. The default is the namespace's.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.ttl = Some(whole_seconds(ttl).to_string());
+        self.expiry = Some(("ttl", whole_seconds(ttl).to_string()));
         self
     }
 
     /// Keeps the key for ever, even if the namespace has a default time to live.
     pub fn no_ttl(mut self) -> Self {
-        self.ttl = Some("never".to_owned());
+        self.expiry = Some(("ttl", "never".to_owned()));
+        self
+    }
+
+    /// Sets the expiry time, such as an [`Entry::expires_at`], instead of a time to live. It needs
+    /// release 0.17.
+    pub fn expires_at(mut self, time: SystemTime) -> Self {
+        let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.expiry = Some(("expires_at", since_epoch.as_millis().to_string()));
         self
     }
 
@@ -118,8 +134,8 @@ impl Put {
     pub(super) async fn send_from(self, source: Source<'_>) -> Result<Written> {
         let call = self.scope.read_key("raw", &self.key);
         let mut call = self.scope.write(Method::PUT, call, &self.options);
-        if let Some(ttl) = &self.ttl {
-            call.query("ttl", ttl);
+        if let Some((parameter, value)) = &self.expiry {
+            call.query(parameter, value);
         }
         if let Some(lease) = self.lease {
             call.query("lease", lease.to_string());

@@ -5,7 +5,7 @@ mod input;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -53,6 +53,10 @@ pub(crate) struct Put {
     /// Time to live: seconds, a duration such as 90s, 1h30m or 7d, or `never`.
     #[arg(long, value_name = "TIME|never", allow_hyphen_values = true)]
     ttl: Option<Ttl>,
+    /// Expiry time in Unix milliseconds, or `never`. Pass `expires_at` from `get -o json` to keep
+    /// the key's expiry time.
+    #[arg(long, value_name = "MILLIS|never", conflicts_with = "ttl")]
+    expires_at: Option<ExpiresAt>,
     /// Media type of the value, such as image/jpeg.
     #[arg(long)]
     content_type: Option<String>,
@@ -98,6 +102,28 @@ impl FromStr for Ttl {
                 }
             }
         }
+    }
+}
+
+/// The value of `--expires-at`.
+#[derive(Clone, Copy, Debug)]
+enum ExpiresAt {
+    Never,
+    Time(SystemTime),
+}
+
+impl FromStr for ExpiresAt {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
+        // `get -o json` prints `null` for a key that does not expire.
+        if matches!(text, "never" | "null") {
+            return Ok(Self::Never);
+        }
+        let since_epoch = text.parse().ok().map(Duration::from_millis);
+        let time = since_epoch.and_then(|since_epoch| UNIX_EPOCH.checked_add(since_epoch));
+        time.map(Self::Time)
+            .ok_or("expected milliseconds since the Unix epoch, or never")
     }
 }
 
@@ -175,6 +201,11 @@ impl Put {
             None => put,
             Some(Ttl::Never) => put.no_ttl(),
             Some(Ttl::For(Seconds(seconds))) => put.ttl(Duration::from_secs(seconds)),
+        };
+        put = match self.expires_at {
+            None => put,
+            Some(ExpiresAt::Never) => put.no_ttl(),
+            Some(ExpiresAt::Time(time)) => put.expires_at(time),
         };
         if let Some(content_type) = &self.content_type {
             put = put.content_type(content_type);

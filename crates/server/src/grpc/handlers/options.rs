@@ -169,8 +169,9 @@ pub(super) fn ttl(given: Option<pb::Ttl>) -> Result<Ttl> {
         None => Ok(Ttl::Default),
         Some(Some(pb::ttl::Kind::Seconds(seconds))) => Ok(Ttl::Seconds(seconds)),
         Some(Some(pb::ttl::Kind::Never(true))) => Ok(Ttl::Never),
+        Some(Some(pb::ttl::Kind::ExpiresAtMs(time))) => crate::expiry::until(time),
         Some(_) => {
-            let detail = "`ttl` needs `seconds`, or `never` set to true; omit it for the default";
+            let detail = "`ttl` needs `seconds`, `expires_at_ms`, or `never` set to true; omit it for the default";
             Err(ServiceError::new(Code::TtlInvalid, detail))
         }
     }

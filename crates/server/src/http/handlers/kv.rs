@@ -41,7 +41,7 @@ actions! {
         "/api/v1/kv/range" "/api/v1/kv/batch" => put,
         "put" Write Put, body: json::<PutBody>(), reply: json::<WriteReply>(),
         classic_reply: Some(json::<ClassicWriteReply>()),
-        query: "key64 r w sloppy durability ttl encoding lease", headers: KEY_WRITE,
+        query: "key64 r w sloppy durability ttl expires_at encoding lease", headers: KEY_WRITE,
         reply_headers: STRONG_WRITE_REPLY;
     /// Delete a key
     DELETE "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
@@ -65,7 +65,7 @@ async fn put(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.namespace()?, call.key()?);
     let mut put = Put {
         key: Bytes::copy_from_slice(&key),
-        ttl: params::ttl(&mut call.query)?,
+        ttl: params::put_ttl(&mut call.query)?,
         ..Put::default()
     };
     let is_classic = call.is_classic()?;

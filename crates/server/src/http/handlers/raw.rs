@@ -42,7 +42,7 @@ actions! {
     /// Store the request body as a value
     PUT "/kv/{key}" "/v1/namespaces/{ns}/raw/{key}" => put,
         "raw_put" Write Put, body: Shape::Bytes, status: "204", classic_reply: Some(Shape::Nothing),
-        query: "key64 r w sloppy durability ttl lease", headers: KEY_WRITE,
+        query: "key64 r w sloppy durability ttl expires_at lease", headers: KEY_WRITE,
         reply_headers: "ETag Ringwood-Context Ringwood-Expires-At Ringwood-Replicas
             Ringwood-Replica-Nodes Ringwood-Hints Ringwood-Revision Idempotent-Replayed";
     /// Delete a key
@@ -136,7 +136,7 @@ pub(crate) async fn put(call: &mut Call<'_>) -> Result<FullResponse> {
     let namespace = call.namespace()?;
     let mut put = Put {
         key: Bytes::copy_from_slice(&call.key()?),
-        ttl: params::ttl(&mut call.query)?,
+        ttl: params::put_ttl(&mut call.query)?,
         ..Put::default()
     };
     let writer = call.writer(call.keys(&namespace))?;

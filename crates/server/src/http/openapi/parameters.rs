@@ -48,6 +48,10 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
         ),
         "sloppy" => (Boolean, "Whether hints count towards the write quorum"),
         "ttl" => (String, "The time to live in seconds, or never"),
+        "expires_at" => (
+            Integer,
+            "The expiry time in Unix milliseconds, instead of ttl",
+        ),
         "durability" => (String, "When the write is acknowledged: synced or buffered"),
         "encoding" => (String, "The encoding of values in JSON: base64 or utf8"),
         "start" => (String, "The first key of the range (inclusive)"),

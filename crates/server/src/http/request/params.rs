@@ -149,6 +149,21 @@ pub(crate) fn ttl(query: &mut Query<'_>) -> Result<Ttl> {
     }
 }
 
+/// Decodes the parameters `ttl` and `expires_at` of a put, which exclude each other.
+pub(crate) fn put_ttl(query: &mut Query<'_>) -> Result<Ttl> {
+    if query.is_empty() {
+        return Ok(Ttl::Default);
+    }
+    match (ttl(query)?, query.take_number("expires_at", 0, u64::MAX)?) {
+        (ttl, None) => Ok(ttl),
+        (Ttl::Default, Some(time)) => Ok(crate::expiry::until(time)?),
+        (_, Some(_)) => Err(invalid_parameter(
+            "expires_at",
+            "cannot be combined with ttl",
+        )),
+    }
+}
+
 /// Decodes the field `ttl` of a JSON body.
 pub(crate) fn json_ttl(ttl: Option<&serde_json::Value>) -> Result<Ttl> {
     match ttl {

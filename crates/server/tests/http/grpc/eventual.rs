@@ -30,6 +30,13 @@ async fn keys_are_the_same_as_over_http() {
     assert_eq!(found.values[0].content_type, "text/plain");
     assert_eq!(found.values[0].expires_at_ms, read["expires_at"].as_u64());
 
+    let (mut rewrite, expiry) = (put("", "a", "one"), found.values[0].expires_at_ms);
+    let kind = expiry.map(pb::ttl::Kind::ExpiresAtMs);
+    rewrite.ttl = Some(pb::Ttl { kind });
+    channel.put(rewrite).await.unwrap();
+    let kept = channel.get("default", "a").await.unwrap();
+    assert_eq!(kept.values[0].expires_at_ms, expiry);
+
     let large = vec![7; 300_000];
     assert_eq!(http.put("/kv/large", &large).await.status, 204);
     assert_eq!(channel.data("", "large").await, [large]);
@@ -39,7 +46,7 @@ async fn keys_are_the_same_as_over_http() {
     };
     channel.kv().delete(delete).await.unwrap();
     assert!(channel.data("", "a").await.is_empty());
-    wait_for_metric(server.address, r#"ringwood_grpc_calls_total{code="Ok"} 5"#).await;
+    wait_for_metric(server.address, r#"ringwood_grpc_calls_total{code="Ok"} 7"#).await;
 }
 
 #[tokio::test]

@@ -80,11 +80,58 @@ async fn update_merges_siblings_and_replaces_them() {
     assert!(carts.get("ada").await.unwrap_err().is(Code::Siblings));
     assert_eq!(carts.scan().await.unwrap().entries.len(), 2);
     let join = |all: &[Entry]| Vec::from_iter(all.iter().flat_map(|one| one.value.clone()));
-    let update = carts.update("ada", |old| Some([old.unwrap(), b"!"].concat()));
+    let update = carts.modify("ada", |old| Some([old.unwrap(), b"!"].concat()));
     update.merge(join).await.unwrap();
     assert_eq!(carts.get("ada").await.unwrap().unwrap().value, "ba!");
-    carts.update("ada", |_| None::<Vec<u8>>).await.unwrap();
+    carts.modify("ada", |_| None::<Vec<u8>>).await.unwrap();
     assert!(carts.siblings("ada").await.unwrap().entries.is_empty());
+}
+
+#[tokio::test]
+async fn last_write_wins_refuses_modify_and_conditions_but_not_update() {
+    let (_server, client) = start().await;
+    let kv = client.default_namespace();
+    kv.put("k", "old").ttl(HOUR).await.unwrap();
+    let entry = kv.get("k").await.unwrap();
+    for refused in [
+        kv.modify("k", |_| Some("new")).await.unwrap_err(),
+        kv.put("k", "new")
+            .if_unchanged(entry.as_ref())
+            .await
+            .unwrap_err(),
+        kv.delete("k")
+            .if_unchanged(entry.as_ref())
+            .await
+            .unwrap_err(),
+    ] {
+        assert!(refused.is(Code::ConditionUnsupported), "{refused}");
+    }
+    assert_eq!(kv.get("k").await.unwrap(), entry);
+
+    #[expect(deprecated)]
+    let update = kv.update("k", |_| Some("new"));
+    update.await.unwrap();
+    let updated = kv.get("k").await.unwrap().unwrap();
+    assert_eq!((updated.value, updated.expires_at), ("new".into(), None));
+}
+
+#[tokio::test]
+async fn modify_keeps_the_latest_expiry_time() {
+    let (_server, client) = start().await;
+    for (name, policy) in [("a", PolicySpec::strong()), ("b", PolicySpec::siblings())] {
+        let kv = client.create_namespace(name, policy.default_ttl(Some(HOUR)));
+        let kv = kv.await.unwrap();
+        let modified = async |key: &str| {
+            kv.modify(key, |_| Some("new")).merge(|_| "").await.unwrap();
+            kv.get(key).await.unwrap().unwrap().expires_at
+        };
+        kv.put("k", "a").ttl(2 * HOUR).await.unwrap();
+        let written = kv.put("k", "b").ttl(3 * HOUR).await.unwrap();
+        assert_eq!(modified("k").await, written.expires_at);
+        kv.put("k", "c").no_ttl().await.unwrap();
+        assert_eq!(modified("k").await, None);
+        assert!(modified("missing").await.is_some());
+    }
 }
 
 #[tokio::test]

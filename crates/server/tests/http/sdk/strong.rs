@@ -27,7 +27,7 @@ async fn concurrent_updates_and_transactions_lose_nothing() {
     for _ in 0..4 {
         let app = app.clone();
         tasks.spawn(async move {
-            app.update("n", |old| Some(plus_one(old))).await?;
+            app.modify("n", |old| Some(plus_one(old))).await?;
             app.transact(|txn| async move {
                 txn.put("n", plus_one(txn.get("n").await?.as_deref()));
                 Result::<()>::Ok(())
