@@ -18,7 +18,7 @@ def run(verb: str, namespace: Namespace, key: str) -> int | bytes:
             print(event.entry.text)
     if verb == "get":
         return entry.value if (entry := namespace.get(key)) else 0
-    return namespace.update(key, plus_one) if verb == "update" else namespace.increment(key)
+    return namespace.modify(key, plus_one) if verb == "update" else namespace.increment(key)
 
 
 async def run_async(verb: str, namespace: AsyncNamespace, key: str) -> int | bytes:
@@ -29,7 +29,7 @@ async def run_async(verb: str, namespace: AsyncNamespace, key: str) -> int | byt
             print(event.entry.text)
     if verb == "get":
         return entry.value if (entry := await namespace.get(key)) else 0
-    return await (namespace.update(key, plus_one) if verb == "update" else namespace.increment(key))
+    return await (namespace.modify(key, plus_one) if verb == "update" else namespace.increment(key))
 
 
 async def main(mode: str, *urls: str) -> None:

@@ -11,7 +11,7 @@ def union(carts: list[bytes]) -> str:
 
 
 with Client(*sys.argv[1:]) as client:
-    carts = client.ensure_namespace("carts", conflicts="siblings")
+    carts = client.ensure_namespace("shopping", conflicts="siblings")
     carts.delete("ada")
 
     # Two devices write without having seen each other, so both values stay.
@@ -19,6 +19,6 @@ with Client(*sys.argv[1:]) as client:
     carts.put("ada", '["bread"]')
     print(len(carts.siblings("ada")), "siblings")
 
-    carts.update("ada", lambda cart: union([cart or b"[]", b'["tea"]']), merge=union)
+    carts.modify("ada", lambda cart: union([cart or b"[]", b'["tea"]']), merge=union)
     if entry := carts.get("ada"):
         print(*json.loads(entry.value))

@@ -44,11 +44,15 @@ class Driven:
         self.__aexit__(*exception)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def loop():
     loop = asyncio.new_event_loop()
-    threading.Thread(target=loop.run_forever, daemon=True).start()
-    return loop
+    thread = threading.Thread(target=loop.run_forever, daemon=True)
+    thread.start()
+    yield loop
+    # A later test forks, and needs the interpreter for itself.
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
 
 
 @pytest.fixture(params=["blocking", "asyncio"])

@@ -4,14 +4,17 @@ import json
 import socket
 import threading
 import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from ringwood import RingwoodError
+from ringwood import Client, Op, RingwoodError
 
 DROP, HANG = "drop", "hang"
 OK = (200, "", {})
+Connect, Serve = Callable[..., Client], Callable[..., ThreadingHTTPServer]
 
 
 def reply(body, status=200, headers=None):
@@ -58,6 +61,7 @@ def serve():
 
     def serve(*script, mode="strong"):
         server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        server.socket.listen(128)
         server.script, server.requests, server.seen = script, [], []
         server.routes = {"/livez": OK, "/v1/namespaces/n": reply({"policy": {"mode": mode}})}
         server.address = f"127.0.0.1:{server.server_port}"
@@ -198,3 +202,42 @@ def test_lagging_node_is_retried_after_an_older_ring_arrives(connect, serve):
     kv, deadline = connect(server.address).namespace("n"), time.monotonic() + 60
     while kv.get("k").text != "found":
         assert time.monotonic() < deadline
+
+
+def test_requests_share_the_ping_of_a_quiet_node(connect: Connect, serve: Serve) -> None:
+    servers = serve(OK), serve(OK)
+    for server in servers:
+        server.routes["/livez"] = lambda _: time.sleep(0.2) or OK
+    kv = connect([server.address for server in servers]).namespace()
+    with ThreadPoolExecutor(40) as pool:
+        list(pool.map(lambda _: kv.put("k", "v"), range(40)))
+    # On a slow machine, the check for frozen nodes adds some pings.
+    assert 0 < sum(path == "/livez" for server in servers for path, _ in server.seen) < 20
+
+
+def test_shared_ping_outlives_an_impatient_request(connect: Connect, serve: Serve) -> None:
+    server = serve(OK)
+    server.routes["/livez"] = lambda _: time.sleep(0.3) or OK
+    client = connect([server.address, f"localhost:{server.server_port}"])
+    with ThreadPoolExecutor(12) as pool:
+        handles = [client.namespace(timeout=timeout) for timeout in [0.1] * 6 + [60] * 6]
+        puts = [pool.submit(kv.put, "k", "v") for kv in handles]
+    assert [put.result().version for put in puts[6:]] == ["1"] * 6
+
+
+def test_sloppy_and_max_stale_ms_reach_the_server(connect: Connect, serve: Serve) -> None:
+    server = serve(reply({"value": 1, "results": [{"status": "stored"}]}))
+    kv = connect(server.address).namespace("n", sloppy=True)
+    kv.put("k", "v")
+    kv.delete("k")
+    kv.batch([Op.put("k", "v")])
+    kv.increment("k")
+    kv.change_set("k", add=["a"])
+    kv.get("k", max_stale_ms=500)
+    queries = [path.partition("?")[2] for path, _ in server.requests]
+    assert queries == ["sloppy=true"] * 5 + ["max_stale_ms=500"]
+
+
+def test_key_that_expires_after_the_year_9999_is_readable(connect: Connect, serve: Serve) -> None:
+    server = serve(reply("v", headers={"ringwood-expires-at": 2**63 - 1}))
+    assert connect(server.address).namespace().get("k").expires_at.year == 9999

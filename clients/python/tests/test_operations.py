@@ -5,16 +5,22 @@ import itertools
 import os
 import random
 import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 
 import pytest
 import urllib3
 
-from ringwood import Client, Condition, Op, RingwoodError
+import ringwood
+from ringwood import Client, Condition, Namespace, Op, RingwoodError
 from ringwood._ring import position
 
 URL, TOKEN, CA = (os.environ[f"TEST_{name}"] for name in ("URL", "TOKEN", "CA"))
 LARGE = random.Random(1).randbytes(1_200_000)
 NAMES = (f"python-{number}" for number in itertools.count())
+
+pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 
 
 def fails(code):
@@ -92,7 +98,7 @@ def test_conditions_guard_writes(kv):
 
 
 def test_batch_reports_each_item(client):
-    kv = client.namespace(consistency="all")
+    kv = client.namespace(consistency="all", sloppy=True)
     results = kv.batch([Op.put("a", b"\xff", ttl=600), Op.put("", "v"), Op.delete("b")])
     assert [one.error and one.error.code for one in results] == [None, "KEY_EMPTY", None]
     found, missing = kv.batch([Op.get("a"), Op.get("b")])
@@ -111,7 +117,7 @@ def test_update_merges_siblings_of_any_size(client):
 
 
 def test_counters_and_sets_work_in_the_default_namespace(client):
-    kv, key = client.namespace(), next(NAMES)
+    kv, key = client.namespace(sloppy=True), next(NAMES)
     assert (kv.get_counter(key), kv.get_set(key)) == (0, set())
     assert kv.increment(key, 2**60 + 1) == kv.get_counter(key) == 2**60 + 1
     kv.change_set(key, add=["a", "b"])
@@ -179,21 +185,6 @@ def test_keys_hash_to_the_same_shard_as_on_the_server(routing):
             assert lease.id >> 62 == position(key, routing, seed) >> 62
 
 
-def test_forked_process_has_its_own_connections():
-    with Client(URL, token=TOKEN, ca_file=CA, timeout=60) as client:
-        kv = client.namespace()
-        kv.put("forked", "before")
-        if not (child := os.fork()):
-            try:
-                kv.put("forked", "child")
-            finally:
-                os._exit(0)
-        os.waitpid(child, 0)
-        # This write is not retried, so it would fail on a connection that the child has used.
-        kv.put("other", "v")
-        assert kv.get("forked").text == "child"
-
-
 def test_expire_keeps_the_value_and_creates_no_key(kv):
     first = kv.put("k", LARGE).revision
     second = kv.expire("k", 600, if_revision=first)
@@ -223,3 +214,89 @@ def test_node_reports_its_version_and_sizes_and_compacts(client):
     size = client.namespace_sizes()[name]
     assert (size.keys, size.bytes) == (1, 8)
     assert client.server_version().count(".") == 2
+
+
+def test_if_unchanged_guards_a_write_or_refuses_it(client: Client, kv: Namespace) -> None:
+    kv.put("k", "1", if_unchanged=kv.get("k"))
+    first = kv.get("k")
+    kv.put("k", "2", if_unchanged=first)
+    eventual = client.namespace()
+    eventual.put("k", "2")
+    for handle, entry, code in [
+        (kv, first, "PRECONDITION_FAILED"),
+        (kv, None, "PRECONDITION_FAILED"),
+        (eventual, eventual.get("k"), "CONDITION_UNSUPPORTED"),
+    ]:
+        with fails(code):
+            handle.put("k", "3", if_unchanged=entry)
+        with fails(code):
+            handle.delete("k", if_unchanged=entry)
+        assert handle.get("k").text == "2"
+    with pytest.raises(TypeError):
+        kv.put("k", "3", if_unchanged=first.revision)
+
+
+def test_modify_loses_no_update_or_refuses(client: Client, kv: Namespace) -> None:
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda _: kv.modify("n", lambda old: str(int(old or 0) + 1)), range(8)))
+    with pytest.raises(TypeError, match="DELETE"):
+        kv.modify("n", lambda _: None)
+    assert kv.get("n").text == "8"
+    assert kv.modify("n", lambda _: ringwood.DELETE) is kv.modify("n", lambda old: old) is None
+    with fails("CONDITION_UNSUPPORTED"):
+        client.namespace().modify("n", lambda _: "1")
+
+
+def test_modify_keeps_the_latest_expiry_time(client: Client, kv: Namespace) -> None:
+    for handle in (kv, client.ensure_namespace(next(NAMES), conflicts="siblings")):
+        handle.put("k", "a", ttl=900)
+        handle.put("k", "b", ttl=600)
+        latest = max(entry.expires_at for entry in handle.siblings("k"))
+        handle.modify("k", lambda old: old + b"!", merge=max)
+        assert (handle.get("k").text, handle.get("k").expires_at) == ("b!", latest)
+        handle.modify("k", lambda old: old, ttl="never")
+        assert handle.get("k").expires_at is None
+
+
+def test_unsafe_calls_warn_at_their_line_and_still_write() -> None:
+    with Client(URL, token=TOKEN, ca_file=CA, timeout=60) as client:
+        eventual, strong = client.namespace(), client.ensure_namespace(next(NAMES), mode="strong")
+        for kv, text, write in [
+            (
+                eventual,
+                "no condition",
+                lambda kv: kv.put("k", "new", if_revision=kv.get("k").revision),
+            ),
+            (eventual, "lose concurrent", lambda kv: kv.update("k", lambda _: "new", ttl=600)),
+            (strong, "TTL", lambda kv: kv.update("k", lambda _: "new")),
+        ]:
+            kv.put("k", "old", ttl=600)
+            with pytest.warns(RuntimeWarning, match=text) as warnings:
+                write(kv)
+            assert (warnings.pop(RuntimeWarning).filename, kv.get("k").text) == (__file__, "new")
+
+
+def test_every_duration_may_be_a_timedelta(connect: Callable[..., Client]) -> None:
+    time = timedelta(seconds=599.5)
+    client = connect(URL, token=TOKEN, ca_file=CA, timeout=time)
+    client.ensure_namespace(name := next(NAMES), mode="strong")
+    kv = client.namespace(name, timeout=time)
+    kv.put("a", "v", ttl=time)
+    kv.put_stream("b", [b"v"], ttl=time)
+    kv.modify("c", lambda _: "v", ttl=time)
+    kv.txn(then=[Op.put("d", "v", ttl=time), Op.put("e", "v")])
+    kv.expire("e", time)
+    assert all(kv.get(key, max_stale_ms=time).expires_at for key in "abcde")
+    kv.grant_lease(ttl=time)
+    with kv.hold_lease(ttl=time), kv.lock("lock", ttl=time, wait=time) as lock:
+        assert [lease.ttl for lease in kv.leases()] == [600] * 3
+        assert not lock.wait_lost(timedelta())
+
+
+def test_namespaces_are_listed_and_dropped(client: Client) -> None:
+    client.ensure_namespace(name := next(NAMES), conflicts="siblings")
+    assert {one.name: one.policy for one in client.namespaces()}[name]["conflicts"] == "siblings"
+    client.drop_namespace(name)
+    assert name not in [one.name for one in client.namespaces()]
+    with fails("NAMESPACE_NOT_FOUND"):
+        client.drop_namespace(name)

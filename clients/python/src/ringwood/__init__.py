@@ -1,13 +1,14 @@
 """The client of Ringwood, a distributed key-value store.
 
-`Client` blocks, and `AsyncClient` has the same operations for asyncio. All times are in seconds.
+`Client` blocks, and `AsyncClient` has the same operations for asyncio. A duration is a number of
+seconds or a `timedelta`.
 """
 
 from pkgutil import extend_path
 
 from ._blocking import Client, Download, Lease, Lock, Namespace, Scan, Watch
 from ._client import AsyncClient
-from ._errors import Outcome, RingwoodError
+from ._errors import Outcome, RingwoodError, RingwoodWarning
 from ._leases import AsyncLease, AsyncLock
 from ._model import (
     Compaction,
@@ -16,6 +17,7 @@ from ._model import (
     Entry,
     Event,
     LeaseStatus,
+    NamespaceInfo,
     NamespaceSize,
     Op,
     OpResult,
@@ -24,12 +26,14 @@ from ._model import (
 )
 from ._namespace import AsyncNamespace
 from ._streams import AsyncDownload, AsyncScan, AsyncWatch
+from ._update import DELETE, Delete
 
 # The code that protoc generates for gRPC is the package `ringwood.v1`, in a folder of the
 # application. This package would hide it.
 __path__ = extend_path(__path__, __name__)
 
 __all__ = [
+    "DELETE",
     "AsyncClient",
     "AsyncDownload",
     "AsyncLease",
@@ -41,6 +45,7 @@ __all__ = [
     "Compaction",
     "Condition",
     "Consistency",
+    "Delete",
     "Download",
     "Entry",
     "Event",
@@ -48,11 +53,13 @@ __all__ = [
     "LeaseStatus",
     "Lock",
     "Namespace",
+    "NamespaceInfo",
     "NamespaceSize",
     "Op",
     "OpResult",
     "Outcome",
     "RingwoodError",
+    "RingwoodWarning",
     "Scan",
     "TxnResult",
     "Watch",

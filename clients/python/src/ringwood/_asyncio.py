@@ -2,26 +2,75 @@
 
 import asyncio
 import ssl
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import suppress
 from io import BytesIO
 from typing import Any, NoReturn
 
 import aiohttp
 from yarl import URL
 
-from ._call import Call
+from ._call import Call, Pool
 from ._errors import RingwoodError, transient
-from ._runtime import CHUNK_SIZE, CONNECT_TIMEOUT, Exchange, T
+from ._executor import Config, Executor
+from ._executors import ScopedExecutors
+from ._runtime import CHUNK_SIZE, CONNECT_TIMEOUT, Exchange, Signal, T, finish
 
-CONNECTIONS_PER_NODE = 128
+# The most busy connections to one node and to all nodes. The sum stays below the usual limit of
+# 1,024 open files, and a frozen node cannot take all connections. 0 means no limit.
+CONNECTIONS: dict[Pool, tuple[int, int]] = {
+    "data": (128, 512),
+    "leases": (64, 192),
+    "unlimited": (0, 0),
+}
 HEADER_MAX = 128 * 1024
+
+
+class LoopExecutors(ScopedExecutors[asyncio.AbstractEventLoop]):
+    """Has an executor for each event loop, and closes it when that loop ends."""
+
+    def __init__(self, config: Config) -> None:
+        super().__init__(config)
+        self._finalizers: dict[asyncio.AbstractEventLoop, AsyncGenerator[None]] = {}
+
+    def _scope(self) -> asyncio.AbstractEventLoop:
+        return asyncio.get_running_loop()
+
+    def _create(self, scope: asyncio.AbstractEventLoop) -> Executor:
+        runtime = AsyncioRuntime(self.config.tls)
+        # A program that does not use `asyncio.run` may close a loop without its generators.
+        for loop in self._scopes():
+            if loop.is_closed():
+                runtime.spawn(self._retire(loop))
+        self._finalizers[scope] = finalizer = self._finalizer(scope)
+        finish(finalizer.asend(None))
+        return Executor(self.config, self._directory, runtime)
+
+    async def _finalizer(self, loop: asyncio.AbstractEventLoop) -> AsyncGenerator[None]:
+        """A loop has no hook for its end, except that it closes the suspended generators."""
+        try:
+            yield
+        finally:
+            self._finalizers.pop(loop, None)
+            await super()._retire(loop)
+
+    async def _retire(self, scope: asyncio.AbstractEventLoop) -> None:
+        if scope is not self._scope() and not scope.is_closed():
+            # Only the other loop may touch its connections.
+            with suppress(RuntimeError):
+                scope.call_soon_threadsafe(lambda: scope.create_task(self._retire(scope)))
+        elif finalizer := self._finalizers.pop(scope, None):
+            await finalizer.aclose()
 
 
 class AsyncioRuntime:
     def __init__(self, tls: ssl.SSLContext | None) -> None:
-        self._tls = tls
-        self._sessions: dict[bool, aiohttp.ClientSession] = {}
+        self._tls, self.loop = tls, asyncio.get_running_loop()
+        self._sessions: dict[Pool, aiohttp.ClientSession] = {}
         self._tasks: set[asyncio.Task[object]] = set()
+
+    def signal(self) -> Signal:
+        return AsyncioSignal()
 
     def exchange(self, url: str) -> Exchange:
         return AsyncioExchange(self, url)
@@ -38,24 +87,39 @@ class AsyncioRuntime:
         return await asyncio.to_thread(function)
 
     async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        if not self.loop.is_closed():
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.gather(*self._tasks, return_exceptions=True)
         for session in self._sessions.values():
             await session.close()
 
-    def session(self, is_unqueued: bool) -> aiohttp.ClientSession:
-        if is_unqueued not in self._sessions:
-            limit = 0 if is_unqueued else CONNECTIONS_PER_NODE
-            self._sessions[is_unqueued] = aiohttp.ClientSession(
+    def session(self, pool: Pool) -> aiohttp.ClientSession:
+        if pool not in self._sessions:
+            per_node, total = CONNECTIONS[pool]
+            self._sessions[pool] = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(
-                    ssl=self._tls or True, limit=0, limit_per_host=limit
+                    ssl=self._tls or True, limit=total, limit_per_host=per_node
                 ),
                 timeout=aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT),
                 cookie_jar=aiohttp.DummyCookieJar(),
                 max_field_size=HEADER_MAX,
             )
-        return self._sessions[is_unqueued]
+        return self._sessions[pool]
+
+
+class AsyncioSignal:
+    def __init__(self) -> None:
+        self._event = asyncio.Event()
+
+    def set(self) -> None:
+        self._event.set()
+
+    async def wait(self, seconds: float) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._event.wait()
+        return self._event.is_set()
 
 
 class AsyncioExchange(Exchange):
@@ -72,7 +136,7 @@ class AsyncioExchange(Exchange):
         call.headers["accept-encoding"] = "identity"
         try:
             async with asyncio.timeout(None) as self._wait:
-                self._response = response = await self._runtime.session(call.is_unqueued).request(
+                self._response = response = await self._runtime.session(call.pool).request(
                     call.method,
                     URL(self._url + call.path, encoded=True),
                     headers=call.headers,
@@ -106,6 +170,11 @@ class AsyncioExchange(Exchange):
 
     def abort(self, reason: RingwoodError) -> None:
         self._reason = reason
+        if asyncio.get_running_loop() is not self._runtime.loop:
+            # The call fails if that loop has been closed.
+            with suppress(RuntimeError):
+                self._runtime.loop.call_soon_threadsafe(self.abort, reason)
+            return
         if self._wait and not self._wait.expired():
             self._wait.reschedule(0)
         if self._response:

@@ -1,19 +1,18 @@
 """The blocking API. Each method takes its logic, signature and docstring from the async one."""
 
-import os
 from collections.abc import Callable, Coroutine
 from functools import wraps
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
-from weakref import WeakSet
 
 from ._client import BaseClient
-from ._executor import Config, Executor
+from ._executor import Config
+from ._executors import Executors
 from ._leases import AsyncLease, AsyncLock
 from ._model import Entry, Event
 from ._namespace import AsyncNamespace
+from ._prefork import ThreadExecutors
 from ._runtime import T, finish
 from ._streams import AsyncDownload, AsyncScan, AsyncWatch, Resumable
-from ._threads import ThreadRuntime
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -134,6 +133,7 @@ class Namespace:
     delete = _blocking(AsyncNamespace.delete)
     exists = _blocking(AsyncNamespace.exists)
     expire = _blocking(AsyncNamespace.expire)
+    modify = _blocking(AsyncNamespace.modify)
     update = _blocking(AsyncNamespace.update)
     batch = _blocking(AsyncNamespace.batch)
     txn = _blocking(AsyncNamespace.txn)
@@ -159,14 +159,15 @@ class Client(BaseClient):
 
     namespace = _adapted(BaseClient._namespace, Namespace)
     ensure_namespace = _opening(BaseClient._ensure_namespace, Namespace)
+    namespaces = _blocking(BaseClient._namespaces)
+    drop_namespace = _blocking(BaseClient._drop_namespace)
     server_version = _blocking(BaseClient._server_version)
     namespace_sizes = _blocking(BaseClient._namespace_sizes)
     compact = _blocking(BaseClient._compact)
 
     def close(self) -> None:
         """Fails running operations and closes the connections. Held leases then expire."""
-        _executors.discard(self._executor)
-        finish(self._executor.close())
+        finish(self._executors.close())
 
     def __enter__(self) -> Self:
         return self
@@ -178,17 +179,5 @@ class Client(BaseClient):
     def _inner(self) -> BaseClient:
         return self
 
-    def _new_executor(self, config: Config) -> Executor:
-        executor = Executor(config, ThreadRuntime)
-        _executors.add(executor)
-        return executor
-
-
-def _reset_after_fork() -> None:
-    for executor in _executors:
-        executor.reset()
-
-
-_executors: WeakSet[Executor] = WeakSet()
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_reset_after_fork)
+    def _new_executors(self, config: Config) -> Executors:
+        return ThreadExecutors(config)

@@ -12,6 +12,9 @@ from ._model import Data, Json, base64, to_bytes
 
 # The effect of a second copy of the request. `keyed` means that an idempotency key suppresses it.
 Effect = Literal["read", "idempotent", "keyed", "keyed_if_strong", "write"]
+# The connections that a request may use. Keep-alives must not wait behind data. A request that
+# stays open, and the single ping of a node, must not wait at all.
+Pool = Literal["data", "leases", "unlimited"]
 
 KEY_IN_PATH_MAX = 2_000
 TARGET_MAX = 60_000
@@ -62,8 +65,7 @@ class Call:
     accepted: tuple[str, ...] = ()
     # The time for which the server may hold the request, in addition to the timeout.
     server_wait: float = 0
-    # Pings, keep-alives and long requests bypass the limit on connections.
-    is_unqueued: bool = False
+    pool: Pool = "data"
     # An attempt has had an unknown outcome.
     is_in_doubt: bool = False
 

@@ -8,9 +8,19 @@ from typing import Literal, Self
 
 from ._call import Call, header_value
 from ._errors import RingwoodError
-from ._executor import Config, Executor, namespace_path
-from ._model import Compaction, Consistency, NamespaceSize, present
+from ._executor import Config, namespace_path
+from ._executors import Executors
+from ._model import (
+    Compaction,
+    Consistency,
+    Duration,
+    NamespaceInfo,
+    NamespaceSize,
+    present,
+    seconds,
+)
 from ._namespace import AsyncNamespace
+from ._requests import Requests
 from ._ring import parse_address
 
 Conflicts = Literal["lww", "siblings", "pn-counter", "g-counter", "or-set", "g-set"]
@@ -23,7 +33,7 @@ class BaseClient:
         *,
         token: str | None = None,
         ca_file: str | os.PathLike[str] | None = None,
-        timeout: float = 15,
+        timeout: Duration = 15,
         region: str | None = None,
         discover: bool = True,
     ) -> None:
@@ -34,7 +44,7 @@ class BaseClient:
                 address turns on TLS for all connections.
             token: The bearer token.
             ca_file: Turns on TLS, and trusts the CAs in this PEM file instead of the system's.
-            timeout: The seconds for all attempts of one operation.
+            timeout: The time for all attempts of one operation.
             region: The region whose nodes to use. The default is that of an address.
             discover: Whether to use the nodes' own addresses where they are reachable.
         """
@@ -53,9 +63,9 @@ class BaseClient:
             region=region,
             discover=discover,
         )
-        self._executor = self._new_executor(config)
+        self._executors = self._new_executors(config)
 
-    def _new_executor(self, config: Config) -> Executor:
+    def _new_executors(self, config: Config) -> Executors:
         raise NotImplementedError
 
     def _namespace(
@@ -63,11 +73,19 @@ class BaseClient:
         name: str = "default",
         *,
         consistency: Consistency | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
+        sloppy: bool | None = None,
     ) -> AsyncNamespace:
-        """Returns a handle, without a request. The default level is the namespace's."""
-        timeout = self._executor.config.timeout if timeout is None else _positive(timeout)
-        return AsyncNamespace(self._executor, name, consistency, timeout)
+        """Returns a handle, without a request.
+
+        Args:
+            consistency: The level of reads and writes. The default is the namespace's.
+            timeout: The default is the client's.
+            sloppy: Whether other nodes may accept an eventual write for replicas that are down.
+                The default is the namespace's.
+        """
+        timeout = self._executors.config.timeout if timeout is None else _positive(timeout)
+        return AsyncNamespace(Requests(self._executors, name, consistency, timeout, sloppy))
 
     async def _ensure_namespace(
         self,
@@ -86,7 +104,7 @@ class BaseClient:
         """
         policy = present(mode=mode, conflicts=conflicts, shards=shards, routing=routing)
         policy |= present(auto_split=auto_split, partitioning=partitioning)
-        send, timeout = self._executor.send, self._executor.config.timeout
+        send, timeout = self._executors.send, self._executors.config.timeout
         # Reading first lets a token without the right to create use an existing namespace.
         reply = await send(
             Call(namespace_path(name), timeout, {}, accepted=("NAMESPACE_NOT_FOUND",))
@@ -105,25 +123,40 @@ class BaseClient:
                 )
         return self._namespace(name)
 
+    async def _namespaces(self) -> list[NamespaceInfo]:
+        """Lists the namespaces that the token may see, in the order of their names."""
+        timeout = self._executors.config.timeout
+        rows = await self._executors.collect(
+            lambda: Call("/v1/namespaces", timeout, {}), "namespaces"
+        )
+        return [NamespaceInfo(name=row["name"], policy=row["policy"]) for row in rows]
+
+    async def _drop_namespace(self, name: str) -> None:
+        """Deletes a namespace with all its keys. Raises `NAMESPACE_NOT_FOUND` if it is missing."""
+        call = Call(namespace_path(name), self._executors.config.timeout, {})
+        await self._executors.send(call.write("DELETE", "write"))
+
     async def _server_version(self) -> str:
         """Returns the release of one node, such as `0.15.0`."""
-        call = Call("/v1/cluster/nodes/self", self._executor.config.timeout, {})
-        return str((await self._executor.send(call)).json["version"])
+        call = Call("/v1/cluster/nodes/self", self._executors.config.timeout, {})
+        return str((await self._executors.send(call)).json["version"])
 
     async def _namespace_sizes(self) -> dict[str, NamespaceSize]:
         """Estimates the size of each namespace whose keys the token covers."""
-        timeout = self._executor.config.timeout
-        rows = await self._executor.collect(lambda: Call("/v1/cluster/sizes", timeout, {}), "sizes")
+        timeout = self._executors.config.timeout
+        rows = await self._executors.collect(
+            lambda: Call("/v1/cluster/sizes", timeout, {}), "sizes"
+        )
         return {
             row["namespace"]: NamespaceSize(keys=row["keys"], bytes=row["bytes"]) for row in rows
         }
 
-    async def _compact(self, address: str, *, timeout: float = 3600) -> Compaction:
+    async def _compact(self, address: str, *, timeout: Duration = 3600) -> Compaction:
         """Compacts the whole store of the node at `address`. The work continues after a timeout."""
         call = Call("/v1/cluster/nodes/self/compact", _positive(timeout), {}, effect="write")
-        config = self._executor.config
+        config = self._executors.config
         urls = [parse_address(address, config.tls is not None)]
-        pinned = self._new_executor(replace(config, urls=urls, discover=False))
+        pinned = self._new_executors(replace(config, urls=urls, discover=False))
         try:
             # A wrong address must fail within the client's timeout, and not within this longer one.
             await pinned.send(Call("/v1/cluster/nodes/self", config.timeout, {}))
@@ -134,17 +167,22 @@ class BaseClient:
 
 
 class AsyncClient(BaseClient):
-    """A client for one event loop. Cancelling a write leaves its outcome unknown."""
+    """A client for asyncio. Each event loop and each process gets its own connections.
+
+    Cancelling a write leaves its outcome unknown.
+    """
 
     namespace = BaseClient._namespace
     ensure_namespace = BaseClient._ensure_namespace
+    namespaces = BaseClient._namespaces
+    drop_namespace = BaseClient._drop_namespace
     server_version = BaseClient._server_version
     namespace_sizes = BaseClient._namespace_sizes
     compact = BaseClient._compact
 
     async def close(self) -> None:
         """Fails running operations and closes the connections. Held leases then expire."""
-        await self._executor.close()
+        await self._executors.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -152,14 +190,15 @@ class AsyncClient(BaseClient):
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    def _new_executor(self, config: Config) -> Executor:
+    def _new_executors(self, config: Config) -> Executors:
         # Importing aiohttp is slow, and blocking programs do not need it.
-        from ._asyncio import AsyncioRuntime
+        from ._asyncio import LoopExecutors
 
-        return Executor(config, AsyncioRuntime)
+        return LoopExecutors(config)
 
 
-def _positive(timeout: float) -> float:
+def _positive(timeout: Duration) -> float:
+    timeout = seconds(timeout)
     if not timeout > 0:
         raise ValueError("timeout must be a positive number of seconds")
     return timeout

@@ -1,5 +1,7 @@
-"""The error of all operations."""
+"""The error of all operations, and the warning about unsafe calls."""
 
+import sys
+import warnings
 from typing import Any, Literal
 
 Outcome = Literal["not_applied", "applied", "unknown"]
@@ -30,6 +32,18 @@ class RingwoodError(Exception):
     def __str__(self) -> str:
         doubt = "; the write may or may not have been applied" if self.outcome == "unknown" else ""
         return f"{self.code}: {self.args[1]}{doubt}"
+
+
+class RingwoodWarning(RuntimeWarning):
+    """A call that can lose a write or a TTL. The warning comes before the write."""
+
+
+def warn(message: str) -> None:
+    """Raises a `RingwoodWarning` at the line of the application that called the client."""
+    frame, level = sys._getframe(), 1
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith("ringwood."):
+        frame, level = frame.f_back, level + 1
+    warnings.warn(message, RingwoodWarning, stacklevel=level)
 
 
 def from_problem(problem: dict[str, Any]) -> RingwoodError:

@@ -7,9 +7,7 @@ Invariants:
 
 import json
 import math
-import random
 import ssl
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from time import monotonic, time
@@ -17,9 +15,9 @@ from urllib.parse import quote
 
 from ._call import Call, Upload
 from ._errors import NODE_FAILURES, RingwoodError, closed, from_problem, transient
-from ._model import Json
 from ._monitor import QUIET, Monitor, Wait
-from ._ring import Node, Ring, rotated
+from ._process import RANDOM, identity
+from ._ring import Directory, Node, Ring, rotated
 from ._runtime import Exchange, Runtime
 
 # Half of the time for which a shard remembers an idempotency key.
@@ -43,18 +41,21 @@ class Config:
 
 
 class Executor:
-    def __init__(self, config: Config, runtime: Callable[[ssl.SSLContext | None], Runtime]) -> None:
-        self.config, self._new_runtime = config, runtime
-        self.reset()
+    """The connections and background tasks of a client in one process or event loop."""
 
-    def reset(self) -> None:
-        """Starts without connections or background tasks, as a forked process must."""
-        self.runtime = self._new_runtime(self.config.tls)
-        self.monitor = Monitor(self.runtime, self._nodes, self._is_repeatable)
-        self._seeds = [Node(url) for url in self.config.urls]
-        self._ring: Ring | None = None
-        self._highest_epoch = self._refreshes = 0
-        self._next_refresh = -math.inf
+    def __init__(self, config: Config, directory: Directory, runtime: Runtime) -> None:
+        self.config, self._directory, self.runtime = config, directory, runtime
+        self.monitor = Monitor(runtime, directory.nodes, self._is_repeatable)
+        self.held_leases: set[object] = set()
+        self._process = identity()
+        self._refreshes, self._next_refresh = 0, -math.inf
+
+    @property
+    def is_inherited(self) -> bool:
+        return self._process != identity()
+
+    def settle(self) -> None:
+        """Waits for background tasks, if they must not outlast an operation in this process."""
 
     async def close(self) -> None:
         self.monitor.close()
@@ -62,16 +63,6 @@ class Executor:
 
     async def send(self, call: Call) -> Exchange:
         return (await self.open(call)).exchange
-
-    async def collect(self, first_page: Callable[[], Call], field: str) -> list[Json]:
-        """Returns the items in `field` of all pages of a list."""
-        items: list[Json] = []
-        cursor = None
-        while True:
-            page = (await self.send(first_page().query(cursor=cursor))).json
-            items += page[field]
-            if (cursor := page["cursor"]) is None:
-                return items
 
     async def open(self, call: Call) -> Wait:
         """Returns the successful attempt. All attempts and pauses share the call's timeout."""
@@ -138,20 +129,17 @@ class Executor:
                 call.effect = "keyed" if reply.json["policy"]["mode"] == "strong" else "write"
         return call.effect in ("read", "idempotent", "keyed")
 
-    def _nodes(self) -> list[Node]:
-        return self._seeds + (self._ring.nodes if self._ring else [])
-
     def _pick(self, call: Call, tried: list[Node]) -> Node:
         """Returns the best node. It is in `tried` only if there is no alternative."""
-        if ring := self._ring:
+        if ring := self._directory.ring:
             node = self._first_up(ring.owners(call.namespace, call.key), tried)
             # An error of a live node is no reason to leave the region.
             node = node or self._first_up(rotated(ring.local), tried)
             if node := node or self._first_up(rotated(ring.local), []):
                 return node
-        elif len(self._seeds) == 1:
-            return self._seeds[0]
-        seeds = rotated(self._seeds)
+        elif len(self._directory.seeds) == 1:
+            return self._directory.seeds[0]
+        seeds = rotated(self._directory.seeds)
         node = self._first_up(seeds + rotated(ring.nodes if ring else []), tried)
         return node or min(seeds, key=lambda seed: (not seed.is_up, seed in tried))
 
@@ -168,7 +156,7 @@ class Executor:
         upload = call.body if isinstance(call.body, Upload) else None
         try:
             if attempt.started - node.responded_at > QUIET and self._needs_ping(call, node):
-                await self.monitor.ping(node, attempt.deadline)
+                await self.monitor.confirm(node, attempt.deadline)
             epoch = self._prepare(call, attempt)
             self.monitor.begin(attempt)
             await exchange.send(call)
@@ -197,7 +185,7 @@ class Executor:
                 problem = transient("UNREACHABLE", f"{node.url} rejects its advertised name")
             node.is_up = problem.code not in NODE_FAILURES
             # The namespace may have been created through another node a moment ago.
-            lags = int(reported or epoch) < self._highest_epoch
+            lags = int(reported or epoch) < self._directory.highest_epoch
             problem.retryable |= lags and problem.code == "NAMESPACE_NOT_FOUND"
             if call.effect == "read":
                 problem.outcome = "not_applied"
@@ -210,7 +198,7 @@ class Executor:
 
     def _prepare(self, call: Call, attempt: Wait) -> int:
         """Sets the headers and time limit of an attempt. Returns the epoch that it sends."""
-        epoch = self._ring.epoch if self._ring else 0
+        epoch = self._directory.ring.epoch if self._directory.ring else 0
         if self.config.discover:
             call.headers["ringwood-epoch"] = str(epoch)
         if self.config.authorization:
@@ -236,22 +224,26 @@ class Executor:
             self._refreshes = self._refreshes + 1 if overdue < 10 else 1
             self._next_refresh = math.inf
             self.runtime.spawn(self._refresh())
-        self._highest_epoch = max(epoch, self._highest_epoch)
+        self._directory.highest_epoch = max(epoch, self._directory.highest_epoch)
 
     async def _refresh(self) -> None:
-        old, config = self._ring, self.config
+        old, config = self._directory.ring, self.config
         if old:
             # All clients notice a change at the same time.
-            await self.runtime.sleep(random.uniform(0, 0.5))
+            await self.runtime.sleep(RANDOM.uniform(0, 0.5))
         # After a failure, a later response starts another refresh.
         with suppress(RingwoodError):
             reply = (await self.send(Call("/v1/cluster/ring", config.timeout, {}))).json
             is_stale = old and old.cluster == reply["cluster"] and old.epoch > reply["epoch"]
             if reply["cluster"] and not is_stale:
-                self._ring = ring = Ring(reply, old, config.region, config.tls is not None)
+                self._directory.ring = ring = Ring(
+                    reply, old, config.region, config.tls is not None
+                )
                 # A response may have reported a later epoch while the ring was on its way.
                 is_replaced = old and old.cluster != ring.cluster
-                self._highest_epoch = max(ring.epoch, 0 if is_replaced else self._highest_epoch)
+                self._directory.highest_epoch = max(
+                    ring.epoch, 0 if is_replaced else self._directory.highest_epoch
+                )
                 for node in rotated(ring.local)[:SAMPLE] + rotated(ring.nodes)[:SAMPLE]:
                     self.monitor.probe(node)
         self._next_refresh = monotonic() + backoff(self._refreshes, 0.5, 30)
@@ -285,7 +277,7 @@ def conclude(call: Call, error: RingwoodError) -> None:
 
 
 def backoff(failures: int, first: float = 0.01, most: float = 0.5) -> float:
-    return min(first * 2.0 ** min(failures - 1, 16), most) * random.uniform(0.5, 1)
+    return min(first * 2.0 ** min(failures - 1, 16), most) * RANDOM.uniform(0.5, 1)
 
 
 def namespace_path(name: str) -> str:

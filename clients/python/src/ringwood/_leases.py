@@ -8,8 +8,8 @@ from typing import Self
 
 from ._call import Call
 from ._errors import RingwoodError
-from ._executor import Executor
-from ._model import Condition, base64
+from ._executors import Executors
+from ._model import Condition, Duration, base64, seconds
 from ._monitor import TICK
 
 # The longest wait of one request for a lock.
@@ -17,14 +17,19 @@ WAIT_STEP = 10
 
 
 class AsyncLease:
-    """A lease that is kept alive until `release`. Pass `id` to a put to attach its key."""
+    """A lease that is kept alive until `release`. Pass `id` to a put to attach its key.
+
+    It belongs to the process and the event loop that acquired it, and is lost when they end. In a
+    forked process, `lost` is true and `release` does nothing.
+    """
 
     id: int
 
     def __init__(
-        self, executor: Executor, call: Callable[[str], Call], key: bytes | None, ttl: int
+        self, executors: Executors, call: Callable[[str], Call], key: bytes | None, ttl: int
     ) -> None:
-        self._executor, self._new_call, self._key, self._ttl = executor, call, key, ttl
+        self._executors, self._new_call, self._key, self._ttl = executors, call, key, ttl
+        self._owner = executors.current()
         # A lease lasts at least one TTL from the sending of its latest confirmed keep-alive.
         self._valid_until = math.inf
         self._is_lost = self._is_released = False
@@ -32,22 +37,27 @@ class AsyncLease:
     @property
     def lost(self) -> bool:
         """Whether the lease has ended or may have ended. Once true, it stays true."""
-        if monotonic() >= self._valid_until or self._executor.monitor.is_closed:
+        owner = self._owner
+        if monotonic() >= self._valid_until or owner.monitor.is_closed or owner.is_inherited:
             self._is_lost = True
         return self._is_lost
 
-    async def wait_lost(self, timeout: float | None = None) -> bool:
+    async def wait_lost(self, timeout: Duration | None = None) -> bool:
         """Waits until `lost` is true or the timeout passes, and returns `lost`."""
-        deadline = math.inf if timeout is None else monotonic() + timeout
+        deadline = math.inf if timeout is None else monotonic() + seconds(timeout)
         while not self.lost and monotonic() < deadline:
-            await self._executor.runtime.sleep(TICK)
+            try:
+                await self._executors.sleep(TICK)
+            except RingwoodError:
+                # The client has been closed.
+                self._is_lost = True
         return self.lost
 
     async def release(self) -> None:
         """Ends the lease and deletes its keys. Raises `LEASE_NOT_FOUND` if it had expired."""
-        self._is_lost = True
-        if not self._is_released:
-            await self._executor.send(self._call(f"leases/{self.id}").write("DELETE", "keyed"))
+        self._stop_renewing()
+        if not self._is_released and not self._owner.is_inherited:
+            await self._executors.send(self._call(f"leases/{self.id}").write("DELETE", "keyed"))
             self._is_released = True
 
     async def __aenter__(self) -> Self:
@@ -60,25 +70,30 @@ class AsyncLease:
             if kind is None:
                 raise
 
+    def _stop_renewing(self) -> None:
+        self._is_lost = True
+        self._owner.held_leases.discard(self)
+
     def _call(self, resource: str) -> Call:
         call = self._new_call(resource)
         # A stale read could miss a lock that was just acquired.
         call.headers["ringwood-consistency"] = "quorum"
-        call.key, call.is_unqueued = self._key, True
+        call.key, call.pool = self._key, "leases"
         return call
 
     async def _grant(self) -> None:
         place = {} if self._key is None else {"for_key64": base64(self._key)}
         call = self._call("leases").write("POST", "keyed").json({"ttl": self._ttl, **place})
-        self.id = int((await self._executor.send(call)).json["lease"])
+        self.id = int((await self._executors.send(call)).json["lease"])
         # The grant may have spent most of the TTL on a failover.
         await self._renew(call.timeout)
-        self._executor.runtime.spawn(self._keep_alive())
+        self._owner.held_leases.add(self)
+        self._owner.runtime.spawn(self._keep_alive())
 
     async def _renew(self, timeout: float) -> None:
         call, sent_at = self._call(f"leases/{self.id}/keep-alive").json({}), monotonic()
         call.timeout = timeout
-        await self._executor.send(call)
+        await self._executors.send(call)
         self._valid_until = sent_at + self._ttl
 
     async def _keep_alive(self) -> None:
@@ -86,6 +101,7 @@ class AsyncLease:
             due = self._valid_until - self._ttl * 2 / 3
             await self.wait_lost(max(due - monotonic(), TICK))
             if self.lost:
+                self._stop_renewing()
                 return
             try:
                 # A node that hangs must leave time for another one.
@@ -116,8 +132,9 @@ class AsyncLock(AsyncLease):
                 )
         except BaseException:
             # The request may have succeeded. If the release fails too, the lease expires.
-            self._is_lost = True
-            self._executor.runtime.spawn(self._release_quietly())
+            self._stop_renewing()
+            self._owner.runtime.spawn(self._release_quietly())
+            self._owner.settle()
             raise
         self.condition = Condition.create_revision(key, self.token)
 
@@ -125,11 +142,13 @@ class AsyncLock(AsyncLease):
         call = self._call("locks").at_key(key)
         # The holder's lease gets the same token again.
         call.effect, call.server_wait = "idempotent", min(left, WAIT_STEP)
+        if call.server_wait:
+            call.pool = "unlimited"
         call.accepted = ("LOCK_HELD",) if left > WAIT_STEP else ()
         call.json(
             {"lease": str(self.id), "wait_ms": int(call.server_wait * 1000), "value": base64(value)}
         )
-        self.token = int((await self._executor.send(call)).json.get("token", 0))
+        self.token = int((await self._executors.send(call)).json.get("token", 0))
 
     async def _release_quietly(self) -> None:
         with suppress(RingwoodError):
@@ -140,6 +159,6 @@ class AsyncLock(AsyncLease):
         if self.token and self._key:
             call = self._call("kv").at_key(self._key)
             call.timeout = timeout
-            found = (await self._executor.send(call)).json
+            found = (await self._executors.send(call)).json
             if (found["create_revision"], found.get("lease")) != (str(self.token), str(self.id)):
                 self._is_lost = True

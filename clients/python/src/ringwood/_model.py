@@ -3,15 +3,22 @@
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime
-from typing import Any, Literal, Self
+from datetime import UTC, datetime, timedelta
+from typing import Any, Literal, Self, TypeVar
 
 from ._errors import RingwoodError, from_problem
 
 Data = str | bytes
-Ttl = int | Literal["never"] | None
+Duration = float | timedelta
+Ttl = int | timedelta | Literal["never"] | None
 Consistency = Literal["one", "quorum", "each-quorum", "all"]
 Json = dict[str, Any]
+Other = TypeVar("Other")
+
+EPOCH = datetime.fromtimestamp(0, UTC)
+MILLISECOND = timedelta(milliseconds=1)
+# A key can expire later than the last time that `datetime` can hold.
+MILLISECONDS_MAX = (datetime.max.replace(tzinfo=UTC) - EPOCH) // MILLISECOND
 
 
 @dataclass(slots=True, kw_only=True)
@@ -70,6 +77,14 @@ class LeaseStatus:
     ttl: int
     remaining: float
     keys: int
+
+
+@dataclass(slots=True, kw_only=True)
+class NamespaceInfo:
+    """A namespace. `policy` has the fields of the HTTP API, such as `mode` and `default_ttl`."""
+
+    name: str
+    policy: Json
 
 
 @dataclass(slots=True, kw_only=True)
@@ -145,7 +160,9 @@ class Op:
     ) -> Self:
         """Only a batch accepts `context`, and only a transaction accepts `lease`."""
         lease_id = None if lease is None else str(lease)
-        options = present(ttl=ttl, content_type=content_type, context=context, lease=lease_id)
+        options = present(
+            ttl=whole_seconds(ttl), content_type=content_type, context=context, lease=lease_id
+        )
         return cls({"op": "put", "key64": base64(key), "value": base64(value), **options})
 
     @classmethod
@@ -202,6 +219,15 @@ def to_bytes(data: Data) -> bytes:
 
 def base64(data: Data) -> str:
     return urlsafe_b64encode(to_bytes(data)).rstrip(b"=").decode()
+
+
+def seconds(duration: Duration) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def whole_seconds(ttl: timedelta | Other) -> int | Other:
+    """Rounds a `timedelta` up, so that nothing expires early. The server checks other values."""
+    return -(-ttl // timedelta(seconds=1)) if isinstance(ttl, timedelta) else ttl
 
 
 def present(**fields: object) -> Json:
@@ -273,7 +299,7 @@ def _number(text: str | None) -> int | None:
 
 
 def _time(milliseconds: str | int | None) -> datetime | None:
-    return datetime.fromtimestamp(int(milliseconds) / 1000, UTC) if milliseconds else None
+    return EPOCH + min(int(milliseconds), MILLISECONDS_MAX) * MILLISECOND if milliseconds else None
 
 
 def lease_of_json(json: Json) -> LeaseStatus:

@@ -5,7 +5,7 @@ that keeps a request waiting is pinged. It counts as frozen if it stays silent w
 responds, so a pause of the client condemns no node. One background task does this for all requests.
 """
 
-import math
+import copy
 import threading
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -14,7 +14,7 @@ from time import monotonic
 from ._call import Call
 from ._errors import RingwoodError, closed, transient
 from ._ring import Node, rotated
-from ._runtime import Exchange, Runtime
+from ._runtime import Exchange, Runtime, Signal
 
 TICK = 0.05
 # A request that is faster than this causes no ping.
@@ -39,6 +39,14 @@ class Wait:
     started: float = field(default_factory=monotonic)
 
 
+@dataclass(slots=True)
+class SharedPing:
+    """A ping for which requests wait. `error` is set if the node has failed it."""
+
+    done: Signal
+    error: RingwoodError | None = None
+
+
 class Monitor:
     def __init__(
         self,
@@ -48,6 +56,10 @@ class Monitor:
     ) -> None:
         self._runtime, self._nodes, self._is_repeatable = runtime, nodes, is_repeatable
         self._waits: set[Wait] = set()
+        self._pings: dict[Node, SharedPing] = {}
+        self._probed: set[Node] = set()
+        self._examined: set[Node] = set()
+        self._wakeup = runtime.signal()
         self._lock = threading.Lock()
         self._is_running = self.is_closed = False
 
@@ -63,15 +75,45 @@ class Monitor:
     def end(self, wait: Wait) -> None:
         self._waits.discard(wait)
 
+    def wake(self) -> None:
+        """Lets the background task end now, unless a request is waiting."""
+        self._wakeup.set()
+
     def close(self) -> None:
         with self._lock:
             self.is_closed = True
         for wait in self._waits.copy():
             wait.exchange.abort(closed())
 
-    async def ping(self, node: Node, deadline: float, *, is_probe: bool = False) -> None:
+    async def confirm(self, node: Node, deadline: float) -> None:
+        """Waits until a quiet node has responded. Concurrent requests share one ping."""
+        started = monotonic()
+        while started - node.responded_at > QUIET:
+            own = SharedPing(self._runtime.signal())
+            shared = self._pings.setdefault(node, own)
+            if shared is own:
+                await self._share_ping(node, deadline, own)
+            elif not await shared.done.wait(deadline - monotonic()):
+                raise transient("TIMED_OUT", f"no response from {node.url}")
+            elif shared.error:
+                # Each request records its own outcome in its error.
+                raise copy.copy(shared.error)
+
+    async def _share_ping(self, node: Node, deadline: float, shared: SharedPing) -> None:
+        try:
+            await self._ping(node, deadline)
+        except RingwoodError as error:
+            # If this request ran out of time or was cancelled, another one pings again.
+            if monotonic() < deadline:
+                shared.error = copy.copy(error)
+            raise
+        finally:
+            del self._pings[node]
+            shared.done.set()
+
+    async def _ping(self, node: Node, deadline: float, *, is_probe: bool = False) -> None:
         """Checks, without the token, that the expected node responds at its address."""
-        call = Call("/livez", 0, {}, is_unqueued=True)
+        call = Call("/livez", 0, {}, pool="unlimited")
         exchange = self._runtime.exchange(node.url)
         wait = Wait(node, exchange, None if is_probe else call, deadline)
         self.begin(wait)
@@ -85,20 +127,29 @@ class Monitor:
 
     def probe(self, node: Node) -> None:
         """Pings a node in the background, unless a probe is running or has just failed."""
-        if node.next_probe <= monotonic() and not self.is_closed:
-            node.next_probe = math.inf
+        if node.next_probe <= monotonic() and node not in self._probed and not self.is_closed:
+            self._probed.add(node)
             self._runtime.spawn(self._probe(node))
 
     async def _probe(self, node: Node) -> None:
         try:
-            await self.ping(node, monotonic() + PROBE_TIMEOUT, is_probe=True)
+            await self._ping(node, monotonic() + PROBE_TIMEOUT, is_probe=True)
             node.next_probe = monotonic() + TICK
         except RingwoodError:
-            node.is_up, node.next_probe = False, monotonic() + PROBE_PAUSE
+            if not self.is_closed:
+                node.is_up, node.next_probe = False, monotonic() + PROBE_PAUSE
+        finally:
+            self._probed.discard(node)
 
     async def _run(self) -> None:
         while True:
-            await self._runtime.sleep(TICK)
+            try:
+                if await self._wakeup.wait(TICK):
+                    self._wakeup = self._runtime.signal()
+            except BaseException:
+                # A program that has cancelled all tasks may still send requests while it stops.
+                self._is_running = False
+                raise
             with self._lock:
                 if self.is_closed or not self._waits:
                     self._is_running = False
@@ -109,8 +160,8 @@ class Monitor:
                 is_slow = now - wait.started > FIRST_PING and now - node.responded_at > QUIET
                 if now >= wait.deadline:
                     wait.exchange.abort(transient("TIMED_OUT", f"no response from {node.url}"))
-                elif is_slow and wait.call and not node.is_examined and self.others(node):
-                    node.is_examined = True
+                elif is_slow and wait.call and node not in self._examined and self.others(node):
+                    self._examined.add(node)
                     self._runtime.spawn(self._examine(node))
 
     def others(self, node: Node) -> list[Node]:
@@ -121,7 +172,7 @@ class Monitor:
             node.is_up = False
             for wait in self._waits_for(node):
                 self._runtime.spawn(self._abandon(wait))
-        node.is_examined = False
+        self._examined.discard(node)
 
     async def _abandon(self, wait: Wait) -> None:
         # Any other write keeps waiting, because only its node can report the outcome.

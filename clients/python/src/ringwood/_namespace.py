@@ -2,17 +2,19 @@
 
 import math
 from collections.abc import AsyncIterable, Callable, Iterable
+from datetime import timedelta
 from time import monotonic
 from typing import BinaryIO, Literal
 
-from ._call import Call, Effect, Upload
-from ._errors import RingwoodError, from_problem, transient
-from ._executor import ATTEMPT_MIN, Executor, backoff, conclude, namespace_path
+from ._call import Call, Upload
+from ._errors import RingwoodError
+from ._executor import conclude
 from ._leases import AsyncLease, AsyncLock
 from ._model import (
+    MILLISECOND,
     Condition,
-    Consistency,
     Data,
+    Duration,
     Entry,
     LeaseStatus,
     Op,
@@ -22,35 +24,50 @@ from ._model import (
     Written,
     base64,
     entry_of_headers,
-    entry_of_json,
     lease_of_json,
     result_of_json,
+    seconds,
     to_bytes,
-    written_of_headers,
+    whole_seconds,
 )
-from ._runtime import CHUNK_SIZE, Exchange
+from ._requests import Requests
+from ._runtime import CHUNK_SIZE
 from ._streams import AsyncDownload, AsyncScan, AsyncWatch
+from ._update import (
+    DELETE,
+    UNSET,
+    Delete,
+    IfRevision,
+    IfUnchanged,
+    UnguardedUpdate,
+    Update,
+    required_revision,
+)
 
 
 class AsyncNamespace:
     """A handle for one namespace. Keys and values are bytes, and a `str` is encoded as UTF-8."""
 
-    def __init__(
-        self, executor: Executor, name: str, consistency: Consistency | None, timeout: float
-    ) -> None:
-        self._executor, self._name, self._path = executor, name, namespace_path(name)
-        self._consistency, self._timeout = consistency, timeout
-        # The default namespace is always eventual.
-        self._effect: Effect = "write" if name == "default" else "keyed_if_strong"
+    def __init__(self, requests: Requests) -> None:
+        self._requests, self._executors = requests, requests.executors
 
-    async def get(self, key: Data) -> Entry | None:
-        """Returns the entry, or `None` for a missing key. Raises `SIBLINGS` for several values."""
-        reply = await self._executor.send(self._read(key, "KEY_NOT_FOUND"))
+    async def get(self, key: Data, *, max_stale_ms: int | timedelta | None = None) -> Entry | None:
+        """Returns the entry, or `None` for a missing key. Raises `SIBLINGS` for several values.
+
+        With `max_stale_ms`, any node may respond with a result of up to that age.
+        """
+        call = self._requests.read(key, "KEY_NOT_FOUND")
+        if isinstance(max_stale_ms, timedelta):
+            max_stale_ms //= MILLISECOND
+        if max_stale_ms is not None:
+            # A call without a namespace goes to any node, which spreads the reads of a hot key.
+            call.query(max_stale_ms=max_stale_ms).namespace = ""
+        reply = await self._executors.send(call)
         return None if reply.json else entry_of_headers(key, reply.headers, reply.body)
 
     async def siblings(self, key: Data) -> list[Entry]:
         """Returns all concurrent values, newest first. The context of each covers them all."""
-        return (await self._siblings(key))[0]
+        return (await self._requests.siblings(key))[0]
 
     async def put(
         self,
@@ -61,48 +78,97 @@ class AsyncNamespace:
         content_type: str | None = None,
         context: str | None = None,
         lease: int | None = None,
-        if_revision: int | None = None,
+        if_unchanged: IfUnchanged = UNSET,
+        if_revision: IfRevision = UNSET,
         idempotent: bool = False,
     ) -> Written:
         """Stores a value.
 
         Args:
-            ttl: Whole seconds, or `"never"`. The default is the namespace's.
+            ttl: Whole seconds, a `timedelta` or `"never"`. The default is the namespace's.
             context: The causal context of the siblings to replace.
             lease: The id of a lease whose end deletes the key.
-            if_revision: Raises `PRECONDITION_FAILED` unless the key has this revision. A missing
-                key has 0. Only for strong namespaces.
+            if_unchanged: The result of a `get`. Raises `PRECONDITION_FAILED` if the key has
+                changed since, and `CONDITION_UNSUPPORTED` in an eventual namespace.
+            if_revision: The same condition as a number. A missing key has 0.
             idempotent: Allows a retry after an unknown outcome in an eventual namespace, although
                 the second copy could undo another client's write.
         """
-        call = self._write("PUT", key, context, if_revision, idempotent)
-        return await self._store(call.query(ttl=ttl, lease=lease), to_bytes(value), content_type)
+        revision = required_revision(if_revision, if_unchanged)
+        call = self._requests.write("PUT", key, context, revision, idempotent)
+        return await self._requests.store(
+            call.query(ttl=whole_seconds(ttl), lease=lease), to_bytes(value), content_type
+        )
 
     async def delete(
         self,
         key: Data,
         *,
         context: str | None = None,
-        if_revision: int | None = None,
+        if_unchanged: IfUnchanged = UNSET,
+        if_revision: IfRevision = UNSET,
         idempotent: bool = False,
     ) -> None:
         """Deletes a key, which may be missing. The options are those of `put`."""
-        await self._executor.send(self._write("DELETE", key, context, if_revision, idempotent))
+        revision = required_revision(if_revision, if_unchanged)
+        await self._executors.send(
+            self._requests.write("DELETE", key, context, revision, idempotent)
+        )
 
     async def exists(self, key: Data) -> bool:
         """Returns whether the key has a value, several siblings or a collection."""
-        return bool((await self._executor.send(self._call("exists").at_key(key))).json["exists"])
+        return bool(
+            (await self._executors.send(self._requests.call("exists").at_key(key))).json["exists"]
+        )
 
     async def expire(
-        self, key: Data, ttl: int | Literal["never"], *, if_revision: int | None = None
+        self,
+        key: Data,
+        ttl: int | timedelta | Literal["never"],
+        *,
+        if_unchanged: IfUnchanged = UNSET,
+        if_revision: IfRevision = UNSET,
     ) -> int:
         """Changes only the TTL of a key in a strong namespace, and returns its new revision.
 
         Raises `KEY_NOT_FOUND` for a missing key.
         """
-        call = self._call("expire").at_key(key).write("POST", "keyed").json({"ttl": ttl})
-        call.header("if-match", None if if_revision is None else f'"{if_revision}"')
-        return int((await self._executor.send(call)).json["revision"])
+        call = (
+            self._requests.call("expire")
+            .at_key(key)
+            .write("POST", "keyed")
+            .json({"ttl": whole_seconds(ttl)})
+        )
+        revision = required_revision(if_revision, if_unchanged)
+        call.header("if-match", None if revision is None else f'"{revision}"')
+        return int((await self._executors.send(call)).json["revision"])
+
+    async def modify(
+        self,
+        key: Data,
+        change: Callable[[bytes | None], Data | Delete | None],
+        *,
+        merge: Callable[[list[bytes]], Data] | None = None,
+        ttl: Ttl = None,
+    ) -> bytes | None:
+        """Replaces the value with `change(value)`, and returns that. No concurrent write is lost.
+
+        In a strong namespace, `change` runs again if another client wrote first. With siblings,
+        `merge` first combines the concurrent values. Any other namespace raises
+        `CONDITION_UNSUPPORTED`.
+
+        `change` receives `None` for a missing key, and may return it to leave the key missing. It
+        returns `DELETE` to delete the key. The key keeps its content type and its lease. Without
+        `ttl` it also keeps its expiry time, which needs a server of release 0.17.
+        """
+
+        def checked(old: bytes | None) -> Data | None:
+            new = change(old)
+            if new is None and old is not None:
+                raise TypeError("the function returned None; return a value or ringwood.DELETE")
+            return None if new is DELETE else new
+
+        return await Update(self._requests, key, checked, merge, ttl).run()
 
     async def update(
         self,
@@ -112,36 +178,12 @@ class AsyncNamespace:
         merge: Callable[[list[bytes]], Data] | None = None,
         ttl: Ttl = None,
     ) -> bytes | None:
-        """Replaces the value with `change(value)`, and returns that. `None` is a missing key.
+        """Like `modify`, which you should prefer, but without its guards.
 
-        In a strong namespace, `change` runs again if another client wrote first. With siblings,
-        `merge` first combines the concurrent values. Under last write wins, an update can be lost.
-        The key keeps its content type and its lease, but gets a new TTL as in `put`.
+        Returning `None` deletes the key. The key gets a new TTL as in `put`, and last write wins
+        can lose an update. The last two cases raise a `RingwoodWarning`.
         """
-        deadline, conflicts = monotonic() + self._timeout, 0
-        scope = AsyncNamespace(self._executor, self._name, self._consistency, self._timeout)
-        while True:
-            scope._timeout = deadline - monotonic()
-            entries, reply = await scope._siblings(key)
-            if reply.headers.get("ringwood-replicas") == "one":
-                # A strong namespace has served a stale read, which may lack the key.
-                scope._consistency = "quorum"
-                entries, reply = await scope._siblings(key)
-            old = entries[0].value if entries else None
-            if len(entries) > 1:
-                if merge is None:
-                    raise from_problem(reply.json)
-                old = to_bytes(merge([entry.value for entry in entries]))
-            new = None if (changed := change(old)) is None else to_bytes(changed)
-            scope._timeout = deadline - monotonic()
-            if await scope._replace(key, entries[0] if entries else None, reply, new, ttl):
-                return new
-            conflicts += 1
-            await self._executor.runtime.sleep(backoff(conflicts, 0.002, 0.1))
-            if monotonic() + ATTEMPT_MIN >= deadline:
-                raise transient(
-                    "CONTENDED", "other clients kept changing the key until the timeout"
-                )
+        return await UnguardedUpdate(self._requests, key, change, merge, ttl).run()
 
     def scan(
         self,
@@ -156,18 +198,22 @@ class AsyncNamespace:
         """Iterates over entries in key order. `start` is inclusive, and `end` is exclusive."""
 
         def page() -> Call:
-            call = self._call("kv").query(prefix=prefix, start=start, end=end)
+            call = self._requests.call("kv").query(prefix=prefix, start=start, end=end)
             return call.query(reverse=reverse, keys_only=keys_only, limit=page_size)
 
-        return AsyncScan(self._executor, page, grows=page_size is None)
+        return AsyncScan(self._executors, page, grows=page_size is None)
 
     async def batch(self, ops: Iterable[Op], *, idempotent: bool = False) -> list[OpResult]:
         """Runs gets, puts and deletes in one request. Check the `error` of each result."""
         items = [op._json for op in ops]
-        call = self._call("batch").json({"items": items})
+        call = self._requests.call("batch").json({"items": items})
         if any(item["op"] != "get" for item in items):
-            call.write("POST", "idempotent" if idempotent else self._effect)
-        results = [result_of_json(one) for one in (await self._executor.send(call)).json["results"]]
+            call.query(sloppy=self._requests.sloppy).write(
+                "POST", "idempotent" if idempotent else self._requests.effect
+            )
+        results = [
+            result_of_json(one) for one in (await self._executors.send(call)).json["results"]
+        ]
         for item, result in zip(items, results, strict=True):
             if result.error and item["op"] != "get":
                 conclude(call, result.error)
@@ -187,7 +233,7 @@ class AsyncNamespace:
             "else": [op._json for op in otherwise],
         }
         reply = (
-            await self._executor.send(self._call("txn").write("POST", "keyed").json(body))
+            await self._executors.send(self._requests.call("txn").write("POST", "keyed").json(body))
         ).json
         return TxnResult(
             succeeded=reply["succeeded"], results=[result_of_json(one) for one in reply["results"]]
@@ -195,14 +241,19 @@ class AsyncNamespace:
 
     async def increment(self, key: Data, by: int = 1) -> int:
         """Adds to a counter, and returns its new value."""
-        call = self._crdt("counters", key).write("POST", self._effect).json({"by": by})
-        return int((await self._executor.send(call)).json["value"])
+        call = (
+            self._requests.crdt("counters", key)
+            .write("POST", self._requests.effect)
+            .json({"by": by})
+        )
+        call.query(sloppy=self._requests.sloppy)
+        return int((await self._executors.send(call)).json["value"])
 
     async def get_counter(self, key: Data) -> int:
         """Returns the value of a counter, or 0 if it is missing."""
-        call = self._crdt("counters", key)
+        call = self._requests.crdt("counters", key)
         call.accepted = ("KEY_NOT_FOUND",)
-        return int((await self._executor.send(call)).json.get("value", 0))
+        return int((await self._executors.send(call)).json.get("value", 0))
 
     async def change_set(
         self,
@@ -215,18 +266,21 @@ class AsyncNamespace:
         """Adds and removes elements of a set. A change of several elements is not atomic."""
         if isinstance(add, str) or isinstance(remove, str):
             raise TypeError("expected a collection of elements, not one str")
-        call = self._crdt("sets", key).write("POST", "idempotent" if idempotent else "write")
+        call = self._requests.crdt("sets", key).write(
+            "POST", "idempotent" if idempotent else "write"
+        )
+        call.query(sloppy=self._requests.sloppy)
         call.expects, call.headers["prefer"] = "nothing", "return=minimal"
-        await self._executor.send(call.json({"add": list(add), "remove": list(remove)}))
+        await self._executors.send(call.json({"add": list(add), "remove": list(remove)}))
 
     async def get_set(self, key: Data) -> set[str]:
         """Returns all elements of a set. A missing set is empty."""
         elements: set[str] = set()
         cursor = None
         while True:
-            call = self._crdt("sets", key).query(cursor=cursor)
+            call = self._requests.crdt("sets", key).query(cursor=cursor)
             call.accepted = ("KEY_NOT_FOUND",)
-            page = (await self._executor.send(call)).json
+            page = (await self._executors.send(call)).json
             elements.update(page.get("elements", ()))
             if not (cursor := page.get("cursor")):
                 return elements
@@ -240,7 +294,8 @@ class AsyncNamespace:
         content_type: str | None = None,
         context: str | None = None,
         lease: int | None = None,
-        if_revision: int | None = None,
+        if_unchanged: IfUnchanged = UNSET,
+        if_revision: IfRevision = UNSET,
     ) -> Written:
         """Stores a value of any size from a binary file or from chunks, with the options of `put`.
 
@@ -258,17 +313,22 @@ class AsyncNamespace:
                 iter(lambda: to_bytes(read(CHUNK_SIZE)), b"") if read else map(to_bytes, source)
             )
             upload = Upload(
-                lambda: self._executor.runtime.call_blocking(lambda: next(chunks, None))
+                lambda: self._executors.current().runtime.call_blocking(lambda: next(chunks, None))
             )
-        call = self._write("PUT", key, context, if_revision, False).query(ttl=ttl, lease=lease)
+        revision = required_revision(if_revision, if_unchanged)
+        call = self._requests.write("PUT", key, context, revision, False).query(
+            ttl=whole_seconds(ttl), lease=lease
+        )
         # Without an idempotency key, the server checks the condition before the transfer.
         call.headers.pop("idempotency-key", None)
-        call.effect, call.is_unqueued = "write", True
-        return await self._store(call, upload, content_type)
+        call.effect, call.pool = "write", "unlimited"
+        return await self._requests.store(call, upload, content_type)
 
     async def get_stream(self, key: Data) -> AsyncDownload:
         """Opens a value of any size. Raises `KEY_NOT_FOUND` for a missing key."""
-        download = AsyncDownload(self._executor, lambda: self._read(key), self._timeout)
+        download = AsyncDownload(
+            self._executors, lambda: self._requests.read(key), self._requests.timeout
+        )
         await download._start()
         return download
 
@@ -277,9 +337,9 @@ class AsyncNamespace:
     ) -> AsyncWatch:
         """Watches a key, a prefix or all keys, from `cursor` or from the return of this call."""
         watch = AsyncWatch(
-            self._executor,
-            lambda: self._call("watch").query(key=key, prefix=prefix),
-            self._timeout,
+            self._executors,
+            lambda: self._requests.call("watch").query(key=key, prefix=prefix),
+            self._requests.timeout,
             cursor,
         )
         try:
@@ -289,50 +349,70 @@ class AsyncNamespace:
             raise
         return watch
 
-    async def hold_lease(self, *, ttl: int = 10, for_key: Data | None = None) -> AsyncLease:
+    async def hold_lease(
+        self, *, ttl: int | timedelta = 10, for_key: Data | None = None
+    ) -> AsyncLease:
         """Grants a lease and keeps it alive. With several shards, `for_key` must select one."""
         lease = AsyncLease(
-            self._executor, self._call, None if for_key is None else to_bytes(for_key), ttl
+            self._executors,
+            self._requests.call,
+            None if for_key is None else to_bytes(for_key),
+            whole_seconds(ttl),
         )
         await lease._grant()
         return lease
 
-    async def grant_lease(self, *, ttl: int = 10, for_key: Data | None = None) -> LeaseStatus:
+    async def grant_lease(
+        self, *, ttl: int | timedelta = 10, for_key: Data | None = None
+    ) -> LeaseStatus:
         """Like `hold_lease`, but the caller must renew the lease with `keep_lease_alive`."""
         place = {} if for_key is None else {"for_key64": base64(to_bytes(for_key))}
-        call = self._call("leases").write("POST", "keyed").json({"ttl": ttl, **place})
-        return lease_of_json((await self._executor.send(call)).json)
+        call = (
+            self._requests.call("leases")
+            .write("POST", "keyed")
+            .json({"ttl": whole_seconds(ttl), **place})
+        )
+        return lease_of_json((await self._executors.send(call)).json)
 
     async def leases(self) -> list[LeaseStatus]:
         """Returns all leases in the order of their ids."""
-        leases = await self._executor.collect(lambda: self._call("leases"), "leases")
+        leases = await self._executors.collect(lambda: self._requests.call("leases"), "leases")
         return [lease_of_json(one) for one in leases]
 
     async def get_lease(self, lease: int) -> LeaseStatus:
         """Describes a lease. Raises `LEASE_NOT_FOUND` if it has ended."""
-        return lease_of_json((await self._executor.send(self._call(f"leases/{lease:d}"))).json)
+        return lease_of_json(
+            (await self._executors.send(self._requests.call(f"leases/{lease:d}"))).json
+        )
 
     async def keep_lease_alive(self, lease: int) -> LeaseStatus:
         """Restarts the timer of a lease once. Raises `LEASE_NOT_FOUND` if it has ended."""
-        call = self._call(f"leases/{lease:d}/keep-alive").json({})
-        call.is_unqueued = True
-        return lease_of_json((await self._executor.send(call)).json)
+        call = self._requests.call(f"leases/{lease:d}/keep-alive").json({})
+        call.pool = "leases"
+        return lease_of_json((await self._executors.send(call)).json)
 
     async def revoke_lease(self, lease: int) -> int:
         """Ends a lease, and returns the number of keys that were deleted with it."""
-        call = self._call(f"leases/{lease:d}").write("DELETE", "keyed")
-        return int((await self._executor.send(call)).json["deleted"])
+        call = self._requests.call(f"leases/{lease:d}").write("DELETE", "keyed")
+        return int((await self._executors.send(call)).json["deleted"])
 
     async def lock(
-        self, key: Data, *, ttl: int = 10, wait: float | None = None, value: Data = b""
+        self,
+        key: Data,
+        *,
+        ttl: int | timedelta = 10,
+        wait: Duration | None = None,
+        value: Data = b"",
     ) -> AsyncLock:
         """Acquires a lock, which is released `ttl` seconds after its holder dies.
 
         Raises `LOCK_HELD` after `wait`, which has no limit by default. The key stores `value`.
         """
-        deadline = math.inf if wait is None else monotonic() + wait
+        deadline = math.inf if wait is None else monotonic() + seconds(wait)
         while True:
-            lock = AsyncLock(self._executor, self._call, to_bytes(key), ttl)
+            lock = AsyncLock(
+                self._executors, self._requests.call, to_bytes(key), whole_seconds(ttl)
+            )
             try:
                 await lock._acquire(to_bytes(key), to_bytes(value), deadline)
                 return lock
@@ -340,73 +420,3 @@ class AsyncNamespace:
                 # The lease has guarded nothing yet, so a new one can take its place.
                 if error.code != "LEASE_NOT_FOUND" or monotonic() >= deadline:
                     raise
-
-    def _call(self, resource: str) -> Call:
-        call = Call(f"{self._path}/{resource}", self._timeout, {}, self._name)
-        if self._consistency:
-            call.header("ringwood-consistency", self._consistency)
-        return call
-
-    def _crdt(self, kind: str, key: Data) -> Call:
-        call = self._call(kind)
-        if self._name == "default":
-            call.path, call.namespace = f"/v1/{kind}", kind
-        return call.at_key(key)
-
-    def _read(self, key: Data, *accepted: str) -> Call:
-        call = self._call("raw").at_key(key)
-        call.expects, call.accepted = "value", accepted
-        return call
-
-    def _write(
-        self, method: str, key: Data, context: str | None, revision: int | None, idempotent: bool
-    ) -> Call:
-        call = self._call("raw").at_key(key)
-        call.expects = "nothing"
-        call.header("ringwood-context", context)
-        if revision is None:
-            return call.write(method, "idempotent" if idempotent else self._effect)
-        # Only a strong namespace accepts a condition.
-        call.header("if-match", f'"{revision}"')
-        return call.write(method, "keyed")
-
-    async def _store(self, call: Call, body: bytes | Upload, content_type: str | None) -> Written:
-        call.body, call.expects = body, "value"
-        call.header("content-type", content_type)
-        return written_of_headers((await self._executor.send(call)).headers)
-
-    async def _siblings(self, key: Data) -> tuple[list[Entry], Exchange]:
-        reply = await self._executor.send(self._read(key, "KEY_NOT_FOUND", "SIBLINGS"))
-        if not reply.json:
-            return [entry_of_headers(key, reply.headers, reply.body)], reply
-        shared = {"key": key, "context": reply.headers.get("ringwood-context")}
-        entries = [entry_of_json(value | shared) for value in reply.json.get("values", ())]
-        for entry in entries:
-            if not entry.has_value:
-                call = self._read(key, "KEY_NOT_FOUND").query(version=entry.version)
-                large = await self._executor.send(call)
-                if large.json:
-                    raise transient("CONTENDED", "a large sibling was replaced during the read")
-                entry._value = large.body
-        return entries, reply
-
-    async def _replace(
-        self, key: Data, old: Entry | None, read: Exchange, new: bytes | None, ttl: Ttl
-    ) -> bool:
-        """Writes the result of an update. Returns false if another client wrote first."""
-        if self._timeout <= 0:
-            raise transient("TIMED_OUT", "the update ran out of time before its write")
-        context = read.headers.get("ringwood-context")
-        revision = old.revision if old else 0 if "ringwood-revision" in read.headers else None
-        try:
-            if new is not None:
-                call = self._write("PUT", key, context, revision, False)
-                call.query(ttl=ttl, lease=old.lease if old else None)
-                await self._store(call, new, old.content_type if old else None)
-            elif old:
-                await self.delete(key, context=context, if_revision=revision)
-        except RingwoodError as error:
-            if (error.code, error.outcome) != ("PRECONDITION_FAILED", "not_applied"):
-                raise
-            return False
-        return True

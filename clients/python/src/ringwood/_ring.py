@@ -1,7 +1,6 @@
 """The known nodes, and the client's copy of the ring."""
 
 import math
-import random
 import re
 from contextlib import suppress
 from dataclasses import dataclass
@@ -9,6 +8,7 @@ from dataclasses import dataclass
 from xxhash import xxh3_64_intdigest
 
 from ._model import Json
+from ._process import RANDOM
 
 ADDRESS = re.compile(r"(?:(https?)://)?([\w.-]+|\[[\da-fA-F:.]+\])(?::(\d+))?/?", re.ASCII)
 
@@ -21,7 +21,6 @@ class Node:
     is_up: bool = True
     responded_at: float = -math.inf
     next_probe: float = -math.inf
-    is_examined: bool = False
 
 
 class Ring:
@@ -66,6 +65,18 @@ class Ring:
         return replicas if shards else rotated(replicas)
 
 
+@dataclass(slots=True)
+class Directory:
+    """The configured and the discovered nodes of a client. It stays valid after a fork."""
+
+    seeds: list[Node]
+    ring: Ring | None = None
+    highest_epoch: int = 0
+
+    def nodes(self) -> list[Node]:
+        return self.seeds + (self.ring.nodes if self.ring else [])
+
+
 def position(key: bytes, routing: str, seed: int) -> int:
     """Hashes the routed part of a key."""
     part = end = b""
@@ -78,7 +89,7 @@ def position(key: bytes, routing: str, seed: int) -> int:
 
 
 def rotated(nodes: list[Node]) -> list[Node]:
-    first = int(random.random() * len(nodes))
+    first = int(RANDOM.random() * len(nodes))
     return nodes[first:] + nodes[:first]
 
 

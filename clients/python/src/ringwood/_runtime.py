@@ -40,7 +40,18 @@ class Exchange(ABC):
         """Closes an unfinished exchange, and makes its current or next wait raise `reason`."""
 
 
+class Signal(Protocol):
+    """An event that is set once."""
+
+    def set(self) -> None: ...
+
+    async def wait(self, seconds: float) -> bool:
+        """Returns whether the signal was set in time."""
+
+
 class Runtime(Protocol):
+    def signal(self) -> Signal: ...
+
     def exchange(self, url: str) -> Exchange: ...
 
     def spawn(self, task: Coroutine[Any, Any, object]) -> None: ...

@@ -3,14 +3,17 @@
 import json
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from time import monotonic
 from typing import Any, Self
 
 from ._call import Call
 from ._errors import RingwoodError, closed, from_problem, transient
 from ._executor import Executor, backoff
+from ._executors import Executors
 from ._model import Entry, Event, entry_of_json, event_of_json
 from ._monitor import Wait
+from ._process import keep_after_fork
 
 # A server sends a line of a watch every five seconds.
 SILENCE_MAX = 7
@@ -22,8 +25,8 @@ GROWN_PAGE_MAX = 3200
 class AsyncScan:
     """An iterator of entries. After a retryable error, it can continue."""
 
-    def __init__(self, executor: Executor, call: Callable[[], Call], grows: bool = False) -> None:
-        self._executor, self._call = executor, call
+    def __init__(self, executors: Executors, call: Callable[[], Call], grows: bool = False) -> None:
+        self._executors, self._call = executors, call
         self._size = FIRST_PAGE
         self._size_max = GROWN_PAGE_MAX if grows else FIRST_PAGE
         self._entries: deque[Entry] = deque()
@@ -55,7 +58,7 @@ class AsyncScan:
             limit = size if size > FIRST_PAGE else None
             call = self._call().query(cursor=self._cursor, limit=limit)
             try:
-                page: dict[str, Any] = (await self._executor.send(call)).json
+                page: dict[str, Any] = (await self._executors.send(call)).json
             except RingwoodError as error:
                 if limit is None or error.code != "PARAMETER_INVALID":
                     raise
@@ -66,12 +69,26 @@ class AsyncScan:
                 return page
 
 
-class Resumable:
-    """A response body that is read from one connection after another."""
+@dataclass(eq=False)
+class Connection:
+    """An open response, which only the executor that opened it may read."""
 
-    def __init__(self, executor: Executor, call: Callable[[], Call], timeout: float) -> None:
-        self._executor, self._call, self._timeout = executor, call, timeout
-        self._stream: Wait | None = None
+    executor: Executor
+    wait: Wait
+
+    async def read(self, timeout: float) -> bytes:
+        return await self.executor.read(self.wait, timeout)
+
+
+class Resumable:
+    """A response body that is read from one connection after another.
+
+    In another process or event loop, it continues on a connection of its own.
+    """
+
+    def __init__(self, executors: Executors, call: Callable[[], Call], timeout: float) -> None:
+        self._executors, self._call, self._timeout = executors, call, timeout
+        self._stream: Connection | None = None
         self._is_closed = False
         self._failures, self._failing_since = 0, 0.0
 
@@ -89,17 +106,24 @@ class Resumable:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def _connect(self, call: Call) -> Wait:
-        call.expects, call.is_unqueued = "stream", True
-        self._stream = stream = await self._executor.open(call)
+    async def _connect(self, call: Call) -> Connection:
+        call.expects, call.pool = "stream", "unlimited"
+        executor = self._executors.current()
+        self._stream = stream = Connection(executor, await executor.open(call))
+        keep_after_fork(stream)
         if self._is_closed:
             self._disconnect()
         return stream
 
+    def _usable_stream(self) -> Connection | None:
+        if (stream := self._stream) and stream.executor is not self._executors.current():
+            self._disconnect()
+        return self._stream
+
     def _disconnect(self) -> None:
         stream, self._stream = self._stream, None
-        if stream:
-            stream.exchange.abort(closed())
+        if stream and not stream.executor.is_inherited:
+            stream.wait.exchange.abort(closed())
 
     async def _recover(self, error: RingwoodError) -> None:
         """Pauses before the next connection, or raises `error` if there should be none."""
@@ -110,7 +134,7 @@ class Resumable:
         if not error.retryable or monotonic() - self._failing_since > self._timeout:
             self._failures = 0
             raise error
-        await self._executor.runtime.sleep(backoff(self._failures, 0.05))
+        await self._executors.sleep(backoff(self._failures, 0.05))
 
 
 class AsyncWatch(Resumable):
@@ -121,9 +145,9 @@ class AsyncWatch(Resumable):
     """
 
     def __init__(
-        self, executor: Executor, call: Callable[[], Call], timeout: float, cursor: str | None
+        self, executors: Executors, call: Callable[[], Call], timeout: float, cursor: str | None
     ) -> None:
-        super().__init__(executor, call, timeout)
+        super().__init__(executors, call, timeout)
         self._buffer = bytearray()
         self._events: deque[Event] = deque()
         # The cursors before and after the latest line.
@@ -147,7 +171,7 @@ class AsyncWatch(Resumable):
 
     async def _advance(self) -> None:
         while True:
-            if not (stream := self._stream):
+            if not (stream := self._usable_stream()):
                 self._buffer.clear()
                 stream = await self._connect(self._call().query(cursor=self._after))
             try:
@@ -164,12 +188,12 @@ class AsyncWatch(Resumable):
                 self._disconnect()
                 raise
 
-    async def _line(self, stream: Wait) -> bytearray:
+    async def _line(self, stream: Connection) -> bytearray:
         searched = 0
         while (end := self._buffer.find(b"\n", searched)) < 0:
             searched = len(self._buffer)
-            if not (chunk := await self._executor.read(stream, SILENCE_MAX)):
-                raise transient("CONNECTION_LOST", f"{stream.node.url} ended the watch")
+            if not (chunk := await stream.read(SILENCE_MAX)):
+                raise transient("CONNECTION_LOST", f"{stream.wait.node.url} ended the watch")
             self._buffer += chunk
         line = self._buffer[:end]
         del self._buffer[: end + 1]
@@ -186,7 +210,7 @@ class AsyncDownload(Resumable):
     content_type: str
 
     async def _start(self) -> None:
-        headers = (await self._connect(self._call())).exchange.headers
+        headers = (await self._connect(self._call())).wait.exchange.headers
         if "content-length" not in headers or "etag" not in headers:
             self._disconnect()
             raise RingwoodError("UNEXPECTED_RESPONSE", "a proxy removed a value's size or version")
@@ -194,10 +218,10 @@ class AsyncDownload(Resumable):
         self._etag, self._offset = headers["etag"], 0
 
     async def __anext__(self) -> bytes:
-        while self._stream or self._offset < self.size:
+        while self._usable_stream() or self._offset < self.size:
             stream = self._stream or await self._resume()
             try:
-                if chunk := await self._executor.read(stream, self._timeout):
+                if chunk := await stream.read(self._timeout):
                     self._offset, self._failures = self._offset + len(chunk), 0
                     return chunk
                 self._stream = None
@@ -205,13 +229,13 @@ class AsyncDownload(Resumable):
                 await self._recover(error)
         raise StopAsyncIteration
 
-    async def _resume(self) -> Wait:
+    async def _resume(self) -> Connection:
         if self._is_closed:
             raise closed()
         call = self._call()
         call.headers |= {"if-match": self._etag, "range": f"bytes={self._offset}-"}
         stream = await self._connect(call)
-        if self._offset and stream.exchange.status != 206:
+        if self._offset and stream.wait.exchange.status != 206:
             self._disconnect()
             raise RingwoodError("UNEXPECTED_RESPONSE", "a proxy ignored the range of a download")
         return stream

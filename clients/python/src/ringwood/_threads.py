@@ -20,10 +20,13 @@ from urllib3.util import parse_url
 
 from ._call import Call, Upload
 from ._errors import RingwoodError, transient
-from ._runtime import CHUNK_SIZE, CONNECT_TIMEOUT, Exchange, T, finish
+from ._runtime import CHUNK_SIZE, CONNECT_TIMEOUT, Exchange, Signal, T, finish
 
 # A firewall may drop an idle connection silently.
 IDLE_MAX = 15
+# Longer than a probe takes.
+JOIN_TIMEOUT = 5
+THREAD_NAME = "ringwood"
 
 
 class ThreadRuntime:
@@ -31,12 +34,30 @@ class ThreadRuntime:
         self._tls = tls
         self._idle = defaultdict[str, deque[tuple[HTTPConnection, float]]](deque)
         self._closed = threading.Event()
+        self._threads: set[threading.Thread] = set()
+
+    def signal(self) -> Signal:
+        return ThreadSignal()
 
     def exchange(self, url: str) -> Exchange:
         return ThreadExchange(self, url)
 
     def spawn(self, task: Coroutine[Any, Any, object]) -> None:
-        threading.Thread(target=finish, args=[task], name="ringwood", daemon=True).start()
+        thread = threading.Thread(target=finish, args=[task], name=THREAD_NAME, daemon=True)
+        thread.start()
+        self._threads.add(thread)
+        self._forget_ended_threads()
+
+    def is_background(self) -> bool:
+        return threading.current_thread().name == THREAD_NAME
+
+    def join(self) -> None:
+        """Waits for the background threads, including those that they start."""
+        deadline = time.monotonic() + JOIN_TIMEOUT
+        while self._threads and time.monotonic() < deadline:
+            for thread in self._threads.copy():
+                thread.join(deadline - time.monotonic())
+            self._forget_ended_threads()
 
     async def sleep(self, seconds: float) -> None:
         self._closed.wait(seconds)
@@ -72,6 +93,20 @@ class ThreadRuntime:
         self._idle[url].append((connection, time.monotonic()))
         if self._closed.is_set():
             connection.close()
+
+    def _forget_ended_threads(self) -> None:
+        self._threads -= {thread for thread in self._threads.copy() if not thread.is_alive()}
+
+
+class ThreadSignal:
+    def __init__(self) -> None:
+        self._event = threading.Event()
+
+    def set(self) -> None:
+        self._event.set()
+
+    async def wait(self, seconds: float) -> bool:
+        return self._event.wait(min(seconds, threading.TIMEOUT_MAX))
 
 
 class ThreadExchange(Exchange):
@@ -123,11 +158,14 @@ class ThreadExchange(Exchange):
     def abort(self, reason: RingwoodError) -> None:
         with self._lock:
             self._reason = reason
-            if self._is_busy and self._socket:
-                # The waiting thread closes the connection. `SSLSocket.shutdown` would turn off TLS.
+            if self._socket:
+                # Unlike a close, this also ends a connection that a forked process has inherited.
+                # `SSLSocket.shutdown` would turn off TLS.
                 with suppress(OSError):
                     socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
-                return
+                if self._is_busy:
+                    # The waiting thread closes the connection.
+                    return
         self._release(is_reusable=False)
 
     def _set_busy(self, is_busy: bool) -> None:
