@@ -5,7 +5,7 @@ import { Client } from "ringwood";
 const verbs = {
   get: async (namespace, key) => (await namespace.get(key))?.text ?? 0,
   increment: (namespace, key) => namespace.increment(key),
-  update: (namespace, key) => namespace.update(key, (old) => String(Number(old) + 1)),
+  update: (namespace, key) => namespace.modify(key, (old) => String(Number(old) + 1)),
   async watch(namespace, prefix) {
     const watch = await namespace.watch({ prefix });
     console.log("0");

@@ -5,7 +5,7 @@ const union = (carts) =>
   JSON.stringify([...new Set(carts.flatMap((cart) => JSON.parse(cart)))].sort());
 
 const client = new Client(process.argv[2]);
-const carts = await client.ensureNamespace("carts", { conflicts: "siblings" });
+const carts = await client.ensureNamespace("shopping", { conflicts: "siblings" });
 await carts.delete("ada");
 
 // Two devices write without having seen each other, so both values stay.
@@ -13,5 +13,5 @@ await carts.put("ada", '["milk"]');
 await carts.put("ada", '["bread"]');
 console.log(`${(await carts.siblings("ada")).length} siblings`);
 
-await carts.update("ada", (cart) => union([cart ?? "[]", '["tea"]']), { merge: union });
+await carts.modify("ada", (cart) => union([cart ?? "[]", '["tea"]']), { merge: union });
 console.log(...JSON.parse((await carts.get("ada")).text));

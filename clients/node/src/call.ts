@@ -7,6 +7,12 @@ import { base64, stringify, toBytes, type Data } from "./model.js";
 /** The effect of a second copy of the request. `keyed` means that an idempotency key suppresses it. */
 export type Effect = "read" | "idempotent" | "keyed" | "keyedIfStrong" | "write";
 
+/**
+ * The connections that a request may use. Keep-alives must not wait behind data. A request that
+ * stays open, and the single ping of a node, must not wait at all.
+ */
+export type Pool = "data" | "leases" | "unlimited";
+
 const KEY_IN_PATH_MAX = 2_000;
 const TARGET_MAX = 60_000;
 const QUERY_HEADER_MAX = 120_000;
@@ -50,8 +56,7 @@ export class Call {
   accepted: string[] | undefined;
   /** The time for which the server may hold the request, in addition to the timeout. */
   serverWaitMs = 0;
-  /** Pings, keep-alives and long requests bypass the limit on connections. */
-  isUnqueued = false;
+  pool: Pool = "data";
   /** An attempt has had an unknown outcome. */
   isInDoubt = false;
   /** Ends the call with `CLOSED`. */

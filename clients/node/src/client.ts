@@ -5,6 +5,7 @@ import { RingwoodError } from "./errors.js";
 import { Executor, type NamespaceJson } from "./executor.js";
 import { only, type Consistency } from "./model.js";
 import { Namespace } from "./namespace.js";
+import { Requests } from "./requests.js";
 import { parseAddress } from "./ring.js";
 
 export interface ClientOptions {
@@ -25,6 +26,17 @@ export interface NamespaceOptions {
   consistency?: Consistency;
   /** The default is the client's. */
   timeoutMs?: number;
+  /**
+   * Whether other nodes may accept an eventual write for replicas that are down. The default is the
+   * namespace's.
+   */
+  sloppy?: boolean;
+}
+
+export interface NamespaceInfo {
+  name: string;
+  /** The fields of the HTTP API, such as `mode` and `default_ttl`. */
+  policy: Record<string, unknown>;
 }
 
 /** The fields of a namespace's policy that are fixed at its creation. */
@@ -94,8 +106,9 @@ export class Client implements AsyncDisposable {
 
   /** Returns a handle, without a request. */
   namespace(name = "default", options: NamespaceOptions = {}): Namespace {
-    const { consistency, timeoutMs = this.#timeoutMs } = only(options, "consistency", "timeoutMs");
-    return new Namespace(this.#executor, name, consistency, positive(timeoutMs));
+    const { timeoutMs = this.#timeoutMs } = only(options, "consistency", "timeoutMs", "sloppy");
+    const settings = { ...options, timeoutMs: positive(timeoutMs) };
+    return new Namespace(new Requests(this.#executor, name, settings));
   }
 
   /**
@@ -123,6 +136,19 @@ export class Client implements AsyncDisposable {
       }
     }
     return this.namespace(name);
+  }
+
+  /** Lists the namespaces that the token may see, in the order of their names. */
+  async namespaces(): Promise<NamespaceInfo[]> {
+    const page = () => new Call("/v1/namespaces", this.#timeoutMs);
+    const rows = await this.#executor.collect<NamespaceInfo>(page, "namespaces");
+    return rows.map(({ name, policy }) => ({ name, policy }));
+  }
+
+  /** Deletes a namespace with all its keys. Throws `NAMESPACE_NOT_FOUND` if it is missing. */
+  async dropNamespace(name: string): Promise<void> {
+    const call = new Call(namespacePath(name), this.#timeoutMs);
+    await this.#executor.send(call.write("DELETE", "write"));
   }
 
   /** Returns the release of one node, such as `0.15.0`. */

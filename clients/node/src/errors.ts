@@ -1,4 +1,4 @@
-// The error of all operations.
+// The error of all operations, and the warnings about unsafe calls.
 
 export type Outcome = "not_applied" | "applied" | "unknown";
 
@@ -55,6 +55,20 @@ export function transient(code: string, detail: string): RingwoodError {
 
 export function closed(): RingwoodError {
   return new RingwoodError("CLOSED", "the client or the stream has been closed");
+}
+
+/** Copies an error that several requests share, because each records its own outcome in it. */
+export function copyOf({ code, message, retryable, cause }: RingwoodError): RingwoodError {
+  return new RingwoodError(code, message.replace(`${code}: `, ""), { retryable, cause });
+}
+
+const warned = new Set<string>();
+
+/** Emits a `RingwoodWarning`, once for each message. */
+export function warn(code: string, message: string): void {
+  if (warned.has(message)) return;
+  warned.add(message);
+  process.emitWarning(message, { type: "RingwoodWarning", code });
 }
 
 /** Returns a caught error of an operation, and throws any other. */

@@ -46,6 +46,8 @@ export interface NamespaceJson {
 export class Executor {
   /** The functions that stop the background work of leases. */
   readonly onClose = new Set<() => void>();
+  /** The namespaces whose policy `update` has looked up for its warning. */
+  readonly checkedNamespaces = new Set<string>();
   readonly #config: Config;
   readonly #transport: Transport;
   readonly #monitor: Monitor;
@@ -194,7 +196,7 @@ export class Executor {
     let problem;
     try {
       if (exchange.started - node.respondedAt > QUIET_MS && this.#needsPing(call, node)) {
-        await this.#monitor.ping(node, exchange.deadline);
+        await this.#monitor.confirm(exchange);
         exchange.started = performance.now();
       }
       this.#prepare(exchange, epoch);

@@ -4,6 +4,7 @@ export {
   Client,
   type ClientOptions,
   type Compaction,
+  type NamespaceInfo,
   type NamespaceOptions,
   type NamespaceSize,
   type Policy,
@@ -21,11 +22,7 @@ export type {
   WatchEvent,
   Written,
 } from "./model.js";
-export type {
-  LockOptions,
-  Namespace,
-  ScanOptions,
-  UpdateOptions,
-  WriteOptions,
-} from "./namespace.js";
+export type { LockOptions, Namespace, ScanOptions } from "./namespace.js";
+export type { WriteOptions } from "./requests.js";
 export type { Download, Scan, Watch } from "./streams.js";
+export type { UpdateOptions } from "./update.js";

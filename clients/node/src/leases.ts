@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Call } from "./call.js";
 import { closed, expected, RingwoodError } from "./errors.js";
 import type { Executor } from "./executor.js";
-import { base64, Condition, type Data, type EntryJson } from "./model.js";
+import { base64, Condition, serializable, type Data, type EntryJson } from "./model.js";
 import { TICK_MS } from "./monitor.js";
 
 /** The longest wait of one request for a lock. */
@@ -47,7 +47,7 @@ export type LeaseJson = { lease: string; ttl: number; remaining_ms: number; keys
 
 /** @internal */
 export function leaseOfJson({ lease, ttl, remaining_ms, keys }: LeaseJson): LeaseStatus {
-  return { id: BigInt(lease), ttlSeconds: ttl, remainingMs: remaining_ms, keys };
+  return serializable({ id: BigInt(lease), ttlSeconds: ttl, remainingMs: remaining_ms, keys });
 }
 
 /** @internal */
@@ -78,7 +78,7 @@ export class HeldLease implements Lease {
     this.#call = (resource) =>
       Object.assign(call(resource).header("ringwood-consistency", "quorum"), {
         key,
-        isUnqueued: true,
+        pool: "leases",
       });
   }
 
@@ -117,6 +117,7 @@ export class HeldLease implements Lease {
         // The holder's lease gets the same token again.
         call.effect = "idempotent";
         call.serverWaitMs = Math.floor(Math.min(left, WAIT_STEP_MS));
+        if (call.serverWaitMs) call.pool = "unlimited";
         call.signal = signal;
         if (left > WAIT_STEP_MS) call.accept("LOCK_HELD");
         call.json({ lease: String(this.id), wait_ms: call.serverWaitMs, value: base64(value) });

@@ -1,5 +1,7 @@
 // The arguments and results of operations, and their encoding.
 
+import { isUtf8 } from "node:buffer";
+import { inspect, type InspectOptions } from "node:util";
 import { fromProblem, RingwoodError, type Problem } from "./errors.js";
 
 /** A key or a value. A string is encoded as UTF-8. */
@@ -16,6 +18,9 @@ export interface ValueOptions {
   /** The id of a lease whose end deletes the key. */
   lease?: bigint;
 }
+
+/** A key can expire later than the last time that a `Date` can hold. */
+const DATE_MAX = 8.64e15;
 
 export const VALUE_OPTIONS = ["ttlSeconds", "contentType", "context", "lease"] as const;
 
@@ -59,7 +64,9 @@ export class Entry {
     this.createRevision = integer(json.create_revision);
     this.context = json.context;
     this.contentType = json.content_type;
-    this.expiresAt = json.expires_at ? new Date(Number(json.expires_at)) : undefined;
+    this.expiresAt = json.expires_at
+      ? new Date(Math.min(Number(json.expires_at), DATE_MAX))
+      : undefined;
     this.lease = integer(json.lease);
   }
 
@@ -85,6 +92,23 @@ export class Entry {
   /** The value, decoded as UTF-8. */
   get text(): string {
     return this.value.toString();
+  }
+
+  /** The value is text if it is UTF-8, and otherwise base64. `encoding` names the form. */
+  toJSON(): Record<string, unknown> {
+    const encoding = this.#value && (isUtf8(this.#value) ? "utf8" : "base64");
+    const key64 = isUtf8(this.keyBytes) ? undefined : base64(this.#key);
+    const value = this.#value?.toString(encoding);
+    return { key: this.key, key64, value, encoding, ...jsonFields.call(this) };
+  }
+
+  /** @internal */
+  [inspect.custom](depth: number, options: InspectOptions): string {
+    const content =
+      this.#value && isUtf8(this.#value) ? { text: this.text } : { value: this.#value };
+    const fields = Object.entries(Object.assign({ key: this.key }, content, this));
+    const present = Object.fromEntries(fields.filter(([, field]) => field !== undefined));
+    return `Entry ${inspect(present, { ...options, depth })}`;
   }
 }
 
@@ -245,7 +269,7 @@ export function entryOfHeaders(key: Data, headers: Headers, value: Buffer): Entr
 export function writtenOfHeaders(headers: Headers): Written {
   const version = versionOf(headers);
   const revision = integer(headers["ringwood-revision"] && version);
-  return { version, revision, context: headers["ringwood-context"] };
+  return serializable({ version, revision, context: headers["ringwood-context"] });
 }
 
 export function eventOfJson(json: EventJson): WatchEvent {
@@ -253,22 +277,32 @@ export function eventOfJson(json: EventJson): WatchEvent {
     throw new RingwoodError("UNEXPECTED_RESPONSE", `unknown kind of event: ${json.op}`);
   }
   const entry = new Entry(json);
-  return {
+  return serializable({
     key: entry.key,
     keyBytes: entry.keyBytes,
     revision: BigInt(json.revision),
     entry: json.op === "put" ? entry : undefined,
     cause: json.cause,
-  };
+  });
 }
 
 export function resultOfJson(json: ResultJson): OpResult {
-  return {
+  return serializable({
     entry: json.status === "found" ? new Entry(json) : undefined,
     revision: integer(json.revision),
     total: integer(json.total),
     error: json.status === "failed" ? fromProblem(json) : undefined,
-  };
+  });
+}
+
+/** Lets `JSON.stringify` accept a result that has `bigint`s. They become decimal strings. */
+export function serializable<T extends object>(result: T): T {
+  return Object.defineProperty(result, "toJSON", { value: jsonFields });
+}
+
+function jsonFields(this: object): Record<string, unknown> {
+  const plain = (field: unknown) => (typeof field === "bigint" ? String(field) : field);
+  return Object.fromEntries(Object.entries(this).map(([name, field]) => [name, plain(field)]));
 }
 
 function versionOf({ etag = "" }: Headers): string {

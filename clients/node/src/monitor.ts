@@ -6,7 +6,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { Call } from "./call.js";
-import { closed, transient } from "./errors.js";
+import { closed, copyOf, transient, type RingwoodError } from "./errors.js";
 import { rotated, type Node } from "./ring.js";
 import { Exchange, type Transport } from "./transport.js";
 
@@ -24,6 +24,8 @@ const WITNESSES = 3;
 export class Monitor {
   isClosed = false;
   readonly #waits = new Set<Exchange>();
+  /** The pings for which requests wait. */
+  readonly #pings = new Map<Node, { ping: Exchange; done: Promise<void> }>();
   #timer: NodeJS.Timeout | undefined;
 
   constructor(
@@ -52,11 +54,36 @@ export class Monitor {
     return this.nodes().filter((other) => other.url !== node.url);
   }
 
+  /**
+   * Waits until the quiet node of `request` has responded. Concurrent requests share one ping. The
+   * caller ends the wait with `end`.
+   */
+  async confirm(request: Exchange): Promise<void> {
+    const { node, deadline } = request;
+    this.begin(request);
+    let shared = this.#pings.get(node);
+    if (!shared) {
+      const ping = newPing(node, deadline);
+      shared = { ping, done: this.#ping(ping).finally(() => this.#pings.delete(node)) };
+      this.#pings.set(node, shared);
+    }
+    const { ping, done } = shared;
+    done.then(
+      () => request.proceed(),
+      (error: RingwoodError) => {
+        // The ping ends at the deadline of its first request. A request with more time pings again.
+        const now = performance.now();
+        if (ping.deadline <= now && now < deadline) request.proceed();
+        else request.abort(copyOf(error));
+      },
+    );
+    await request.progress();
+    if (request.started - node.respondedAt > QUIET_MS) await this.confirm(request);
+  }
+
   /** Checks, without the token, that the expected node responds at its address. */
-  async ping(node: Node, deadline: number, isProbe = false): Promise<void> {
-    const ping = new Exchange(node, new Call("/livez", 0), deadline);
-    ping.call.isUnqueued = true;
-    ping.isProbe = isProbe;
+  async #ping(ping: Exchange): Promise<void> {
+    const { node } = ping;
     this.begin(ping);
     await this.transport.send(ping).finally(() => this.end(ping));
     if (node.identity && node.identity !== ping.headers["ringwood-node"]) {
@@ -70,7 +97,9 @@ export class Monitor {
   probe(node: Node): void {
     if (node.nextProbe > performance.now()) return;
     node.nextProbe = Infinity;
-    this.ping(node, performance.now() + PROBE_TIMEOUT_MS, true)
+    const ping = newPing(node, performance.now() + PROBE_TIMEOUT_MS);
+    ping.isProbe = true;
+    this.#ping(ping)
       .catch(() => (node.isUp = false))
       .then(() => (node.nextProbe = performance.now() + (node.isUp ? TICK_MS : PROBE_PAUSE_MS)));
   }
@@ -124,4 +153,10 @@ export class Monitor {
   #waitsFor(node: Node): Exchange[] {
     return [...this.#waits].filter((wait) => wait.node === node && !wait.isProbe);
   }
+}
+
+function newPing(node: Node, deadline: number): Exchange {
+  const call = new Call("/livez", 0);
+  call.pool = "unlimited";
+  return new Exchange(node, call, deadline);
 }

@@ -1,10 +1,9 @@
 // The operations on the data of a namespace.
 
 import { Readable } from "node:stream";
-import { setTimeout as sleep } from "node:timers/promises";
-import { Call, namespacePath, Upload, type Effect } from "./call.js";
-import { expected, fromProblem, transient, type Problem } from "./errors.js";
-import { ATTEMPT_MIN_MS, backoff, conclude, type Executor } from "./executor.js";
+import { Upload, type Call } from "./call.js";
+import { expected } from "./errors.js";
+import { conclude, type Executor } from "./executor.js";
 import {
   HeldLease,
   leaseOfJson,
@@ -15,7 +14,6 @@ import {
 } from "./leases.js";
 import {
   base64,
-  Entry,
   entryOfHeaders,
   only,
   resultOfJson,
@@ -25,10 +23,8 @@ import {
 } from "./model.js";
 import type {
   Condition,
-  Consistency,
   Data,
-  EntryJson,
-  Headers,
+  Entry,
   Op,
   OpResult,
   ResultJson,
@@ -36,24 +32,9 @@ import type {
   ValueOptions,
   Written,
 } from "./model.js";
+import { CONDITIONS, requiredRevision, type Requests, type WriteOptions } from "./requests.js";
 import { Download, Resumable, Scan, Watch } from "./streams.js";
-
-export interface WriteOptions {
-  /** The causal context of the siblings to replace. */
-  context?: string;
-  /** Strong namespaces: throws `PRECONDITION_FAILED` for another revision. A missing key has 0. */
-  ifRevision?: bigint;
-  /**
-   * Allows a retry after an unknown outcome in an eventual namespace, although the second copy
-   * could undo another client's write.
-   */
-  idempotent?: boolean;
-}
-
-export interface UpdateOptions extends Pick<ValueOptions, "ttlSeconds"> {
-  /** Combines concurrent values, newest first. Without it, they throw `SIBLINGS`. */
-  merge?: (values: Buffer[]) => Data;
-}
+import { UnguardedUpdate, Update, type Change, type UpdateOptions } from "./update.js";
 
 export interface ScanOptions {
   prefix?: Data;
@@ -80,62 +61,54 @@ export interface LockOptions {
 
 type Retry = Pick<WriteOptions, "idempotent">;
 type Elements = readonly string[] | ReadonlySet<string>;
-type Read = { entries: Entry[]; headers: Headers; problem?: Problem };
 type Results = { succeeded: boolean; results: ResultJson[] };
 
 /** A handle for one namespace. */
 export class Namespace {
   readonly #executor: Executor;
-  readonly #name: string;
-  readonly #path: string;
-  readonly #effect: Effect;
-  readonly #consistency: Consistency | undefined;
-  readonly #timeoutMs: number;
+  readonly #requests: Requests;
 
   /** @internal */
-  constructor(
-    executor: Executor,
-    name: string,
-    consistency: Consistency | undefined,
-    timeoutMs: number,
-  ) {
-    this.#executor = executor;
-    this.#name = name;
-    this.#path = namespacePath(name);
-    // The default namespace is always eventual.
-    this.#effect = name === "default" ? "write" : "keyedIfStrong";
-    this.#consistency = consistency;
-    this.#timeoutMs = timeoutMs;
+  constructor(requests: Requests) {
+    this.#executor = requests.executor;
+    this.#requests = requests;
   }
 
-  /** Returns the entry, or `null` for a missing key. Throws `SIBLINGS` for several values. */
-  async get(key: Data): Promise<Entry | null> {
-    const reply = await this.#executor.send(this.#raw(key).accept("KEY_NOT_FOUND"));
+  /**
+   * Returns the entry, or `null` for a missing key. Throws `SIBLINGS` for several values. With
+   * `maxStaleMs`, any node may respond with a result of up to that age.
+   */
+  async get(key: Data, options: { maxStaleMs?: number } = {}): Promise<Entry | null> {
+    // `keys.map(get)` passes an index in place of the options.
+    const { maxStaleMs } = typeof options === "number" ? {} : only(options, "maxStaleMs");
+    const call = this.#requests.raw(key).accept("KEY_NOT_FOUND");
+    // A call without a namespace goes to any node, which spreads the reads of a hot key.
+    if (maxStaleMs !== undefined) call.query({ max_stale_ms: maxStaleMs }).namespace = "";
+    const reply = await this.#executor.send(call);
     return reply.json ? null : entryOfHeaders(key, reply.headers, reply.take());
   }
 
   /** Returns all concurrent values, newest first. The context of each covers them all. */
   async siblings(key: Data): Promise<Entry[]> {
-    return (await this.#read(key)).entries;
+    return (await this.#requests.read(key)).entries;
   }
 
   /** Stores a value. */
   async put(key: Data, value: Data, options: ValueOptions & WriteOptions = {}): Promise<Written> {
-    only(options, ...VALUE_OPTIONS, "ifRevision", "idempotent");
-    const call = this.#store(key, toBytes(value), options);
+    only(options, ...VALUE_OPTIONS, ...CONDITIONS, "idempotent");
+    const call = this.#requests.store(key, toBytes(value), options);
     return writtenOfHeaders((await this.#executor.send(call)).headers);
   }
 
   /** Deletes a key, which may be missing. */
   async delete(key: Data, options: WriteOptions = {}): Promise<void> {
-    const call = this.#write("DELETE", key, only(options, "context", "ifRevision", "idempotent"));
-    call.expects = "nothing";
-    await this.#executor.send(call);
+    only(options, "context", ...CONDITIONS, "idempotent");
+    await this.#executor.send(this.#requests.delete(key, options));
   }
 
   /** Returns whether the key has a value, several siblings or a collection. */
   async exists(key: Data): Promise<boolean> {
-    const call = this.#call("exists").atKey(key);
+    const call = this.#requests.call("exists").atKey(key);
     return (await this.#executor.send<{ exists: boolean }>(call)).json.exists;
   }
 
@@ -146,46 +119,38 @@ export class Namespace {
   async expire(
     key: Data,
     ttlSeconds: number | "never",
-    options: Pick<WriteOptions, "ifRevision"> = {},
+    options: Pick<WriteOptions, "ifUnchanged" | "ifRevision"> = {},
   ): Promise<bigint> {
-    const { ifRevision } = only(options, "ifRevision");
-    const call = this.#call("expire").atKey(key).write("POST", "keyed").json({ ttl: ttlSeconds });
+    const ifRevision = requiredRevision(only(options, ...CONDITIONS));
+    const call = this.#requests
+      .call("expire")
+      .atKey(key)
+      .write("POST", "keyed")
+      .json({ ttl: ttlSeconds });
     if (ifRevision !== undefined) call.header("if-match", `"${ifRevision}"`);
     return BigInt((await this.#executor.send<{ revision: string }>(call)).json.revision);
   }
 
   /**
-   * Replaces the value with `change(value)`, and returns that. `null` is a missing key.
+   * Replaces the value with `change(value)`, and returns that. No concurrent write is lost.
    *
-   * In a strong namespace, `change` runs again if another client wrote first. Under last write wins,
-   * an update can be lost. The key keeps its content type and its lease, but gets a new TTL.
+   * In a strong namespace, `change` runs again if another client wrote first. With siblings, `merge`
+   * first combines the concurrent values. Any other namespace throws `CONDITION_UNSUPPORTED`.
+   *
+   * The key keeps its content type and its lease. Without `ttlSeconds` it also keeps its expiry
+   * time, which needs a server of release 0.17.
    */
-  async update(
-    key: Data,
-    change: (value: Buffer | null) => Data | null | Promise<Data | null>,
-    options: UpdateOptions = {},
-  ): Promise<Buffer | null> {
-    const { merge, ttlSeconds } = only(options, "merge", "ttlSeconds");
-    const deadline = performance.now() + this.#timeoutMs;
-    const scope = (level = this.#consistency) =>
-      new Namespace(this.#executor, this.#name, level, deadline - performance.now());
-    for (let conflicts = 1; ; conflicts++) {
-      let read = await scope().#read(key);
-      // A strong namespace has served a stale read, which may lack the key.
-      if (read.headers["ringwood-replicas"] === "one") read = await scope("quorum").#read(key);
-      let old = read.entries[0]?.value ?? null;
-      if (read.problem && read.entries.length > 1) {
-        if (!merge) throw fromProblem(read.problem);
-        old = toBytes(merge(read.entries.map((entry) => entry.value)));
-      }
-      const changed = await change(old);
-      const value = changed === null ? null : toBytes(changed);
-      if (await scope().#replace(key, read, value, ttlSeconds)) return value;
-      await sleep(backoff(conflicts, 2, 100));
-      if (performance.now() + ATTEMPT_MIN_MS >= deadline) {
-        throw transient("CONTENDED", "other clients kept changing the key until the timeout");
-      }
-    }
+  async modify(key: Data, change: Change, options: UpdateOptions = {}): Promise<Buffer | null> {
+    return new Update(this.#requests, key, options).run(change);
+  }
+
+  /**
+   * Like `modify`, but the key gets a new TTL as in `put`, and last write wins can lose an update.
+   * Both cases emit a `RingwoodWarning`.
+   * @deprecated Use `modify`.
+   */
+  async update(key: Data, change: Change, options: UpdateOptions = {}): Promise<Buffer | null> {
+    return new UnguardedUpdate(this.#requests, key, options).run(change);
   }
 
   /** Iterates over entries in key order. */
@@ -193,15 +158,20 @@ export class Namespace {
     only(options, "prefix", "start", "end", "reverse", "keysOnly", "pageSize");
     const { prefix, start, end, reverse, keysOnly, pageSize } = options;
     const query = { prefix, start, end, reverse, keys_only: keysOnly, limit: pageSize };
-    return new Scan(this.#executor, () => this.#call("kv").query(query), pageSize === undefined);
+    return new Scan(
+      this.#executor,
+      () => this.#requests.call("kv").query(query),
+      pageSize === undefined,
+    );
   }
 
   /** Runs gets, puts and deletes in one request. Check the `error` of each result. */
   async batch(ops: readonly Op[], options: Retry = {}): Promise<OpResult[]> {
     const { idempotent } = only(options, "idempotent");
-    const call = this.#call("batch").json({ items: ops });
+    const call = this.#requests.call("batch").json({ items: ops });
     const writes = ops.map((op) => op.toJSON().op !== "get");
-    if (writes.includes(true)) call.write("POST", idempotent ? "idempotent" : this.#effect);
+    if (writes.includes(true))
+      this.#requests.sloppy(call).write("POST", idempotent ? "idempotent" : this.#requests.effect);
     const results = (await this.#executor.send<Results>(call)).json.results.map(resultOfJson);
     for (const [index, { error }] of results.entries()) {
       if (error && writes[index]) conclude(call, error);
@@ -216,21 +186,24 @@ export class Namespace {
     otherwise?: readonly Op[];
   }): Promise<TxnResult> {
     const { when, then, otherwise } = only(parts, "when", "then", "otherwise");
-    const call = this.#call("txn").write("POST", "keyed").json({ if: when, then, else: otherwise });
+    const call = this.#requests
+      .call("txn")
+      .write("POST", "keyed")
+      .json({ if: when, then, else: otherwise });
     const { json } = await this.#executor.send<Results>(call);
     return { succeeded: json.succeeded, results: json.results.map(resultOfJson) };
   }
 
   /** Adds to a counter, and returns its new value. */
   async increment(key: Data, by: number | bigint = 1): Promise<bigint> {
-    const call = this.#crdt("counters", key).write("POST", this.#effect);
-    call.json({ by: BigInt(by).toString() });
+    const call = this.#requests.crdt("counters", key).write("POST", this.#requests.effect);
+    this.#requests.sloppy(call).json({ by: BigInt(by).toString() });
     return BigInt((await this.#executor.send<{ value: string }>(call)).json.value);
   }
 
   /** Returns the value of a counter, or 0 if it is missing. */
   async getCounter(key: Data): Promise<bigint> {
-    const call = this.#crdt("counters", key).accept("KEY_NOT_FOUND");
+    const call = this.#requests.crdt("counters", key).accept("KEY_NOT_FOUND");
     return BigInt((await this.#executor.send<{ value?: string }>(call)).json.value ?? 0);
   }
 
@@ -240,8 +213,10 @@ export class Namespace {
     if (typeof add === "string" || typeof remove === "string") {
       throw new TypeError("expected a collection of elements, not one string");
     }
-    const call = this.#crdt("sets", key).write("POST", idempotent ? "idempotent" : "write");
-    call.header("prefer", "return=minimal").expects = "nothing";
+    const call = this.#requests
+      .crdt("sets", key)
+      .write("POST", idempotent ? "idempotent" : "write");
+    this.#requests.sloppy(call).header("prefer", "return=minimal").expects = "nothing";
     await this.#executor.send(call.json({ add: [...add], remove: [...remove] }));
   }
 
@@ -250,7 +225,7 @@ export class Namespace {
     const elements = new Set<string>();
     let cursor: string | undefined;
     do {
-      const call = this.#crdt("sets", key).query({ cursor }).accept("KEY_NOT_FOUND");
+      const call = this.#requests.crdt("sets", key).query({ cursor }).accept("KEY_NOT_FOUND");
       const { json } = await this.#executor.send<{ elements?: string[]; cursor?: string }>(call);
       for (const element of json.elements ?? []) elements.add(element);
       cursor = json.cursor;
@@ -272,15 +247,15 @@ export class Namespace {
     }
     // An error before the first read would end the process. That read reports it instead.
     const stream = source instanceof Readable ? source.on("error", () => {}) : undefined;
-    const call = this.#store(
+    const call = this.#requests.store(
       key,
       new Upload(source),
-      only(options, ...VALUE_OPTIONS, "ifRevision"),
+      only(options, ...VALUE_OPTIONS, ...CONDITIONS),
     );
     // Without an idempotency key, the server checks the condition before the transfer.
     delete call.headers["idempotency-key"];
     call.effect = "write";
-    call.isUnqueued = true;
+    call.pool = "unlimited";
     try {
       return writtenOfHeaders((await this.#executor.send(call)).headers);
     } catch (error) {
@@ -291,15 +266,22 @@ export class Namespace {
 
   /** Opens a value of any size. Throws `KEY_NOT_FOUND` for a missing key. */
   async getStream(key: Data): Promise<Download> {
-    const body = new Resumable(this.#executor, () => this.#raw(key), this.#timeoutMs);
+    const body = new Resumable(
+      this.#executor,
+      () => this.#requests.raw(key),
+      this.#requests.settings.timeoutMs,
+    );
     return new Download(body, await body.connect(body.call()));
   }
 
   /** Watches a key, a prefix or all keys, from `cursor` or from the completion of this call. */
   async watch(options: { key?: Data; prefix?: Data; cursor?: string } = {}): Promise<Watch> {
     const { key, prefix, cursor } = only(options, "key", "prefix", "cursor");
-    const call = () => this.#call("watch").query({ key, prefix });
-    const watch = new Watch(new Resumable(this.#executor, call, this.#timeoutMs), cursor);
+    const call = () => this.#requests.call("watch").query({ key, prefix });
+    const watch = new Watch(
+      new Resumable(this.#executor, call, this.#requests.settings.timeoutMs),
+      cursor,
+    );
     await watch.advance();
     return watch;
   }
@@ -314,30 +296,33 @@ export class Namespace {
   async grantLease(options: { ttlSeconds?: number; forKey?: Data } = {}): Promise<LeaseStatus> {
     const { ttlSeconds = 10, forKey } = only(options, "ttlSeconds", "forKey");
     const body = { ttl: ttlSeconds, for_key64: forKey && base64(forKey) };
-    return this.#leaseStatus(this.#call("leases").write("POST", "keyed").json(body));
+    return this.#leaseStatus(this.#requests.call("leases").write("POST", "keyed").json(body));
   }
 
   /** Returns all leases in the order of their ids. */
   async leases(): Promise<LeaseStatus[]> {
-    const leases = await this.#executor.collect<LeaseJson>(() => this.#call("leases"), "leases");
+    const leases = await this.#executor.collect<LeaseJson>(
+      () => this.#requests.call("leases"),
+      "leases",
+    );
     return leases.map(leaseOfJson);
   }
 
   /** Describes a lease. Throws `LEASE_NOT_FOUND` if it has ended. */
   async getLease(id: bigint): Promise<LeaseStatus> {
-    return this.#leaseStatus(this.#call(`leases/${BigInt(id)}`));
+    return this.#leaseStatus(this.#requests.call(`leases/${BigInt(id)}`));
   }
 
   /** Restarts the timer of a lease once. Throws `LEASE_NOT_FOUND` if it has ended. */
   async keepLeaseAlive(id: bigint): Promise<LeaseStatus> {
-    const call = this.#call(`leases/${BigInt(id)}/keep-alive`).json({});
-    call.isUnqueued = true;
+    const call = this.#requests.call(`leases/${BigInt(id)}/keep-alive`).json({});
+    call.pool = "leases";
     return this.#leaseStatus(call);
   }
 
   /** Ends a lease, and returns the number of keys that were deleted with it. */
   async revokeLease(id: bigint): Promise<number> {
-    const call = this.#call(`leases/${BigInt(id)}`).write("DELETE", "keyed");
+    const call = this.#requests.call(`leases/${BigInt(id)}`).write("DELETE", "keyed");
     return (await this.#executor.send<{ deleted: number }>(call)).json.deleted;
   }
 
@@ -363,81 +348,11 @@ export class Namespace {
   }
 
   #lease(key: Data | undefined, ttlSeconds = 10): HeldLease {
-    return new HeldLease(this.#executor, (resource) => this.#call(resource), key, ttlSeconds);
-  }
-
-  #call(resource: string): Call {
-    const call = new Call(`${this.#path}/${resource}`, this.#timeoutMs, this.#name);
-    return call.header("ringwood-consistency", this.#consistency);
-  }
-
-  #crdt(kind: string, key: Data): Call {
-    const call = this.#call(kind);
-    if (this.#name === "default") [call.path, call.namespace] = [`/v1/${kind}`, kind];
-    return call.atKey(key);
-  }
-
-  #raw(key: Data): Call {
-    const call = this.#call("raw").atKey(key);
-    call.expects = "value";
-    return call;
-  }
-
-  #write(method: string, key: Data, options: WriteOptions): Call {
-    const { context, ifRevision, idempotent } = options;
-    const call = this.#raw(key).header("ringwood-context", context);
-    if (ifRevision === undefined)
-      return call.write(method, idempotent ? "idempotent" : this.#effect);
-    // Only a strong namespace accepts a condition.
-    return call.header("if-match", `"${ifRevision}"`).write(method, "keyed");
-  }
-
-  #store(key: Data, body: Buffer | Upload, options: ValueOptions & WriteOptions): Call {
-    const call = this.#write("PUT", key, options).header("content-type", options.contentType);
-    call.body = body;
-    return call.query({ ttl: options.ttlSeconds, lease: options.lease });
-  }
-
-  async #read(key: Data): Promise<Read> {
-    const call = this.#raw(key).accept("KEY_NOT_FOUND", "SIBLINGS");
-    const reply = await this.#executor.send<(Problem & { values?: EntryJson[] }) | undefined>(call);
-    const { headers, json: problem } = reply;
-    const entries = problem ? [] : [entryOfHeaders(key, headers, reply.take())];
-    for (const sibling of problem?.values ?? []) {
-      let large;
-      if (sibling.value === undefined) {
-        const load = this.#raw(key).query({ version: sibling.version }).accept("KEY_NOT_FOUND");
-        large = await this.#executor.send(load);
-        if (large.json)
-          throw transient("CONTENDED", "a large sibling was replaced during the read");
-      }
-      entries.push(
-        new Entry({ ...sibling, key, context: headers["ringwood-context"] }, large?.take()),
-      );
-    }
-    return { entries, headers, problem };
-  }
-
-  /** Writes the result of an update. Returns false if another client wrote first. */
-  async #replace(
-    key: Data,
-    { entries: [old], headers }: Read,
-    value: Buffer | null,
-    ttlSeconds: ValueOptions["ttlSeconds"],
-  ): Promise<boolean> {
-    if (this.#timeoutMs <= 0)
-      throw transient("TIMED_OUT", "the update ran out of time before its write");
-    const ifRevision = headers["ringwood-revision"] ? (old?.revision ?? 0n) : undefined;
-    const guard = { context: headers["ringwood-context"], ifRevision };
-    const { contentType, lease } = old ?? {};
-    try {
-      if (value) await this.put(key, value, { ...guard, ttlSeconds, contentType, lease });
-      else if (old) await this.delete(key, guard);
-      return true;
-    } catch (error) {
-      const { code, outcome } = expected(error);
-      if (code === "PRECONDITION_FAILED" && outcome === "not_applied") return false;
-      throw error;
-    }
+    return new HeldLease(
+      this.#executor,
+      (resource) => this.#requests.call(resource),
+      key,
+      ttlSeconds,
+    );
   }
 }

@@ -90,7 +90,7 @@ export class Resumable {
 
   async connect(call: Call): Promise<Exchange> {
     call.expects = "stream";
-    call.isUnqueued = true;
+    call.pool = "unlimited";
     call.signal = this.#closing.signal;
     return (this.stream = await this.executor.send(call));
   }

@@ -2,20 +2,20 @@
 
 import type { Readable } from "node:stream";
 import { Agent, type Dispatcher } from "undici";
-import type { Call } from "./call.js";
+import type { Call, Pool } from "./call.js";
 import { RingwoodError, transient } from "./errors.js";
 import type { Headers } from "./model.js";
 import type { Node } from "./ring.js";
 
 const CONNECT_TIMEOUT_MS = 2_000;
 const CONNECTIONS_PER_NODE = 128;
+const LEASE_CONNECTIONS_PER_NODE = 64;
 const HEADER_MAX = 128 * 1024;
 /** The unread bytes of a stream at which its connection pauses. */
 const BUFFER_MAX = 256 * 1024;
 
 export class Transport {
-  readonly #queued: Agent;
-  readonly #unqueued: Agent;
+  readonly #pools: Record<Pool, Agent>;
 
   constructor(ca: string | Buffer | undefined) {
     // The monitor enforces the deadlines.
@@ -25,13 +25,16 @@ export class Transport {
       bodyTimeout: 0,
       maxHeaderSize: HEADER_MAX,
     };
-    this.#queued = new Agent({ ...options, connections: CONNECTIONS_PER_NODE });
-    this.#unqueued = new Agent(options);
+    this.#pools = {
+      data: new Agent({ ...options, connections: CONNECTIONS_PER_NODE }),
+      leases: new Agent({ ...options, connections: LEASE_CONNECTIONS_PER_NODE }),
+      unlimited: new Agent(options),
+    };
   }
 
   /** Sends the request, and reads the response. The body of a stream is left for `read`. */
   send(exchange: Exchange): Promise<void> {
-    const { method, path, headers, body, isUnqueued } = exchange.call;
+    const { method, path, headers, body, pool } = exchange.call;
     const progress = exchange.progress();
     // undici accepts any asynchronous iterable, although its types do not.
     const request = {
@@ -41,12 +44,12 @@ export class Transport {
       headers,
       body: body as Buffer | Readable,
     };
-    (isUnqueued ? this.#unqueued : this.#queued).dispatch(request, exchange);
+    this.#pools[pool].dispatch(request, exchange);
     return progress;
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.#queued.destroy(), this.#unqueued.destroy()]);
+    await Promise.all(Object.values(this.#pools).map((pool) => pool.destroy()));
   }
 }
 
@@ -98,6 +101,11 @@ export class Exchange<Json = unknown> implements Dispatcher.DispatchHandler {
       this.#resolve = resolve;
       this.#reject = reject;
     });
+  }
+
+  /** Ends a wait that began before the request was sent. */
+  proceed(): void {
+    this.#resolve?.();
   }
 
   /** Closes an unfinished exchange, and makes its current or next wait throw `reason`. */

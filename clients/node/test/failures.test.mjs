@@ -5,7 +5,7 @@ import { createServer } from "node:http";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client } from "ringwood";
+import { Client, Op } from "ringwood";
 
 const USUAL = { "x-request-id": "1", etag: '"1"' };
 const reply =
@@ -32,7 +32,7 @@ async function serve(context, script, { mode = "strong", timeoutMs = 60_000 } = 
   const address = `127.0.0.1:${server.address().port}`;
   const client = new Client(address, { token: "secret", timeoutMs });
   context.after(() => client.close().then(() => server.close().closeAllConnections()));
-  return { kv: client.namespace("n"), server, address, routes, seen, requests };
+  return { client, kv: client.namespace("n"), server, address, routes, seen, requests };
 }
 
 test("a write is repeated only if that is safe", async (context) => {
@@ -164,4 +164,36 @@ test("a lagging node is retried after an older ring", { timeout: 60_000 }, async
   routes["/v1/cluster/ring"] = reply({ ...ring, nodes: [], namespaces: [] });
   while ((await kv.get("k")).text !== "found") await sleep(10);
   assert.equal(lagging.length, 0);
+});
+
+test("requests share the ping of a quiet node, and keep their own deadlines", async (context) => {
+  const servers = [await serve(context, [OK]), await serve(context, [OK])];
+  for (const { routes } of servers) routes["/livez"] = (response) => setTimeout(OK, 200, response);
+  const client = new Client(servers.map(({ address }) => address));
+  context.after(() => client.close());
+  const put = (timeoutMs) => client.namespace("default", { timeoutMs }).put("k", "v");
+  const impatient = assert.rejects(put(1), { code: "TIMED_OUT", outcome: "not_applied" });
+  await Promise.all([impatient, ...Array.from({ length: 40 }, () => put(60_000))]);
+  const pings = servers.flatMap(({ seen }) => seen).filter(({ url }) => url === "/livez").length;
+  // On a slow machine, the check for frozen nodes adds some pings.
+  assert.ok(pings > 0 && pings < 20, `${pings} pings`);
+});
+
+test("keep-alives use a limited number of connections", async (context) => {
+  const { kv, requests } = await serve(context, [reply({ lease: "1" })]);
+  await Promise.all(Array.from({ length: 100 }, () => kv.keepLeaseAlive(1n)));
+  assert.ok(new Set(requests.map(({ socket }) => socket)).size <= 64);
+});
+
+test("sloppy and maxStaleMs reach the server", async (context) => {
+  const { client, requests } = await serve(context, [reply({ value: 1, results: [] })]);
+  const kv = client.namespace("n", { sloppy: true });
+  await kv.put("k", "v");
+  await kv.delete("k");
+  await kv.batch([Op.put("k", "v")]);
+  await kv.increment("k");
+  await kv.changeSet("k", { add: ["a"] });
+  await kv.get("k", { maxStaleMs: 500 });
+  const queries = requests.map(({ url }) => url.split("?")[1]);
+  assert.deepEqual(queries, [...Array(5).fill("sloppy=true"), "max_stale_ms=500"]);
 });

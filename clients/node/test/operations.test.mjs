@@ -1,9 +1,11 @@
 // The operations, against the node with TLS and a token that `.ci/clients` starts.
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { createReadStream, readFileSync } from "node:fs";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { after, test } from "node:test";
+import { inspect } from "node:util";
 import { Client, Condition, Op } from "ringwood";
 import { Agent, request } from "undici";
 
@@ -58,7 +60,7 @@ test("bad input is rejected", async () => {
   await assert.rejects(kv.put("k", "v", { ttl: 5 }), /ttlSeconds/);
   await assert.rejects(kv.put("k", "v", { contentType: "a\r\nb: c" }), /ASCII/);
   await assert.rejects(
-    kv.update("k", () => undefined),
+    (await create()).modify("k", () => undefined),
     TypeError,
   );
   assert.throws(() => kv.scan("prefix"), TypeError);
@@ -79,7 +81,7 @@ test("conditions guard writes", async () => {
   const second = await kv.txn({ when, otherwise: [Op.get("k")] });
   assert.deepEqual([second.succeeded, second.results[0].entry.key], [false, "k"]);
   await kv.txn({ when: [Condition.exists("k")], then: [Op.deletePrefix("k")] });
-  await Promise.all([1, 2, 3].map(() => kv.update("k", async (old) => `${old}!`)));
+  await Promise.all([1, 2, 3].map(() => kv.modify("k", async (old) => `${old}!`)));
   assert.equal((await kv.get("k")).text, "null!!!");
   await kv.update("k", () => null);
   assert.equal(await kv.get("k"), null);
@@ -221,4 +223,87 @@ test("a node reports its version and sizes, and compacts", async () => {
   assert.ok((await client.compact(url)).bytesAfter > 0);
   assert.deepEqual((await client.namespaceSizes()).get("measured"), { keys: 1, bytes: 8 });
   assert.match(await client.serverVersion(), /^\d+\.\d+\.\d+/);
+});
+
+test("ifUnchanged and modify are safe, or refuse to write", async () => {
+  const [kv, eventual] = [await create(), await create({})];
+  await kv.put("k", "1", { ifUnchanged: await kv.get("k") });
+  const first = await kv.get("k");
+  await kv.put("k", "2", { ifUnchanged: first });
+  await eventual.put("k", "2");
+  await fails(
+    "CONDITION_UNSUPPORTED",
+    eventual.modify("k", () => "3"),
+  );
+  for (const [handle, ifUnchanged, code] of [
+    [kv, first, "PRECONDITION_FAILED"],
+    [kv, null, "PRECONDITION_FAILED"],
+    [kv, undefined, "PRECONDITION_FAILED"],
+    [eventual, await eventual.get("k"), "CONDITION_UNSUPPORTED"],
+  ]) {
+    await fails(code, handle.put("k", "3", { ifUnchanged }));
+    await fails(code, handle.delete("k", { ifUnchanged }));
+    assert.equal((await handle.get("k")).text, "2");
+  }
+  await assert.rejects(kv.put("k", "3", { ifUnchanged: first.revision }), TypeError);
+});
+
+test("modify keeps the latest expiry time", async () => {
+  for (const kv of [await create(), await create({ conflicts: "siblings" })]) {
+    await kv.put("k", "a", { ttlSeconds: 900 });
+    await kv.put("k", "b", { ttlSeconds: 600 });
+    const latest = (await kv.siblings("k")).at(-1).expiresAt;
+    await kv.modify("k", (old) => `${old}!`, { merge: ([newest]) => newest });
+    const { text, expiresAt } = await kv.get("k");
+    assert.deepEqual([text, expiresAt], ["b!", latest]);
+    await kv.modify("k", (old) => old, { ttlSeconds: "never" });
+    assert.equal((await kv.get("k")).expiresAt, undefined);
+  }
+});
+
+test("unsafe calls warn once, and still write", async (context) => {
+  const { mock } = context.mock.method(process, "emitWarning", () => {});
+  const kv = await create({});
+  for (const value of ["a", "b"]) {
+    await kv.put("k", value, { ifRevision: (await kv.get("k"))?.revision, ttlSeconds: 600 });
+    await kv.update("k", (old) => `${old}!`);
+  }
+  assert.equal((await kv.get("k")).text, "b!");
+  const codes = mock.calls.map((call) => call.arguments[1].code);
+  assert.deepEqual(codes, [
+    "RINGWOOD_NO_CONDITION",
+    "RINGWOOD_LOST_UPDATE",
+    "RINGWOOD_TTL_REPLACED",
+  ]);
+});
+
+test("console.log and JSON.stringify show the value of an entry", async () => {
+  const kv = await create();
+  const json = (result) => JSON.parse(JSON.stringify(result));
+  const written = await kv.put("k", "hello");
+  assert.match(inspect(await kv.get("k")), /text: 'hello'/);
+  const { entry } = json(await kv.txn({ then: [Op.get("k")] })).results[0];
+  assert.deepEqual([entry.value, entry.revision], ["hello", json(written).revision]);
+  await kv.put(Buffer.of(255), Buffer.of(255));
+  const binary = await kv.get(Buffer.of(255));
+  assert.match(inspect(binary), /value: <Buffer ff>/);
+  const { key64, value, encoding } = json(binary);
+  assert.deepEqual([key64, value, encoding], ["_w", "/w==", "base64"]);
+  const [listed] = await all(kv.scan({ keysOnly: true }));
+  assert.doesNotMatch(inspect(listed) + JSON.stringify(listed), /value|text/);
+});
+
+test("namespaces are listed and dropped", async () => {
+  const find = async () => (await client.namespaces()).find(({ name }) => name === "dropped");
+  await client.ensureNamespace("dropped", { conflicts: "siblings" });
+  assert.equal((await find()).policy.conflicts, "siblings");
+  await client.dropNamespace("dropped");
+  assert.equal(await find(), undefined);
+  await fails("NAMESPACE_NOT_FOUND", client.dropNamespace("dropped"));
+});
+
+test("the package loads where require() cannot load ES modules, as in Jest", () => {
+  const script = `import("ringwood").then(({ Client }) => console.log(Client === require("ringwood").Client))`;
+  const output = execFileSync(process.execPath, ["--no-experimental-require-module", "-e", script]);
+  assert.match(String(output), /true/);
 });

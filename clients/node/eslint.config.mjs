@@ -10,4 +10,5 @@ export default [
     languageOptions: { globals: globals.node },
     rules: { eqeqeq: "error", "prefer-const": "error" },
   },
+  { files: ["**/*.ts"], rules: { "@typescript-eslint/consistent-type-imports": "error" } },
 ];
