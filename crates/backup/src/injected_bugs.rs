@@ -27,6 +27,10 @@ pub enum InjectedBug {
     CutsMixed,
     /// A task that began before a new cut finishes its partition.
     OutdatedTaskCounts,
+    /// A restore replaces the namespaces before it has written their keys.
+    SwitchedBeforeLoad,
+    /// The end of a restore leaves its hidden namespaces.
+    HiddenNamespacesKept,
 }
 
 #[cfg(feature = "plant")]

@@ -7,6 +7,7 @@
 mod job;
 mod restores;
 mod schedule;
+mod staging;
 
 use std::sync::Arc;
 
@@ -22,6 +23,7 @@ use crate::prune::Retention;
 
 pub use job::{Ending, Job, Outcome, Phase, Restore, RestoreTarget, Work};
 pub use schedule::Schedule;
+pub use staging::Staging;
 
 /// The number of finished jobs that the ledger keeps, apart from older unfinished restores.
 const HISTORY_LEN: usize = 10;
@@ -195,6 +197,13 @@ impl Ledger {
         }
     }
 
+    /// Returns whether a backup with this cluster's tag belongs to the history of this ledger. A rescue
+    /// does not, and neither does a backup that a copy of the cluster, or its original, has taken since.
+    #[must_use]
+    pub fn has_taken(&self, origin: &Origin) -> bool {
+        origin.series == self.series && origin.job.is_some() && origin.job <= self.last_commit
+    }
+
     /// Returns the retention for the prune phase of `job`.
     #[must_use]
     pub fn retention(&self, job: &Job) -> Retention {
@@ -219,7 +228,12 @@ impl Ledger {
     /// until their leases lapse.
     #[must_use]
     pub fn writes_interrupted_at(&self) -> Option<UnixMillis> {
-        let job = self.finished.iter().find(|job| job.phase.writes_keys())?;
+        // The namespaces of a restore that never switched are gone.
+        let mut jobs = self
+            .finished
+            .iter()
+            .filter(|job| !job.restore().is_some_and(Restore::is_staged));
+        let job = jobs.find(|job| job.phase.writes_keys())?;
         job.ending.as_ref().map(|ending| ending.at)
     }
 

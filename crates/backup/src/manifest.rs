@@ -192,9 +192,17 @@ impl NamespaceEntry {
         let stored = self.generation.map_or(Generation::FIRST, Generation::new);
         let splits =
             Policy::deserialize(&self.policy).map_or(0, |one| one.split_generations(stored));
+        self.generation_after(margin.saturating_add(splits))
+    }
+
+    /// Like [`restored_generation`](Self::restored_generation), in the cluster that took the backup. That
+    /// cluster knows the generations of its splits, and starts every restored namespace above them.
+    #[must_use]
+    pub fn generation_after(&self, margin: u16) -> Option<Generation> {
+        let stored = self.generation.map_or(Generation::FIRST, Generation::new);
         match is_planted(Plant::RestoreReusesGeneration) {
             true => Some(stored),
-            false => stored.after(margin.saturating_add(splits)),
+            false => stored.after(margin),
         }
     }
 }

@@ -77,8 +77,11 @@ pub(crate) fn request_len(replicas: &impl Replicas) -> usize {
 
 /// Returns whether a namespace has been dropped, even if another one has its name now.
 pub(crate) fn is_dropped(replicas: &impl Replicas, namespace: &Namespace) -> bool {
-    let current = replicas.node().namespace(namespace.name());
-    !current.is_ok_and(|one| one.id() == namespace.id())
+    replicas
+        .node()
+        .namespace_admin()
+        .by_id(namespace.id())
+        .is_none()
 }
 
 /// The reason why a read or a write failed.

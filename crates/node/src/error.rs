@@ -81,6 +81,13 @@ pub enum NodeError {
         name: String,
     },
 
+    /// A restore has replaced the namespace since the request looked it up.
+    #[error("a restore replaced namespace {name:?} during the request; retry")]
+    NamespaceReplaced {
+        /// The namespace's name.
+        name: String,
+    },
+
     /// The disk failed while the namespace was being dropped. Whether it still exists is known only
     /// after the store is reopened.
     #[error(
@@ -365,7 +372,9 @@ impl NodeError {
     pub fn retryable(&self) -> bool {
         match self {
             Self::Unprocessed | Self::RateLimited { .. } | Self::NoView | Self::Replicas(_) => true,
-            Self::UploadClosed | Self::RegionLagging { .. } => true,
+            Self::UploadClosed | Self::RegionLagging { .. } | Self::NamespaceReplaced { .. } => {
+                true
+            }
             Self::Engine(lsm::Error::Stalled | lsm::Error::Blocked { .. }) => true,
             Self::Engine(error) => error.is_disk_full(),
             Self::HomeUnreachable { .. } => true,

@@ -87,6 +87,7 @@ pub use node::maintenance::Maintenance;
 pub use node::namespace_admin::NamespaceAdmin;
 pub use node::placement::PlacementView;
 pub use node::slow_peers::OpClass;
+pub use node::staging::{StagedNamespace, StagingRequest};
 pub use node::statistics::NodeStatistics;
 pub use node::tokens::{TokenRegistry, hash_token};
 pub use node::traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, merge_hot_keys};

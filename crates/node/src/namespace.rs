@@ -11,9 +11,9 @@ mod policy;
 mod quota;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-use ringwood_protocol::topology::Generation;
+use ringwood_protocol::topology::{Generation, is_hidden};
 use ringwood_strong::model::Sharding;
 use ringwood_types::{NamespaceId, PartitionCount, Ring, Routing};
 
@@ -41,6 +41,8 @@ pub struct Namespace {
     pub(crate) policy: Policy,
     /// The generation of the shards of a strong namespace, as long as the node is standalone.
     pub(crate) generation: Generation,
+    /// The namespace that had this name on this node, until a restore replaced it with this one.
+    pub(crate) predecessor: Option<NamespaceId>,
     /// Shared by all handles of the namespace.
     pub(crate) status: Arc<AtomicState>,
     /// Shared by all handles whose policy has the same rate limit.
@@ -66,9 +68,12 @@ enum Purpose {
     Chunks,
 }
 
-/// An atomic [`State`].
+/// An atomic [`State`], and whether a restore has replaced the namespace.
 #[derive(Debug, Default)]
-pub(crate) struct AtomicState(AtomicU8);
+pub(crate) struct AtomicState {
+    state: AtomicU8,
+    is_replaced: AtomicBool,
+}
 
 /// Whether a namespace has been dropped.
 #[derive(Clone, Copy, Debug)]
@@ -83,11 +88,15 @@ pub(crate) enum State {
 
 impl AtomicState {
     pub(crate) fn set(&self, state: State) {
-        self.0.store(state as u8, Ordering::Release);
+        self.state.store(state as u8, Ordering::Release);
+    }
+
+    pub(crate) fn mark_replaced(&self) {
+        self.is_replaced.store(true, Ordering::Release);
     }
 
     fn get(&self) -> State {
-        match self.0.load(Ordering::Acquire) {
+        match self.state.load(Ordering::Acquire) {
             0 => State::Alive,
             1 => State::Dropped,
             _ => State::InDoubt,
@@ -102,6 +111,7 @@ impl Namespace {
             name,
             policy,
             generation: Generation::FIRST,
+            predecessor: None,
             status: Arc::default(),
             requests: Arc::default(),
             share: Arc::default(),
@@ -126,6 +136,7 @@ impl Namespace {
                 ..Policy::default()
             },
             generation: Generation::FIRST,
+            predecessor: None,
             status: Arc::clone(&self.status),
             requests: Arc::default(),
             share: Arc::default(),
@@ -153,6 +164,27 @@ impl Namespace {
             ..self.clone()
         }
         .with_chunks()
+    }
+
+    /// Returns a handle to the same namespace with another name.
+    pub(crate) fn with_name(&self, name: String) -> Self {
+        Self {
+            name,
+            ..self.clone()
+        }
+        .with_chunks()
+    }
+
+    /// Returns whether this is a hidden namespace of a restore.
+    pub(crate) fn is_hidden(&self) -> bool {
+        is_hidden(&self.name)
+    }
+
+    /// Returns whether a restore has given the name to another namespace. This handle then works only
+    /// briefly, so an operation that waits must look the name up again.
+    #[must_use]
+    pub fn is_replaced(&self) -> bool {
+        self.status.is_replaced.load(Ordering::Acquire)
     }
 
     /// Returns the only kind of handle that accepts a manifest. It is exempt from the rate limit.
@@ -240,6 +272,9 @@ impl Namespace {
         let name = || self.name.clone();
         match self.status.get() {
             State::Alive => Ok(()),
+            State::Dropped if self.is_replaced() => {
+                Err(NodeError::NamespaceReplaced { name: name() })
+            }
             State::Dropped => Err(NodeError::NoSuchNamespace { name: name() }),
             State::InDoubt => Err(NodeError::NamespaceInDoubt { name: name() }),
         }

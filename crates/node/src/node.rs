@@ -17,6 +17,7 @@ pub(crate) mod read_rounds;
 mod region_routes;
 mod registers;
 pub(crate) mod slow_peers;
+pub(crate) mod staging;
 pub(crate) mod statistics;
 pub(crate) mod tokens;
 pub(crate) mod traffic;

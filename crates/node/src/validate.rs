@@ -269,11 +269,23 @@ impl<'a> Validator<'a> {
     /// Returns the timestamp in a last-write-wins context token. The context of a multi-value key
     /// lists versions instead of a time, and counts as no context.
     fn context_time(self, partition: PartitionId, token: Option<&str>) -> Result<Hlc, NodeError> {
-        let context = token.map(|token| context::decode(token, self.namespace.id(), partition));
-        Ok(match context.transpose()? {
-            Some(Context::Time(time)) => time,
-            Some(Context::Past(_)) | None => Hlc::ZERO,
-        })
+        let Some(token) = token else {
+            return Ok(Hlc::ZERO);
+        };
+        match context::decode(token, self.namespace.id(), partition) {
+            Ok(Context::Time(time)) => Ok(time),
+            Err(error) if !self.is_from_counterpart(partition, token) => Err(error.into()),
+            Ok(Context::Past(_)) | Err(_) => Ok(Hlc::ZERO),
+        }
+    }
+
+    /// Returns whether a restore has switched the namespace between a client's read and its write. The
+    /// client has then seen none of the stored versions, so its context covers nothing.
+    #[cold]
+    fn is_from_counterpart(self, partition: PartitionId, token: &str) -> bool {
+        let unsigned = token.rsplit_once('.').map_or(token, |(text, _)| text);
+        let mut ids = self.shared.catalog.counterparts(self.namespace);
+        ids.any(|id| context::decode(unsigned, id, partition).is_ok())
     }
 }
 

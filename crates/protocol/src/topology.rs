@@ -54,6 +54,7 @@ mod region;
 mod release;
 mod shard_table;
 mod span;
+mod staging;
 mod state;
 mod token;
 mod view;
@@ -86,6 +87,9 @@ pub use shard_table::{
     SplitRefusal,
 };
 pub use span::{BOUNDARY_LEN_MAX, Boundary, Span};
+pub use staging::{
+    NewNamespace, Replacement, StagingRefusal, StagingStep, is_hidden, replaced_name, staged_name,
+};
 pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation, Witnesses};
 pub use token::{
     Role, TOKEN_PREFIX_LEN_MAX, TOKENS_MAX, Token, TokenHash, TokenRefusal, TokenScope, Tokens,

@@ -39,7 +39,7 @@ mod status;
 mod tokens;
 mod view;
 
-pub(crate) use commit::commit;
+pub(crate) use commit::{commit, wait_for_peers};
 pub use control::ClusterControl;
 pub use encryption::Encryption;
 pub(crate) use encryption::follow_key_file;

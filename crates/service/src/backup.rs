@@ -15,6 +15,7 @@
 //! | `worker`, `assignment` | Runs the tasks of this node, under a lease and a throttle |
 //! | `members` | Sends requests to the workers |
 //! | `namespaces` | Checks, creates and finishes the namespaces of a restore |
+//! | `space` | Checks that the disks can hold a restore beside the current data |
 //! | `target` | URLs, credentials and the object store client |
 //! | `keys` | Reads this node's backup keys, and checks them against a job |
 //! | `report` | Converts results to their API form |
@@ -29,6 +30,7 @@ mod operations;
 mod register;
 mod report;
 mod rescue;
+mod space;
 mod target;
 mod worker;
 
@@ -89,14 +91,17 @@ impl BackupRuntime {
         }
     }
 
-    /// Returns whether the running or a recent restore replaces `namespace` with one of the same name.
+    /// Returns whether the running or a recent restore has dropped `namespace` to create one of the same
+    /// name. Only a cluster that has no hidden namespaces yet restores in this way.
     pub(crate) async fn replaces(&self, namespace: NamespaceId) -> bool {
         let replaces = |job: &Job| match &job.work {
             // A restore can end before it has touched its targets.
-            Work::Restore(restore) => restore.targets.iter().any(|target| {
-                target.replaces == Some(namespace.get())
-                    && (target.id.is_some() || job.ending.is_none())
-            }),
+            Work::Restore(restore) if restore.staging.is_none() => {
+                restore.targets.iter().any(|target| {
+                    target.replaces == Some(namespace.get())
+                        && (target.id.is_some() || job.ending.is_none())
+                })
+            }
             _ => false,
         };
         self.ledger

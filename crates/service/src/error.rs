@@ -193,7 +193,9 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::Unprocessed => Code::Unprocessed,
         NodeError::RateLimited { .. } => Code::RateLimited,
         NodeError::QuotaExceeded { .. } | NodeError::UploadOverQuota { .. } => Code::QuotaExceeded,
-        NodeError::NoView | NodeError::UploadClosed => Code::Unavailable,
+        NodeError::NoView | NodeError::UploadClosed | NodeError::NamespaceReplaced { .. } => {
+            Code::Unavailable
+        }
         NodeError::NotUpgraded { .. } => Code::UpgradeRequired,
         NodeError::HasReplicas | NodeError::TooFewReplicas => Code::InsufficientReplicas,
         NodeError::Replicas(error) => code_of_replicas(error.why),

@@ -83,6 +83,8 @@ pub struct Report {
     pub partitions_repeated: u64,
     /// Power failures in the cluster onto which a backup was restored.
     pub restore_crashes: u64,
+    /// Restores that switched that cluster to their hidden namespaces.
+    pub switches: u64,
     /// Siblings that the restore onto that cluster stored more than once.
     pub duplicate_siblings: u64,
     /// Proposals to force a new generation of a group that had lost its majority.

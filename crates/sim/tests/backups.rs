@@ -21,6 +21,7 @@ fn restored_backups_match_their_cut_despite_faults() {
     assert!(is_reached(|report| report.store_failures));
     assert!(is_reached(|report| report.partitions_repeated));
     assert!(is_reached(|report| report.restore_crashes));
+    assert!(is_reached(|report| report.switches));
 }
 
 #[test]

@@ -158,6 +158,8 @@ fn bugs_in_backups_are_detected() {
         (Backup::OneReplicaRead, &[26], 200, 8),
         (Backup::ManifestBeforeData, &[26], 200, 0),
         (Backup::SharedObjectPruned, &[26], 200, 0),
+        (Backup::SwitchedBeforeLoad, &[26], 20, 0),
+        (Backup::HiddenNamespacesKept, &[26], 20, 0),
     ];
     assert_detected(Plant::Backup, cases);
 }

@@ -69,9 +69,17 @@ pub struct RestoreBody {
     /// The name under which `namespace` is restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub new_name: Option<String>,
-    /// Delete the data that the restored namespaces have now.
+    /// Replace the data that the restored namespaces have now. The backup is written into hidden
+    /// namespaces, which replace the current ones in one step. A failure before that step changes nothing.
     #[serde(default)]
     pub overwrite: bool,
+    /// With `overwrite`: keep the tokens that are limited to a replaced namespace.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_tokens: bool,
+    /// With `overwrite`: delete the current data first, so that the disks need not hold both. Clients see
+    /// partial data until the restore succeeds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_place: bool,
     /// Continue the interrupted restore of this backup, even if it stopped more than an hour ago.
     /// It overwrites keys that clients have written since.
     #[serde(default)]
@@ -226,6 +234,9 @@ pub struct JobReply {
     pub scheduled: bool,
     /// Whether a restore continues an interrupted one.
     pub resumed: bool,
+    /// Whether a restore has written only to hidden namespaces, so that nothing has changed for clients.
+    #[serde(default)]
+    pub staged: bool,
     /// Whether a restore stopped after it had begun to change namespaces, and has been neither
     /// completed nor abandoned since. Its backup is not pruned.
     #[serde(default)]

@@ -9,6 +9,7 @@
 //!           2 Work: job varint | phase u8 | partition u16
 //!           3 CheckKey: flag, [key id text]
 //!           4 WorkOnShare: the fields of Work | share id u64
+//!           5 CheckSpace: bytes varint
 //! Report    1 Running: bytes varint | 2 Done: keys, bytes, uploaded bytes: varint each
 //!           3 Failed: cause text | is transient
 //!           4 CutLost: namespace id | cause text
@@ -62,6 +63,12 @@ pub enum Request {
         /// The share that the worker's copy of the ledger must show.
         share: ShareId,
     },
+    /// Checks that the node has the disk space for its part of a restore. It is sent only in a cluster
+    /// that supports staged restores.
+    CheckSpace {
+        /// The size of one copy of all data that has yet to be written.
+        bytes: u64,
+    },
 }
 
 /// The response to a [`Request`].
@@ -114,6 +121,7 @@ encoded_variants!(Request {
     2 => Work { task },
     3 => CheckKey { key },
     4 => WorkOnShare { task, share },
+    5 => CheckSpace { bytes },
 });
 encoded_variants!(Report {
     1 => Running { bytes },

@@ -5,6 +5,7 @@
 use ringwood_env::UnixMillis;
 use serde::{Deserialize, Serialize};
 
+use super::Staging;
 use crate::id::BackupId;
 use crate::injected_bugs::{InjectedBug, is_injected};
 use crate::progress::Progress;
@@ -80,22 +81,28 @@ pub struct Restore {
     pub targets: Vec<RestoreTarget>,
     /// Whether the cluster settings are restored too.
     pub with_settings: bool,
-    /// The number of partitions of this cluster, if the default namespace must be emptied. Unlike
-    /// other namespaces, it cannot be dropped.
+    /// Set if the restore replaces its namespaces with hidden ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub staging: Option<Staging>,
+    /// The number of partitions of this cluster, if the default namespace must be emptied. Without
+    /// `staging`, it cannot be replaced.
     pub clears: Option<u32>,
     /// The progress of the interrupted restore that this one continues.
     pub resumes: Option<Progress>,
 }
 
 /// One namespace of a restore.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreTarget {
     /// The id of the namespace in the backup.
     pub source: u32,
     /// The name in this cluster.
     pub name: String,
-    /// The id of the existing namespace that is dropped first.
+    /// The id of the existing namespace that is replaced.
     pub replaces: Option<u32>,
+    /// Whether the tokens of the replaced namespace stay valid.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_tokens: bool,
     /// The id in this cluster, from the end of [`Phase::Prepare`].
     pub id: Option<u32>,
     /// The lowest generation with which a strong namespace is created.
@@ -115,8 +122,8 @@ pub enum Phase {
     Upload,
     /// The leader writes the manifest.
     Commit,
-    /// The nodes download and check the partitions. A restore does this before it deletes data, and
-    /// a scheduled backup before it prunes.
+    /// The nodes download and check the partitions. A restore in place does this before it deletes
+    /// data, and a scheduled backup before it prunes.
     Verify,
     /// The leader removes old backups.
     Prune,
@@ -126,7 +133,7 @@ pub enum Phase {
     Clear,
     /// The nodes write the backup's keys.
     Load,
-    /// The leader applies the quotas and the cluster settings.
+    /// The leader switches to the hidden namespaces, and applies the quotas and the cluster settings.
     Finish,
 }
 
@@ -249,7 +256,8 @@ impl Work {
             Self::Prune(_) => vec![Some((Phase::Prune, None))],
             Self::Restore(restore) => {
                 let drops = restore.targets.iter().any(|one| one.replaces.is_some());
-                let deletes_data = drops || restore.clears.is_some();
+                // An atomic restore checks the objects as it loads them.
+                let deletes_data = (drops || restore.clears.is_some()) && !restore.is_atomic();
                 vec![
                     deletes_data.then_some((Phase::Verify, Some(restore.partitions))),
                     Some((Phase::Prepare, None)),

@@ -18,14 +18,16 @@ impl Job {
     /// Returns the arguments of the job if it is an unfinished restore.
     #[must_use]
     pub fn unfinished_restore(&self) -> Option<&Restore> {
-        let Work::Restore(restore) = &self.work else {
-            return None;
-        };
+        let restore = self.restore()?;
         let is_unfinished = self.ending.is_some()
-            && self.phase >= Phase::Prepare
+            && self.has_changed_namespaces()
             && restore.targets.iter().any(|one| !one.is_settled)
             && !is_injected(InjectedBug::UnfinishedRestoreIgnored);
         is_unfinished.then_some(restore)
+    }
+
+    fn has_changed_namespaces(&self) -> bool {
+        self.phase >= Phase::Prepare && self.restore().is_some_and(|one| !one.is_staged())
     }
 
     /// Returns the hold that the job needs, if it is a running or unfinished restore.
@@ -126,7 +128,7 @@ impl Ledger {
         for job in self
             .finished
             .iter_mut()
-            .filter(|job| job.phase >= Phase::Prepare)
+            .filter(|job| job.has_changed_namespaces())
         {
             let (Work::Restore(restore), Some(ending)) = (&mut job.work, &job.ending) else {
                 continue;

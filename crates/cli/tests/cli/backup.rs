@@ -11,6 +11,7 @@ mod large;
 mod lost_majority;
 mod lost_records;
 mod merges;
+mod overwrite;
 mod restore;
 mod retention;
 mod shards;

@@ -414,7 +414,7 @@ fn a_cluster_of_release_0_16_0_keeps_its_merged_shards() {
 }
 
 /// Sends a Redis command. Returns the lines of its reply without the lengths, joined by spaces.
-fn redis_reply(address: &str, command: &str) -> String {
+pub(crate) fn redis_reply(address: &str, command: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     write!(stream, "{command}\r\nQUIT\r\n").unwrap();

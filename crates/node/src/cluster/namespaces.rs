@@ -106,7 +106,7 @@ impl Cluster {
 
     fn find_namespace(&self, name: &str) -> Result<&topology::Namespace, NodeError> {
         let mut known = self.topology().into_iter().flat_map(|one| one.namespaces());
-        let found = known.find(|one| one.name == name);
+        let found = known.find(|one| one.name == name && !topology::is_hidden(name));
         found.ok_or_else(|| catalog::no_such(name))
     }
 }

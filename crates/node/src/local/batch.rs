@@ -115,7 +115,9 @@ impl LocalBatch<'_> {
         {
             Ok((ticket, written)) => self.pending(ticket, &written),
             Err(
-                error @ (NodeError::NoSuchNamespace { .. } | NodeError::NamespaceInDoubt { .. }),
+                error @ (NodeError::NoSuchNamespace { .. }
+                | NodeError::NamespaceReplaced { .. }
+                | NodeError::NamespaceInDoubt { .. }),
             ) => Progress::Done(Err(error)),
             Err(error) => {
                 shared.counters.writes_failed.add(1);

@@ -66,8 +66,16 @@ impl Node {
         if let Some(view) = self.view() {
             return view.groups(me);
         }
+        let topology = (self.shared.is_standalone()).then(|| self.shared.standalone_topology())?;
+        View::new(&topology).groups(me)
+    }
+}
+
+impl NodeInner {
+    /// Returns the namespaces and groups of this standalone node in the form of a topology.
+    pub(super) fn standalone_topology(&self) -> Topology {
         let node = NewNode {
-            id: me,
+            id: self.identity.node,
             name: String::new(),
             peer_address: String::new(),
             client_address: String::new(),
@@ -76,13 +84,9 @@ impl Node {
             weight: 1,
             start: 0,
         };
-        let topology = (self.shared.is_standalone())
-            .then(|| self.shared.first_topology(node, ClusterId::new(0)))?;
-        View::new(&topology).groups(me)
+        self.first_topology(node, ClusterId::new(0))
     }
-}
 
-impl NodeInner {
     /// Describes this standalone node, as `me`, for the creation of a cluster.
     pub(crate) fn origin(&self, me: NewNode, cluster: ClusterId) -> Origin {
         let (namespaces, next_namespace) = self.catalog.committed();
@@ -145,10 +149,31 @@ impl NamespaceAdmin<'_> {
         self.shared.catalog.find_id(id).ok()
     }
 
-    /// Returns all namespaces in name order.
+    /// Returns all namespaces that clients can use, in name order.
     #[must_use]
     pub fn all(self) -> Vec<Arc<Namespace>> {
+        self.shared.catalog.visible()
+    }
+
+    /// Like [`all`](Self::all), followed by the hidden namespaces of a restore.
+    #[must_use]
+    pub fn all_with_hidden(self) -> Vec<Arc<Namespace>> {
         self.shared.catalog.list()
+    }
+
+    /// Returns the hidden namespace that a restore will give the name `name`.
+    #[must_use]
+    pub fn staged(self, name: &str) -> Option<Arc<Namespace>> {
+        self.shared.catalog.staged(name)
+    }
+
+    /// Returns whether a restore has replaced `other` with `namespace`, or is about to do the reverse.
+    #[must_use]
+    pub fn is_counterpart(self, namespace: &Namespace, other: NamespaceId) -> bool {
+        self.shared
+            .catalog
+            .counterparts(namespace)
+            .any(|id| id == other)
     }
 
     /// Returns the name of a strong namespace's home, or `None` if the cluster does not use regions.

@@ -35,6 +35,6 @@ impl Node {
     }
 }
 
-fn key_of(name: &str) -> Vec<u8> {
+pub(super) fn key_of(name: &str) -> Vec<u8> {
     format!("register/{name}").into_bytes()
 }

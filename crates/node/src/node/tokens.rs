@@ -70,6 +70,12 @@ struct LocalTokens {
     is_member: bool,
 }
 
+/// The tokens of a standalone node, locked for a change that is part of a larger batch.
+pub(super) struct LockedTokens<'a> {
+    registry: TokenRegistry<'a>,
+    local: MutexGuard<'a, LocalTokens>,
+}
+
 impl Node {
     /// Returns the issued tokens.
     #[must_use]
@@ -84,7 +90,7 @@ impl NodeInner {
     }
 }
 
-impl TokenRegistry<'_> {
+impl<'a> TokenRegistry<'a> {
     /// Calls `work` with the tokens. This takes no lock, so call it for each request.
     ///
     /// # Errors
@@ -181,14 +187,23 @@ impl TokenRegistry<'_> {
         lock(&table.listeners).retain(|listener| listener());
     }
 
+    /// Locks the tokens of a standalone node. Fails with [`NodeError::NoView`] on a cluster member.
+    pub(super) fn lock_local(self) -> Result<LockedTokens<'a>, NodeError> {
+        let local = lock(&self.shared.tokens.local);
+        match local.is_member {
+            true => Err(NodeError::NoView),
+            false => Ok(LockedTokens {
+                registry: self,
+                local,
+            }),
+        }
+    }
+
     fn change(
         self,
         edit: impl FnOnce(&mut Tokens) -> Result<(), NodeError>,
     ) -> Result<(), NodeError> {
-        let mut local = lock(&self.shared.tokens.local);
-        if local.is_member {
-            return Err(NodeError::NoView);
-        }
+        let mut local = self.lock_local()?.local;
         let mut tokens = local.valid(&self.shared.catalog);
         edit(&mut tokens)?;
         self.store(&mut local, tokens)?;
@@ -203,21 +218,32 @@ impl TokenRegistry<'_> {
         }
         let (db, system) = (self.shared.store.db(), self.shared.store.system());
         let mut batch = Batch::new().allow_on_full_disk();
-        for removed in (local.stored.iter()).filter(|one| tokens.named(&one.name).is_none()) {
-            batch.delete(system.id(), &key_of(removed))?;
-        }
-        let is_stored = |one: &Token| {
-            local
-                .stored
-                .named(&one.name)
-                .is_some_and(|old| **old == *one)
-        };
-        for added in tokens.iter().filter(|one| !is_stored(one)) {
-            batch.put(system.id(), &key_of(added), &added.to_vec())?;
-        }
+        local.add_changes(&tokens, system, &mut batch)?;
         db.write(&batch, Durability::Synced)?;
         local.stored = tokens;
         Ok(())
+    }
+}
+
+impl LockedTokens<'_> {
+    pub(super) fn valid(&self) -> Arc<Tokens> {
+        Arc::new(self.local.valid(&self.registry.shared.catalog))
+    }
+
+    /// Adds the writes that store `tokens` to `batch`.
+    pub(super) fn add_changes(
+        &self,
+        tokens: &Tokens,
+        batch: &mut Batch,
+    ) -> ringwood_lsm::Result<()> {
+        self.local
+            .add_changes(tokens, self.registry.shared.store.system(), batch)
+    }
+
+    /// Accepts `tokens` from now on. Their batch must be durable.
+    pub(super) fn publish(mut self, tokens: &Tokens) {
+        self.local.stored.clone_from(tokens);
+        self.registry.publish(Some(self.valid()));
     }
 }
 
@@ -261,6 +287,27 @@ impl fmt::Debug for TokenTable {
 }
 
 impl LocalTokens {
+    /// Adds the difference between the stored records and `tokens` to `batch`.
+    fn add_changes(
+        &self,
+        tokens: &Tokens,
+        system: &Keyspace,
+        batch: &mut Batch,
+    ) -> ringwood_lsm::Result<()> {
+        for removed in (self.stored.iter()).filter(|one| tokens.named(&one.name).is_none()) {
+            batch.delete(system.id(), &key_of(removed))?;
+        }
+        let is_stored = |one: &Token| {
+            self.stored
+                .named(&one.name)
+                .is_some_and(|old| **old == *one)
+        };
+        for added in tokens.iter().filter(|one| !is_stored(one)) {
+            batch.put(system.id(), &key_of(added), &added.to_vec())?;
+        }
+        Ok(())
+    }
+
     /// Returns the stored tokens without those of dropped namespaces.
     fn valid(&self, catalog: &Catalog) -> Tokens {
         let namespaces = catalog.by_id();

@@ -160,7 +160,7 @@ impl StoppedCluster {
     /// Returns the namespaces of the directory with the newest topology.
     #[must_use]
     pub fn namespaces(&self) -> Vec<Arc<Namespace>> {
-        self.nodes[0].catalog.list()
+        self.nodes[0].catalog.visible()
     }
 
     /// Counts the replicas of a partition.

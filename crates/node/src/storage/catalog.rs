@@ -15,12 +15,15 @@
 //! # Format
 //! Keyspace `system`:
 //! ```text
-//! "namespace/" id u32 big-endian → JSON {"name", "policy", optional "generation"}
+//! "namespace/" id u32 big-endian → JSON {"name", "policy", optional "generation" and "predecessor"}
 //! "next-namespace"               → id u32 little-endian
 //! "highest-generation"           → u16 little-endian, or absent for the first generation
 //! ```
 //! The generations describe the strong namespaces of a standalone node. In a cluster, the topology
 //! describes their groups.
+
+mod adopt;
+mod names;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -30,7 +33,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use ringwood_lsm::{Batch, Db, Durability, Keyspace, ReadOptions};
-use ringwood_protocol::topology::{self, GROUPS_MAX, Generation, StandaloneShards};
+use ringwood_protocol::topology::{self, GROUPS_MAX, Generation, StandaloneShards, staged_name};
 use ringwood_types::NamespaceId;
 use serde::{Deserialize, Serialize};
 
@@ -38,8 +41,11 @@ use crate::error::{NodeError, OpenError};
 use crate::namespace::{Namespace, Policy, PolicyChange, owner_id};
 use crate::storage::PartitionStore;
 
+use names::Names;
+
 /// The name of the namespace that every new store has.
 pub const DEFAULT_NAMESPACE: &str = "default";
+/// Its id, until a restore replaces it.
 const DEFAULT_ID: NamespaceId = NamespaceId::new(1);
 
 const PREFIX: &[u8] = b"namespace/";
@@ -53,9 +59,9 @@ struct Stored {
     policy: Policy,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     generation: Option<u16>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    predecessor: Option<u32>,
 }
-
-type Names = BTreeMap<String, Arc<Namespace>>;
 
 /// The namespaces of this node.
 #[derive(Debug)]
@@ -96,8 +102,9 @@ impl Catalog {
     }
 
     /// Returns whether the store has the records that every catalog has.
-    pub(crate) fn exists(system: &Keyspace) -> ringwood_lsm::Result<bool> {
-        Ok(system.get(NEXT_ID)?.is_some() && system.get(&key_of(DEFAULT_ID))?.is_some())
+    pub(crate) fn exists(system: &Keyspace) -> Result<bool, OpenError> {
+        Ok(system.get(NEXT_ID)?.is_some()
+            && read_names(system)?.visible.contains_key(DEFAULT_NAMESPACE))
     }
 
     /// Returns a catalog for reading a store that has lost records. It has the surviving namespaces,
@@ -107,17 +114,19 @@ impl Catalog {
         mut inferred: BTreeMap<NamespaceId, Policy>,
     ) -> Result<Self, OpenError> {
         let mut names = system.map(read_names).transpose()?.unwrap_or_default();
-        inferred.insert(DEFAULT_ID, Policy::default());
-        inferred.retain(|&id, _| names.values().all(|one| one.id != id));
+        if !names.visible.contains_key(DEFAULT_NAMESPACE) {
+            inferred.insert(DEFAULT_ID, Policy::default());
+        }
+        inferred.retain(|&id, _| names.with_id(id).is_none());
         for (id, policy) in inferred {
             let mut name = match id == DEFAULT_ID {
                 true => DEFAULT_NAMESPACE.to_owned(),
                 false => format!("rescued-{id}"),
             };
-            while names.contains_key(&name) {
+            while names.visible.contains_key(&name) {
                 name.push('_');
             }
-            names.insert(name.clone(), Arc::new(Namespace::new(id, name, policy)));
+            names.insert(Arc::new(Namespace::new(id, name, policy)));
         }
         Ok(Self {
             names: ArcSwap::from_pointee(names),
@@ -140,7 +149,7 @@ impl Catalog {
         explain: impl FnOnce(NodeError) -> NodeError,
     ) -> Result<T, NodeError> {
         let names = self.names.load();
-        match names.get(name) {
+        match names.visible.get(name) {
             Some(namespace) => Ok(work(namespace)),
             None => Err(explain(no_such(name))),
         }
@@ -149,15 +158,37 @@ impl Catalog {
     /// Looks up a namespace or a chunk namespace.
     pub(crate) fn find_id(&self, id: NamespaceId) -> Result<Arc<Namespace>, NodeError> {
         let names = self.names.load();
-        let found = match names.values().find(|one| one.id() == owner_id(id)) {
+        let found = match names.with_id(owner_id(id)) {
             Some(owner) if owner.id() != id => owner.chunks().cloned(),
             owner => owner.cloned(),
         };
         found.ok_or_else(|| no_such(&format!("number {id}")))
     }
 
+    /// Returns the hidden namespace that will replace `name`.
+    pub(crate) fn staged(&self, name: &str) -> Option<Arc<Namespace>> {
+        let (names, name) = (self.names.load(), staged_name(name));
+        names.hidden.values().find(|one| one.name == name).cloned()
+    }
+
+    /// Returns the ids that the name of `namespace` had before the last restore and will have after the
+    /// running one. Clients may hold contexts and cursors of both, because nodes switch one after another.
+    pub(crate) fn counterparts(
+        &self,
+        namespace: &Namespace,
+    ) -> impl Iterator<Item = NamespaceId> + use<> {
+        let staged = self.staged(&namespace.name).map(|one| one.id);
+        namespace.predecessor.into_iter().chain(staged)
+    }
+
+    /// Returns all namespaces, including hidden ones.
     pub(crate) fn list(&self) -> Vec<Arc<Namespace>> {
-        self.names.load().values().cloned().collect()
+        self.names.load().all().cloned().collect()
+    }
+
+    /// Returns the namespaces that clients can use, in name order.
+    pub(crate) fn visible(&self) -> Vec<Arc<Namespace>> {
+        self.names.load().visible.values().cloned().collect()
     }
 
     /// Returns a number that grows with every change of the catalog.
@@ -184,7 +215,7 @@ impl Catalog {
     pub(crate) fn page(&self, last: Option<&str>, limit: usize) -> (Vec<Arc<Namespace>>, bool) {
         let names = self.names.load();
         let start = last.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut rest = names.range::<str, _>((start, Bound::Unbounded));
+        let mut rest = names.visible.range::<str, _>((start, Bound::Unbounded));
         let page = rest.by_ref().take(limit);
         let page = page.map(|(_, namespace)| Arc::clone(namespace)).collect();
         (page, rest.next().is_some())
@@ -200,12 +231,12 @@ impl Catalog {
         check_name(name)?;
         policy.check()?;
         let names = self.names.load();
-        if names.contains_key(name) {
+        if names.visible.contains_key(name) {
             return Err(NodeError::NamespaceExists { name: name.into() });
         }
-        if names.len() >= count_max {
+        if names.visible.len() >= count_max {
             return Err(NodeError::TooManyNamespaces {
-                count: names.len(),
+                count: names.visible.len(),
                 limit: count_max,
             });
         }
@@ -253,7 +284,7 @@ impl Catalog {
         *next = following;
         self.highest_generation.fetch_max(generation.get(), Relaxed);
         self.replace(|names| {
-            names.insert(name.into(), Arc::clone(&namespace));
+            names.insert(Arc::clone(&namespace));
         });
         tracing::info!(namespace = name, %id, "namespace created");
         Ok(namespace)
@@ -275,7 +306,7 @@ impl Catalog {
         put_namespace(store.system(), &mut batch, &new)?;
         write(store.db(), &batch)?;
         self.replace(|names| {
-            names.insert(name.into(), Arc::clone(&new));
+            names.insert(Arc::clone(&new));
         });
         tracing::info!(namespace = name, "policy changed");
         Ok(new)
@@ -298,7 +329,7 @@ impl Catalog {
         batch.delete(store.system().id(), &key_of(namespace.id))?;
         store.drop_namespace(namespace, &mut batch)?;
         self.replace(|names| {
-            names.remove(name);
+            names.remove(namespace.id);
         });
         tracing::info!(namespace = name, id = %namespace.id, "namespace dropped");
         Ok(())
@@ -314,7 +345,7 @@ impl Catalog {
             policy: encode(&one.policy),
             revision: 1,
         };
-        (names.values().map(committed).collect(), *next)
+        (names.all().map(committed).collect(), *next)
     }
 
     /// Returns the strong namespaces of a standalone node in id order, which is the order of their
@@ -332,49 +363,6 @@ impl Catalog {
     /// Returns the highest generation that this node has used while standalone.
     pub(crate) fn highest_generation(&self) -> Generation {
         Generation::new(self.highest_generation.load(Relaxed))
-    }
-
-    /// Creates, updates and drops namespaces until the catalog matches the committed topology.
-    pub(crate) fn adopt(
-        &self,
-        store: &PartitionStore,
-        committed: &[topology::Namespace],
-    ) -> Result<(), NodeError> {
-        let mut next = self.lock();
-        let present = self.list();
-        for dropped in present
-            .iter()
-            .filter(|one| committed.iter().all(|other| other.id != one.id))
-        {
-            self.remove(store, dropped)?;
-        }
-        for one in committed {
-            let Some(policy) = decode(&one.policy) else {
-                tracing::error!(
-                    namespace = one.name,
-                    "the namespace policy was written by a newer version of Ringwood; upgrade this node to serve it"
-                );
-                continue;
-            };
-            let known = present.iter().find(|known| known.id == one.id);
-            if known.is_some_and(|known| known.policy == policy) {
-                continue;
-            }
-            let following = one.id.next().unwrap_or(one.id).max(*next);
-            let mut batch = Batch::new().allow_on_full_disk();
-            put_next(store.system(), &mut batch, following)?;
-            let namespace = match known {
-                Some(known) => known.with_policy(policy),
-                None => Namespace::new(one.id, one.name.clone(), policy),
-            };
-            put_namespace(store.system(), &mut batch, &namespace)?;
-            write(store.db(), &batch)?;
-            *next = following;
-            self.replace(|names| {
-                names.insert(one.name.clone(), Arc::new(namespace));
-            });
-        }
-        Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, NamespaceId> {
@@ -418,6 +406,7 @@ fn put_namespace(
         name: namespace.name.clone(),
         policy: namespace.policy.clone(),
         generation: Some(namespace.generation.get()).filter(|&number| number > 0),
+        predecessor: namespace.predecessor.map(NamespaceId::get),
     };
     let json = serde_json::to_vec(&stored).expect("a policy is JSON");
     batch.put(system.id(), &key_of(namespace.id), &json)
@@ -431,14 +420,14 @@ fn key_of(id: NamespaceId) -> [u8; PREFIX.len() + 4] {
 }
 
 fn read_names(system: &Keyspace) -> Result<Names, OpenError> {
-    let mut names = Names::new();
+    let mut names = Names::default();
     let range = (Bound::Included(PREFIX), Bound::Excluded(PREFIX_END));
     let mut iter = system.range(range, &ReadOptions::default())?;
     iter.seek_to_first()?;
     while iter.valid() {
         let namespace =
             read_namespace(iter.key(), iter.value()).ok_or_else(|| damaged(iter.key()))?;
-        names.insert(namespace.name.clone(), Arc::new(namespace));
+        names.insert(Arc::new(namespace));
         iter.next()?;
     }
     Ok(names)
@@ -450,6 +439,7 @@ fn read_namespace(key: &[u8], value: &[u8]) -> Option<Namespace> {
     let id = NamespaceId::new(u32::from_be_bytes(id));
     let mut namespace = Namespace::new(id, stored.name, stored.policy);
     namespace.generation = stored.generation.map_or(Generation::FIRST, Generation::new);
+    namespace.predecessor = stored.predecessor.map(NamespaceId::new);
     Some(namespace)
 }
 

@@ -170,7 +170,9 @@ impl<'a> PageImporter<'a> {
         let store = self.store;
         // INVARIANT catalog-2: skip keys of a dropped namespace.
         match one.namespace.check_alive() {
-            Err(NodeError::NoSuchNamespace { .. }) => return Ok(None),
+            Err(NodeError::NoSuchNamespace { .. } | NodeError::NamespaceReplaced { .. }) => {
+                return Ok(None);
+            }
             alive => alive?,
         }
         if one.namespace.policy().conflicts.keeps_siblings() {

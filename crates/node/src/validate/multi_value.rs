@@ -138,7 +138,11 @@ impl Validator<'_> {
         token: Option<&str>,
     ) -> Result<Option<CausalHistory>, NodeError> {
         let secret = &self.shared.identity.secret;
-        let verify = |token| context_token::verify(secret, self.namespace, partition, key, token);
+        let verify =
+            |token| match context_token::verify(secret, self.namespace, partition, key, token) {
+                Err(_) if self.is_from_counterpart(partition, token) => Ok(CausalHistory::new()),
+                verified => verified,
+            };
         Ok(token.map(verify).transpose()?)
     }
 }

@@ -12,6 +12,7 @@ use super::model::Settings;
 pub use super::refusal::Refused;
 use super::shard_table::AbortReason;
 use super::span::Boundary;
+use super::staging::StagingStep;
 use super::token::Token;
 use crate::region::RegionId;
 
@@ -343,6 +344,17 @@ pub enum Command {
         revision: u64,
         /// The new value.
         value: Box<[u8]>,
+    },
+    /// Changes the hidden namespaces of a restore, atomically with a [`SetRegister`](Self::SetRegister).
+    Stage {
+        /// The register that records the restore.
+        register: String,
+        /// Its expected current revision.
+        revision: u64,
+        /// Its new value.
+        value: Box<[u8]>,
+        /// The change.
+        step: StagingStep,
     },
     /// Records that every member supports a version of the peer protocol. Has no effect unless the
     /// version is higher than the recorded one.

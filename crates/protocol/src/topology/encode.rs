@@ -43,7 +43,7 @@ use super::command::{
     TargetPlacement,
 };
 use super::dedup::DedupTable;
-use super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL};
+use super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
 use super::group::{Group, Groups};
 use super::injected_bugs::Planted;
 use super::model::{
@@ -124,6 +124,7 @@ impl Command {
             | Self::PlaceGroup { .. } => FORMAT_WITH_SPLITS,
             Self::BeginMerge { .. } | Self::ReadyToMerge { .. } => FORMAT_WITH_MERGES,
             Self::RaiseProtocol { version } => Release::of(*version).metadata_format,
+            Self::Stage { .. } => Release::of(Feature::StagedRestores.protocol()).metadata_format,
             Self::CreateStrongNamespace { .. }
             | Self::GroupMembers { .. }
             | Self::ForceGroup { .. } => FORMAT_WITH_GROUPS,
@@ -386,6 +387,7 @@ encoded_variants!(Command {
     95 => ConfirmSplit { child },
     96 => BeginMerge { lower, upper },
     97 => ReadyToMerge { group, child, index, fence },
+    110 => Stage { register, revision, value, step },
 });
 
 encoded_variants!(Refused {
@@ -437,6 +439,7 @@ encoded_variants!(Refused {
     70 => Region { why },
     80 => Home { why },
     90 => Split { why },
+    110 => Staging { why },
 });
 
 encoded_variants!(TokenRefusal {

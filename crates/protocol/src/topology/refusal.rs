@@ -8,6 +8,7 @@ use super::home::HomeRefusal;
 use super::model::{REPLICAS_MAX, Settings};
 use super::region::RegionRefusal;
 use super::shard_table::SplitRefusal;
+use super::staging::StagingRefusal;
 use super::token::TokenRefusal;
 
 /// The reason why a command was rejected. Nothing was changed.
@@ -302,6 +303,12 @@ pub enum Refused {
         "a shard would exceed generation 32767; choose a smaller margin, or export the data and import it into a new namespace"
     )]
     GenerationsExhausted,
+    /// The command conflicts with the hidden namespaces of a restore.
+    #[error("{why}")]
+    Staging {
+        /// The reason.
+        why: StagingRefusal,
+    },
     /// A token cannot be created or revoked.
     #[error("{why}")]
     Token {

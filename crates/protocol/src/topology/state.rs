@@ -40,6 +40,7 @@ mod restarts;
 mod sources;
 mod split_budget;
 mod splits;
+mod staging;
 mod survivors;
 mod tokens;
 
@@ -302,6 +303,12 @@ impl Topology {
                 revision,
                 value,
             } => self.set_register(name, *revision, value),
+            Command::Stage {
+                register,
+                revision,
+                value,
+                step,
+            } => self.stage(register, *revision, value, step),
             Command::RaiseProtocol { version } => Ok(self.raise_protocol(*version)),
             Command::SetAutoRebalance { enabled } => self.set_auto_rebalance(*enabled),
             Command::AutoRebalance { based_on, wanted } => {

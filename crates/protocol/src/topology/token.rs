@@ -7,7 +7,7 @@
 //! - `tokens-1`: a revoked token never returns. Each secret is proposed under one command id, and a
 //!   command is applied once.
 //! - `tokens-2`: a scoped token belongs to one namespace id, and dropping the namespace revokes it.
-//!   It never gives access to a later namespace with the same name.
+//!   It never gives access to a later namespace with the same name, unless a restore transfers it.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -78,7 +78,7 @@ pub struct TokenScope {
     pub prefix: String,
 }
 
-/// The record of an issued token. It never changes.
+/// The record of an issued token. Only a restore changes it, in the id of its namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
     /// The unique name, with the syntax of a namespace name.
@@ -236,6 +236,21 @@ impl Tokens {
         let removed = self.by_name.remove(name).ok_or(TokenRefusal::Unknown)?;
         self.by_hash.remove(&removed.hash);
         Ok(())
+    }
+
+    /// Moves the tokens of the namespace `from` to the namespace `to`, which takes over its name.
+    pub(super) fn transfer(&mut self, from: NamespaceId, to: NamespaceId) {
+        for token in self.by_name.values_mut() {
+            if token
+                .scope
+                .as_ref()
+                .is_some_and(|scope| scope.namespace_id == from)
+                && let Some(scope) = &mut Arc::make_mut(token).scope
+            {
+                scope.namespace_id = to;
+                self.by_hash.insert(token.hash, Arc::clone(token));
+            }
+        }
     }
 
     /// INVARIANT tokens-2: removes the tokens whose namespace does not exist.

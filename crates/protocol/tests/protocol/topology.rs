@@ -15,4 +15,5 @@ mod moves;
 mod plan;
 pub mod regions;
 mod splits;
+mod staging;
 mod tokens;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringwood_env::{FaultyDisk, Random, SeededRandom};
 use ringwood_lsm::Options;
 use ringwood_node::{Node, PartitionCount, StoppedCluster, TimeInUse};
 use ringwood_server::ServerConfig;
@@ -158,4 +159,51 @@ async fn rescued_directory_restores_into_a_node_with_fewer_partitions_than_shard
         client.get("/v1/namespaces/bank").await.json()["policy"]["shards"],
         2
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overwrite_that_does_not_fit_changes_nothing_and_offers_to_restore_in_place() {
+    let (disk, target) = (FaultyDisk::new(1), tempfile::tempdir().unwrap());
+    let server = crate::disk::serving(&disk, ServerConfig::default());
+    let url = format!("file://{}/backups", target.path().display());
+    let client = &mut Client::connect(server.address).await;
+    let random = SeededRandom::new(1);
+    for key in 0..40 {
+        let value = Vec::from_iter((0..2000).flat_map(|_| random.next_u64().to_le_bytes()));
+        assert_eq!(client.put(&format!("/kv/{key}"), &value).await.status, 204);
+    }
+    run_job(client, "/v1/backups", json!({"url": url})).await;
+    client.put("/kv/later", b"").await;
+
+    // The disk fills during the restore, but still has room for the writes of clients.
+    let restore = json!({"url": url, "overwrite": true, "rate": 64 << 10});
+    post(client, "/v1/backups/restore", restore.clone()).await;
+    let until = Instant::now() + PATIENCE;
+    let failed = loop {
+        leave_little_space(&disk, &server.node);
+        let job = client.get("/v1/backups/status").await.json()["jobs"][0].take();
+        if job["state"] != "running" || Instant::now() > until {
+            break job;
+        }
+        sleep(Duration::from_millis(50)).await;
+    };
+    assert!(
+        failed["error"].to_string().contains("--in-place"),
+        "{failed}"
+    );
+    assert_eq!(server.node.namespace_admin().all_with_hidden().len(), 1);
+    assert_eq!(client.get("/kv/later").await.status, 200);
+
+    leave_little_space(&disk, &server.node);
+    let refused = client.json("POST", "/v1/backups/restore", &restore).await;
+    assert_eq!(refused.code(), "DISK_FULL");
+}
+
+/// Shrinks the disk until its free space is only slightly above the engine's headroom.
+fn leave_little_space(disk: &FaultyDisk, node: &Node) {
+    const AMPLE: u64 = 1 << 40;
+    disk.set_capacity(Some(AMPLE));
+    let engine = node.engine().statistics();
+    let used = AMPLE - engine.disk_available.unwrap();
+    disk.set_capacity(Some(used + engine.disk_headroom / 8 * 9));
 }

@@ -60,7 +60,7 @@ pub(crate) async fn commit(
 
 /// Waits until all healthy nodes have applied `epoch`, or for [`PROPAGATION_TIMEOUT`]. Returns the
 /// nodes that have confirmed it.
-pub(super) async fn wait_for_peers(backend: &Backend, epoch: Epoch) -> BTreeSet<NodeId> {
+pub(crate) async fn wait_for_peers(backend: &Backend, epoch: Epoch) -> BTreeSet<NodeId> {
     wait_until_applied(backend, &|_| Some(epoch)).await
 }
 

@@ -9,7 +9,7 @@ use ringwood_node::cluster::growth::{
     LoadReports, LoadRequest, PlannerSettings, ShardPlanner, SplitRound,
 };
 use ringwood_node::{Cluster, Namespace};
-use ringwood_protocol::topology::{Boundary, Command, Refused, SplitRefusal, Topology};
+use ringwood_protocol::topology::{Boundary, Command, Refused, SplitRefusal, Topology, is_hidden};
 use ringwood_types::NamespaceId;
 use tokio::time::{Instant, sleep};
 
@@ -86,11 +86,10 @@ impl<'a> Namespaces<'a> {
     pub(crate) async fn split_at(
         self,
         context: &RequestContext<'_>,
-        name: &str,
+        namespace: &Namespace,
         boundaries: &[Boundary],
     ) -> Result<()> {
-        let namespace = self.resolve(Some(name))?;
-        let (id, member) = (namespace.id(), self.member_for_splits(&namespace)?);
+        let (id, member) = (namespace.id(), self.member_for_splits(namespace)?);
         let (mut shards, mut grown_at) = (0, Instant::now());
         while grown_at.elapsed() < EMPTY_SPLIT_TIMEOUT {
             let snapshot = ClusterSnapshot::take(self.backend).await?;
@@ -185,7 +184,7 @@ async fn plan_once(
     let can_split = backend
         .node
         .namespace_admin()
-        .all()
+        .all_with_hidden()
         .iter()
         .any(|one| one.policy().auto_split);
     let leads = |cluster: &Cluster| cluster.status().leader == Some(cluster.id());
@@ -215,7 +214,8 @@ fn being_restored(topology: &Topology) -> Option<Vec<NamespaceId>> {
     let Work::Restore(restore) = &ledger.running()?.work else {
         return None;
     };
-    let is_target = |name: &str| restore.targets.iter().any(|one| one.name == name);
+    let is_target =
+        |name: &str| is_hidden(name) || restore.targets.iter().any(|one| one.name == name);
     let targets = topology.namespaces().filter(|one| is_target(&one.name));
     Some(targets.map(|one| one.id).collect())
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ringwood_api::error::Code;
-use ringwood_backup::ledger::{Job, Ledger, Outcome, Phase, Work};
+use ringwood_backup::ledger::{Job, Ledger, Outcome, Phase, Restore, Work};
 use ringwood_backup::{
     ClusterTag, Dispatcher, HOLD_INTERVAL, LEASE, Pruned, Report, Request, STALL_LIMIT, Share,
     ShareId, TASKS_PER_NODE, Task, catalog, hold_cuts, marks, namespaces_to_share, prune,
@@ -24,7 +24,7 @@ use super::namespaces::RestoredNamespaces;
 use super::operations::Backups;
 use super::report::cluster_settings;
 use super::target::{Target, TargetUrl};
-use super::{BackupRuntime, job_context, open_target};
+use super::{BackupRuntime, job_context, open_target, space};
 use crate::error::{Result, ServiceError};
 use crate::mass_deletion::MassDeletion;
 
@@ -111,6 +111,10 @@ impl PhaseRunner<'_> {
     /// Runs the phase. Returns the job with the results of the phase, or the cause of its failure.
     async fn run(&self) -> Result<Job, String> {
         match self.job.phase {
+            Phase::Load if self.job.restore().is_some_and(Restore::is_staged) => tokio::select! {
+                result = self.dispatch() => result,
+                error = space::exhausted(Members(self.runtime)) => Err(error.to_string()),
+            },
             Phase::Upload | Phase::Clear | Phase::Load => self.dispatch().await,
             Phase::Verify => self.verify().await,
             Phase::Commit | Phase::Prune | Phase::Prepare | Phase::Finish => {
@@ -244,10 +248,9 @@ impl PhaseRunner<'_> {
             (phase, Work::Restore(restore)) => {
                 let (_, manifest) = catalog::find(&target, Some(&restore.id)).await?;
                 let namespaces = RestoredNamespaces::new(backend, &manifest);
-                match phase {
-                    Phase::Prepare => namespaces.prepare(restore).await?,
-                    _ => namespaces.finish(restore).await?,
-                }
+                namespaces
+                    .run(&self.runtime.ledger, self.job, restore)
+                    .await?;
                 // A client that sees the restore succeed must be able to prune its backup.
                 if let Some(hold) = self.job.hold().filter(|_| phase == Phase::Finish) {
                     hold.release(&target).await;

@@ -1,31 +1,31 @@
-//! The namespaces of a restore: which ones it may write, their creation, and their final policies.
+//! The namespaces of a restore: their creation, and their final policies.
 //!
 //! A namespace is restored without its quotas and its limit on value size, because its data may
 //! exceed them. They are applied after the last key.
 //!
-//! A strong namespace is always created anew, because only a new namespace can start at a later
-//! generation. Replacing one needs `overwrite` even if it is empty, because clients may write to it
-//! before the job drops it.
+//! `plan` checks a request. With `overwrite`, the restore builds hidden namespaces and switches to them
+//! (`staging`). Any other restore writes directly into missing or empty namespaces, so that it can resume.
+
+mod plan;
+mod staging;
 
 use std::sync::Arc;
 
 use ringwood_api::error::Code;
-use ringwood_api::json::{RestoreBody, SettingsBody};
-use ringwood_backup::ledger::{Ledger, Restore, RestoreTarget};
+use ringwood_api::json::SettingsBody;
+use ringwood_backup::ledger::{Job, Phase, Restore, RestoreTarget};
 use ringwood_backup::{Manifest, NamespaceEntry};
-use ringwood_env::{Random, SystemRandom};
-use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange, Scan};
-use ringwood_protocol::topology::{Boundary, Feature, Generation, Home, NodeRole, Refused};
+use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange};
+use ringwood_protocol::topology::{Boundary, Feature, Generation, Home, NodeRole};
 
 use super::job_context;
+use super::register::LedgerRegister;
 use crate::admin::{ClusterControl, LatestPlan, Namespaces};
 use crate::backend::Backend;
-use crate::data::{Kv, RequestedConsistency};
 use crate::error::{Result, ServiceError};
+use crate::mass_deletion::MassDeletion;
 
-/// The time in milliseconds within which a repeated request resumes an interrupted restore. Later,
-/// clients have probably used the namespaces, and a resumed restore would overwrite their keys.
-const RESUME_WITHIN: u64 = 3_600_000;
+use staging::StagingPhase;
 
 /// The namespaces of one backup, and their counterparts in this cluster.
 pub(super) struct RestoredNamespaces<'a> {
@@ -38,177 +38,39 @@ impl<'a> RestoredNamespaces<'a> {
         Self { backend, manifest }
     }
 
-    /// Checks a request against the namespaces of this cluster, and returns the work. Nothing is
-    /// changed.
-    pub(super) async fn plan(
+    /// Runs the phase [`Phase::Prepare`] or [`Phase::Finish`] of `job`, and updates its `restore`.
+    pub(super) async fn run(
         &self,
-        request: &RestoreBody,
-        partitions: u32,
-        ledger: &Ledger,
-    ) -> Result<Restore> {
-        let mut restore = Restore {
-            id: self.manifest.id.clone(),
-            partitions,
-            token: SystemRandom.next_u64(),
-            targets: self.targets(request)?,
-            with_settings: request.namespace.is_none(),
-            clears: None,
-            resumes: None,
+        ledger: &LedgerRegister,
+        job: &Job,
+        restore: &mut Restore,
+    ) -> Result<()> {
+        let staging = StagingPhase {
+            namespaces: self,
+            ledger,
+            job,
         };
-        if !request.overwrite && self.resume(&mut restore, ledger, request.resume) {
-            return Ok(restore);
+        match job.phase {
+            Phase::Prepare if restore.staging.is_some() => staging.create(restore).await?,
+            Phase::Prepare => self.prepare(restore).await?,
+            _ => {}
         }
-        if request.resume {
-            let detail = "there is nothing to resume: no unfinished restore has begun to write this \
-                          backup into these namespaces, or `overwrite` is set";
-            return Err(ServiceError::new(Code::BackupJobNotFound, detail));
+        if restore.switch_phase() == Some(job.phase) {
+            staging.switch(restore).await?;
         }
-        for target in &mut restore.targets {
-            let (name, policy) = (&target.name, self.policy(target)?);
-            self.backend.node.namespace_admin().check(name, &policy)?;
-            let levels = [policy.read_consistency, policy.write_consistency];
-            Namespaces::new(self.backend).check_default_levels(levels)?;
-            if policy.evict {
-                self.backend.node.require(Feature::ExtendedRedis)?;
-            }
-            if policy.created_by.is_some() || self.manifest.collections.contains(&target.source) {
-                self.backend.node.require(Feature::Programs)?;
-            }
-            if policy.keyspace_events.is_some() {
-                self.backend.node.require(Feature::ExtendedRedis)?;
-            }
-            if self.manifest.extended_kinds.contains(&target.source) {
-                self.backend.node.enable_extended_redis()?;
-            }
-            policy
-                .features()
-                .try_for_each(|feature| self.backend.node.require(feature))?;
-            self.check_large_values(target)?;
-            if policy.is_strong() {
-                target.generation = Some(self.generation(target, request)?.get());
-            }
-            let Some(existing) = self.existing(name)? else {
-                continue;
-            };
-            let is_default = name == DEFAULT_NAMESPACE;
-            let obstacle = match is_same_kind(existing.policy(), &policy) {
-                false if is_default => return Err(other_kind(name)),
-                false => "exists with another mode, conflict policy or routing",
-                true if policy.is_strong() => "exists and is strong",
-                true if self.has_data(&existing).await? => "has data",
-                true => continue,
-            };
-            if !request.overwrite {
-                let detail = format!(
-                    "namespace {name:?} {obstacle}, so nothing was restored. Restore it under \
-                     another name with `-n NAME --as NEW`, or replace it with `--overwrite`"
-                );
-                return Err(ServiceError::new(Code::NamespaceNotEmpty, detail));
-            }
-            existing
-                .policy()
-                .check_unprotected(name, "overwritten by a restore")?;
-            match is_default {
-                true => restore.clears = Some(self.backend.node.identity().ring.partitions().get()),
-                false => target.replaces = Some(existing.id().get()),
-            }
+        match job.phase {
+            Phase::Finish => self.finish(restore).await,
+            _ => Ok(()),
         }
-        Ok(restore)
     }
 
-    fn targets(&self, request: &RestoreBody) -> Result<Vec<RestoreTarget>> {
-        let all = &self.manifest.namespaces;
-        let is_wanted = |one: &&NamespaceEntry| {
-            request
-                .namespace
-                .as_ref()
-                .is_none_or(|name| *name == one.name)
-        };
-        let targets = all.iter().filter(is_wanted).map(|one| RestoreTarget {
-            source: one.id,
-            name: request.new_name.clone().unwrap_or_else(|| one.name.clone()),
-            replaces: None,
-            id: None,
-            generation: None,
-            is_settled: false,
-        });
-        let targets: Vec<_> = targets.collect();
-        if let Some(name) = request.namespace.as_ref().filter(|_| targets.is_empty()) {
-            let names: Vec<&str> = all.iter().map(|one| &*one.name).collect();
-            let (id, names) = (&self.manifest.id, names.join(", "));
-            let detail = format!("backup {id} has no namespace {name:?}; it has {names}");
-            return Err(ServiceError::new(Code::NamespaceNotFound, detail));
-        }
-        Ok(targets)
-    }
-
-    /// Checks that this cluster accepts the large values of a namespace.
-    fn check_large_values(&self, target: &RestoreTarget) -> Result<()> {
-        let Some(&len) = self.manifest.largest_values.get(&target.source) else {
-            return Ok(());
-        };
-        self.backend.node.require(Feature::LargeValues)?;
-        let limit = self.backend.admission.limits.streamed_len_max();
-        if len > limit {
-            let detail = format!(
-                "namespace {:?} has a value of {len} bytes in the backup, and this node accepts at \
-                 most {limit}, so nothing was restored; raise `limits.object_len` on all nodes",
-                target.name
-            );
-            return Err(ServiceError::new(Code::ValueTooLarge, detail));
-        }
-        Ok(())
-    }
-
-    /// Returns the lowest generation of a restored strong namespace, if this cluster can have one.
-    fn generation(&self, target: &RestoreTarget, request: &RestoreBody) -> Result<Generation> {
-        self.backend.node.require(Feature::StrongNamespaces)?;
-        let margin = (request.generation_margin).unwrap_or(Generation::DEFAULT_MARGIN);
-        let entry = self.entry(target);
-        let generation = entry.and_then(|entry| entry.restored_generation(margin));
-        Ok(generation.ok_or(Refused::GenerationsExhausted)?)
-    }
-
-    /// Makes `restore` continue an unfinished restore, if one was interrupted while it wrote the
-    /// same backup into the same namespaces. Unless `at_any_age` is set, it must be recent.
-    fn resume(&self, restore: &mut Restore, ledger: &Ledger, at_any_age: bool) -> bool {
-        let is_same = |(old, new): (&RestoreTarget, &RestoreTarget)| {
-            let existing = self.existing(&new.name).ok().flatten();
-            (old.source, &old.name) == (new.source, &new.name)
-                && existing.is_some_and(|one| Some(one.id().get()) == old.id)
-        };
-        let found = ledger
-            .resumable_restores(&self.manifest.id)
-            .find(|(earlier, _, ended_at)| {
-                (at_any_age || self.backend.node.now().saturating_sub(*ended_at) <= RESUME_WITHIN)
-                    && earlier.targets.len() == restore.targets.len()
-                    && earlier.targets.iter().zip(&restore.targets).all(is_same)
-            });
-        let Some((earlier, progress, _)) = found else {
-            return false;
-        };
-        (restore.token, restore.resumes) = (earlier.token, Some(progress.clone()));
-        for (new, old) in restore.targets.iter_mut().zip(&earlier.targets) {
-            (new.id, new.generation) = (old.id, old.generation);
-        }
-        true
-    }
-
-    /// Drops the namespaces that are replaced, creates the missing ones, and records their ids.
-    pub(super) async fn prepare(&self, restore: &mut Restore) -> Result<()> {
+    /// Creates the missing namespaces, and records their ids. In a cluster that has no hidden namespaces
+    /// yet, it first drops the namespaces that are replaced.
+    async fn prepare(&self, restore: &mut Restore) -> Result<()> {
         let admin = Namespaces::new(self.backend);
         for target in &mut restore.targets {
             let name = &target.name;
-            let saved = self.policy(target)?;
-            let source = self.entry(target).map_or(name, |entry| &entry.name);
-            let policy = Policy {
-                tenant: admin.restored_tenant(name, source, saved.tenant, restore.with_settings),
-                protected: false,
-                value_len_max: None,
-                requests_per_second: None,
-                bytes_max: None,
-                ..saved
-            };
+            let policy = self.initial_policy(target, restore.with_settings)?;
             // The id tells the replaced namespace from the one that an earlier attempt created.
             if self
                 .existing(name)?
@@ -235,14 +97,27 @@ impl<'a> RestoredNamespaces<'a> {
             target.id.get_or_insert(id);
         }
         for target in &restore.targets {
-            self.divide(target).await;
+            let namespace = self.backend.node.namespace(&target.name)?;
+            self.divide(target, &namespace).await;
+        }
+        if restore.clears.is_some() {
+            self.begin_overwrite(&[DEFAULT_NAMESPACE]).done();
         }
         Ok(())
     }
 
+    fn begin_overwrite(&self, names: &[&str]) -> MassDeletion<'a> {
+        let operation = format!(
+            "Overwrite of {} by the restore of backup {}",
+            names.join(", "),
+            self.manifest.id
+        );
+        MassDeletion::begin(self.backend, &job_context(), operation)
+    }
+
     /// Gives a range namespace the shards that it had, so that its keys spread from the start. The
     /// restore does not depend on that, because a large shard also splits later.
-    async fn divide(&self, target: &RestoreTarget) {
+    async fn divide(&self, target: &RestoreTarget, namespace: &Namespace) {
         let keys = self
             .entry(target)
             .into_iter()
@@ -252,10 +127,7 @@ impl<'a> RestoredNamespaces<'a> {
             return;
         }
         let admin = Namespaces::new(self.backend);
-        if let Err(error) = admin
-            .split_at(&job_context(), &target.name, &boundaries)
-            .await
-        {
+        if let Err(error) = admin.split_at(&job_context(), namespace, &boundaries).await {
             tracing::warn!(
                 namespace = target.name, %error,
                 "cannot create all shards of the backup; restoring the namespace into fewer"
@@ -291,8 +163,9 @@ impl<'a> RestoredNamespaces<'a> {
     }
 
     /// Applies the complete policies, and the cluster settings if the restore includes them.
-    pub(super) async fn finish(&self, restore: &Restore) -> Result<()> {
-        for target in &restore.targets {
+    async fn finish(&self, restore: &Restore) -> Result<()> {
+        // The switch of an atomic restore has applied the policies.
+        for target in restore.targets.iter().filter(|_| !restore.is_atomic()) {
             let namespace = self.backend.node.namespace(&target.name)?;
             self.apply(&namespace, self.policy(target)?).await?;
         }
@@ -357,6 +230,25 @@ impl<'a> RestoredNamespaces<'a> {
         (self.manifest.namespaces.iter()).find(|one| one.id == target.source)
     }
 
+    /// Returns the policy under which the keys are written. `is_whole` is set if all namespaces are restored.
+    fn initial_policy(&self, target: &RestoreTarget, is_whole: bool) -> Result<Policy> {
+        let (name, saved) = (&target.name, self.policy(target)?);
+        let source = self.entry(target).map_or(name, |entry| &entry.name);
+        Ok(Policy {
+            tenant: Namespaces::new(self.backend).restored_tenant(
+                name,
+                source,
+                saved.tenant,
+                is_whole,
+            ),
+            protected: false,
+            value_len_max: None,
+            requests_per_second: None,
+            bytes_max: None,
+            ..saved
+        })
+    }
+
     /// Returns the policy in the backup, with no more shards than this cluster has partitions.
     ///
     /// A copy under another name counts as created by the user, so `FLUSHALL` leaves it alone.
@@ -393,30 +285,6 @@ impl<'a> RestoredNamespaces<'a> {
         match self.backend.node.namespace(name) {
             Err(NodeError::NoSuchNamespace { .. }) => Ok(None),
             found => Ok(Some(found?)),
-        }
-    }
-
-    async fn has_data(&self, namespace: &Arc<Namespace>) -> Result<bool> {
-        let mut cursor = None;
-        loop {
-            let scan = Scan {
-                limit: 1,
-                keys_only: true,
-                cursor,
-                ..Scan::default()
-            };
-            let (kv, context) = (Kv::new(self.backend), job_context());
-            let page = kv.scan(
-                &context,
-                Arc::clone(namespace),
-                scan,
-                RequestedConsistency::EACH_QUORUM,
-            );
-            let page = page.await?.page;
-            if !page.entries.is_empty() || page.cursor.is_none() {
-                return Ok(!page.entries.is_empty());
-            }
-            cursor = page.cursor;
         }
     }
 }

@@ -150,9 +150,13 @@ impl<'a> Backups<'a> {
     /// Cancels the running job. A cancelled backup is removed unless its commit has begun.
     ///
     /// # Errors
-    /// `BACKUP_JOB_NOT_FOUND` if no job is running.
+    /// `BACKUP_JOB_NOT_FOUND` if no job is running, or `BACKUP_JOB_RUNNING` if a restore has already switched.
     pub async fn cancel(self, _context: &RequestContext<'_>) -> Result<JobReply> {
         let cancel = |ledger: &mut Ledger| {
+            if ledger.running().is_some_and(|job| !job.can_be_cancelled()) {
+                let detail = "the restore has already replaced the namespaces, so it cannot be cancelled; it ends in a few seconds";
+                return Err(ServiceError::new(Code::BackupJobRunning, detail));
+            }
             let job = ledger.end(self.now(), ledger::Outcome::Cancelled).cloned();
             job.ok_or_else(|| {
                 ServiceError::new(Code::BackupJobNotFound, "no backup job is running")

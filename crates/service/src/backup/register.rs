@@ -3,14 +3,16 @@
 //! A cluster keeps the ledger in a register of the metadata group, and a standalone node keeps it
 //! in its own store. When a standalone node becomes a cluster, its own ledger stands in for the
 //! register until the first change, so its schedule carries over.
+//!
+//! A change of the hidden namespaces of a restore is stored atomically with the ledger (`staging-2`).
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_backup::ledger::Ledger;
-use ringwood_node::Cluster;
-use ringwood_protocol::topology::Command;
+use ringwood_node::{Cluster, NodeError, StagingRequest};
+use ringwood_protocol::topology::{Command, Refused};
 use ringwood_types::Epoch;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep};
@@ -19,6 +21,7 @@ use super::job_context;
 use crate::admin::commit;
 use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
+use crate::runtime::Member;
 use crate::task::spawn_blocking;
 
 const NAME: &str = Ledger::REGISTER;
@@ -26,6 +29,7 @@ const NAME: &str = Ledger::REGISTER;
 const CONFLICT_PAUSE: Duration = Duration::from_millis(20);
 
 type Cached = Option<(u64, Arc<Ledger>)>;
+type Change<'a> = dyn FnMut(&mut Ledger) -> Result<Option<StagingRequest>> + Send + 'a;
 
 /// This node's access to the ledger.
 pub(super) struct LedgerRegister {
@@ -95,33 +99,42 @@ impl LedgerRegister {
         &self,
         mut change: impl FnMut(&mut Ledger) -> Result<T> + Send,
     ) -> Result<T> {
+        self.update_and_stage(|ledger| Ok((change(ledger)?, None)))
+            .await
+    }
+
+    /// Like [`Self::update`], and applies the request that `change` returns in the same commit.
+    pub(super) async fn update_and_stage<T: Send>(
+        &self,
+        mut change: impl FnMut(&mut Ledger) -> Result<(T, Option<StagingRequest>)> + Send,
+    ) -> Result<T> {
         let mut result = None;
-        self.apply(&mut |ledger| change(ledger).map(|latest| result = Some(latest)))
-            .await?;
+        self.apply(&mut |ledger| {
+            let (latest, request) = change(ledger)?;
+            result = Some(latest);
+            Ok(request)
+        })
+        .await?;
         Ok(result.expect("a stored change has a result"))
     }
 
-    async fn apply(
-        &self,
-        change: &mut (dyn FnMut(&mut Ledger) -> Result<()> + Send),
-    ) -> Result<()> {
+    async fn apply(&self, change: &mut Change<'_>) -> Result<()> {
         let changing = Arc::clone(&self.changing).lock_owned().await;
         let context = job_context();
         loop {
             let known = self.read().await?;
             let mut ledger = Ledger::clone(&known.ledger);
-            change(&mut ledger)?;
+            let request = change(&mut ledger)?.or_else(|| ledger.cleanup_since(&known.ledger));
             let value = serde_json::to_vec(&ledger).expect("a ledger is JSON");
-            if self.backend.member().is_none() {
-                return self.write_local(changing, ledger, value).await;
-            }
-            let command = Command::SetRegister {
-                name: NAME.to_owned(),
-                revision: known.revision,
-                value: value.into(),
+            let Some(member) = self.backend.member() else {
+                return self.write_local(changing, ledger, value, request).await;
             };
+            let command = self
+                .command(member, known.revision, value.into(), request)
+                .await?;
             match commit(&self.backend, &context, command).await? {
                 Ok(_) => return Ok(()),
+                Err(refused) if !is_conflict(refused) => return Err(refused.into()),
                 Err(_) if Instant::now() < context.deadline.expires_at() => {
                     sleep(CONFLICT_PAUSE).await;
                 }
@@ -131,6 +144,35 @@ impl LedgerRegister {
                 }
             }
         }
+    }
+
+    async fn command(
+        &self,
+        member: &Member,
+        revision: u64,
+        value: Box<[u8]>,
+        request: Option<StagingRequest>,
+    ) -> Result<Command> {
+        let (name, node) = (NAME.to_owned(), self.backend.node.clone());
+        let Some(request) = request else {
+            return Ok(Command::SetRegister {
+                name,
+                revision,
+                value,
+            });
+        };
+        let build = move |cluster: &Cluster| Some(node.staging_step(cluster.topology()?, &request));
+        let step = member
+            .inspect(build)
+            .await
+            .flatten()
+            .ok_or(NodeError::NoView)??;
+        Ok(Command::Stage {
+            register: name,
+            revision,
+            value,
+            step,
+        })
     }
 
     async fn read_local(&self) -> Result<Arc<Ledger>> {
@@ -149,12 +191,16 @@ impl LedgerRegister {
         changing: OwnedMutexGuard<()>,
         ledger: Ledger,
         value: Vec<u8>,
+        request: Option<StagingRequest>,
     ) -> Result<()> {
         let (node, cached) = (self.backend.node.clone(), Arc::clone(&self.cached));
         // The cache and the next change must follow this write even if the caller stops waiting.
         let write = spawn_blocking(move || {
             let _changing = changing;
-            node.set_local_register(NAME, &value)?;
+            match request {
+                Some(request) => node.stage_locally(&request, NAME, &value)??,
+                None => node.set_local_register(NAME, &value)?,
+            }
             *cached.lock().unwrap_or_else(PoisonError::into_inner) = Some((0, Arc::new(ledger)));
             Ok(())
         });
@@ -173,6 +219,14 @@ impl LedgerRegister {
     fn cached(&self) -> std::sync::MutexGuard<'_, Cached> {
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns whether a change may succeed if it is built again from the latest topology.
+const fn is_conflict(refused: Refused) -> bool {
+    matches!(
+        refused,
+        Refused::RegisterChanged | Refused::NamespaceChanged { .. } | Refused::Forgotten { .. }
+    )
 }
 
 fn decode(value: &[u8]) -> Result<Ledger> {

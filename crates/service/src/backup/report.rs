@@ -5,7 +5,7 @@ use ringwood_api::json::{
     BackupNamespace, BackupRow, BackupStatus, JobReply, LastBackup, ScheduleReply,
 };
 use ringwood_backup::catalog::{Entry, Marks, State};
-use ringwood_backup::ledger::{Job, Ledger, Outcome, Work};
+use ringwood_backup::ledger::{Job, Ledger, Outcome, Restore, Work};
 use ringwood_backup::{ClusterSettings, Error, Manifest, Plan};
 use ringwood_env::UnixMillis;
 use ringwood_protocol::topology::{Feature, Topology};
@@ -113,6 +113,7 @@ pub(super) fn job(job: &Job) -> JobReply {
         namespaces: targets.map(|target| target.name.clone()).collect(),
         scheduled: job.is_scheduled(),
         resumed: restore.is_some_and(|restore| restore.resumes.is_some()),
+        staged: restore.is_some_and(Restore::is_staged),
         unfinished: job.unfinished_restore().is_some(),
         started_at: job.started_at,
         finished_at: job.ending.as_ref().map(|ending| ending.at),

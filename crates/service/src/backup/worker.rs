@@ -14,12 +14,13 @@ use ringwood_backup::{
     restore_partition, upload_partition, verify_partition, verify_restorable,
 };
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
+use ringwood_types::NamespaceId;
 use tokio::time::{sleep, timeout};
 
 use super::assignment::{Assignment, TaskReplicas, Throttle};
 use super::register::LedgerRegister;
 use super::target::{Target, TargetUrl, promptly};
-use super::{keys, open_target};
+use super::{job_context, keys, open_target};
 use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
 use crate::task::spawn;
@@ -77,6 +78,9 @@ impl Worker {
             Request::Probe { url, backup } => report(self.probe(&url, backup).await),
             Request::Work { task } => self.poll(task, ShareId::default()).await,
             Request::WorkOnShare { task, share } => self.poll(task, share).await,
+            Request::CheckSpace { bytes } => {
+                report(self.check_space(bytes).await.map(|()| Tally::default()))
+            }
             Request::CheckKey { key } => {
                 report(keys::check(&self.backend, key.as_deref()).map(|()| Tally::default()))
             }
@@ -98,6 +102,39 @@ impl Worker {
             None => drop(promptly(catalog::ids(&target)).await?),
         }
         Ok(Tally::default())
+    }
+
+    /// Checks that this node can store its share of `bytes`, and then still accept writes for a while.
+    async fn check_space(&self, bytes: u64) -> Result<()> {
+        let (node, view) = (self.backend.node.clone(), self.backend.node.view());
+        let (me, partitions) = (node.identity().node, node.identity().ring.partitions());
+        let hosted = partitions
+            .iter()
+            .filter(|&one| {
+                view.as_ref()
+                    .is_none_or(|view| view.replicas(one).contains(me))
+            })
+            .count() as u64;
+        let (deadline, read) = (job_context().deadline, move || {
+            Ok(node.engine().statistics())
+        });
+        // A busy disk is no reason to fail the restore, and the leader asks again.
+        let Ok(engine) = self.backend.run_blocking(&deadline, read).await else {
+            return Ok(());
+        };
+        // The engine refuses writes at its headroom. Another quarter covers the time until the next check.
+        let reserved = engine.disk_headroom + engine.disk_headroom / 4;
+        let needed = (bytes / u64::from(partitions.get()) * hosted).saturating_add(reserved);
+        let free = engine.disk_available.unwrap_or(u64::MAX);
+        if hosted == 0 || free >= needed {
+            return Ok(());
+        }
+        let detail = format!(
+            "the disk cannot hold both the current and the restored data: {} MiB are free, and at least {} MiB are needed",
+            free >> 20,
+            needed.div_ceil(1 << 20)
+        );
+        Err(ServiceError::new(Code::DiskFull, detail))
     }
 
     /// Starts or renews a task, and waits briefly for its result.
@@ -249,8 +286,8 @@ impl Worker {
     /// Returns the namespaces that receive the keys, by their ids in the backup.
     fn destinations(&self, restore: &Restore) -> Result<BTreeMap<u32, Arc<Namespace>>> {
         let destinations = restore.targets.iter().map(|target| {
-            let namespace = self.backend.node.namespace(&target.name).ok();
-            let namespace = namespace.filter(|one| Some(one.id().get()) == target.id);
+            let admin = self.backend.node.namespace_admin();
+            let namespace = target.id.and_then(|id| admin.by_id(NamespaceId::new(id)));
             let namespace = namespace.ok_or_else(|| {
                 let detail = format!("namespace {:?} was dropped during the restore", target.name);
                 ServiceError::new(Code::NamespaceNotFound, detail)

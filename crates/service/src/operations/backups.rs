@@ -61,8 +61,14 @@ impl Guarded<'_, Backups<'_>> {
         };
         let (backups, mut pass) = self.enter(context, Operation::BackupRestore, target)?;
         pass.note("url", url);
-        if body.abandon {
-            pass.note("abandon", "true");
+        let flags = [
+            ("abandon", body.abandon),
+            ("overwrite", body.overwrite),
+            ("in_place", body.in_place),
+            ("keep_tokens", body.keep_tokens),
+        ];
+        for (flag, _) in flags.into_iter().filter(|&(_, is_set)| is_set) {
+            pass.note(flag, "true");
         }
         finish_job(pass, id, backups.restore(context, body).await)
     }

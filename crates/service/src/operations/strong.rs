@@ -88,15 +88,23 @@ impl<'a> GuardedStrong<'a> {
         let is_first = !context.caller.is_logged();
         let pass = is_first.then(|| gate.begin(context, Operation::Watch, &target));
         let pass = pass.transpose()?;
+        let is_outdated = cursor
+            .as_ref()
+            .is_some_and(|cursor| strong.is_across_restore(cursor));
         let events = strong.events(context, range.clone(), cursor, wait);
         let mut page = gate.while_valid(principal, events).await.flatten();
         let is_dropped = page
             .as_ref()
             .is_err_and(|error| error.code() == Code::NamespaceNotFound);
-        if is_dropped && Box::pin(self.backups.replaces(self.namespace.id())).await {
+        let is_refused = page
+            .as_ref()
+            .is_err_and(|error| error.code() == Code::Unauthorized);
+        let is_replaced = !is_refused && (is_outdated || self.namespace.is_replaced());
+        if is_replaced || (is_dropped && Box::pin(self.backups.replaces(self.namespace.id())).await)
+        {
             let detail = format!(
-                "a restore has replaced namespace {:?} and its history; scan the keys again when \
-                 the restore has finished, and start a new watch",
+                "a restore has replaced namespace {:?} and its history; scan the keys again, \
+                 and start a new watch",
                 self.namespace.name()
             );
             page = Err(ServiceError::new(Code::HistoryCompacted, detail));

@@ -6,11 +6,13 @@
 //! - `port` is a task's interface to the simulator, and `tasks` polls the tasks.
 //! - `objects` holds the contents of the object store, and `store` adds latency and failures.
 //! - `jobs` runs one job after another on the metadata leader.
+//! - `overwrite` runs a restore that replaces existing namespaces.
 //! - `checks` verifies and restores the backups. `restored` reads the result of a restore.
 
 mod checks;
 mod jobs;
 mod objects;
+mod overwrite;
 mod port;
 mod restored;
 mod store;

@@ -73,6 +73,12 @@ impl WatchCursor {
         }
     }
 
+    /// Returns the namespace that issued the cursor.
+    #[must_use]
+    pub const fn namespace(&self) -> NamespaceId {
+        self.origin.namespace
+    }
+
     /// Returns the shards with their revisions.
     #[must_use]
     pub fn revisions(&self) -> &[(ShardId, Revision)] {

@@ -80,9 +80,7 @@ impl<'a> Cluster<'a> {
             source: 0,
             name: name.to_owned(),
             replaces: Some(1),
-            id: None,
-            generation: None,
-            is_settled: false,
+            ..RestoreTarget::default()
         };
         self.start(Work::Restore(Restore {
             id,
@@ -90,6 +88,7 @@ impl<'a> Cluster<'a> {
             token: self.random.below(u64::MAX),
             targets: vec![target],
             with_settings: false,
+            staging: None,
             clears: None,
             resumes: None,
         }));

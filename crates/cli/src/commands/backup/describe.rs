@@ -57,6 +57,7 @@ pub(super) fn progress(job: &JobReply) -> String {
         "upload" => "uploading",
         "verify" => "verifying",
         "clear" => "deleting keys",
+        "load" if job.staged => "writing keys to hidden namespaces",
         "load" => "writing keys",
         "commit" => return "writing the manifest".to_owned(),
         "prune" => return "verifying a kept backup, then removing old ones".to_owned(),
@@ -131,7 +132,7 @@ pub(crate) fn consequence(job: &JobReply) -> String {
              damaged data again."
         ),
         ("verify", _) => format!("Backup {id} is not verified."),
-        ("restore", "verify") => "Nothing was changed.".to_owned(),
+        ("restore", phase) if job.staged || phase == "verify" => "Nothing was changed.".to_owned(),
         ("restore", "prepare" | "clear") if !job.resumed => format!(
             "No key was restored, and replaced namespaces may have lost their data. Run the same \
              command again with `--id {id}`."

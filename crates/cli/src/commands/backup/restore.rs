@@ -30,16 +30,24 @@ pub(crate) struct Restore {
     /// Restore the namespace given by -n under this name.
     #[arg(long = "as", value_name = "NEW")]
     new_name: Option<String>,
-    /// Delete the data that the restored namespaces have now. Except in `default`, this also revokes
-    /// the tokens that are limited to them. Asks for confirmation on a terminal and requires --yes
-    /// otherwise.
+    /// Replace the data that the restored namespaces have now. Clients use the current data until the
+    /// restore switches to the new data in one step, and a failure before that changes nothing. Asks for
+    /// confirmation on a terminal and requires --yes otherwise.
     #[arg(long)]
     overwrite: bool,
-    /// Continue a failed or cancelled restore. Within an hour, repeating the command without
+    /// Keep the tokens that are limited to a replaced namespace. Otherwise they are revoked, except in
+    /// `default` and in empty eventual namespaces.
+    #[arg(long, requires = "overwrite")]
+    keep_tokens: bool,
+    /// Delete the current data first, if the disks cannot hold both. Clients see partial data until the
+    /// restore succeeds.
+    #[arg(long, requires = "overwrite")]
+    in_place: bool,
+    /// Continue an unfinished restore. Within an hour, repeating the command without
     /// --overwrite does the same. Keys that clients have written since may be overwritten.
     #[arg(long, conflicts_with = "overwrite")]
     resume: bool,
-    /// Give up the failed or cancelled restores from this target, and restore nothing. Their
+    /// Give up the unfinished restores from this target, and restore nothing. Their
     /// namespaces stay as they are, and the schedule may prune their backups.
     #[arg(long, conflicts_with_all = ["id", "new_name", "overwrite", "resume"])]
     abandon: bool,
@@ -77,6 +85,8 @@ impl Restore {
             namespace: self.only.0,
             new_name: self.new_name,
             overwrite: self.overwrite,
+            keep_tokens: self.keep_tokens,
+            in_place: self.in_place,
             resume: self.resume,
             abandon: self.abandon,
             generation_margin: self.generation_margin,
@@ -102,9 +112,13 @@ impl Restore {
             Some(name) => format!("namespace {name:?}"),
             None => "every namespace that is also in the backup".to_owned(),
         };
-        let cost = format!(
-            "--overwrite deletes all current keys of {replaced}, and revokes any token that is limited to a replaced namespace"
-        );
+        let mut cost = format!("--overwrite deletes all current keys of {replaced}");
+        if self.in_place {
+            cost += " before it restores any";
+        }
+        if !self.keep_tokens {
+            cost += ", and without --keep-tokens revokes any token that is limited to a replaced namespace";
+        }
         confirm::ask(
             &format!("{cost}. Continue?"),
             &format!("{cost}; nothing was restored"),

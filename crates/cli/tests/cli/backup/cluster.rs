@@ -18,12 +18,22 @@ const KEYS: usize = 1000;
 
 /// Starts a balanced cluster whose nodes are named `PREFIX0`, `PREFIX1` and so on.
 pub(super) fn start_cluster(site: &Site, prefix: &str, size: usize) -> Vec<Server> {
+    start_cluster_with(site, prefix, size, |_| String::new())
+}
+
+/// Like [`start_cluster`]. `more` returns further flags for a node, each with a leading space.
+pub(super) fn start_cluster_with(
+    site: &Site,
+    prefix: &str,
+    size: usize,
+    more: impl Fn(usize) -> String + Sync,
+) -> Vec<Server> {
     let peers: Vec<String> = (0..size).map(|_| free_address()).collect();
     let (join, expect) = (peers.join(","), size.to_string());
     let start = |(number, peer): (usize, &String)| {
         let name = format!("{prefix}{number}");
         let flags = format!("--name {name} --peer-listen {peer} --join {join}");
-        let flags = format!("{flags} --bootstrap-expect {expect}");
+        let flags = format!("{flags} --bootstrap-expect {expect}{}", more(number));
         Server::start_with(&site.path(&name), &site.words(&flags))
     };
     let nodes: Vec<Server> = thread::scope(|scope| {

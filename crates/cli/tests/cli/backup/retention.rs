@@ -34,7 +34,7 @@ fn cancelled_restore_can_be_resumed_after_the_schedule_has_run() {
     let site = Site::new();
     let node = node_with_data(&site);
     let (before, source) = (contents(&node), site.back_up(&node));
-    interrupt_restore(&site, &node, "--overwrite --yes --rate 256KiB");
+    interrupt_restore(&site, &node, "--overwrite --in-place --yes --rate 256KiB");
     site.run(&node, SCHEDULE);
     assert_eq!(site.backups(&node)[0], source);
     site.fails(&node, "restore URL --overwrite --yes", 2, "may lack keys");

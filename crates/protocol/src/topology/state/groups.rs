@@ -77,12 +77,7 @@ impl Topology {
             return Err(Refused::NotUpgraded { feature });
         }
         let home = home.unwrap_or_else(|| self.default_home(RegionId::FIRST));
-        self.check_home(home)?;
-        let partitions = self.ring.partitions().get();
-        if !shards.is_power_of_two() || u32::from(shards) > partitions {
-            return Err(Refused::InvalidShards { partitions });
-        }
-        self.check_room_for_groups(shards)?;
+        self.check_new_shards(shards, home)?;
         let generation = generation.for_new_namespace(self.groups.highest_generation);
         let generation = generation.ok_or(Refused::GenerationsExhausted)?;
         let changed = self.create_namespace(name, policy)?;
@@ -90,6 +85,15 @@ impl Topology {
             self.insert_groups(id, shards, generation, home, self.next_epoch());
         }
         Ok(changed)
+    }
+
+    pub(super) fn check_new_shards(&self, shards: u16, home: Home) -> Result<(), Refused> {
+        self.check_home(home)?;
+        let partitions = self.ring.partitions().get();
+        if !shards.is_power_of_two() || u32::from(shards) > partitions {
+            return Err(Refused::InvalidShards { partitions });
+        }
+        self.check_room_for_groups(shards)
     }
 
     pub(super) fn check_room_for_groups(&self, shards: u16) -> Result<(), Refused> {
@@ -100,7 +104,7 @@ impl Topology {
         Ok(())
     }
 
-    fn insert_groups(
+    pub(super) fn insert_groups(
         &mut self,
         namespace: NamespaceId,
         shards: u16,

@@ -9,17 +9,38 @@ use super::super::injected_bugs::Plant;
 use super::super::model::{Namespace, is_name};
 use super::{Change, Changed, Topology};
 
-/// The namespace that exists from the start and cannot be dropped.
+/// The name of the namespace that exists from the start and cannot be dropped.
+pub(super) const DEFAULT_NAME: &str = "default";
+/// The id of the default namespace, until a restore replaces that namespace.
 pub const DEFAULT_NAMESPACE: NamespaceId = NamespaceId::new(1);
 
 impl Topology {
+    /// Returns the namespace with this name, which may be hidden.
+    #[must_use]
+    pub fn namespace_named(&self, name: &str) -> Option<&Namespace> {
+        self.namespaces().find(|one| one.name == name)
+    }
+
     pub(super) fn create_namespace(&mut self, name: &str, policy: &[u8]) -> Change {
         if !is_name(name) {
             return Err(Refused::InvalidNamespaceName);
         }
-        if let Some(other) = self.namespaces.values().find(|one| one.name == name) {
-            return Err(Refused::NamespaceExists { id: other.id });
+        self.check_name_is_free(name)?;
+        self.insert_namespace(name, policy).map(Changed::Namespace)
+    }
+
+    pub(super) fn check_name_is_free(&self, name: &str) -> Result<(), Refused> {
+        match self.namespace_named(name) {
+            Some(other) => Err(Refused::NamespaceExists { id: other.id }),
+            None => Ok(()),
         }
+    }
+
+    pub(super) fn insert_namespace(
+        &mut self,
+        name: &str,
+        policy: &[u8],
+    ) -> Result<NamespaceId, Refused> {
         let id = self.next_namespace.ok_or(Refused::NamespacesExhausted)?;
         self.next_namespace = id.next();
         let namespace = Namespace {
@@ -29,7 +50,7 @@ impl Topology {
             revision: 1,
         };
         self.namespaces.insert(id, namespace);
-        Ok(Changed::Namespace(id))
+        Ok(id)
     }
 
     pub(super) fn update_namespace(
@@ -56,7 +77,11 @@ impl Topology {
     }
 
     pub(super) fn drop_namespace(&mut self, id: NamespaceId) -> Change {
-        if id == DEFAULT_NAMESPACE {
+        if self
+            .namespaces
+            .get(&id)
+            .is_some_and(|one| one.name == DEFAULT_NAME)
+        {
             return Err(Refused::DefaultNamespace);
         }
         let dropped = self.namespaces.remove(&id);

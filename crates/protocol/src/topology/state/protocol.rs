@@ -23,11 +23,12 @@ impl Topology {
     }
 
     /// Limits a topology that has just been created to the protocol `version`, because one of its
-    /// first members supports no later one. A topology with regions, groups or tokens keeps the
-    /// version that they need.
+    /// first members supports no later one. A topology with regions, groups, tokens or restored
+    /// namespaces keeps the version that they need.
     #[must_use]
     pub fn limited_to(mut self, version: u16) -> Self {
         let needed = match (self.tokens.is_empty(), *self.groups == Groups::default()) {
+            _ if self.needs_staging() => Feature::StagedRestores.protocol(),
             _ if self.regions.are_used() => Feature::Regions.protocol(),
             (false, _) => Feature::Tokens.protocol(),
             // The shards of a standalone node may hold collections.
@@ -89,6 +90,7 @@ impl Command {
             | Self::GroupMembers { .. }
             | Self::ForceGroup { .. } => Some(Feature::StrongNamespaces),
             Self::DropUnchangedNamespace { .. } => Some(Feature::ProtectedNamespaces),
+            Self::Stage { .. } => Some(Feature::StagedRestores),
             Self::CreateToken { .. } | Self::RevokeToken { .. } => Some(Feature::Tokens),
             Self::BeginSplit { .. }
             | Self::ConfirmSplit { .. }

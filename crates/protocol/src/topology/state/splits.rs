@@ -42,6 +42,7 @@ impl Topology {
                 .ok_or(Refused::GenerationsExhausted)?,
         };
         let (namespace, region) = (id.namespace, parent.region);
+        self.check_not_being_replaced(namespace)?;
         self.check_room_for_groups(2)?;
         for &home in homes {
             self.find_partition(home)?;
@@ -121,6 +122,7 @@ impl Topology {
         })?;
         let generation = generation.max(other.generation).after(0);
         let generation = generation.ok_or(Refused::GenerationsExhausted)?;
+        self.check_not_being_replaced(lower.namespace)?;
         self.check_room_for_groups(1)?;
         if !self.allows_merges(lower.namespace) {
             return Err(SplitRefusal::Exhausted.into());

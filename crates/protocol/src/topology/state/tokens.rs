@@ -3,6 +3,7 @@
 use alloc::sync::Arc;
 
 use super::super::command::Refused;
+use super::super::staging::is_hidden;
 use super::super::token::{Token, TokenScope, Tokens};
 use super::{Change, Changed, Topology};
 
@@ -35,11 +36,14 @@ impl Topology {
         Ok(Changed::Something)
     }
 
-    /// INVARIANT tokens-2: revokes the tokens of namespaces that have been dropped.
+    /// INVARIANT tokens-2: revokes the tokens of namespaces that have been dropped or replaced.
     pub(super) fn revoke_orphaned_tokens(&mut self) {
         if self.has_orphaned_tokens() {
-            Arc::make_mut(&mut self.tokens)
-                .retain_namespaces(|id| self.namespaces.contains_key(&id));
+            Arc::make_mut(&mut self.tokens).retain_namespaces(|id| {
+                self.namespaces
+                    .get(&id)
+                    .is_some_and(|one| !is_hidden(&one.name))
+            });
         }
     }
 

@@ -226,6 +226,8 @@ async fn restore_that_replaces_the_namespace_tells_its_watchers_to_scan_again() 
     let restore = json!({"url": url, "namespace": "replaced", "overwrite": true});
     crate::backup::run_job(client, "/v1/backups/restore", restore).await;
     assert_eq!(watch.end().await, "HISTORY_COMPACTED");
+    let resumed = format!("/v1/namespaces/replaced/watch?cursor={}", watch.cursor);
+    assert_eq!(client.get(&resumed).await.code(), "HISTORY_COMPACTED");
 }
 
 #[tokio::test]

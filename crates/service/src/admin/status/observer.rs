@@ -11,6 +11,7 @@ use ringwood_api::json::{BackupStatus, NodeState};
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::ShardsReport;
 use ringwood_protocol::swim::State;
+use ringwood_protocol::topology::is_hidden;
 use tokio::time::{sleep, timeout};
 
 use crate::admin::snapshot::{ClusterSnapshot, is_departing};
@@ -204,7 +205,7 @@ fn of_cluster(snapshot: &ClusterSnapshot) -> Facts {
             )
             .warning(true),
     };
-    for namespace in topology.namespaces() {
+    for namespace in topology.namespaces().filter(|one| !is_hidden(&one.name)) {
         let (id, name) = (namespace.id, &namespace.name);
         (facts.add("namespace", id, format!("Namespace {name} was created")))
             .ending(format!("Namespace {name} was dropped"));

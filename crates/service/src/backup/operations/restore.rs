@@ -7,9 +7,10 @@ use ringwood_backup::ledger::{Job, Ledger, Restore, Work};
 use ringwood_backup::marks::Hold;
 
 use super::{Backups, invalid, rate};
+use crate::backup::members::Members;
 use crate::backup::namespaces::RestoredNamespaces;
-use crate::backup::report;
 use crate::backup::target::{TargetUrl, promptly};
+use crate::backup::{report, space};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 
@@ -21,8 +22,8 @@ impl Backups<'_> {
     /// abandons the unfinished restores.
     ///
     /// # Errors
-    /// `NAMESPACE_NOT_EMPTY`, `NAMESPACE_NOT_FOUND`, `BACKUP_JOB_NOT_FOUND`, or the errors of
-    /// [`Backups::verify`].
+    /// `NAMESPACE_NOT_EMPTY`, `NAMESPACE_NOT_FOUND`, `NAMESPACE_PROTECTED`, `BACKUP_JOB_NOT_FOUND`,
+    /// `DISK_FULL`, `UPGRADE_REQUIRED`, or the errors of [`Backups::verify`].
     pub async fn restore(
         self,
         _context: &RequestContext<'_>,
@@ -32,6 +33,11 @@ impl Backups<'_> {
         if body.new_name.is_some() && body.namespace.is_none() {
             return Err(invalid(
                 "a new name needs the namespace that gets it".to_owned(),
+            ));
+        }
+        if (body.in_place || body.keep_tokens) && !body.overwrite {
+            return Err(invalid(
+                "`in_place` and `keep_tokens` need `overwrite`".to_owned(),
             ));
         }
         if body.abandon {
@@ -47,13 +53,16 @@ impl Backups<'_> {
         }
         let ledger = self.runtime.ledger.read().await?.ledger;
         let namespaces = RestoredNamespaces::new(&self.runtime.backend, &manifest);
-        let restore = namespaces.plan(body, plan.partitions, &ledger).await?;
+        let restore = namespaces.plan(body, &plan, &ledger).await?;
         if restore.resumes.is_none() && ledger.unfinished_restores().count() >= UNFINISHED_MAX {
             let detail = format!(
                 "{UNFINISHED_MAX} restores are unfinished, so nothing was restored; resume them, or \
                  give them up with `ringwood restore URL --abandon`"
             );
             return Err(ServiceError::new(Code::ClusterRefused, detail));
+        }
+        if restore.is_atomic() {
+            space::check(Members(self.runtime), &manifest, &restore).await?;
         }
         self.start_restore(&url, rate, restore, plan.key).await
     }

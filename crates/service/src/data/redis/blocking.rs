@@ -175,6 +175,9 @@ impl<'a> Blocked<'a> {
         context: &RequestContext<'_>,
         memory: &mut ReplyMemory<'_>,
     ) -> Result<Option<Reply>> {
+        if self.database.namespace.is_replaced() {
+            self.follow_restore()?;
+        }
         if !self.is_waiting() {
             return self.first_attempt(context, memory).await;
         }
@@ -190,6 +193,32 @@ impl<'a> Blocked<'a> {
             Some(error) if has_expired || !errors::is_temporary(error) => Err(error.clone()),
             _ => Ok(has_expired.then_some(Reply::NullArray)),
         }
+    }
+
+    /// Moves the wait to the namespace that a restore has put in the place of the command's namespace.
+    fn follow_restore(&mut self) -> Result<()> {
+        let redis = self.database.redis;
+        let database = Database::of(
+            redis,
+            redis
+                .backend
+                .node
+                .namespace(self.database.namespace.name())?,
+        );
+        database.strong()?;
+        if let Some(streams) = &mut self.streams {
+            streams.reset();
+        }
+        let keys = Vec::from_iter(self.place.keys());
+        self.place = Place::new(
+            redis.backend,
+            redis.waiters,
+            &database.namespace,
+            Want::Present,
+            &keys,
+        );
+        (self.database, self.failure) = (database, None);
+        Ok(())
     }
 
     async fn first_attempt(

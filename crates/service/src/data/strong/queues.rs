@@ -178,6 +178,7 @@ impl<'a> Place<'a> {
             .node
             .namespace_admin()
             .by_id(self.namespace.id())
+            && present.name() == self.namespace.name()
             && present.policy().auto_split
             && !self.namespace.policy().auto_split
         {

@@ -250,6 +250,12 @@ impl Strong<'_> {
         }
     }
 
+    /// Returns whether a restore separates `cursor` from the history of this namespace.
+    pub(crate) fn is_across_restore(self, cursor: &WatchCursor) -> bool {
+        let (issuer, admin) = (cursor.namespace(), self.backend.node.namespace_admin());
+        issuer != self.namespace.id() && admin.is_counterpart(self.namespace, issuer)
+    }
+
     /// Returns the keys from `start` up to `end` that have `prefix`.
     ///
     /// # Errors

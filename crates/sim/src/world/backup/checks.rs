@@ -4,20 +4,23 @@
 //! 2. Each backup is restored onto a standalone node when it is first listed. Every key must hold a
 //!    result that a quorum read may return, if that read lasts from the start of the backup to its
 //!    end. The checkers of the clients' history decide that.
-//! 3. One backup is also restored onto a second cluster of three nodes, with faults. That cluster
-//!    must then hold the same values as the standalone node.
+//! 3. One backup is also restored onto a second cluster of three nodes, and another one then overwrites
+//!    it, with faults. That cluster must then hold the same values as the standalone node: those of the
+//!    first backup if the overwrite was cancelled, and otherwise those of the second.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_backup::catalog::State;
+use ringwood_backup::ledger::Outcome;
 use ringwood_backup::{BackupId, Manifest, Source, catalog};
 use ringwood_env::UnixMillis;
 use ringwood_protocol::quorum::Level;
 
 use super::jobs::{Phase, is_ready};
 use super::objects::Objects;
+use super::overwrite::{Overwrite, destinations, has_hidden_namespaces};
 use super::port::Port;
 use super::restored::{Contents, Standalone, immediately, read_contents};
 use super::tasks::Output;
@@ -129,33 +132,57 @@ impl World {
         })?;
         let mut target = Self::new(self.sim.mix.restore_target());
         target.sim.story = self.sim.story;
-        target.check_restore(&completed[self.sim.random.index(completed.len())])?;
+        let [old, new] = [(); 2].map(|()| &completed[self.sim.random.index(completed.len())]);
+        target.fill_from(old)?;
+        let has_switched = target.overwrite_from(new)? == Outcome::Succeeded;
+        target.check_restored(if has_switched { new } else { old })?;
+        self.sim.report.switches = u64::from(has_switched);
         self.sim.report.restore_crashes = target.sim.report.crashes;
         self.sim.report.partitions_repeated += target.sim.report.partitions_repeated;
         self.sim.report.duplicate_siblings = target.sim.report.duplicate_siblings;
         Ok(())
     }
 
-    /// Forms this cluster, restores a backup onto it, and compares the keys.
-    fn check_restore(&mut self, backup: &Completed) -> Result<(), Broken> {
+    /// Forms this cluster, and restores a backup onto it before any fault strikes.
+    fn fill_from(&mut self, backup: &Completed) -> Result<(), Broken> {
         self.form()?;
-        // Create the namespaces before any fault strikes.
         self.sim.healing = true;
         self.run_until_done(JOB_WITHIN, |world| {
             (0..world.sim.nodes.len()).all(|member| is_ready(&world.sim, member))
         });
-        self.sim.healing = false;
         self.backups.objects = backup.objects.clone();
-        self.backups
-            .start_job(&mut self.sim, Phase::Load(Arc::clone(&backup.manifest)));
-        let has_ended = |world: &mut Self| world.backups.job.is_none();
-        self.run_until_done(self.sim.mix.faults_for, has_ended);
+        let into = destinations(&self.sim, &backup.manifest, str::to_owned);
+        self.backups.start_job(
+            &mut self.sim,
+            Phase::Load(Arc::clone(&backup.manifest), into),
+        );
+        let has_ended = self.run_until_done(JOB_WITHIN, |world| world.backups.job.is_none());
+        self.sim.healing = false;
+        has_ended
+            .then_some(())
+            .ok_or_else(|| (27, "a restore without faults does not end".to_owned()))
+    }
+
+    /// Replaces the namespaces of this cluster with those of a backup, with faults.
+    fn overwrite_from(&mut self, backup: &Completed) -> Result<Outcome, Broken> {
+        self.backups.objects = backup.objects.clone();
+        let mut overwrite = Overwrite::new(&self.sim, Arc::clone(&backup.manifest));
+        self.run_until_done(self.sim.mix.faults_for, |world| {
+            overwrite.tick(world).is_some()
+        });
         self.heal();
-        if !self.run_until_done(JOB_WITHIN, |world| {
-            has_ended(world) && is_healthy(&world.sim)
-        }) {
-            return Err((27, "the restore does not end after the faults".to_owned()));
-        }
+        let has_ended = self.run_until_done(JOB_WITHIN, |world| {
+            overwrite.tick(world).is_some()
+                && is_healthy(&world.sim)
+                && !has_hidden_namespaces(&world.sim)
+        });
+        self.sim.take_violation()?;
+        let outcome = overwrite.tick(self).filter(|_| has_ended);
+        outcome.ok_or_else(|| (27, "the restore does not end after the faults".to_owned()))
+    }
+
+    /// Checks that this cluster has exactly the keys of a backup.
+    fn check_restored(&mut self, backup: &Completed) -> Result<(), Broken> {
         let found = self.read_all_keys();
         self.sim.take_violation()?;
         let found = found.map_err(|cause| (27, format!("cannot read restored keys: {cause}")))?;

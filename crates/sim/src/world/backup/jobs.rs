@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringwood_backup::{
-    BackupId, ClusterTag, Dispatcher, LEASE, Manifest, Plan, Progress, Report, Retention, Source,
-    catalog, prune, restore_partition, upload_partition,
+    BackupId, ClusterTag, Dispatcher, Error, LEASE, Manifest, Plan, Progress, Report, Retention,
+    Source, catalog, prune, restore_partition, upload_partition,
 };
 use ringwood_node::Node;
 use ringwood_protocol::raft::Role;
 use ringwood_types::PartitionId;
 
+use super::overwrite::Destinations;
 use super::port::{Port, TaskId};
 use super::tasks::Output;
 use super::{Backups, INVARIANT, Step, schedule_step};
@@ -57,7 +58,7 @@ pub(super) enum Phase {
     Upload(Arc<Plan>),
     Commit(BackupId),
     Prune,
-    Load(Arc<Manifest>),
+    Load(Arc<Manifest>, Destinations),
 }
 
 /// The state that a leader loses with its leadership.
@@ -77,7 +78,7 @@ impl Job {
     fn new(phase: Phase) -> Self {
         let partitions = match &phase {
             Phase::Upload(plan) => plan.partitions,
-            Phase::Load(manifest) => manifest.parts.len().try_into().expect("few partitions"),
+            Phase::Load(manifest, _) => manifest.parts.len().try_into().expect("few partitions"),
             _ => 0,
         };
         Self {
@@ -102,7 +103,7 @@ impl Backups {
         if let Some(mut leader) = job_leader(sim, &mut job) {
             let outcome = match &job.phase {
                 Phase::Idle { until } => (*until <= sim.now).then_some(Ok(Output::Nothing)),
-                Phase::Upload(_) | Phase::Load(_) => {
+                Phase::Upload(_) | Phase::Load(..) => {
                     self.dispatch(sim, data, &mut job, &mut leader)
                 }
                 phase => self.run_on_leader(sim, data, phase, &mut leader),
@@ -262,15 +263,20 @@ impl Backups {
                     Ok(Output::Tally(tally))
                 })
             }
-            Phase::Load(manifest) => {
+            Phase::Load(manifest, destinations) => {
                 maybe_crash_soon(sim, sim.random.index(sim.nodes.len()), CRASH_IN_LOAD);
                 self.spawn_task(sim, data, member, async move |port: Port| {
-                    let into = manifest.namespaces.iter().map(|entry| {
-                        let namespace = port.node.namespace(&entry.name);
-                        (entry.id, namespace.expect("all runs have the same names"))
-                    });
-                    let into: BTreeMap<_, _> = into.collect();
-                    let restore = restore_partition(&port, &port, &manifest, partition, &into, 1);
+                    let admin = port.node.namespace_admin();
+                    let into = destinations
+                        .iter()
+                        .map(|(&source, &id)| Some((source, admin.by_id(id)?)));
+                    let into = into
+                        .collect::<Option<BTreeMap<_, _>>>()
+                        .ok_or(Error::Revoked)?;
+                    // Each restore has other destinations, and so another token.
+                    let token = destinations.values().map(|id| u64::from(id.get())).sum();
+                    let restore =
+                        restore_partition(&port, &port, &manifest, partition, &into, token);
                     Ok(Output::Tally(restore.await?))
                 })
             }
@@ -291,7 +297,7 @@ fn job_leader(sim: &Sim, job: &mut Job) -> Option<Leader> {
     let at = (member, sim.nodes[member].life);
     let is_taken_over = std::mem::replace(&mut job.has_started, true);
     // The tasks of the previous leader may still be writing keys.
-    let wait = match is_taken_over && matches!(job.phase, Phase::Load(_)) {
+    let wait = match is_taken_over && matches!(job.phase, Phase::Load(..)) {
         true => 2 * LEASE_FOR,
         false => 0,
     };
@@ -308,8 +314,8 @@ fn job_leader(sim: &Sim, job: &mut Job) -> Option<Leader> {
 /// Returns the phase that follows, or `None` at the end of a restore.
 fn next_phase(sim: &Sim, phase: Phase, outcome: Result<Output, String>) -> Option<Phase> {
     Some(match (phase, outcome) {
-        (Phase::Load(_), Ok(_)) => return None,
-        (Phase::Load(_), Err(cause)) => {
+        (Phase::Load(..), Ok(_)) => return None,
+        (Phase::Load(..), Err(cause)) => {
             let what = format!("the restore onto three nodes failed: {cause}");
             sim.violate(INVARIANT, what);
             return None;
@@ -331,7 +337,7 @@ pub(super) fn idle_phase(sim: &Sim) -> Phase {
     Phase::Idle { until }
 }
 
-fn maybe_crash_soon(sim: &mut Sim, member: usize, probability: f64) {
+pub(super) fn maybe_crash_soon(sim: &mut Sim, member: usize, probability: f64) {
     if !sim.healing && sim.random.chance(probability) {
         let at = sim.now + sim.random.below(2 * TICK);
         let down_for = sim.random.below(2 * SECOND);

@@ -19,6 +19,8 @@ use crate::namespace::{Partitioning, Policy};
 pub enum SplitObstacle {
     #[error("one of its nodes takes part in another split")]
     Busy,
+    #[error("a restore is replacing its namespace")]
+    BeingReplaced,
     #[error("it is changing its voters")]
     Moving,
     #[error("it has no leader, or a node that the split needs does not respond")]
@@ -49,6 +51,7 @@ impl SplitObstacle {
     pub const fn remedy(self) -> &'static str {
         match self {
             Self::Busy | Self::Moving | Self::BoundaryUnknown => "This usually passes by itself.",
+            Self::BeingReplaced => "Wait for the restore; `ringwood backup status` shows it.",
             Self::Unreachable => "Start the nodes that are down; `ringwood status` names them.",
             Self::NoSpace | Self::Aborted(AbortReason::DiskFull) => {
                 "Free some space or add nodes. A node needs twice the size of its new copies."
@@ -125,6 +128,9 @@ impl<'a> Admission<'a> {
     pub(super) fn admit(&mut self, parent: &Group, cause: Cause) -> Result<Command, SplitObstacle> {
         let (survey, group) = (self.survey, parent.id);
         let policy = &survey.policies[&group.namespace];
+        if survey.topology.is_being_replaced(group.namespace) {
+            return Err(SplitObstacle::BeingReplaced);
+        }
         self.check_limits(group, policy)?;
         let (_, load) = survey.led.get(&group).ok_or(SplitObstacle::Unreachable)?;
         let has_ranges = policy.partitioning == Partitioning::Range;

@@ -85,7 +85,7 @@ export function cancelJob(onDone) {
     content: h(
       "p",
       {},
-      "A cancelled backup cannot be restored, and a cancelled restore leaves its namespaces incomplete.",
+      "A cancelled backup cannot be restored. A cancelled restore leaves its namespaces incomplete, unless it writes to hidden ones.",
     ),
     action: "Cancel the job",
     dismissal: "Let it run",

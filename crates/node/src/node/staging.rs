@@ -1,0 +1,160 @@
+//! Validates the steps with which a restore replaces namespaces, and applies them on a standalone node.
+//!
+//! The rules of each step are in `ringwood_protocol::topology`. A cluster commits the step through the
+//! metadata group. A standalone node applies it to the topology that it would found, and stores the result.
+
+use ringwood_lsm::Batch;
+use ringwood_protocol::topology::{
+    Feature, Generation, Home, NewNamespace, Refused, Replacement, StagingStep, Topology,
+    staged_name,
+};
+
+use super::{Node, registers};
+use crate::error::NodeError;
+use crate::identity::NodeFormat;
+use crate::namespace::Policy;
+use crate::storage::catalog;
+
+/// A request for a [`StagingStep`].
+#[derive(Clone, Debug)]
+pub enum StagingRequest {
+    /// Creates hidden namespaces.
+    Create(Vec<StagedNamespace>),
+    /// Makes them visible, in the place of any namespaces with the same names.
+    Switch(Vec<StagedNamespace>),
+    /// Drops all hidden namespaces.
+    Discard,
+}
+
+/// One namespace of a [`StagingRequest`].
+#[derive(Clone, Debug)]
+pub struct StagedNamespace {
+    /// The name after the switch.
+    pub name: String,
+    /// The policy from this step on.
+    pub policy: Policy,
+    /// The lowest generation with which a strong namespace is created.
+    pub generation: Generation,
+    /// The home with which a strong namespace is created. The default is this node's region.
+    pub home: Option<Home>,
+    /// Whether the switch keeps the tokens of the replaced namespace.
+    pub keeps_tokens: bool,
+}
+
+impl Node {
+    /// Checks `request` against `topology`, and returns the step to commit.
+    ///
+    /// # Errors
+    /// [`NodeError::TooManyNamespaces`], [`NodeError::ProtectedNamespace`], or the errors of
+    /// [`NamespaceAdmin::check`](crate::NamespaceAdmin::check).
+    pub fn staging_step(
+        &self,
+        topology: &Topology,
+        request: &StagingRequest,
+    ) -> Result<StagingStep, NodeError> {
+        Ok(match request {
+            StagingRequest::Create(all) => {
+                let added = all
+                    .iter()
+                    .filter(|one| topology.namespace_named(&one.name).is_none())
+                    .count();
+                let (count, limit) = (
+                    self.namespace_admin().all().len(),
+                    self.shared.limits.namespaces_max,
+                );
+                if added > limit.saturating_sub(count) {
+                    return Err(NodeError::TooManyNamespaces { count, limit });
+                }
+                let namespaces = all.iter().map(|one| self.new_namespace(topology, one));
+                StagingStep::Create {
+                    namespaces: namespaces.collect::<Result<_, _>>()?,
+                }
+            }
+            StagingRequest::Switch(all) => {
+                let namespaces = all.iter().map(|one| replacement(topology, one));
+                StagingStep::Switch {
+                    namespaces: namespaces.collect::<Result<_, _>>()?,
+                }
+            }
+            StagingRequest::Discard => StagingStep::Discard,
+        })
+    }
+
+    /// Raises the format of the data directory, so that no earlier release continues a restore that uses
+    /// hidden namespaces.
+    ///
+    /// # Errors
+    /// As [`require`](Self::require), or the errors of a synced write.
+    pub fn enable_staging(&self) -> Result<(), NodeError> {
+        self.require(Feature::StagedRestores)?;
+        self.raise_format(NodeFormat::of(Feature::StagedRestores))
+    }
+
+    /// Durably applies `request` on a standalone node, and sets a local register in the same batch. Blocks
+    /// on disk I/O. A refused step changes nothing.
+    ///
+    /// # Errors
+    /// The errors of [`staging_step`](Self::staging_step) and of a synced write, or [`NodeError::NoView`]
+    /// on a cluster member.
+    pub fn stage_locally(
+        &self,
+        request: &StagingRequest,
+        register: &str,
+        value: &[u8],
+    ) -> Result<Result<(), Refused>, NodeError> {
+        self.enable_staging()?;
+        let (catalog, store) = (&self.shared.catalog, &self.shared.store);
+        let tokens = self.tokens().lock_local()?;
+        loop {
+            let based_on = catalog.changes();
+            let before = self
+                .shared
+                .standalone_topology()
+                .with_tokens(tokens.valid());
+            let step = self.staging_step(&before, request)?;
+            let after = match before.after_staging(&step) {
+                Ok(after) => after,
+                Err(refused) => return Ok(Err(refused)),
+            };
+            let mut batch = Batch::new().allow_on_full_disk();
+            batch.put(store.system().id(), &registers::key_of(register), value)?;
+            tokens.add_changes(after.tokens(), &mut batch)?;
+            if catalog.adopt_staged(store, &after, based_on, batch)? {
+                tokens.publish(after.tokens());
+                return Ok(Ok(()));
+            }
+        }
+    }
+
+    fn new_namespace(
+        &self,
+        topology: &Topology,
+        one: &StagedNamespace,
+    ) -> Result<NewNamespace, NodeError> {
+        let policy = one.policy.clone().normalized();
+        self.namespace_admin().check(&one.name, &policy)?;
+        let own_region = || topology.default_home(topology.region_of(self.identity().node));
+        Ok(NewNamespace {
+            name: one.name.clone(),
+            policy: catalog::encode(&policy),
+            shards: policy.is_strong().then(|| policy.shard_count()),
+            generation: one.generation,
+            home: one.home.unwrap_or_else(own_region),
+        })
+    }
+}
+
+fn replacement(topology: &Topology, one: &StagedNamespace) -> Result<Replacement, NodeError> {
+    // If an earlier attempt has switched, the name already belongs to the restored namespace.
+    let is_staged = topology.namespace_named(&staged_name(&one.name)).is_some();
+    let replaced = topology.namespace_named(&one.name).filter(|_| is_staged);
+    if let Some(policy) = replaced.and_then(|old| catalog::decode(&old.policy)) {
+        policy.check_unprotected(&one.name, "overwritten by a restore")?;
+    }
+    Ok(Replacement {
+        name: one.name.clone(),
+        policy: catalog::encode(&one.policy.clone().normalized()),
+        replaces: replaced.map(|old| (old.id, old.revision)),
+        keeps_tokens: one.keeps_tokens,
+    })
+}

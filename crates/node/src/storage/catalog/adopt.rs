@@ -1,0 +1,143 @@
+//! Makes the catalog equal to the namespaces of a topology.
+//!
+//! All new names and policies are stored in one batch and published together (`staging-1`). A member
+//! may skip topologies, so a name can pass to another namespace while its former owner is still here.
+//! That batch then hides the former owner, which is dropped afterwards.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use ringwood_lsm::Batch;
+use ringwood_protocol::topology::{self, Topology, replaced_name};
+use ringwood_types::NamespaceId;
+
+use super::{Catalog, HIGHEST_GENERATION, decode, put_namespace, put_next, write};
+use crate::error::NodeError;
+use crate::namespace::Namespace;
+use crate::storage::PartitionStore;
+
+impl Catalog {
+    /// Creates, updates, renames and drops namespaces until the catalog matches the committed topology.
+    pub(crate) fn adopt(
+        &self,
+        store: &PartitionStore,
+        committed: &[topology::Namespace],
+    ) -> Result<(), NodeError> {
+        let mut next = self.lock();
+        let changed = self.changed_by(committed);
+        if !changed.is_empty() {
+            self.store_all(store, &mut next, changed, Batch::new().allow_on_full_disk())?;
+        }
+        self.retain(store, committed)
+    }
+
+    /// Stores the result of a staging step on a standalone node, atomically with `batch`. Returns
+    /// `false` and stores nothing if [`changes`](Self::changes) is no longer `based_on`.
+    pub(crate) fn adopt_staged(
+        &self,
+        store: &PartitionStore,
+        topology: &Topology,
+        based_on: u64,
+        mut batch: Batch,
+    ) -> Result<bool, NodeError> {
+        let mut next = self.lock();
+        if self.changes() != based_on {
+            return Ok(false);
+        }
+        let committed = Vec::from_iter(topology.namespaces().cloned());
+        // INVARIANT staging-2: after a crash in between, the restore still runs and discards the rest.
+        self.retain(store, &committed)?;
+        let (mut changed, groups) = (self.changed_by(&committed), topology.groups());
+        for one in &mut changed {
+            one.generation = groups
+                .of(one.id)
+                .next()
+                .map(|group| group.generation)
+                .unwrap_or_default();
+        }
+        let highest = groups.highest_generation().get();
+        batch.put(
+            store.system().id(),
+            HIGHEST_GENERATION,
+            &highest.to_le_bytes(),
+        )?;
+        self.store_all(store, &mut next, changed, batch)?;
+        self.highest_generation.fetch_max(highest, Relaxed);
+        Ok(true)
+    }
+
+    /// Returns the namespaces that are new, or that get another name or policy.
+    fn changed_by(&self, committed: &[topology::Namespace]) -> Vec<Namespace> {
+        let (names, mut changed) = (self.names.load(), Vec::new());
+        for one in committed {
+            let Some(policy) = decode(&one.policy) else {
+                tracing::error!(
+                    namespace = one.name,
+                    "the namespace policy was written by a newer version of Ringwood; upgrade this node to serve it"
+                );
+                continue;
+            };
+            let mut namespace = match names.with_id(one.id) {
+                Some(known) if known.policy == policy && known.name == one.name => continue,
+                Some(known) => known.with_policy(policy).with_name(one.name.clone()),
+                None => Namespace::new(one.id, one.name.clone(), policy),
+            };
+            if let Some(former) = names
+                .visible
+                .get(&one.name)
+                .filter(|former| former.id != one.id)
+            {
+                // A switch raises the revision. A namespace that was dropped and created again has the first.
+                namespace.predecessor = (one.revision > 1).then_some(former.id);
+                if committed.iter().all(|other| other.id != former.id) {
+                    changed.push(former.with_name(replaced_name(&one.name)));
+                }
+            }
+            changed.push(namespace);
+        }
+        changed
+    }
+
+    fn store_all(
+        &self,
+        store: &PartitionStore,
+        next: &mut NamespaceId,
+        changed: Vec<Namespace>,
+        mut batch: Batch,
+    ) -> Result<(), NodeError> {
+        let following = changed
+            .iter()
+            .map(|one| one.id.next().unwrap_or(one.id))
+            .fold(*next, Ord::max);
+        put_next(store.system(), &mut batch, following)?;
+        for namespace in &changed {
+            put_namespace(store.system(), &mut batch, namespace)?;
+        }
+        write(store.db(), &batch)?;
+        *next = following;
+        let replaced = Vec::from_iter(
+            changed
+                .iter()
+                .filter_map(|one| self.find_id(one.predecessor?).ok()),
+        );
+        self.replace(|names| {
+            changed
+                .into_iter()
+                .for_each(|one| names.insert(Arc::new(one)))
+        });
+        // ORDER: a request that sees this mark finds the successor under the name.
+        replaced.iter().for_each(|one| one.status.mark_replaced());
+        Ok(())
+    }
+
+    /// Drops the namespaces that are not in `committed`.
+    fn retain(
+        &self,
+        store: &PartitionStore,
+        committed: &[topology::Namespace],
+    ) -> Result<(), NodeError> {
+        let mut dropped = self.list();
+        dropped.retain(|one| committed.iter().all(|other| other.id != one.id));
+        dropped.iter().try_for_each(|one| self.remove(store, one))
+    }
+}

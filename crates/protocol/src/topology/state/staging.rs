@@ -1,0 +1,136 @@
+//! The command that creates, switches and discards the hidden namespaces of a restore.
+//!
+//! A step changes many namespaces. It works on a copy of the topology, so a refusal has no effect.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use ringwood_types::NamespaceId;
+
+use super::super::command::Refused;
+use super::super::model::is_name;
+use super::super::staging::{
+    NewNamespace, Replacement, StagingRefusal, StagingStep, is_hidden, replaced_name, staged_name,
+};
+use super::namespaces::{DEFAULT_NAME, DEFAULT_NAMESPACE};
+use super::{Change, Changed, Topology};
+
+impl Topology {
+    /// Returns this topology with the namespaces, groups and tokens that result from `step`.
+    ///
+    /// # Errors
+    /// [`Refused`] if any part of the step is rejected.
+    pub fn after_staging(mut self, step: &StagingStep) -> Result<Self, Refused> {
+        match step {
+            StagingStep::Create { namespaces } => self.create_staged(namespaces)?,
+            StagingStep::Switch { namespaces } => {
+                namespaces.iter().try_for_each(|one| self.switch(one))?;
+                self.revoke_orphaned_tokens();
+            }
+            StagingStep::Discard => {
+                let hidden = self.namespaces().filter(|one| is_hidden(&one.name));
+                for id in Vec::from_iter(hidden.map(|one| one.id)) {
+                    self.drop_namespace(id)?;
+                }
+            }
+        }
+        Ok(self)
+    }
+
+    /// Returns whether a restore is about to replace a namespace, or has just replaced it.
+    #[must_use]
+    pub fn is_being_replaced(&self, id: NamespaceId) -> bool {
+        self.namespaces.get(&id).is_some_and(|one| {
+            one.name.ends_with(&replaced_name(""))
+                || self.namespace_named(&staged_name(&one.name)).is_some()
+        })
+    }
+
+    /// Returns whether a release without hidden namespaces would misread the namespaces.
+    pub(super) fn needs_staging(&self) -> bool {
+        self.namespaces().any(|one| {
+            is_hidden(&one.name) || (one.name == DEFAULT_NAME && one.id != DEFAULT_NAMESPACE)
+        })
+    }
+
+    /// INVARIANT staging-3: a namespace that is being replaced starts no generation by a split or a merge.
+    pub(super) fn check_not_being_replaced(&self, id: NamespaceId) -> Result<(), Refused> {
+        match self.is_being_replaced(id) {
+            true => Err(refusal(StagingRefusal::BeingReplaced)),
+            false => Ok(()),
+        }
+    }
+
+    /// INVARIANT staging-1, staging-2
+    pub(super) fn stage(
+        &mut self,
+        register: &str,
+        revision: u64,
+        value: &[u8],
+        step: &StagingStep,
+    ) -> Change {
+        let mut next = self.clone();
+        next.set_register(register, revision, value)?;
+        *self = next.after_staging(step)?;
+        Ok(Changed::Something)
+    }
+
+    fn create_staged(&mut self, namespaces: &[NewNamespace]) -> Result<(), Refused> {
+        // The namespaces share a generation, so that their number does not use up the generations.
+        let highest = self.groups.highest_generation;
+        for one in namespaces {
+            let name = staged_name(&one.name);
+            if !is_name(&one.name) {
+                return Err(Refused::InvalidNamespaceName);
+            }
+            if self.namespace_named(&name).is_some() {
+                continue;
+            }
+            let id = self.insert_namespace(&name, &one.policy)?;
+            if let Some(shards) = one.shards {
+                self.check_new_shards(shards, one.home)?;
+                let generation = one.generation.for_new_namespace(highest);
+                let generation = generation.ok_or(Refused::GenerationsExhausted)?;
+                self.insert_groups(id, shards, generation, one.home, self.next_epoch());
+            }
+        }
+        Ok(())
+    }
+
+    fn switch(&mut self, replacement: &Replacement) -> Result<(), Refused> {
+        let name = &replacement.name;
+        let mut new = self
+            .namespace_named(&staged_name(name))
+            .ok_or(refusal(StagingRefusal::NotStaged))?
+            .clone();
+        if let Some(mut old) = self.namespace_named(name).cloned() {
+            if replacement.replaces != Some((old.id, old.revision)) {
+                return Err(Refused::NamespaceChanged { id: old.id });
+            }
+            // INVARIANT staging-3
+            let last = self.groups.of(old.id).map(|one| one.generation).max();
+            if self
+                .groups
+                .of(new.id)
+                .any(|one| Some(one.generation) <= last)
+            {
+                return Err(refusal(StagingRefusal::Outdated));
+            }
+            if replacement.keeps_tokens {
+                Arc::make_mut(&mut self.tokens).transfer(old.id, new.id);
+            }
+            (old.name, old.revision) = (replaced_name(name), old.revision + 1);
+            self.check_name_is_free(&old.name)?;
+            self.namespaces.insert(old.id, old);
+        }
+        new.name.clone_from(name);
+        new.policy.clone_from(&replacement.policy);
+        new.revision += 1;
+        self.namespaces.insert(new.id, new);
+        Ok(())
+    }
+}
+
+const fn refusal(why: StagingRefusal) -> Refused {
+    Refused::Staging { why }
+}
