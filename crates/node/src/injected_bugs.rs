@@ -49,6 +49,10 @@ pub enum Plant {
     StagedVersionOverwritten,
     /// A read shares the result of a quorum read that was already in flight when it arrived.
     ReadJoinsInFlight,
+    /// A quorum scan returns last-write-wins keys without read repair.
+    ScanNotRepaired,
+    /// A quorum scan returns multi-value keys, such as the elements of a set, without read repair.
+    SetReadNotRepaired,
     /// Rule 24: a replica reports its hybrid time although it may still mint an earlier intent.
     IntentFloorNotReported,
     /// Rule 24: a replica mints an intent at or below its intent floor.

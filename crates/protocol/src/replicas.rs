@@ -184,6 +184,12 @@ impl ReplicaSet {
         self.of(self.rebuilding)
     }
 
+    /// Returns the replicas that neither join nor leave.
+    #[must_use]
+    pub fn staying(&self) -> Members {
+        self.old().and(self.new_set())
+    }
+
     /// Converts `nodes` to a subset of this set, ignoring nodes that are not replicas.
     #[must_use]
     pub fn members(&self, nodes: &[NodeId]) -> Members {
@@ -221,7 +227,9 @@ impl ReplicaSet {
         self.nodes()[index]
     }
 
-    pub(crate) fn of(&self, members: Members) -> Nodes {
+    /// Returns the nodes of a subset of this set.
+    #[must_use]
+    pub fn of(&self, members: Members) -> Nodes {
         let mut nodes = Nodes::default();
         for index in members.iter() {
             nodes.push(self.node(index));

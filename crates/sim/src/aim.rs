@@ -31,6 +31,11 @@ impl Plant {
                 mix = mix.plain().with_hot_key();
                 mix.coalesces = true;
             }
+            Self::Node(NodePlant::ScanNotRepaired | NodePlant::SetReadNotRepaired) => {
+                mix = mix.without_faults();
+                (mix.kept, mix.sloppy, mix.ttl) = (ConflictPolicy::OrSet, false, 0.0);
+                (mix.drop, mix.clients, mix.faults_for) = (0.2, 12, 20 * SECOND);
+            }
             Self::Node(NodePlant::HeldIntentNotReported | NodePlant::IntentMintedAtDelivery) => {
                 mix = with_outages(mix);
             }

@@ -43,7 +43,8 @@ struct OfKey<'a> {
     promises: &'a Promises,
     /// Acknowledged writes, sorted by version.
     writes: Vec<(Version, &'a Op)>,
-    /// Monotonic reads, sorted by the version found. Reads that found nothing come first.
+    /// Monotonic reads and scan pages, sorted by the version found. Those that found nothing come
+    /// first.
     reads: Vec<(Option<Version>, &'a Op)>,
 }
 
@@ -69,6 +70,16 @@ pub(crate) fn check(
             _ => {}
         }
     }
+    let pages = history
+        .pages
+        .iter()
+        .map(|(&id, page)| (history.op(id), page));
+    let pages = pages.filter(|(op, _)| op.told == Told::Listed);
+    for (op, page) in pages.clone().filter(|(op, _)| op.terms.monotonic) {
+        for (&key, of_key) in keys.iter_mut().filter(|(key, _)| page.covers(**key)) {
+            of_key.reads.push((page.version_of(key), op));
+        }
+    }
     for of_key in keys.values_mut() {
         of_key.writes.sort_by_key(|(version, _)| *version);
         of_key.reads.sort_by_key(|(found, _)| *found);
@@ -80,10 +91,8 @@ pub(crate) fn check(
             _ => {}
         }
     }
-    let pages = history.pages.iter();
-    let told = pages.filter(|(id, _)| history.op(**id).told == Told::Listed);
-    for (&id, page) in told {
-        check_page(&keys, history.op(id), page)?;
+    for (op, page) in pages {
+        check_page(&keys, op, page)?;
     }
     Ok(())
 }
@@ -103,8 +112,8 @@ fn check_page(keys: &BTreeMap<u64, OfKey<'_>>, op: &Op, page: &Page) -> Result<(
     }
     for (&key, of_key) in keys.iter().filter(|(key, _)| page.covers(**key)) {
         let read = Op { key, ..*op };
-        match page.keys.iter().find(|(one, _)| *one == key) {
-            Some((_, version)) => of_key.check_found(&read, *version)?,
+        match page.version_of(key) {
+            Some(version) => of_key.check_found(&read, version)?,
             None => of_key.check_absent(&read, 23)?,
         }
     }

@@ -104,6 +104,12 @@ pub(crate) struct Page {
 }
 
 impl Page {
+    /// Returns the version with which the page lists `key`, if it does.
+    pub(crate) fn version_of(&self, key: u64) -> Option<Version> {
+        let listed = self.keys.iter().find(|(one, _)| *one == key);
+        listed.map(|(_, version)| *version)
+    }
+
     /// Whether `key` is in the range of this page, whether or not it has a value.
     pub(crate) fn covers(&self, key: u64) -> bool {
         let is_behind = |last: u64| match self.reverse {

@@ -9,6 +9,10 @@ use crate::lifetimes::Lifetimes;
 use crate::promises::Promises;
 use crate::queue::Moment;
 
+/// The number of preceding reads with which a read is compared. Each of those was compared with its
+/// own predecessors.
+const EARLIER_READS: usize = 4;
+
 /// The history of one key.
 struct OfKey<'a> {
     history: &'a History,
@@ -47,7 +51,10 @@ pub(crate) fn check(
         let told = of_key.ops.iter().filter(|(op, _)| op.began >= from);
         for (op, kept) in told {
             match &kept.shown {
-                Some(Shown::Writes(shown)) => of_key.check_shown(op, shown)?,
+                Some(Shown::Writes(shown)) => {
+                    of_key.check_shown(op, shown)?;
+                    of_key.check_monotonic(op, shown, from)?;
+                }
                 Some(Shown::Sum(sum)) => of_key.check_sum(op, *sum)?,
                 None => {}
             }
@@ -95,6 +102,44 @@ impl OfKey<'_> {
             let must_show = write.kind == Kind::Put && self.promises.must_find(write, read);
             if must_show && !known.contains(&write.id) && !self.may_be_gone(write, read, shown) {
                 return Err((8, format!("{read:?} is shown {shown:?} and not {write:?}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Invariant 16: a read does not fall behind a strict read that began at or after `from`. It
+    /// lacks no write that the earlier read returned, and returns none that was already removed.
+    fn check_monotonic(
+        &self,
+        read: &Op,
+        shown: &BTreeSet<OpId>,
+        from: Moment,
+    ) -> Result<(), (u8, String)> {
+        let earlier = self
+            .ops
+            .iter()
+            .rev()
+            .filter_map(|(op, kept)| match &kept.shown {
+                Some(Shown::Writes(writes)) if op.told == Told::Shown && op.began >= from => {
+                    Some((*op, writes))
+                }
+                _ => None,
+            });
+        let earlier = earlier.filter(|(op, _)| self.promises.must_follow(op, read));
+        let known = self.history.known(shown);
+        for (earlier, before) in earlier.take(EARLIER_READS) {
+            let lost = before.difference(&known).map(|&id| self.history.op(id));
+            let lost = lost.filter(|write| !self.may_be_gone(write, read, shown));
+            let returned = shown.difference(before).map(|&id| self.history.op(id));
+            let returned = returned.filter(|write| {
+                self.promises.must_find(write, earlier)
+                    && !self.lifetimes.may_be_over(write, earlier)
+            });
+            if let Some(write) = lost.chain(returned).next() {
+                return Err((
+                    16,
+                    format!("{read:?} falls behind {earlier:?} for {write:?}"),
+                ));
             }
         }
         Ok(())

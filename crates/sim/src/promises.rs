@@ -8,8 +8,6 @@
 //! With regions, all counts apply to one region. Two requests can intersect only if they ran in the
 //! same region, or if one of them needed every region.
 
-use ringwood_protocol::quorum::Level;
-
 use crate::history::{Op, Told};
 use crate::queue::Moment;
 
@@ -93,14 +91,10 @@ impl Promises {
 
     /// Invariant 16: whether `read` must return the result of `earlier` or a successor (`read-3`).
     pub(crate) fn must_follow(&self, earlier: &Op, read: &Op) -> bool {
-        // A read at `all` makes one copy durable, which may be in any region.
-        let is_reached = match earlier.terms.level {
-            Level::All if self.has_regions => read.spans_regions(),
-            _ => earlier.is_reached_by(read),
-        };
+        let copies = QUORUM.max(REPLICAS + 1 - earlier.heard());
         earlier.terms.monotonic
             && earlier.ended.is_some_and(|at| at < read.began)
-            && self.meets(earlier, (REPLICAS + 1 - earlier.heard(), is_reached), read)
+            && self.meets(earlier, (copies, earlier.is_reached_by(read)), read)
     }
 
     /// Whether an acknowledged write must have survived all faults up to `now`.

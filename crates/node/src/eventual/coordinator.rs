@@ -20,6 +20,8 @@ pub(crate) mod sole_replica;
 mod state;
 mod write;
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Attempt, Failure, ReplicaTargets};
@@ -100,7 +102,7 @@ pub struct Tag {
     to: NodeId,
     attempt: Attempt,
     kind: RequestKind,
-    /// In a batch, the number of the part that sent the request.
+    /// In a coordinator that runs several others, the number of the one that sent the request.
     part: usize,
     is_spare: bool,
 }
@@ -179,6 +181,19 @@ pub enum Effect<O> {
 }
 
 impl<O> Effect<O> {
+    /// Converts an effect of the inner coordinator number `part` into one of the coordinator that
+    /// runs it. A reply is not passed on, and becomes `Break`.
+    fn of_part<P>(self, part: usize) -> ControlFlow<O, Effect<P>> {
+        ControlFlow::Continue(match self {
+            Self::Send { to, tag, request } => {
+                let tag = Tag { part, ..tag };
+                Effect::Send { to, tag, request }
+            }
+            Self::Renew { partition, epoch } => Effect::Renew { partition, epoch },
+            Self::Reply(outcome) => return ControlFlow::Break(outcome),
+        })
+    }
+
     /// Converts the outcome of a `Reply` effect and leaves other effects unchanged.
     #[inline(always)]
     pub(crate) fn map<P>(self, convert: impl FnOnce(O) -> P) -> Effect<P> {

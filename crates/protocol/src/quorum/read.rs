@@ -28,7 +28,7 @@
 //!   began. This also holds if one replica has purged that write and another had not yet received
 //!   it.
 //! - `read-3`: before a monotonic read returns, its result is durable on enough replicas of the old
-//!   and the new set that every later read at its level reaches one of them.
+//!   and the new set that every later read at its level, or at a quorum, reaches one of them.
 //! - `read-4`: read repair writes only to owners and mints no versions.
 //! - `read-5`: the client gets exactly one reply, no later than its deadline.
 

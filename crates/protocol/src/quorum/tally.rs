@@ -119,18 +119,22 @@ impl WriteQuorum {
         })
     }
 
-    /// Computes the quorum that a read repair needs to intersect every later read at `level`.
+    /// Computes the quorum that a read repair needs to intersect every later read at `level`. For
+    /// a level above a quorum, it also intersects every later quorum read.
     ///
     /// # Errors
     /// [`Impossible`].
     pub fn met_by(replicas: &ReplicaSet, level: Level) -> Result<Self, Impossible> {
-        if replicas.spans_regions() && level == Level::EachQuorum {
-            return Self::of(replicas, level, None);
+        if replicas.spans_regions() && level.spans_regions() {
+            return Self::of(replicas, Level::EachQuorum, None);
         }
         let rest = |group: Members| {
             let group = group.without(replicas.filling_members());
+            let majority = Level::Quorum.of(group.len())?;
+            // During a move, a fixed level may exceed the set that is not being read.
+            let readers = level.of(group.len().max(replicas.read_set_len()))?;
             Ok(Need {
-                total: group.len() - level.of(group.len())? + 1,
+                total: group.len() + 1 - readers.min(majority),
                 each: None,
                 group,
             })
@@ -455,7 +459,10 @@ mod tests {
                     continue;
                 };
                 for copies in subsets(&set).filter(|&copies| repair.is_durable(&set, copies)) {
-                    for answers in subsets(&set).filter(|&one| read.is_met(&set, one)) {
+                    let quorum = ReadQuorum::of(&set, Level::Quorum).unwrap_or(read);
+                    let is_read =
+                        |&one: &Members| read.is_met(&set, one) || quorum.is_met(&set, one);
+                    for answers in subsets(&set).filter(is_read) {
                         assert!(!copies.and(answers).is_empty());
                     }
                 }

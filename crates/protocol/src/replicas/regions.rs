@@ -121,7 +121,8 @@ impl ReplicaSet {
     }
 
     /// The replicas in filling regions.
-    pub(crate) const fn filling_members(&self) -> Members {
+    #[must_use]
+    pub const fn filling_members(&self) -> Members {
         self.regions.filling
     }
 

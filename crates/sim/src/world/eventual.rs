@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_node::{
-    KeyLocation, KeyState, Node, Payload, PreparedBatch, PreparedKeyOp, QuorumRead, QuorumScan,
-    QuorumWrite, RangeOutcome, RangeQuery, ReplicaRecord,
+    KeyLocation, KeyState, Node, Payload, PreparedBatch, PreparedKeyOp, PreparedScan, QuorumRead,
+    QuorumScan, QuorumWrite, RangeOutcome, RangeQuery, ReplicaRecord,
 };
 #[cfg(feature = "plant")]
 use ringwood_protocol::quorum::Read;
@@ -49,6 +49,7 @@ pub(crate) enum Prepared {
     Scan(Box<QuorumScan>),
     Key(Box<PreparedKeyOp>),
     Batch(Box<PreparedBatch>),
+    SetRead(Box<PreparedScan>),
 }
 
 /// The clients of the eventual namespaces.
@@ -252,6 +253,10 @@ impl Eventual {
             Prepared::Key(key) => {
                 self.continue_key_op(sim, data, request, key.coalesce(now, until), until)
             }
+            Prepared::SetRead(scan) => {
+                let scan = scan.begin(now, until);
+                data.run_coordinator(sim, self, request, scan, until, Outcome::Answered);
+            }
             Prepared::Batch(batch) => {
                 let batch = batch.begin(now, until);
                 data.run_coordinator(sim, self, request, batch, until, Outcome::Answered);
@@ -287,6 +292,7 @@ impl Eventual {
         if let Some(client) = self.waiting.iter().position(|one| *one == Some(op)) {
             self.scanning[client] = next;
         }
+        sim.history.terms_mut(op).monotonic = sim.history.op(op).is_strict();
         self.end_request(sim, op, Told::Listed);
     }
 

@@ -14,6 +14,7 @@
 mod prepared;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
@@ -130,18 +131,9 @@ impl BatchCoordinator {
         };
         let mut answer = None;
         while let Some(effect) = coordinator.poll_effect() {
-            match effect {
-                Effect::Send { to, tag, request } => {
-                    let tag = Tag {
-                        part: number,
-                        ..tag
-                    };
-                    self.effects.push_back(Effect::Send { to, tag, request });
-                }
-                Effect::Renew { partition, epoch } => {
-                    self.effects.push_back(Effect::Renew { partition, epoch });
-                }
-                Effect::Reply(reply) => answer = Some((part.clone(), reply)),
+            match effect.of_part(number) {
+                ControlFlow::Continue(effect) => self.effects.push_back(effect),
+                ControlFlow::Break(reply) => answer = Some((part.clone(), reply)),
             }
         }
         if coordinator.next_deadline().is_none() {

@@ -19,6 +19,7 @@ use crate::eventual::replica::{KeyRequest, PeerReply, PeerRequest, ReplicaRecord
 use crate::node::Node;
 
 /// A quorum read of one key.
+#[derive(Debug)]
 pub struct QuorumRead {
     machine: Read<KeyState>,
     location: KeyLocation,

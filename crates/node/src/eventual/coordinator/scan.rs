@@ -14,8 +14,8 @@
 //! or has used half of its time. It always ends after at least one examined key, so a scan makes
 //! progress.
 //!
-//! `cover` chooses the sources, and `source` fetches from them. The conversion from and to the
-//! client's page is in `scan_request`.
+//! `cover` chooses the sources, and `source` fetches from them. `repair` completes a page whose
+//! sources disagree. The conversion from and to the client's page is in `scan_request`.
 //!
 //! # Invariants
 //! - `coordinate-scan-1` (23): a key is emitted only after every source has returned all its keys
@@ -23,70 +23,31 @@
 //! - `coordinate-scan-2` (23): each partition is read from as many replicas as the level requires,
 //!   all in one epoch of the partition. Each replica returns the data that it holds at the time of
 //!   the request.
+//! - `coordinate-scan-3` (16): at a quorum or above, a page covers a key only if every later quorum
+//!   read will find the same versions of that key, or their successors.
 
 mod cover;
+mod query;
+mod repair;
 mod source;
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::read::{Joinable, ReadFailure};
-use ringwood_protocol::quorum::{Attempt, Failure, Level, ReplicaTargets};
-use ringwood_types::{NamespaceId, NodeId, PartitionId, Ring, Routing};
+use ringwood_protocol::quorum::{Attempt, Failure, ReplicaTargets};
+use ringwood_types::{NodeId, PartitionId};
 
-use super::{Coordinator, Effect, KeyState, Tag};
+use super::{Coordinator, Effect, KeyState, RequestKind, Tag};
 use crate::eventual::replica::{PeerReply, ReplicaRecord};
+use crate::injected_bugs::{Plant, is_planted};
 
 pub use cover::CoverageGap;
 use cover::{Cover, Shortfall};
+pub use query::{RangeOutcome, RangeQuery};
+use repair::PageRepair;
 use source::Source;
-
-/// The parameters of one page of a quorum scan.
-#[derive(Clone, Debug)]
-pub struct RangeQuery {
-    /// This node, which is the preferred source for the partitions that it holds.
-    pub me: NodeId,
-    /// The namespace.
-    pub namespace: NamespaceId,
-    /// The hash ring that maps keys to partitions.
-    pub ring: Ring,
-    /// The part of a key that determines its partition.
-    pub routing: Routing,
-    /// The number of replicas to read for each partition.
-    pub level: Level,
-    /// The inclusive lower bound.
-    pub lower: Bytes,
-    /// The exclusive upper bound, or `None` for no bound.
-    pub upper: Option<Bytes>,
-    /// Whether to return keys in descending order.
-    pub reverse: bool,
-    /// Whether to omit the values.
-    pub keys_only: bool,
-    /// The maximum number of keys to return, at least 1.
-    pub limit: usize,
-    /// The page ends once it reaches this many bytes. The last value may exceed the limit.
-    pub len_max: usize,
-    /// Values that have expired at this time are omitted.
-    pub now: UnixMillis,
-    /// The time by which the scan must reply.
-    pub deadline: Time,
-}
-
-/// The result of a quorum scan.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RangeOutcome {
-    /// The keys that have a value. There may be none even if the range is not exhausted.
-    Page {
-        /// The keys with their records, in scan order.
-        keys: Vec<(Bytes, ReplicaRecord)>,
-        /// The last key that was examined, or `None` if the range is exhausted.
-        up_to: Option<Bytes>,
-    },
-    /// A partition could not be read at the requested level.
-    Refused(CoverageGap),
-}
 
 /// A quorum scan of one page.
 #[derive(Debug)]
@@ -100,6 +61,12 @@ pub struct QuorumScan {
     last: Option<Bytes>,
     keys: Vec<(Bytes, ReplicaRecord)>,
     len: usize,
+    /// The sources that have all merged versions of the last key.
+    holders: Vec<NodeId>,
+    /// The merged keys, with or without a value, whose versions are on too few replicas.
+    unsettled: Vec<Bytes>,
+    /// Takes over after the merge if there are unsettled keys.
+    repair: Option<Box<PageRepair>>,
     /// The number of merged keys that had no value.
     skipped: usize,
     /// The page ends once `skipped` reaches this number.
@@ -113,12 +80,6 @@ pub struct QuorumScan {
     is_finished: bool,
 }
 
-impl RangeQuery {
-    pub(super) fn partition(&self, key: &[u8]) -> PartitionId {
-        self.ring.partition(key, self.routing)
-    }
-}
-
 impl QuorumScan {
     /// Starts a scan of `partitions`, which must be in ascending order. Its first effects can be
     /// polled immediately.
@@ -130,13 +91,16 @@ impl QuorumScan {
     ) -> Self {
         let mut scan = Self {
             cover: Cover::new(page.me, page.level),
-            wrap_up_at: now.after(page.deadline.since(now) / 2),
+            wrap_up_at: page.halfway(now),
             page,
             sources: Vec::new(),
             failures: Vec::new(),
             last: None,
             keys: Vec::new(),
             len: 0,
+            holders: Vec::new(),
+            unsettled: Vec::new(),
+            repair: None,
             skipped: 0,
             skips_max: usize::MAX,
             attempt: Attempt::default(),
@@ -169,9 +133,18 @@ impl QuorumScan {
         self.failures.iter().copied()
     }
 
-    /// Adds sources until every partition is covered, then merges the buffered keys.
+    /// Adds sources until every partition is covered, then merges the buffered keys. After the
+    /// merge, continues the repair instead.
     fn advance(&mut self, now: Time) {
         if self.is_finished {
+            return;
+        }
+        if let Some(repair) = &mut self.repair {
+            if let Some(outcome) = repair.advance((&self.page, &self.cover), now, &mut self.effects)
+            {
+                self.failures = repair.failures().collect();
+                self.end(outcome);
+            }
             return;
         }
         for choice in self.cover.choose() {
@@ -215,7 +188,7 @@ impl QuorumScan {
             self.last = Some(key.clone());
             self.emit(key, &state);
         }
-        self.end_merged();
+        self.end_merged(now);
     }
 
     /// Returns the next buffered key in scan order.
@@ -240,28 +213,41 @@ impl QuorumScan {
         (!is_whole && state.has_value(self.page.now)).then_some(index)
     }
 
-    /// Removes `key` from all buffers and joins its versions.
+    /// Removes `key` from all buffers, joins its versions, and updates `holders`.
     fn take_versions(&mut self, key: &[u8]) -> KeyState {
         let mut joined = KeyState::default();
+        let mut joined_digest = joined.digest();
+        self.holders.clear();
         for source in &mut self.sources {
             if source.state_of(key).is_none() {
                 continue;
             }
             let (_, mut state) = source.buffer.pop_front().expect("the buffer has a head");
+            let digest = state.digest();
             // A join keeps its left side if the versions are equal, so values go on the left.
             if !source.heads_only {
                 std::mem::swap(&mut joined, &mut state);
             }
             joined.join(&state);
+            if digest != joined_digest && joined.digest() != joined_digest {
+                joined_digest = joined.digest();
+                self.holders.clear();
+            }
+            if digest == joined_digest {
+                self.holders.push(source.node);
+            }
         }
         joined
     }
 
     /// Adds a key to the page if it has a value, and counts it as skipped otherwise.
     fn emit(&mut self, key: Bytes, state: &KeyState) {
-        if state.has_value(self.page.now)
-            && let Some(found) = state.stored()
-        {
+        // INVARIANT coordinate-scan-3.
+        let partition = self.page.partition(&key);
+        if !self.cover.is_settled(partition, &self.holders) && !skips_repair(state) {
+            self.unsettled.push(key.clone());
+        }
+        if let Some(found) = self.page.listed(state) {
             self.len += key.len() + found.record.len();
             self.keys.push((key, found));
         } else {
@@ -269,24 +255,32 @@ impl QuorumScan {
         }
     }
 
-    fn end_merged(&mut self) {
+    fn end_merged(&mut self, now: Time) {
         let has_more = |source: &Source| !source.is_exhausted || !source.buffer.is_empty();
         let has_more = self.sources.iter().any(has_more);
         let last = self.last.clone();
-        self.end_page(last.filter(|_| has_more));
+        self.end_page(now, last.filter(|_| has_more));
     }
 
-    fn end_page(&mut self, up_to: Option<Bytes>) {
+    /// Ends the merge. Replies at once unless a key needs a repair.
+    fn end_page(&mut self, now: Time, up_to: Option<Bytes>) {
         let keys = std::mem::take(&mut self.keys);
-        self.end(RangeOutcome::Page { keys, up_to });
+        if self.unsettled.is_empty() {
+            return self.end(RangeOutcome::Page { keys, up_to });
+        }
+        let unsettled = std::mem::take(&mut self.unsettled);
+        let repair = PageRepair::new(keys, unsettled, up_to, self.page.halfway(now));
+        self.repair = Some(Box::new(repair));
+        self.sources.clear();
+        self.advance(now);
     }
 
     /// Returns the keys merged so far as a short page, or fails if nothing was merged.
-    fn deadline_passed(&mut self) {
+    fn deadline_passed(&mut self, now: Time) {
         // Always return a cursor: a pending source may have more keys even if all others are
         // exhausted.
         if let Some(last) = self.last.clone() {
-            return self.end_page(Some(last));
+            return self.end_page(now, Some(last));
         }
         let pending = self
             .sources
@@ -321,6 +315,7 @@ impl QuorumScan {
 
     fn stop(&mut self) {
         self.is_finished = true;
+        self.repair = None;
         self.sources.clear();
     }
 }
@@ -329,6 +324,12 @@ impl Coordinator for QuorumScan {
     type Outcome = RangeOutcome;
 
     fn on_reply(&mut self, now: Time, tag: Tag, reply: PeerReply) {
+        if let Some(repair) = &mut self.repair
+            && tag.kind != RequestKind::Range
+        {
+            repair.on_reply(now, tag, reply);
+            return self.advance(now);
+        }
         let in_flight = |source: &Source| {
             let in_flight = source.in_flight.as_ref();
             in_flight.is_some_and(|in_flight| in_flight.attempt == tag.attempt)
@@ -339,7 +340,7 @@ impl Coordinator for QuorumScan {
         match reply {
             PeerReply::Range(part) => self.buffer_response(index, part),
             // Requests time out together with the scan, which is no fault of their replicas.
-            _ if now >= self.page.deadline => return self.deadline_passed(),
+            _ if now >= self.page.deadline => return self.deadline_passed(now),
             PeerReply::Failed(failure) => self.remove_source(index, failure),
             _ => self.remove_source(index, Failure::Refused),
         }
@@ -347,14 +348,19 @@ impl Coordinator for QuorumScan {
     }
 
     fn wake(&mut self, now: Time) {
-        if now >= self.page.deadline && !self.is_finished {
-            return self.deadline_passed();
+        match &mut self.repair {
+            Some(repair) => repair.wake(now),
+            None if now >= self.page.deadline && !self.is_finished => self.deadline_passed(now),
+            None => self.replace_timed_out(now),
         }
-        self.replace_timed_out(now);
         self.advance(now);
     }
 
     fn on_renewed(&mut self, now: Time, partition: PartitionId, targets: ReplicaTargets) {
+        if let Some(repair) = &mut self.repair {
+            repair.on_renewed(now, partition, targets);
+            return self.advance(now);
+        }
         if self.is_finished || self.renewing != Some(partition) {
             return;
         }
@@ -382,14 +388,24 @@ impl Coordinator for QuorumScan {
             .iter()
             .filter_map(|source| source.in_flight.as_ref());
         let timeouts = in_flight.map(|in_flight| in_flight.timeout_at);
-        let first = timeouts.chain([self.page.deadline]).min();
+        let repair = self.repair.as_deref().and_then(PageRepair::next_deadline);
+        let first = timeouts.chain(repair).chain([self.page.deadline]).min();
         first.filter(|_| !self.is_finished)
     }
 
     fn bytes_held(&self) -> usize {
         let buffer = self.sources.iter().flat_map(|source| &source.buffer);
-        self.len + buffer.map(|(_, state)| state.len()).sum::<usize>()
+        let repair = self.repair.as_deref().map_or(0, PageRepair::bytes_held);
+        self.len + repair + buffer.map(|(_, state)| state.len()).sum::<usize>()
     }
+}
+
+/// Returns whether an injected bug omits the repair of a key in this state.
+fn skips_repair(state: &KeyState) -> bool {
+    is_planted(match state.object() {
+        Some(_) => Plant::SetReadNotRepaired,
+        None => Plant::ScanNotRepaired,
+    })
 }
 
 #[cfg(test)]

@@ -6,9 +6,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringwood_node::{ClusterInput, KeyReply, Node, NodeError, Policy, Put, Reply, Request};
+use ringwood_node::{
+    ClusterInput, Entry, KeyReply, Node, NodeError, PageEntry, Policy, Put, Reply, Request, Scan,
+};
 use ringwood_protocol::quorum::Level;
-use ringwood_types::{Incarnation, Version};
+use ringwood_types::{ContextToken, Incarnation, Version};
 
 use super::expiring::build_put;
 use super::submit::{submit, told};
@@ -77,28 +79,22 @@ impl Eventual {
         reply: Result<Reply, NodeError>,
     ) -> Told {
         let reply = match reply {
-            Ok(Reply::Key(reply)) => reply,
-            Ok(reply) => unreachable!("it was about one key: {reply:?}"),
+            Ok(reply) => reply,
             Err(error) => return told(&error),
         };
         let (key, kind) = (sim.history.op(id).key, sim.history.op(id).kind);
         let counts = sim.mix.kept.counts();
         let written = |value: &[u8]| OpId(u64::from_le_bytes(value.try_into().expect("a number")));
-        let (context, entries) = match &reply {
-            KeyReply::Entry(entry) => (Some(entry.context()), std::slice::from_ref(entry)),
-            KeyReply::Siblings(entries) => (Some(entries[0].context()), &entries[..]),
-            KeyReply::Missing { context, .. } => (context.clone(), &[][..]),
-            KeyReply::Stored { context, .. } | KeyReply::Deleted { context, .. } => {
-                (Some(context.clone()), &[][..])
-            }
-        };
+        let (context, entries) = contents(&reply);
         let mut shown: BTreeSet<OpId> = BTreeSet::new();
-        if let KeyReply::Stored {
-            version, answered, ..
-        }
-        | KeyReply::Deleted {
-            version, answered, ..
-        } = &reply
+        if let Reply::Key(
+            KeyReply::Stored {
+                version, answered, ..
+            }
+            | KeyReply::Deleted {
+                version, answered, ..
+            },
+        ) = &reply
             && answered.counts().0 == 0
         {
             sim.history.terms_mut(id).sloppy = true;
@@ -115,6 +111,7 @@ impl Eventual {
         } else if kind == Kind::Get {
             shown = entries.iter().map(|entry| written(entry.value())).collect();
             sim.history.kept_mut(id).shown = Some(Shown::Writes(shown.clone()));
+            sim.history.terms_mut(id).monotonic = sim.history.op(id).is_strict();
             if sim.mix.ownerless_siblings && sim.history.op(id).terms.level == Level::Quorum {
                 for entry in entries {
                     self.check_applied_once(sim, written(entry.value()), entry.version(), &shown);
@@ -126,13 +123,7 @@ impl Eventual {
         let client = self.waiting.iter().position(|one| *one == Some(id));
         if let (Some(client), Some(context)) = (client, context.filter(|_| !counts)) {
             let read = sim.history.kept[&id].read.as_ref();
-            // A read at `all` may return a version that is in only one of the regions.
-            let is_anywhere =
-                sim.promises.has_regions && sim.history.op(id).terms.level == Level::All;
-            let region = self
-                .quorums
-                .region_of_request(sim, id)
-                .filter(|_| !is_anywhere);
+            let region = self.quorums.region_of_request(sim, id);
             let known = Known {
                 region: region.filter(|_| read.is_none_or(|read| read.region == region)),
                 is_strict: sim.history.op(id).is_strict() && read.is_none_or(|read| read.is_strict),
@@ -143,10 +134,11 @@ impl Eventual {
         }
         match (kind, reply) {
             (Kind::Get, _) => Told::Shown,
-            (_, KeyReply::Stored { version, .. } | KeyReply::Deleted { version, .. }) => {
-                Told::Applied(version)
-            }
-            (_, KeyReply::Entry(entry)) => Told::Applied(entry.version()),
+            (
+                _,
+                Reply::Key(KeyReply::Stored { version, .. } | KeyReply::Deleted { version, .. }),
+            ) => Told::Applied(version),
+            (_, Reply::Key(KeyReply::Entry(entry))) => Told::Applied(entry.version()),
             (_, reply) => unreachable!("no answer to a write: {reply:?}"),
         }
     }
@@ -177,6 +169,23 @@ impl Eventual {
                 format!("{earlier:?} survives beside its successor {write:?}"),
             );
         }
+    }
+}
+
+/// Returns the causal context and the values in the response for one key.
+fn contents(reply: &Reply) -> (Option<ContextToken>, Vec<&Entry>) {
+    match reply {
+        Reply::Key(KeyReply::Entry(entry)) => (Some(entry.context()), vec![entry]),
+        Reply::Key(KeyReply::Siblings(all)) => (Some(all[0].context()), all.iter().collect()),
+        Reply::Key(KeyReply::Missing { context, .. }) => (context.clone(), Vec::new()),
+        Reply::Key(KeyReply::Stored { context, .. } | KeyReply::Deleted { context, .. }) => {
+            (Some(context.clone()), Vec::new())
+        }
+        Reply::Page(set) => {
+            let values = set.entries.iter().flat_map(PageEntry::values);
+            (set.context.clone(), values.collect())
+        }
+        other => unreachable!("the request was for one key: {other:?}"),
     }
 }
 
@@ -243,6 +252,15 @@ pub(super) fn prepare_multi_value(sim: &Sim, node: &Node, id: OpId) -> Result<Pr
                 .then(|| Bytes::copy_from_slice(&kept.first.0.to_le_bytes())),
             durability,
         },
+        // The server reads a set with a scan. The final reads are gets, which repair all replicas.
+        Kind::Get if sim.mix.kept.has_sets() && !sim.finishing => {
+            let scan = Scan {
+                prefix: Some(key),
+                limit: 2,
+                ..Scan::default()
+            };
+            Request::Scan { namespace, scan }
+        }
         Kind::Get | Kind::Scan => Request::Get { namespace, key },
     };
     submit(sim, node, id, request)

@@ -23,6 +23,7 @@ pub(super) fn submit(sim: &Sim, node: &Node, id: OpId, request: Request) -> Resu
     match node.execute(node.now(), consistency, request) {
         Execution::ReplicatedKey(step) => Ok(Prepared::Key(step)),
         Execution::ReplicatedBatch(step) => Ok(Prepared::Batch(step)),
+        Execution::ReplicatedScan(step) => Ok(Prepared::SetRead(step)),
         Execution::Reply(Err(error)) => Err(told(&error)),
         step => unreachable!("unexpected execution: {step:?}"),
     }

@@ -4,8 +4,11 @@
 
 use std::collections::{BTreeMap, BinaryHeap};
 
-use ringwood_protocol::quorum::read::ReadFailure;
-use ringwood_protocol::quorum::{Failure, Level, Members, ReadQuorum, RegionId, ReplicaTargets};
+use ringwood_protocol::Time;
+use ringwood_protocol::quorum::read::{self, ReadFailure};
+use ringwood_protocol::quorum::{
+    Failure, Level, Members, ReadQuorum, RegionId, ReplicaTargets, WriteQuorum,
+};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 /// The partitions of a range and the replicas chosen to read each one.
@@ -23,6 +26,9 @@ struct Part {
     targets: ReplicaTargets,
     /// The replicas that must be read.
     quorum: ReadQuorum,
+    /// The replicas that must have a version before the scan returns it. It is empty if the level is
+    /// below a quorum, because such a scan is not monotonic.
+    copies: WriteQuorum,
     /// The replicas that are being read.
     reading: Members,
     /// The replicas that timed out once. They are retried only when no other replica is left.
@@ -90,8 +96,8 @@ impl Part {
             needed,
             region,
         };
-        let quorum = ReadQuorum::of(replicas, level)
-            .map_err(|impossible| gap(ReadFailure::Impossible(impossible), 0, None))?;
+        let impossible = |why| gap(ReadFailure::Impossible(why), 0, None);
+        let quorum = ReadQuorum::of(replicas, level).map_err(impossible)?;
         if !quorum.is_met(replicas, up) {
             let (why, region) = (
                 ReadFailure::TooFewUp(up.len()),
@@ -99,7 +105,14 @@ impl Part {
             );
             return Err(gap(why, quorum.answers(), region));
         }
+        let is_strict = !matches!(level, Level::One | Level::Exactly(1))
+            && 2 * quorum.answers() > replicas.read_set_len();
+        let copies = match is_strict {
+            true => WriteQuorum::met_by(replicas, level).map_err(impossible)?,
+            false => WriteQuorum::default(),
+        };
         Ok(Self {
+            copies,
             partition,
             targets,
             quorum,
@@ -135,7 +148,14 @@ impl Part {
 
     /// Returns the replicas to try next.
     fn candidates(&self) -> Members {
-        let useful = self.useful();
+        let (replicas, useful) = (self.targets.replicas(), self.useful());
+        // During a move, a version needs copies in both replica sets. A replica that joins or leaves
+        // counts in only one of them, so reading it would make every key look unsettled.
+        let staying = self.untried().and(replicas.staying());
+        let preferred = self.reading.union(staying.and(self.targets.healthy()));
+        if staying != self.untried() && self.quorum.is_met(replicas, preferred) {
+            return staying.and(useful);
+        }
         match self.untried().and(useful) {
             untried if untried.is_empty() => (self.timed_out.and(useful))
                 .without(self.reading)
@@ -177,10 +197,29 @@ impl Cover {
 
     /// Returns the epoch in which a partition is read.
     pub(super) fn epoch(&self, partition: PartitionId) -> Epoch {
-        let part = &self.parts[self
-            .index(partition)
-            .expect("the partition is in the range")];
-        part.targets.replicas().epoch()
+        self.part(partition).targets.replicas().epoch()
+    }
+
+    /// Returns whether the scan may return a state that the nodes `holders` have, without a repair.
+    pub(super) fn is_settled(&self, partition: PartitionId, holders: &[NodeId]) -> bool {
+        let part = self.part(partition);
+        let replicas = part.targets.replicas();
+        // The replicas of a filling region do not report their state.
+        let holders = replicas.members(holders).union(replicas.filling_members());
+        part.copies.is_durable(replicas, holders)
+    }
+
+    /// Describes a monotonic read in a partition, which prefers the sources of the scan.
+    pub(super) fn read_request(&self, partition: PartitionId, deadline: Time) -> read::Request {
+        let part = self.part(partition);
+        read::Request {
+            targets: part.targets,
+            best: part.targets.replicas().of(part.reading),
+            level: self.level,
+            monotonic: true,
+            digests: false,
+            deadline,
+        }
     }
 
     /// Chooses sources until no uncovered partition has a candidate. The order of preference is
@@ -263,9 +302,7 @@ impl Cover {
 
     /// Describes a partition that cannot be read.
     pub(super) fn gap(&self, partition: PartitionId, why: ReadFailure) -> CoverageGap {
-        let part = &self.parts[self
-            .index(partition)
-            .expect("the partition is in the range")];
+        let part = self.part(partition);
         CoverageGap {
             partition,
             why,
@@ -325,6 +362,11 @@ impl Cover {
             self.parts[at] = Part::new(partition, targets, self.level)?;
         }
         Ok(())
+    }
+
+    fn part(&self, partition: PartitionId) -> &Part {
+        let index = self.index(partition);
+        &self.parts[index.expect("the partition is in the range")]
     }
 
     fn index(&self, partition: PartitionId) -> Option<usize> {

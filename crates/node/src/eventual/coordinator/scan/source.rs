@@ -183,21 +183,13 @@ impl QuorumScan {
     /// Returns whether the keys are in order, in range and past the last merged key. Responses from
     /// peers are not trusted.
     fn is_valid(&self, part: &RangePart) -> bool {
-        let RangeQuery {
-            lower,
-            upper,
-            reverse,
-            ..
-        } = &self.page;
+        let RangeQuery { lower, upper, .. } = &self.page;
         let keys = || part.keys.iter().map(|(key, _)| key);
         let in_order = self
             .last
             .iter()
             .chain(keys())
-            .is_sorted_by(|a, b| match reverse {
-                true => a > b,
-                false => a < b,
-            });
+            .is_sorted_by(|a, b| self.page.precedes(a, b));
         let in_range = |key: &Bytes| key >= lower && upper.as_ref().is_none_or(|upper| key < upper);
         in_order && keys().all(in_range) && !(part.has_more && part.keys.is_empty())
     }

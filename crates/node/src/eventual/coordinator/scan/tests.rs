@@ -5,13 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proptest::prelude::*;
-use ringwood_protocol::quorum::{Health, Replica, ReplicaSet, Stage};
-use ringwood_types::{Dot, Epoch, Hlc, Incarnation, PartitionCount, Record, RecordHead, Version};
+use ringwood_env::UnixMillis;
+use ringwood_protocol::causality::Answer;
+use ringwood_protocol::quorum::{Health, Level, Replica, ReplicaSet, Stage};
+use ringwood_types::{
+    Dot, Epoch, Hlc, Incarnation, NamespaceId, PartitionCount, Record, RecordHead, Ring, Routing,
+    Version,
+};
 
 use super::source::SOURCE_TIMEOUT;
 use super::*;
-use crate::eventual::replica::{PeerRequest, RangePart, RangeRequest};
+use crate::eventual::replica::{KeyRequest, PeerRequest, RangePart, RangeRequest, ReplicaRequest};
 
+mod repairs;
 mod work;
 
 const NODES: u64 = 5;
@@ -30,6 +36,8 @@ struct Cluster {
     known: Epoch,
     nodes: BTreeMap<NodeId, Held>,
     down: BTreeSet<NodeId>,
+    /// Whether the replicas reject read repairs.
+    is_full: bool,
     /// The requests sent so far.
     asked: usize,
     /// The records with values that were returned so far.
@@ -90,6 +98,7 @@ impl Cluster {
             known: Epoch::new(1),
             nodes: (0..NODES).map(|n| (node(n), Held::new())).collect(),
             down: BTreeSet::new(),
+            is_full: false,
             asked: 0,
             values_sent: 0,
         }
@@ -161,6 +170,21 @@ impl Cluster {
         PeerReply::Range(part)
     }
 
+    /// Executes a read or a read repair of one key.
+    fn answer_key(&mut self, to: NodeId, asked: KeyRequest) -> PeerReply {
+        let held = self.nodes.get_mut(&to).unwrap();
+        match asked.request {
+            _ if self.down.contains(&to) => PeerReply::Failed(Failure::Unreachable),
+            ReplicaRequest::Read => PeerReply::Found(held.get(&asked.key).cloned()),
+            _ if self.is_full => PeerReply::Failed(Failure::DiskFull),
+            ReplicaRequest::Store { record, deadline } => {
+                held.insert(asked.key, ReplicaRecord { record, deadline });
+                PeerReply::Stored(Answer::Held)
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
     fn page(&self, limit: usize, reverse: bool, after: Option<Bytes>) -> RangeQuery {
         let behind = |last: Bytes| [&last, &b"\0"[..]].concat().into();
         let (lower, upper) = match reverse {
@@ -215,10 +239,13 @@ impl Cluster {
             }
             let next = choices.next().unwrap() % questions.len();
             let (to, tag, request) = questions.swap_remove(next);
-            let PeerRequest::Range(request) = request else {
-                panic!("{request:?}")
+            let reply = match request {
+                PeerRequest::Range(range) => {
+                    self.answer(to, &range, 1 + choices.next().unwrap() % 9)
+                }
+                PeerRequest::Key(asked) => self.answer_key(to, asked),
+                other => panic!("{other:?}"),
             };
-            let reply = self.answer(to, &request, 1 + choices.next().unwrap() % 9);
             scan.on_reply(Time::ZERO, tag, reply);
         }
     }

@@ -8,7 +8,7 @@ const DELETE: Written = Written {
 };
 
 /// Returns the requests that the scan sends next.
-fn requests(scan: &mut QuorumScan) -> Vec<(NodeId, Tag, RangeRequest)> {
+pub(super) fn requests(scan: &mut QuorumScan) -> Vec<(NodeId, Tag, RangeRequest)> {
     let request = |effect| match effect {
         Effect::Send {
             to,
@@ -38,7 +38,7 @@ fn empty_page(up_to: u8) -> RangeOutcome {
 }
 
 /// Starts a scan of a single partition, which holds all keys.
-fn one_partition(written: Written, limit: usize) -> (Cluster, QuorumScan) {
+pub(super) fn one_partition(written: Written, limit: usize) -> (Cluster, QuorumScan) {
     let mut cluster = Cluster::new();
     cluster.ring = Ring::new(PartitionCount::new(1).unwrap(), 7);
     (0..60).for_each(|number| cluster.write(&key(number), written, None));
