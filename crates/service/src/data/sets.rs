@@ -92,7 +92,7 @@ impl<'a> Sets<'a> {
     }
 
     /// Changes a set like [`Sets::apply`], and returns the first page of the resulting set. Returns
-    /// `None` if other nodes hold the change, because the replicas are unavailable.
+    /// `None` if a sloppy change is stored, but too few replicas are available to read the set.
     ///
     /// # Errors
     /// The errors of [`Sets::apply`], or those of [`Sets::get`] with the outcome `applied`.
@@ -111,11 +111,14 @@ impl<'a> Sets<'a> {
         if is_held {
             return Ok(None);
         }
+        let is_sloppy = (options.consistency.sloppy).unwrap_or(namespace.policy().sloppy);
+        let is_outage = |code| matches!(code, Code::InsufficientReplicas | Code::DeadlineExceeded);
         match self
             .read(&context, namespace, key, None, None, options.consistency)
             .await
         {
             Ok(set) => Ok(Some(set.unwrap_or_default())),
+            Err(error) if is_sloppy && is_outage(error.code()) => Ok(None),
             Err(error) => Err(error.with_outcome(Outcome::Applied)),
         }
     }

@@ -257,7 +257,7 @@ pub(super) fn increment(
     }
 }
 
-/// Responds to a change of a counter or a set that is stored as an intent, and so has no result.
+/// Responds to a change of a counter or a set that is stored, but whose result cannot be read.
 ///
 /// The methods of the SDKs must return the result, so they get an error with the outcome `applied`.
 pub(super) fn held(call: &Call<'_>) -> Result<FullResponse> {
