@@ -8,7 +8,7 @@ mod arrivals;
 mod features;
 pub(crate) mod hot_cache;
 mod idle;
-mod intent_state;
+pub(crate) mod intent_state;
 pub(crate) mod maintenance;
 pub(crate) mod namespace_admin;
 pub(crate) mod open;

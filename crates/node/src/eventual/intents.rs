@@ -11,16 +11,13 @@ use std::time::Duration;
 
 use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
-use ringwood_protocol::intents::await_removal;
 use ringwood_protocol::intents::delivery::PageResult;
 use ringwood_protocol::intents::floor::{Collector, counted_nodes};
 use ringwood_protocol::quorum::Health;
 use ringwood_protocol::topology::{Feature, Topology, View};
 use ringwood_types::{Epoch, Hlc, PartitionId};
-use ringwood_wire::Encoded;
 
 use super::coordinator::IntentTask;
-use super::replica::PeerRequest;
 use crate::node::Node;
 use crate::storage::hint_store::Marks;
 
@@ -107,7 +104,7 @@ impl Intents<'_> {
     }
 
     /// Returns whether every intent that was accepted before `epoch` has been delivered, except
-    /// those that [`await_removal`].
+    /// those that [await a removal](ringwood_protocol::intents::await_removal).
     pub(crate) fn are_delivered_since(self, epoch: Epoch) -> bool {
         !self.is_enabled() || self.node.shared.intents.schedule().drained >= epoch
     }
@@ -156,37 +153,27 @@ impl Intents<'_> {
         Some(IntentTask::collect(self.node.clone(), request, nodes, now))
     }
 
-    /// Reads the next page of intents for a partition that has a healthy in-sync replica.
+    /// Reads the next page of a queue whose intents a healthy replica can apply.
     fn next_delivery(self, now: Time, view: &View) -> Option<IntentTask> {
         let (shared, placement) = (&self.node.shared, self.node.placement());
-        let mut ready = shared.partitions_to_deliver(view);
-        ready.retain(|&partition| {
-            let minters = view.replicas(partition).minters();
-            (minters.as_slice().iter()).any(|&id| placement.health(id) == Health::Healthy)
+        let is_healthy = |id| placement.health(id) == Health::Healthy;
+        let mut ready = shared.queues_to_deliver(view);
+        ready.retain(|&queue| {
+            let minters = view.replicas(queue.partition).minters();
+            minters.as_slice().iter().copied().any(is_healthy)
+                && (view.senior(queue.partition).is_some_and(is_healthy)
+                    || !shared.needs_senior(queue))
         });
-        let partition = shared.intents.schedule().deliveries.start(now, &ready)?;
-        let is_lww =
-            |stored: &[u8]| !matches!(PeerRequest::decode(stored), Ok(PeerRequest::Key(_)));
-        let page = match await_removal(view, partition) {
-            true => shared.hints.intents.read_oldest_lww(partition, is_lww),
-            false => shared.hints.intents.read_oldest(partition),
-        };
+        let (queue, pass) = shared.intents.schedule().deliveries.start(now, &ready)?;
+        let page = shared.hints.intents.read_page(queue, pass.after);
         let page = page.inspect_err(|error| {
-            tracing::warn!(%partition, %error, "cannot read intents; their delivery will be retried");
+            tracing::warn!(partition = %queue.partition, %error, "cannot read intents; their delivery will be retried");
         });
-        let (Ok(page), Some(targets)) = (page, shared.intent_targets(partition)) else {
-            shared
-                .intents
-                .schedule()
-                .deliveries
-                .finish(partition, PageResult::Failed);
+        let (Ok(page), Some(targets)) = (page, shared.intent_targets(queue.partition)) else {
+            (shared.intents.schedule().deliveries).finish(queue, PageResult::Failed, None);
             return None;
         };
-        Some(IntentTask::deliver(
-            self.node.clone(),
-            (partition, targets),
-            page,
-            now,
-        ))
+        let node = self.node.clone();
+        Some(IntentTask::deliver(node, (queue, targets), pass, page, now))
     }
 }

@@ -5,14 +5,15 @@
 //! topology on this node's disk. That is safe, because holding or coordinating an intent serves no
 //! data and assigns no dots, and replicas reject requests from earlier epochs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use bytes::Bytes;
 use ringwood_protocol::intents::await_removal;
-use ringwood_protocol::intents::delivery::Deliveries;
+use ringwood_protocol::intents::delivery::{Deliveries, IntentQueue};
 use ringwood_protocol::intents::floor::Collector;
 use ringwood_protocol::quorum::ReplicaTargets;
 use ringwood_protocol::topology::{Feature, View};
@@ -21,6 +22,7 @@ use ringwood_types::{Epoch, Hlc, NodeId, PartitionId};
 use super::NodeInner;
 use crate::namespace::Namespace;
 use crate::request::Consistency;
+use crate::storage::hint_store::IntentId;
 
 /// The state of ownerless writes that a restart discards.
 #[derive(Debug, Default)]
@@ -35,7 +37,7 @@ pub(crate) struct IntentState {
 /// The progress of the background work.
 #[derive(Debug, Default)]
 pub(crate) struct Schedule {
-    pub(crate) deliveries: Deliveries,
+    pub(crate) deliveries: Deliveries<Pass>,
     /// Empty unless this node collects the promises.
     pub(crate) collector: Collector,
     /// Every data node has held no intents at some time after it applied this epoch.
@@ -46,6 +48,15 @@ pub(crate) struct Schedule {
     pub(crate) blocked_pages: u64,
     /// The partitions that are due for tombstone GC, each with the floor that it waits for.
     pub(crate) garbage: BTreeMap<PartitionId, Hlc>,
+}
+
+/// The progress of one pass over a queue of intents.
+#[derive(Debug, Default)]
+pub(crate) struct Pass {
+    /// The last intent that the pass has handled.
+    pub(crate) after: Option<IntentId>,
+    /// The keys that had no room for an intent.
+    pub(crate) full_keys: BTreeSet<Bytes>,
 }
 
 impl IntentState {
@@ -67,12 +78,18 @@ impl NodeInner {
             && (self.intent_view()).is_some_and(|view| view.supports(Feature::OwnerlessSiblings))
     }
 
-    /// Returns the partitions that may have intents here, except intents that [`await_removal`].
-    pub(crate) fn partitions_to_deliver(&self, view: &View) -> Vec<PartitionId> {
-        let intents = &self.hints.intents;
-        let mut partitions = intents.partitions();
-        partitions.retain(|&one| !await_removal(view, one) || intents.holds_lww(one));
-        partitions
+    /// Returns the queues that may have intents here, except those that [`await_removal`].
+    pub(crate) fn queues_to_deliver(&self, view: &View) -> Vec<IntentQueue> {
+        let mut queues = self.hints.intents.queues();
+        queues.retain(|&queue| !(await_removal(view, queue.partition) && self.needs_senior(queue)));
+        queues
+    }
+
+    /// Returns whether only the senior replica can apply the intents of a queue. Those of a dropped
+    /// namespace are merely deleted.
+    pub(crate) fn needs_senior(&self, queue: IntentQueue) -> bool {
+        let namespace = self.catalog.find_id(queue.namespace);
+        namespace.is_ok_and(|namespace| namespace.policy().conflicts.keeps_siblings())
     }
 
     /// Returns the senior replica of a partition in [`NodeInner::intent_view`].

@@ -25,6 +25,7 @@
 
 mod intents;
 pub(crate) mod regions;
+mod reserve;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -38,7 +39,8 @@ use ringwood_protocol::topology::Settings;
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{Hlc, NodeId, PartitionId};
 
-pub(crate) use intents::{IntentId, IntentStore, Marks, StoredIntent, reset_intent_marks};
+pub(crate) use intents::{IntentId, IntentPage, IntentStore, Marks, reset_intent_marks};
+use reserve::{Reserve, Usage};
 
 const QUEUE_PREFIX_LEN: usize = 10;
 /// Maximum bytes of hints returned by one read. A larger hint is returned on its own.
@@ -53,6 +55,7 @@ pub(crate) struct HintStore {
     keyspace: Keyspace,
     /// Locked while a batch is queued, so that hints reach the log in order.
     state: Mutex<State>,
+    reserve: Reserve,
     /// The writes that this node holds because no replica was available.
     pub(crate) intents: IntentStore,
 }
@@ -164,6 +167,7 @@ impl HintStore {
             db,
             keyspace,
             state,
+            reserve: Reserve::default(),
         };
         hints.configure(&Settings::default());
         Ok(hints)
@@ -177,7 +181,7 @@ impl HintStore {
         (state.len_max, state.ttl_ms) = (settings.hint_bytes_max, settings.hint_ttl_ms);
     }
 
-    /// Stores a hint. Returns `None`, and counts the hint as dropped, if it exceeds the size limit
+    /// Stores a hint. Returns `None`, and counts the hint as dropped, if its namespace has no room
     /// or its origin incarnation is retired.
     pub(crate) fn append(
         &self,
@@ -189,10 +193,14 @@ impl HintStore {
         let mut state = self.lock();
         let len = len_of(request);
         let mut summary = state.summary(queue);
-        let has_room = state.len + len <= state.len_max && request.len() <= HINT_LEN_MAX;
+        let usage = Usage {
+            len: state.len,
+            len_max: state.len_max,
+        };
         // INVARIANT hints-3: checked under the lock that `backlog` takes to report that no hints
         // exist.
-        if !has_room || is_retired() {
+        if request.len() > HINT_LEN_MAX || is_retired() || !self.reserve.admit(usage, request, len)
+        {
             self.note_dropped(&mut state, queue, 1);
             return Ok(None);
         }
@@ -579,6 +587,21 @@ mod tests {
             (hints.backlog(), hints.queues()),
             (HintBacklog::default(), vec![])
         );
+    }
+
+    #[test]
+    fn one_namespace_cannot_take_all_room_for_hints() {
+        let hints = open(&FaultyDisk::new(1));
+        hints.configure(&Settings {
+            hint_bytes_max: 1000,
+            ..Settings::default()
+        });
+        let is_stored = |namespace| {
+            let stored = hints.append(queue(1, 0), &[3, 0, namespace, 0, 0, 0], 5, || false);
+            stored.unwrap().is_some()
+        };
+        assert!(!(0..100).all(|_| is_stored(1)));
+        assert!(is_stored(2));
     }
 
     /// Simulates a failed write followed by a successful one whose summary counts both hints.

@@ -59,12 +59,12 @@ pub(crate) enum DraftOutcome {
 
 impl PartitionStore {
     /// Assigns a version to a draft and queues the updated key. Always synced, for the same reason
-    /// as the minting of a last-write-wins version.
+    /// as the minting of a last-write-wins version. `len_max` is the result of [`Draft::len_max`].
     pub(crate) fn mint_sibling(
         &self,
         namespace: &Namespace,
         (partition, key): (PartitionId, &[u8]),
-        (draft, encode): (&Draft, EncodeStore<'_, Object>),
+        (draft, len_max, encode): (&Draft, usize, EncodeStore<'_, Object>),
         (epoch, intents, is_senior): (Epoch, &IntentStore, bool),
         now: UnixMillis,
         tier: ReadTier,
@@ -125,7 +125,7 @@ impl PartitionStore {
             self.check_lag()?;
         }
         let version = guard.sibling(partition, latest, now);
-        let sibling = draft.build(version, &held, known.clocks(), floor)?;
+        let sibling = draft.build(version, &held, known.clocks(), floor, len_max)?;
         let is_delete = sibling.kind == Kind::Tombstone;
         let object = known.clocks().minted(&held, sibling);
         let mut batch = Batch::new();

@@ -9,28 +9,35 @@
 //!   level required, when it is at or below a replica's intent floor, or when its namespace was
 //!   dropped.
 
+mod held;
+
 use std::collections::VecDeque;
+use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringwood_protocol::Time;
-use ringwood_protocol::intents::delivery::PageResult;
+use ringwood_protocol::intents::delivery::{IntentQueue, PageResult};
 use ringwood_protocol::intents::delivery_level;
 use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::write::{self, Conflict, Outcome};
 use ringwood_protocol::quorum::{Attempt, Failure, Nodes, ReplicaTargets, Write};
-use ringwood_types::{Hlc, NamespaceId, NodeId, PartitionId};
-use ringwood_wire::Encoded;
+use ringwood_types::{Hlc, NodeId, PartitionId};
 
 use super::{Coordinator, Effect, QuorumWrite, RequestKind, Tag, Writes};
-use crate::eventual::replica::{
-    GroupRequest, KeyRequest, PeerReply, PeerRequest, ReplicaRequest, WriteGroup,
-};
+use crate::eventual::replica::{PeerReply, PeerRequest};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::node::Node;
-use crate::storage::hint_store::{IntentId, StoredIntent};
+use crate::node::intent_state::Pass;
+use crate::storage::hint_store::{IntentId, IntentPage};
+
+use held::HeldIntent;
 
 /// The maximum duration of a task.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// A page ends after this many siblings of one key, because the delivery of each holds all siblings
+/// of that key in memory.
+const SIBLINGS_PER_KEY_MAX: usize = 8;
 
 /// One step of the background work of ownerless writes. See
 /// [`Intents::next_task`](crate::Intents::next_task).
@@ -40,8 +47,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub struct IntentTask {
     node: Node,
     deadline: Time,
-    /// The partition of the intents, until the scheduler has the result of the page.
-    partition: Option<PartitionId>,
+    /// The queue of the intents, until the scheduler has the result of the page.
+    queue: Option<IntentQueue>,
+    /// The pass to continue after this page, unless it is the last.
+    pass: Option<Pass>,
     deliveries: Vec<Delivery>,
     /// The intents that can be deleted.
     delivered: Vec<IntentId>,
@@ -62,74 +71,50 @@ struct Delivery {
     has_failed: bool,
 }
 
-/// The content of a stored intent.
-struct HeldIntent {
-    namespace: NamespaceId,
-    writes: Writes,
-    /// The timestamp of the last write.
-    last: Hlc,
-    copies: u8,
-}
-
-impl HeldIntent {
-    fn decode(stored: &[u8]) -> Option<Self> {
-        match PeerRequest::decode(stored).ok()? {
-            PeerRequest::Group(GroupRequest {
-                namespace,
-                writes,
-                request: WriteGroup::Hold { last, copies },
-                ..
-            }) => Some(Self {
-                namespace,
-                writes: Writes::Group(writes),
-                last,
-                copies,
-            }),
-            PeerRequest::Key(KeyRequest {
-                namespace,
-                key,
-                request: ReplicaRequest::HoldSibling { draft, copies },
-                ..
-            }) => Some(Self {
-                namespace,
-                last: draft.intent?.time,
-                writes: Writes::of_draft(key, draft),
-                copies,
-            }),
-            _ => None,
-        }
-    }
-}
-
 impl IntentTask {
-    /// Starts the delivery of a page of intents to the replicas in `targets`.
+    /// Starts the delivery of the next page of `pass` to the replicas in `targets`.
     pub(crate) fn deliver(
         node: Node,
-        (partition, targets): (PartitionId, ReplicaTargets),
-        page: Vec<StoredIntent>,
+        (queue, targets): (IntentQueue, ReplicaTargets),
+        mut pass: Pass,
+        page: IntentPage,
         now: Time,
     ) -> Self {
         let mut task = Self::new(node, now);
-        (task.partition, task.page_len) = (Some(partition), page.len());
-        for (id, stored) in page {
-            let Some(intent) = HeldIntent::decode(&stored) else {
-                tracing::error!(
-                    "deleting a stored intent that is corrupt; other nodes may hold a copy"
-                );
-                task.delivered.push(id);
-                continue;
-            };
-            // This node knew the namespace when it accepted the intent, so an unknown one was dropped.
-            if task.node.shared.catalog.find_id(intent.namespace).is_err() {
-                task.delivered.push(id);
-            } else if let Some(write) = task.begin_write(intent, (partition, targets), now) {
-                task.deliveries.push(Delivery {
-                    id: Some(id),
-                    write: Some(write),
-                    has_failed: false,
-                });
+        // This node knew the namespace when it accepted the intents, so an unknown one was dropped.
+        let is_dropped = task.node.shared.catalog.find_id(queue.namespace).is_err();
+        let mut intents = page.intents.into_iter();
+        for (id, stored) in intents.by_ref() {
+            pass.after = Some(id);
+            task.page_len += 1;
+            match HeldIntent::decode(&stored) {
+                None => {
+                    tracing::error!(
+                        "deleting a stored intent that is corrupt; other nodes may hold a copy"
+                    );
+                    task.delivered.push(id);
+                }
+                Some(_) if is_dropped => task.delivered.push(id),
+                Some(intent) if intent.adds_to_full_key(&pass) => {}
+                Some(intent) => {
+                    let key = intent.sibling_key().cloned();
+                    let write = task.begin_write(intent, (queue.partition, targets), now);
+                    task.deliveries.extend(write.map(|write| Delivery {
+                        id: Some(id),
+                        write: Some(write),
+                        has_failed: false,
+                    }));
+                    let of_key = task
+                        .multi_value_writes()
+                        .filter(|(one, _)| Some(*one) == key.as_ref());
+                    if of_key.count() == SIBLINGS_PER_KEY_MAX {
+                        break;
+                    }
+                }
             }
         }
+        task.queue = Some(queue);
+        task.pass = (page.has_more || intents.next().is_some()).then_some(pass);
         task.advance(0..task.deliveries.len());
         task
     }
@@ -161,7 +146,8 @@ impl IntentTask {
         Self {
             node,
             deadline: now.after(TIMEOUT),
-            partition: None,
+            queue: None,
+            pass: None,
             deliveries: Vec::new(),
             delivered: Vec::new(),
             page_len: 0,
@@ -228,19 +214,14 @@ impl IntentTask {
                 has_failed,
             } = &mut self.deliveries[part];
             while let Some(effect) = write.as_mut().and_then(Coordinator::poll_effect) {
-                match effect {
+                match effect.of_part(part) {
                     // The intent stays, so a hint would only duplicate it.
-                    Effect::Send { tag, .. } if *has_failed && tag.kind == RequestKind::Hint => {}
-                    Effect::Send { to, tag, request } => {
-                        let tag = Tag { part, ..tag };
-                        self.effects.push_back(Effect::Send { to, tag, request });
-                    }
-                    Effect::Renew { partition, epoch } => {
-                        self.effects.push_back(Effect::Renew { partition, epoch });
-                    }
+                    Continue(Effect::Send { tag, .. })
+                        if *has_failed && tag.kind == RequestKind::Hint => {}
+                    Continue(effect) => self.effects.push_back(effect),
                     // INVARIANT intent-task-1.
-                    Effect::Reply(Outcome::Applied { .. }) => self.delivered.extend(id.take()),
-                    Effect::Reply(_) => (*id, *has_failed) = (None, true),
+                    Break(Outcome::Applied { .. }) => self.delivered.extend(id.take()),
+                    Break(_) => (*id, *has_failed) = (None, true),
                 }
             }
         }
@@ -252,9 +233,9 @@ impl IntentTask {
         }
     }
 
-    /// Deletes the delivered intents, and gives the partition's turn back to the scheduler.
+    /// Deletes the delivered intents, and gives the queue's turn back to the scheduler.
     fn end_page(&mut self) {
-        let Some(partition) = self.partition.take() else {
+        let Some(queue) = self.queue.take() else {
             return;
         };
         let shared = &self.node.shared;
@@ -269,27 +250,33 @@ impl IntentTask {
             PageResult::Failed
         };
         if !self.delivered.is_empty()
-            && let Err(error) = shared.hints.intents.remove(partition, &self.delivered)
+            && let Err(error) = shared.hints.intents.remove(queue, &self.delivered)
         {
             tracing::warn!(%error, "cannot delete delivered intents; they will be delivered again");
             result = PageResult::Failed;
         }
-        (shared.intents.schedule().deliveries).finish(partition, result);
-        self.warn_if_blocked();
+        let mut pass = self.pass.take();
+        if let Some(pass) = &mut pass {
+            (pass.full_keys).extend(self.rejected_keys(Failure::TooManyVersions).cloned());
+        }
+        (shared.intents.schedule().deliveries).finish(queue, result, pass);
+        self.warn_if_blocked(queue);
     }
 
     /// Names a key that has no room for its intent. The warnings back off exponentially.
-    fn warn_if_blocked(&self) {
-        let is_full = |(_, why)| matches!(why, Failure::TooManyVersions | Failure::Overflow);
-        let blocked = self.writes().find(|write| write.failures().any(is_full));
-        let Some(Writes::MultiValue { key, .. }) = blocked.map(QuorumWrite::writes) else {
+    fn warn_if_blocked(&self, queue: IntentQueue) {
+        let full = self.rejected_keys(Failure::TooManyVersions);
+        let Some(key) = full.chain(self.rejected_keys(Failure::Overflow)).next() else {
+            return;
+        };
+        let Ok(namespace) = self.node.shared.catalog.find_id(queue.namespace) else {
             return;
         };
         let mut schedule = self.node.shared.intents.schedule();
         schedule.blocked_pages += 1;
         if schedule.blocked_pages.is_power_of_two() {
             tracing::warn!(
-                key = %key.escape_ascii(),
+                namespace = %namespace.name(), key = %key.escape_ascii(),
                 "a key has no room for its intents, which delays tombstone GC; if this lasts while all nodes are up, merge its siblings or delete it"
             );
         }
@@ -302,6 +289,20 @@ impl IntentTask {
             .filter_map(|one| one.write.as_mut())
             .for_each(input);
         self.advance(0..self.deliveries.len());
+    }
+
+    /// Returns the multi-value keys for which a replica has rejected an intent with `failure`.
+    fn rejected_keys(&self, failure: Failure) -> impl Iterator<Item = &Bytes> {
+        self.multi_value_writes()
+            .filter(move |(_, write)| write.failures().any(|(_, why)| why == failure))
+            .map(|(key, _)| key)
+    }
+
+    fn multi_value_writes(&self) -> impl Iterator<Item = (&Bytes, &QuorumWrite)> {
+        self.writes().filter_map(|write| match write.writes() {
+            Writes::MultiValue { key, .. } => Some((key, write)),
+            Writes::Key(..) | Writes::Group(_) => None,
+        })
     }
 
     fn writes(&self) -> impl Iterator<Item = &QuorumWrite> {

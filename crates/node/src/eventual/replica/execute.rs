@@ -331,7 +331,7 @@ impl Executor<'_> {
         &self,
         namespace: &Namespace,
         key: (PartitionId, &[u8]),
-        draft: (&Draft, EncodeStore<'_, Object>),
+        (draft, encode): (&Draft, EncodeStore<'_, Object>),
         epoch: Epoch,
     ) -> Result<Executed, Rejection> {
         let is_senior = self.fence(key.0, epoch, Role::Senior).is_ok();
@@ -339,6 +339,11 @@ impl Executor<'_> {
             &self.shared.store,
             (epoch, &self.shared.hints.intents, is_senior),
         );
+        let replicas = self
+            .view
+            .map_or(1, |view| view.replicas(key.0).nodes().len());
+        let len_max = draft.len_max(replicas, self.shared.limits.batch_len_max);
+        let draft = (draft, len_max, encode);
         let drafted = store.mint_sibling(namespace, key, draft, fences, self.now, self.tier)?;
         Ok(match drafted {
             DraftOutcome::RetryAfter(ticket) => Executed::Behind(ticket),

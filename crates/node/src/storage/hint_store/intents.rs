@@ -15,7 +15,8 @@
 //! 0 u64                                      → fence u64 | floor u64
 //! 0 u64 | partition u16 | time u64 | id u64  → PeerRequest
 //! ```
-//! `time` is the earliest timestamp in the intent, and `id` is random.
+//! `time` is the earliest timestamp in the intent, and `id` is random. The queues of a partition
+//! share its key range, so a read of one queue skips the intents of other namespaces.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -27,9 +28,11 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::{
     Batch, CLOCK_LEAD_TOLERANCE, Db, Durability, Error, Keyspace, ReadOptions, Ticket,
 };
+use ringwood_protocol::intents::delivery::IntentQueue;
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{Hlc, PartitionId};
 
+use super::reserve::{Reserve, Usage, namespace_of};
 use super::{HINT_LEN_MAX, PAGE_LEN};
 use crate::injected_bugs::{Plant, is_planted};
 
@@ -40,12 +43,13 @@ const KEY_LEN: usize = 26;
 /// The maximum number of intents in a page.
 const PAGE_INTENTS: usize = 64;
 
-/// The intents on this node, with an in-memory summary for each partition.
+/// The intents on this node, with an in-memory summary for each queue.
 #[derive(Debug)]
 pub(crate) struct IntentStore {
     db: Db,
     keyspace: Keyspace,
     state: Mutex<State>,
+    reserve: Reserve,
     /// Whether `state` has no queues. The path of every request reads this.
     is_empty: AtomicBool,
     /// Held while the marks are written, so that they never decrease in the log.
@@ -54,7 +58,7 @@ pub(crate) struct IntentStore {
 
 #[derive(Debug, Default)]
 struct State {
-    queues: BTreeMap<PartitionId, Queue>,
+    queues: BTreeMap<IntentQueue, Queue>,
     /// Total bytes of all intents.
     len: u64,
     len_max: u64,
@@ -65,15 +69,15 @@ struct State {
     changes: u64,
 }
 
-/// The summary of one partition's intents. It may include intents whose write failed.
+/// The summary of one queue. It may include intents whose write failed.
 #[derive(Debug, Default)]
 struct Queue {
     count: u64,
     len: u64,
     /// No intent has an earlier timestamp.
     oldest: Hlc,
-    /// No last-write-wins intent has an earlier timestamp. `None` if there is certainly none.
-    oldest_lww: Option<Hlc>,
+    /// No intent is stored under a later timestamp.
+    newest: Hlc,
     /// The latest write to the queue, with its number in `State::changes`.
     changed: Option<(u64, Ticket)>,
 }
@@ -103,8 +107,14 @@ pub(crate) struct IntentId {
     len: u64,
 }
 
-/// An intent that was read for delivery: its id and its encoded request.
-pub(crate) type StoredIntent = (IntentId, Box<[u8]>);
+/// Consecutive intents of one queue that were read for delivery.
+#[derive(Debug, Default)]
+pub(crate) struct IntentPage {
+    /// The id and the encoded request of each intent, oldest first.
+    pub(crate) intents: Vec<(IntentId, Box<[u8]>)>,
+    /// Whether the queue may have further intents.
+    pub(crate) has_more: bool,
+}
 
 impl IntentStore {
     /// Loads the marks, and reads all intents to build the summaries.
@@ -126,6 +136,7 @@ impl IntentStore {
             keyspace,
             is_empty: state.queues.is_empty().into(),
             state: Mutex::new(state),
+            reserve: Reserve::default(),
             raising: Mutex::default(),
         })
     }
@@ -147,10 +158,14 @@ impl IntentStore {
         may_hold: impl FnOnce() -> bool,
     ) -> Result<Option<Ticket>, Error> {
         let mut state = self.lock();
+        let usage = Usage {
+            len: state.len,
+            len_max: state.len_max,
+        };
         let has_room =
-            state.len + len_of(request) <= state.len_max && request.len() <= HINT_LEN_MAX;
+            || request.len() <= HINT_LEN_MAX && self.reserve.admit(usage, request, len_of(request));
         // INVARIANT intents-1.
-        if state.durable.floor == Hlc::ZERO || time <= state.fence || !has_room || !may_hold() {
+        if state.durable.floor == Hlc::ZERO || time <= state.fence || !may_hold() || !has_room() {
             return Ok(None);
         }
         let mut batch = Batch::new();
@@ -162,67 +177,52 @@ impl IntentStore {
         Ok(Some(ticket))
     }
 
-    /// Returns the earliest intents of a partition, and corrects its summary. Blocks on disk I/O.
-    pub(crate) fn read_oldest(&self, partition: PartitionId) -> Result<Vec<StoredIntent>, Error> {
-        let (page, change) = self.read_page(partition, |queue| Some(queue.oldest), |_| true)?;
-        let mut state = self.lock();
-        state.correct(partition, change, first_time(&page));
-        (self.is_empty).store(state.queues.is_empty(), Ordering::Release);
-        Ok(page)
-    }
-
-    /// Like [`IntentStore::read_oldest`], but returns only last-write-wins intents.
-    pub(crate) fn read_oldest_lww(
+    /// Returns the intents of a queue that follow `after`, or its earliest ones. Reading the earliest
+    /// also corrects the summary. Blocks on disk I/O.
+    pub(crate) fn read_page(
         &self,
-        partition: PartitionId,
-        is_lww: fn(&[u8]) -> bool,
-    ) -> Result<Vec<StoredIntent>, Error> {
-        // ORDER: every intent that the read misses is later than this fence.
-        let fence = self.marks().fence;
-        let (page, change) = self.read_page(partition, |queue| queue.oldest_lww, is_lww)?;
-        if let Some(queue) = self.lock().queues.get_mut(&partition) {
-            let missed = (!queue.is_unchanged_since(change)).then_some(fence);
-            queue.oldest_lww = first_time(&page).into_iter().chain(missed).min();
-        }
-        Ok(page)
-    }
-
-    /// Reads the wanted intents from the time `start` on. Also returns the number of the latest write
-    /// that the page certainly reflects.
-    fn read_page(
-        &self,
-        partition: PartitionId,
-        start: fn(&Queue) -> Option<Hlc>,
-        is_wanted: fn(&[u8]) -> bool,
-    ) -> Result<(Vec<StoredIntent>, Option<u64>), Error> {
-        let summary = |queue: &Queue| Some((start(queue)?, queue.changed.clone()));
-        let Some((oldest, changed)) = self.lock().queues.get(&partition).and_then(summary) else {
-            return Ok((Vec::new(), None));
+        queue: IntentQueue,
+        after: Option<IntentId>,
+    ) -> Result<IntentPage, Error> {
+        let summary = |queue: &Queue| (queue.oldest, queue.newest, queue.changed.clone());
+        let Some((oldest, newest, changed)) = self.lock().queues.get(&queue).map(summary) else {
+            return Ok(IntentPage::default());
         };
         let (change, ticket) = changed.unzip();
         // Writes complete in order. A write that failed leaves nothing to read.
         let _ = ticket.map(|ticket| self.db.wait_for(ticket));
-        let start = key(partition, oldest, 0);
-        let end = key(partition, Hlc::from_bits(u64::MAX), u64::MAX);
-        let range = (Bound::Included(&start[..]), Bound::Included(&end[..]));
+        let first = key(queue.partition, oldest, 0);
+        let last = key(queue.partition, newest, u64::MAX);
+        let start = match &after {
+            Some(id) => Bound::Excluded(&id.key[..]),
+            None => Bound::Included(&first[..]),
+        };
+        let range = (start, Bound::Included(&last[..]));
         let mut iter = self.keyspace.range(range, &ReadOptions::default())?;
         iter.seek_to_first()?;
-        let (mut page, mut page_len) = (Vec::<StoredIntent>::new(), 0);
-        while iter.valid() && page.len() < PAGE_INTENTS && page_len < PAGE_LEN {
+        let (mut intents, mut page_len) = (Vec::new(), 0);
+        while iter.valid() && intents.len() < PAGE_INTENTS && page_len < PAGE_LEN {
             if let Ok(key) = iter.key().try_into()
-                && is_wanted(iter.value())
+                && namespace_of(iter.value()) == queue.namespace
             {
                 let len = len_of(iter.value());
-                page.push((IntentId { key, len }, iter.value().into()));
+                intents.push((IntentId { key, len }, iter.value().into()));
                 page_len += iter.value().len();
             }
             iter.next()?;
         }
-        Ok((page, change))
+        if after.is_none() {
+            let first = intents.first().and_then(|(id, _)| split(&id.key));
+            let mut state = self.lock();
+            state.correct(queue, change, first.map(|(_, time)| time));
+            (self.is_empty).store(state.queues.is_empty(), Ordering::Release);
+        }
+        let has_more = iter.valid();
+        Ok(IntentPage { intents, has_more })
     }
 
     /// Queues the deletion of delivered intents. A crash may undo it, and they are delivered again.
-    pub(crate) fn remove(&self, partition: PartitionId, ids: &[IntentId]) -> Result<(), Error> {
+    pub(crate) fn remove(&self, queue: IntentQueue, ids: &[IntentId]) -> Result<(), Error> {
         let mut batch = Batch::new().allow_on_full_disk();
         for id in ids {
             batch.delete(self.keyspace.id(), &id.key)?;
@@ -230,7 +230,7 @@ impl IntentStore {
         let mut state = self.lock();
         let ticket = self.db.submit(&batch, Durability::Buffered)?;
         let change = state.next_change(&ticket);
-        if let Some(queue) = state.queues.get_mut(&partition) {
+        if let Some(queue) = state.queues.get_mut(&queue) {
             let len = queue.len.min(ids.iter().map(|id| id.len).sum());
             queue.count = queue.count.saturating_sub(ids.len() as u64);
             queue.len -= len;
@@ -248,16 +248,11 @@ impl IntentStore {
 
     /// Returns whether this node may hold intents of a partition.
     pub(crate) fn holds(&self, partition: PartitionId) -> bool {
-        self.lock().queues.contains_key(&partition)
+        (self.lock().queues.keys()).any(|queue| queue.partition == partition)
     }
 
-    /// Returns whether this node may hold last-write-wins intents of a partition.
-    pub(crate) fn holds_lww(&self, partition: PartitionId) -> bool {
-        (self.lock().queues.get(&partition)).is_some_and(|queue| queue.oldest_lww.is_some())
-    }
-
-    /// Returns the partitions that may have intents, in order.
-    pub(crate) fn partitions(&self) -> Vec<PartitionId> {
+    /// Returns the queues that may have intents, in order.
+    pub(crate) fn queues(&self) -> Vec<IntentQueue> {
         self.lock().queues.keys().copied().collect()
     }
 
@@ -314,14 +309,18 @@ impl IntentStore {
 
 impl State {
     fn add(&mut self, partition: PartitionId, time: Hlc, request: &[u8]) -> &mut Queue {
-        let queue = self.queues.entry(partition).or_insert_with(|| Queue {
+        let id = IntentQueue {
+            partition,
+            namespace: namespace_of(request),
+        };
+        let queue = self.queues.entry(id).or_insert_with(|| Queue {
             oldest: time,
             ..Queue::default()
         });
         queue.count += 1;
         queue.len += len_of(request);
         queue.oldest = queue.oldest.min(time);
-        queue.oldest_lww = Some(queue.oldest_lww.unwrap_or(time).min(time));
+        queue.newest = queue.newest.max(time);
         self.len += len_of(request);
         queue
     }
@@ -332,17 +331,17 @@ impl State {
     }
 
     /// Records the time of the first intent that a read found after the write `change`.
-    fn correct(&mut self, partition: PartitionId, change: Option<u64>, first: Option<Hlc>) {
+    fn correct(&mut self, id: IntentQueue, change: Option<u64>, first: Option<Hlc>) {
         // INVARIANT intents-1: the read may have missed a later write.
         let is_unchanged = |queue: &&mut Queue| queue.is_unchanged_since(change);
-        let Some(queue) = self.queues.get_mut(&partition).filter(is_unchanged) else {
+        let Some(queue) = self.queues.get_mut(&id).filter(is_unchanged) else {
             return;
         };
         match first {
             Some(first) => queue.oldest = first,
             None => {
                 self.len -= queue.len;
-                self.queues.remove(&partition);
+                self.queues.remove(&id);
             }
         }
     }
@@ -383,11 +382,6 @@ fn write_marks(db: &Db, keyspace: &Keyspace, marks: Marks) -> Result<(), Error> 
     let mut batch = Batch::new().allow_on_full_disk();
     batch.put(keyspace.id(), &MARKS, &value.into_vec())?;
     db.write(&batch, Durability::Synced).map(drop)
-}
-
-fn first_time(page: &[StoredIntent]) -> Option<Hlc> {
-    let (id, _) = page.first()?;
-    split(&id.key).map(|(_, time)| time)
 }
 
 fn len_of(request: &[u8]) -> u64 {

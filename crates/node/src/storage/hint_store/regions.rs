@@ -39,6 +39,7 @@ use ringwood_protocol::topology::{RegionId, Settings};
 use ringwood_types::{Incarnation, PartitionCount, PartitionId};
 
 use super::HINT_LEN_MAX;
+use super::reserve::{Reserve, Usage};
 use crate::injected_bugs::{Plant, is_planted};
 use format::Header;
 use queue::Queue;
@@ -97,6 +98,7 @@ pub(crate) struct RegionQueues {
 pub(crate) struct RegionTotals {
     /// The size of the queued hints in bytes.
     queued_len: AtomicU64,
+    reserve: Reserve,
     /// The number of hints that were dropped since the node started.
     pub(crate) dropped: AtomicU64,
     /// The bytes that were sent since the node started, before compression.
@@ -224,10 +226,14 @@ impl RegionHints {
         // INVARIANT region-hints-1.
         for queue in locked.iter_mut().filter(|queue| queue.is_open()) {
             let end = queue.end().after(len);
-            let queued_len = all.totals(queue.id.region).queued_len.load(Relaxed);
+            let totals = all.totals(queue.id.region);
+            let usage = Usage {
+                len: totals.queued_len.load(Relaxed),
+                len_max,
+            };
             let fits = request.len() <= HINT_LEN_MAX
-                && queued_len + len <= len_max
-                && batch.encoded_len() as u64 + len <= self.batch_len_max;
+                && batch.encoded_len() as u64 + len <= self.batch_len_max
+                && totals.reserve.admit(usage, &request, len);
             let header = Header { end, time, minter };
             match fits {
                 true if is_planted(Plant::RegionHintWrittenLate) => {

@@ -3,6 +3,7 @@
 //! The origin replica completes the causal history, passes on the receipts of intents, and enforces
 //! the limits on siblings (`docs/internals/causality.md`, rules 2, 18 and 25).
 
+use ringwood_lsm::MAX_VALUE_LEN;
 use ringwood_protocol::causality::CausalState;
 use ringwood_protocol::causality::mint::NotMinted;
 use ringwood_protocol::causality::receipts::{IntentName, Receipts, without_marks};
@@ -41,6 +42,19 @@ impl Draft {
     /// supersedes one. No other replica knows for certain whether that intent has been applied.
     pub(crate) fn needs_senior(&self) -> bool {
         self.intent.is_some() || IntentName::all_in(&self.sibling.past).next().is_some()
+    }
+
+    /// Returns the maximum total size of the key's values after this write, in bytes.
+    ///
+    /// An intent has been acknowledged, so the limit for clients does not apply to it. It may fill
+    /// the key's record, which must fit in a batch of `batch_len_max` bytes. The record keeps room for
+    /// its metadata and for concurrent writes on each of the `replicas`.
+    pub(crate) fn len_max(&self, replicas: usize, batch_len_max: usize) -> usize {
+        let room = MAX_VALUE_LEN.saturating_sub((replicas + 1) * LEN_MAX);
+        match self.intent {
+            Some(_) => room.min(batch_len_max).max(LEN_MAX),
+            None => LEN_MAX,
+        }
     }
 
     /// Returns whether this replica has received the intents for which the context has receipts. If
@@ -89,6 +103,7 @@ impl Draft {
         held: &Object,
         clocks: &CausalState,
         floor: Hlc,
+        len_max: usize,
     ) -> Result<Sibling, Rejection> {
         let mut sibling = Sibling {
             version,
@@ -102,7 +117,7 @@ impl Draft {
             sibling.value = value.ok_or(Rejection::Overflow)?.into();
         } else {
             sibling.past = self.history(version, held, clocks, &receipts)?;
-            check_len(&sibling, held)?;
+            check_len(&sibling, held, len_max)?;
         }
         for replaced in held.siblings().iter().filter(|one| sibling.replaces(one)) {
             receipts.merge(&replaced.past);
@@ -147,7 +162,7 @@ impl Draft {
 }
 
 /// Checks the size of a new value, alone and together with the siblings that remain.
-fn check_len(sibling: &Sibling, held: &Object) -> Result<(), Rejection> {
+fn check_len(sibling: &Sibling, held: &Object, total_max: usize) -> Result<(), Rejection> {
     let (len, limit) = (sibling.value.len(), LEN_MAX);
     if len > limit {
         return Err(NodeError::ValueTooLarge { len, limit }.into());
@@ -155,7 +170,7 @@ fn check_len(sibling: &Sibling, held: &Object) -> Result<(), Rejection> {
     let stays = |one: &&Sibling| !sibling.past.covers(one.dot());
     let concurrent = held.siblings().iter().filter(stays);
     let concurrent: usize = concurrent.map(|one| one.value.len()).sum();
-    match concurrent + len > limit {
+    match concurrent + len > total_max {
         true => Err(Rejection::TooManyVersions),
         false => Ok(()),
     }

@@ -26,9 +26,11 @@ fn undelivered(intents: u64) -> Option<Warning> {
             "This node holds writes whose replicas were down. Waiting for delivery: {}.",
             human::count(intents)
         ),
-        action: "Restart the nodes that are down. Keep this node's data directory, because it may \
-            have the only copy of these writes."
-            .to_owned(),
+        action:
+            "Restart the nodes that are down. If all are up, look in this node's log for a key \
+            that has no room. Keep this node's data directory, because it may have the \
+            only copy of these writes."
+                .to_owned(),
     })
 }
 

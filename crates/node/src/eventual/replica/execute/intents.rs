@@ -147,7 +147,7 @@ impl Executor<'_> {
             fence,
             floor,
             latest: shared.store.latest_time(),
-            is_empty: shared.partitions_to_deliver(&view).is_empty(),
+            is_empty: shared.queues_to_deliver(&view).is_empty(),
         })))
     }
 }

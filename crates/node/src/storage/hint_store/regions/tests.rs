@@ -137,6 +137,17 @@ fn region_hints_3_overflow_keeps_the_age_across_a_crash() {
 }
 
 #[test]
+fn one_namespace_cannot_take_all_room_of_a_region() {
+    let fixture = Fixture::new();
+    fixture.limit_to(40);
+    let (busy, quiet) = ("\x03\0\x01\0\0\0", "\x03\0\x02\0\0\0");
+    (0..40).for_each(|_| fixture.mint(busy, 7));
+    assert!(fixture.state().unwrap().flag.is_raised());
+    fixture.mint(quiet, 7);
+    assert_eq!(fixture.read(u64::MAX).requests.pop().unwrap(), quiet);
+}
+
+#[test]
 fn queue_stops_growing_before_it_fills_the_disk() {
     let fixture = Fixture::new();
     let stats = fixture.hints.db.statistics();
