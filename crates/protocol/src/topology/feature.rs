@@ -106,8 +106,6 @@ features! {
     26 => LeaseCheckpoints, protocol 15, "logging the remaining time of a lease";
     /// Redis functions belong to the tenant id of a namespace, not only to its name.
     28 => FunctionsById, protocol 15, "a namespace with a tenant id";
-    /// Ownerless siblings and increments are delivered once a quorum is available.
-    29 => QuorumDelivery, protocol 15, "delivering ownerless siblings to a quorum";
     /// A snapshot scan reports to its shards whether it continues or has ended.
     30 => ScanProgress, protocol 15, "reporting the end of a snapshot scan";
 }
