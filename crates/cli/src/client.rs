@@ -275,6 +275,18 @@ impl Client {
         self.options.sloppy == Some(true)
     }
 
+    /// Returns a client whose reads see every acknowledged write, unless the user has chosen a level.
+    pub(crate) fn reading_quorums(&self) -> Result<Self> {
+        let namespace = self.admin().namespace(self.namespace()).wait()?;
+        let reads_one = namespace.policy.read_consistency.as_deref() == Some(Level::One.as_str());
+        let mut client = self.clone();
+        if reads_one && self.options.level.is_none() {
+            client.options.level = Some(Level::Quorum);
+            client.data = client.data.with_consistency(Level::Quorum.into());
+        }
+        Ok(client)
+    }
+
     /// Returns whether the selected namespace is strong.
     pub(crate) fn is_strong(&self) -> Result<bool> {
         let namespace = self.admin().namespace(self.namespace()).wait()?;

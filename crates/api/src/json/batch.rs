@@ -54,6 +54,9 @@ pub struct Item {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Ttl>)]
     pub ttl: Option<serde_json::Value>,
+    /// For `put`: the expiry time in milliseconds since the Unix epoch, instead of `ttl`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<u64>,
     /// For `put`: the media type of the value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,

@@ -2,7 +2,7 @@
 //! a raw request.
 
 use std::io::{self, Write};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use ringwood_api::json::{EntryReply, KeyText};
 use ringwood_client::admin::Limits;
@@ -18,7 +18,7 @@ use super::{Client, Result};
 const FRAME_LEN: usize = r#"{"items":[]}"#.len();
 
 /// The fields that a put item may have.
-const PUT_FIELDS: [&str; 8] = [
+const PUT_FIELDS: [&str; 9] = [
     "op",
     "key",
     "key64",
@@ -26,6 +26,7 @@ const PUT_FIELDS: [&str; 8] = [
     "encoding",
     "content_type",
     "ttl",
+    "expires_at",
     "context",
 ];
 
@@ -88,8 +89,10 @@ impl Client {
         let item: EntryReply = serde_json::from_value(fields).ok()?;
         let (key, value) = (item.key_bytes()?, item.value_bytes()?);
         let mut put = self.data.put(&key, value);
-        put = match ttl {
-            Value::Null => put,
+        put = match (&ttl, item.expires_at) {
+            (Value::Null, None) => put,
+            (Value::Null, Some(at)) => put.expires_at(UNIX_EPOCH + Duration::from_millis(at)),
+            (_, Some(_)) => return None,
             _ if ttl == "never" => put.no_ttl(),
             _ => put.ttl(Duration::from_secs(ttl.as_u64()?)),
         };

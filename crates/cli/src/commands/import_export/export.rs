@@ -76,6 +76,7 @@ impl ExportArgs {
             return Err(UsageError::new(what).into());
         }
         let retry = Retry::new(&self.retry);
+        let client = &retry.run(|| client.reading_quorums())?;
         let has_journal = self.journal.is_some();
         let snapshot = self.snapshot.applies(client, &retry, has_journal)?;
         let what = format!("export {} of {:?}", layout.name(), self.prefix);

@@ -10,13 +10,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use ringwood_api::json::EntryReply;
+use ringwood_client::blocking::Wait;
+use ringwood_node::TTL_SECONDS_MAX;
 use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::commands::retry::{Retry, RetryArgs};
 use crate::outcome::{Outcome, UsageError};
 use crate::text_input::{self, InputError, TextReader, excerpt};
-use crate::ui::output::{Format, printable};
+use crate::ui::output::{self, Format, printable};
 
 use super::collections::Part;
 use super::journal::{Progress, ProgressFile};
@@ -32,6 +34,8 @@ const WINDOW_RECORDS: usize = 8000;
 const WINDOW_LARGE_VALUES: usize = 16;
 /// An expiry time below this bound, in the year 1973, was probably given in seconds.
 const PLAUSIBLE_EXPIRY_MIN: u64 = 100_000_000_000;
+/// An expiry time above this bound, just after the year 9999, may have been given in microseconds.
+const PLAUSIBLE_EXPIRY_MAX: u64 = 253_402_400_000_000;
 
 /// A reader of a file format that can be imported.
 pub(super) trait Source {
@@ -57,6 +61,15 @@ pub(super) enum Writes {
 }
 
 impl Writes {
+    /// Returns the latest expiry time of the writes.
+    fn expires_at(&self) -> Option<u64> {
+        match self {
+            Self::Puts(puts) => puts.iter().filter_map(|put| put.entry.expires_at).max(),
+            Self::Part(part) => part.expires_at(),
+            Self::Large(_, put) => put.entry.expires_at,
+        }
+    }
+
     /// Adds the writes to `window`, and skips those that have expired.
     pub(super) fn add_to(self, window: &mut Window, summary: &mut Summary) {
         match self {
@@ -151,13 +164,17 @@ impl Put {
 
     /// Returns the batch item at the time `now`, in Unix milliseconds, or the reason to skip it.
     fn item(&mut self, now: u64) -> Result<Value, &'static str> {
-        let ttl = match self.entry.expires_at.take() {
-            Some(at) => seconds_left(at, now)?.into(),
+        let (field, expiry) = match self.entry.expires_at.take() {
+            Some(at) => match seconds_left(at, now)? {
+                // Nodes before 0.17.0 accept only a TTL, so it is preferred.
+                seconds if seconds <= TTL_SECONDS_MAX.unsigned_abs() => ("ttl", seconds.into()),
+                _ => ("expires_at", at.into()),
+            },
             // Override the namespace's default TTL, so that a value without expiry stays that way.
-            None => self.ttl.take().unwrap_or_else(|| "never".into()),
+            None => ("ttl", self.ttl.take().unwrap_or_else(|| "never".into())),
         };
         let mut item = json!(self.entry);
-        (item["op"], item["ttl"]) = ("put".into(), ttl);
+        (item["op"], item[field]) = ("put".into(), expiry);
         Ok(item)
     }
 }
@@ -234,6 +251,7 @@ impl ImportArgs {
                 }
             }
         }
+        reader.warn(client, format);
         progress_file.finish()?;
         ensure!(
             reader.records >= reader.records_before,
@@ -257,6 +275,10 @@ struct Reader<S> {
     /// The records, or else the lines, that the journal reports as imported.
     records_before: u64,
     lines_before: u64,
+    /// The first line whose expiry time is implausibly late.
+    far_expiry: Option<usize>,
+    /// The first line that has several values for its key.
+    siblings: Option<usize>,
 }
 
 /// The reason why a window takes no more records.
@@ -276,6 +298,28 @@ impl<S: Source> Reader<S> {
             records: 0,
             records_before,
             lines_before,
+            far_expiry: None,
+            siblings: None,
+        }
+    }
+
+    /// Warns of records that were stored, but perhaps not as the user has intended.
+    fn warn(&self, client: &Client, format: Format) {
+        if let Some(line) = self.far_expiry {
+            let warning = format!(
+                "line {line} expires after the year 9999; `expires_at` counts milliseconds"
+            );
+            output::warn(format, &warning);
+        }
+        if let Some(line) = self.siblings
+            && let Ok(namespace) = client.admin().namespace(client.namespace()).wait()
+            && namespace.policy.conflicts.starts_with("lww")
+        {
+            let warning = format!(
+                "line {line} has siblings, but this namespace kept only the newest value of each \
+                 key; to keep all, import into a namespace with `--conflicts siblings`"
+            );
+            output::warn(format, &warning);
         }
     }
 
@@ -288,6 +332,12 @@ impl<S: Source> Reader<S> {
             };
             if self.records >= self.records_before && line as u64 > self.lines_before {
                 let writes = self.source.writes(record)?;
+                if matches!(&writes, Writes::Puts(puts) if puts.len() > 1) {
+                    self.siblings.get_or_insert(line);
+                }
+                if writes.expires_at() > Some(PLAUSIBLE_EXPIRY_MAX) {
+                    self.far_expiry.get_or_insert(line);
+                }
                 if let Writes::Large(upload, _) = &writes {
                     self.records += upload.parts - 1;
                     // Each large value has an open file, so a window takes only a few.

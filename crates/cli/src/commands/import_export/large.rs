@@ -202,7 +202,7 @@ impl Upload {
         self.file.write_all(part).map_err(spool_failed)
     }
 
-    /// Stores the value with the `ttl` and `content_type` of the batch item `fields`, with retries.
+    /// Stores the value with the expiry and `content_type` of the batch item `fields`, with retries.
     /// The inner error is the reason why the value was rejected.
     pub(super) fn store(
         &self,
@@ -210,8 +210,9 @@ impl Upload {
         client: &Client,
         retry: &Retry,
     ) -> Result<Result<(), String>, ClientError> {
+        let expires_at = fields["expires_at"].as_u64().map(Duration::from_millis);
         let ttl = match &fields["ttl"] {
-            ttl if ttl == "never" => None,
+            ttl if ttl == "never" || expires_at.is_some() => None,
             ttl if ttl.is_u64() => ttl.as_u64().map(Duration::from_secs),
             ttl => {
                 return Ok(Err(format!(
@@ -226,9 +227,10 @@ impl Upload {
             furthest.restart();
             let reader = Observed(&self.file, |piece: &[u8]| furthest.advance(piece.len()));
             let put = (client.data()).put_stream(&self.key, blocking::source(reader));
-            let put = match ttl {
-                Some(ttl) => put.ttl(ttl),
-                None => put.no_ttl(),
+            let put = match (ttl, expires_at) {
+                (Some(ttl), _) => put.ttl(ttl),
+                (None, Some(since_epoch)) => put.expires_at(UNIX_EPOCH + since_epoch),
+                (None, None) => put.no_ttl(),
             };
             let content_type = fields["content_type"].as_str().into_iter();
             let put = content_type.fold(put, |put, text| put.content_type(text));

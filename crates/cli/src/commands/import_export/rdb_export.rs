@@ -80,7 +80,7 @@ impl ExportRdb {
         let mut writer = FileWriter::new(BufWriter::new(out))?;
         let mut summary = Summary::start(format, "items");
         for (database, name) in databases {
-            let client = client.in_namespace(&name)?;
+            let client = retry.run(|| client.in_namespace(&name)?.reading_quorums())?;
             let range = Range {
                 snapshot: self.snapshot.applies(&client, &retry, false)?,
                 page: PAGE,

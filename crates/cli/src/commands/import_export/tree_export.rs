@@ -53,6 +53,7 @@ impl ExportTree {
         let cannot_write = || format!("cannot write below {}", self.directory.display());
         fs::create_dir_all(&self.directory).with_context(cannot_write)?;
         let retry = Retry::new(&self.retry);
+        let client = &retry.run(|| client.reading_quorums())?;
         let has_journal = self.journal.is_some();
         let snapshot = self.snapshot.applies(client, &retry, has_journal)?;
         let what = format!(

@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
+use crate::cluster::{is_replicated, start_nodes, wait_until};
 use crate::support::Server;
 
 pub(super) fn succeed(server: &Server, line: &str, input: &str) -> String {
@@ -114,4 +115,65 @@ fn csv_has_no_formula_after_a_line_break_or_in_a_content_type() {
             .any(|cell| cell.starts_with('=')),
         "{file}"
     );
+}
+
+#[test]
+fn expiry_beyond_the_longest_ttl_is_copied() {
+    let (year_9999, latest) = (253_402_300_799_000_u64, i64::MAX);
+    let long = "v".repeat(70_000);
+    let items = [
+        json!({"key": "licence", "value": "v", "expires_at": year_9999}),
+        json!({"key": "latest", "value": "v", "expires_at": latest}),
+        json!({"key": "large", "value": long, "expires_at": year_9999}),
+        json!({"key": "set", "type": "set", "elements": [{"value": "v"}], "expires_at": latest}),
+    ];
+    let settings = ["--set=limits.value_len=65536"];
+    for (mode, format, count) in [
+        ("eventual", "csv", 2),
+        ("eventual", "ndjson", 3),
+        ("strong", "ndjson", 4),
+    ] {
+        let file = round_trip(&settings, mode, format, &json!(items[..count]));
+        assert!(file.contains(&year_9999.to_string()) && file.contains(&latest.to_string()));
+    }
+
+    let (directory, server) = Server::temporary();
+    let run = |line: &str| succeed(&server, line, "");
+    run("namespace create a --mode strong");
+    let words = ["-n", "a", "import", "ndjson", "--encoding", "utf8"];
+    let imported = server.run_with(&words, json!(items).to_string().as_bytes());
+    imported.assert_exit(0, "after the year 9999");
+    let file = directory.path().join("dump.rdb");
+    run(&format!("-n a export rdb {}", file.display()));
+    run(&format!("import rdb {}", file.display()));
+    assert!(run("-n a export ndjson") == run("-n redis export ndjson"));
+}
+
+#[test]
+fn export_reads_one_replica_only_on_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let [first, mut second, mut third] = start_nodes(directory.path(), "8", &[]);
+    wait_until("all nodes have replicas", || is_replicated(&first));
+    succeed(&first, "namespace set default --read-consistency one", "");
+    second.kill();
+    third.kill();
+    succeed(&first, "--consistency one export ndjson", "");
+    assert_eq!(
+        first
+            .run(&["export", "ndjson", "--give-up-after", "1s"])
+            .code,
+        5
+    );
+}
+
+#[test]
+fn import_warns_if_its_namespace_cannot_keep_siblings() {
+    let (_directory, server) = Server::temporary();
+    succeed(&server, "namespace create carts --conflicts siblings", "");
+    let item = br#"{"key":"k","values":[{"value":"YQ=="},{"value":"Yg=="}]}"#;
+    let warns = |name| {
+        let ran = server.run_with(&["-n", name, "import", "ndjson"], item);
+        ran.assert_ok().err.contains("kept only the newest value")
+    };
+    assert_eq!(["default", "carts"].map(warns), [true, false]);
 }

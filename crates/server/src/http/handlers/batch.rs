@@ -84,10 +84,10 @@ fn apply_encoding(body: &mut BatchBody, encoding: Encoding) {
 pub(crate) fn decode(item: &Item) -> Result<BatchItem> {
     let key = decode_key(item.key.as_deref(), item.key64.as_deref())?;
     let context = item.context.clone();
-    let only_put = |given: bool| match given {
+    let only_put = |given: bool| match given || item.expires_at.is_some() {
         true => Err(Problem::new(
             Code::ParameterInvalid,
-            "value, encoding, ttl and content_type are valid only in a put",
+            "value, encoding, ttl, expires_at and content_type are valid only in a put",
         )),
         false => Ok(()),
     };
@@ -101,7 +101,7 @@ pub(crate) fn decode(item: &Item) -> Result<BatchItem> {
                 key,
                 value: decode_value(value, item.encoding.unwrap_or_default())?,
                 content_type: item.content_type.clone(),
-                ttl: params::json_ttl(item.ttl.as_ref())?,
+                ttl: params::ttl_or_time(params::json_ttl(item.ttl.as_ref())?, item.expires_at)?,
                 context,
             }))
         }

@@ -154,7 +154,12 @@ pub(crate) fn put_ttl(query: &mut Query<'_>) -> Result<Ttl> {
     if query.is_empty() {
         return Ok(Ttl::Default);
     }
-    match (ttl(query)?, query.take_number("expires_at", 0, u64::MAX)?) {
+    ttl_or_time(ttl(query)?, query.take_number("expires_at", 0, u64::MAX)?)
+}
+
+/// Returns the expiry of a put that may have either a TTL or an expiry time.
+pub(crate) fn ttl_or_time(ttl: Ttl, expires_at: Option<u64>) -> Result<Ttl> {
+    match (ttl, expires_at) {
         (ttl, None) => Ok(ttl),
         (Ttl::Default, Some(time)) => Ok(crate::expiry::until(time)?),
         (_, Some(_)) => Err(invalid_parameter(
