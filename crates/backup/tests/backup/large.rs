@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_backup::catalog::{self, State};
-use ringwood_backup::{Error, Replicas, Retention, Source, prune};
+use ringwood_backup::{Error, Replicas, Retention, Source, prune, without_keys};
 use ringwood_env::SeededRandom;
 use ringwood_node::large::{LargeIo, Manifest, Upload, UploadOptions, chunk_key};
 use ringwood_node::{
@@ -254,6 +254,7 @@ fn backup_6_missing_chunk_leaves_the_backup_incomplete() {
         matches!(&error, Error::ChunkMissing { key, .. } if key == "video"),
         "{error}"
     );
+    assert!(!without_keys(&error.to_string()).contains("video"));
     let entry = run(catalog::list(&store)).unwrap().remove(0);
     assert!(matches!(entry.state, State::Incomplete(_)));
     let committed = run(catalog::commit(&store, &entry.id, &[namespace], None, 0));

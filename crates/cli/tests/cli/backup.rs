@@ -12,9 +12,11 @@ mod lost_majority;
 mod lost_records;
 mod merges;
 mod overwrite;
+mod protection;
 mod restore;
 mod retention;
 mod shards;
+mod tenants;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! Everyday cluster operations: replacing a dead node, using a new namespace, and reading the status.
 
-mod bundle;
+pub(crate) mod bundle;
 mod isolation;
 mod otel;
 

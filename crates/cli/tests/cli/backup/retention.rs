@@ -1,4 +1,4 @@
-//! A schedule never prunes the last good copy.
+//! Neither a schedule nor a manual prune removes the last good copy.
 
 use std::fs;
 
@@ -101,4 +101,25 @@ fn schedule_that_inherits_unknown_damage_prunes_nothing() {
     let intact = intact_and_damaged_backup(&site, &node);
     site.fails(&node, SCHEDULE, 1, "no backup was pruned");
     site.run(&node, &format!("backup verify URL {intact}"));
+}
+
+#[test]
+fn manual_prune_keeps_the_only_intact_backup() {
+    let site = Site::new();
+    let node = site.node("node");
+    let intact = intact_and_damaged_backup(&site, &node);
+    for selection in ["--keep 1", &format!("--id {intact}")] {
+        site.fails(
+            &node,
+            &format!("backup prune URL {selection}"),
+            1,
+            "no intact backup would replace",
+        );
+    }
+    site.run(&node, "backup prune URL --keep 1");
+    site.run(&node, &format!("backup verify URL {intact}"));
+
+    let new = site.back_up(&node);
+    site.run(&node, "backup prune URL --keep 1 --rate 1GiB");
+    assert_eq!(site.backups(&node), [new]);
 }

@@ -8,7 +8,7 @@ use crate::cluster::start_nodes;
 use crate::support::{Server, run};
 
 /// Returns the text of each file, by its path below the archive's folder.
-fn unpack(path: &Path) -> BTreeMap<String, String> {
+pub(crate) fn unpack(path: &Path) -> BTreeMap<String, String> {
     let mut archive = tar::Archive::new(zstd::Decoder::new(File::open(path).unwrap()).unwrap());
     let files = archive.entries().unwrap().map(Result::unwrap).map(|entry| {
         let path = entry.path().unwrap().display().to_string();

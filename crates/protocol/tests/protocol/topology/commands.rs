@@ -430,7 +430,9 @@ fn namespaces_are_made_changed_and_dropped_and_ids_never_come_back() {
     cluster.must(update(1));
     assert_eq!(cluster.refuses(update(1)), Refused::NamespaceChanged { id });
     cluster.must(update(2));
-    cluster.must(Command::DropNamespace { id });
+    let drop = |revision| Command::DropUnchangedNamespace { id, revision };
+    assert_eq!(cluster.refuses(drop(2)), Refused::NamespaceChanged { id });
+    cluster.must(drop(3));
     assert_eq!(cluster.refuses(update(3)), Refused::UnknownNamespace { id });
     let default = Command::DropNamespace {
         id: DEFAULT_NAMESPACE,

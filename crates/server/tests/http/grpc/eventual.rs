@@ -234,16 +234,22 @@ async fn namespace_update_sets_and_clears_only_the_named_fields() {
     }
     let mut change = pb::NamespacePolicy::default();
     change.set_read_consistency(pb::ConsistencyLevel::One);
+    change.protected = Some(true);
     namespaces.update_namespace(update(&change)).await.unwrap();
     let policy = expected.policy.as_mut().unwrap();
     assert_eq!(policy.routing, "braces");
     assert_eq!(policy.default_ttl_seconds.take(), Some(60));
     policy.set_read_consistency(pb::ConsistencyLevel::One);
+    policy.protected = Some(true);
     let list = namespaces.list_namespaces(pb::ListNamespacesRequest::default());
     assert_eq!(list.await.unwrap().into_inner().namespaces[1], expected);
 
     let delete = |name: &str| pb::DeleteNamespaceRequest { name: name.into() };
     assert!(namespaces.delete_namespace(delete("")).await.is_err());
+    let dropped = namespaces.delete_namespace(delete("n")).await;
+    refused(dropped, Code::FailedPrecondition, "NAMESPACE_PROTECTED");
+    change.protected = Some(false);
+    namespaces.update_namespace(update(&change)).await.unwrap();
     namespaces.delete_namespace(delete("n")).await.unwrap();
     let get = namespaces.get_namespace(pb::GetNamespaceRequest { name: "n".into() });
     assert_eq!(
