@@ -276,10 +276,12 @@ impl Server<'_> {
             }
             _ if split.is_closed => return None,
             _ => Box::new(Handover::new(
-                &self.turn.context,
+                now,
                 self.turn.shard,
                 division,
+                self.turn.context.last_index,
                 settings.chunk_len,
+                self.turn.context.has_lease_tables,
             )),
         };
         if self.turn.context.is_disk_full {

@@ -15,7 +15,6 @@ use crate::commit::{Message, Receipt};
 use crate::format::{Effects, Origin, Stage};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Revision, ShardId};
-use crate::shard::interface::Context;
 
 /// A complete copy takes a step at least this often, which shows that the children still respond.
 const IDLE_STEP: Duration = Duration::from_millis(100);
@@ -70,14 +69,15 @@ enum Phase {
 }
 
 impl Handover {
-    /// Starts a pass at the leader's last entry. Once committed, that revision exceeds all earlier passes.
+    /// Starts a pass at the leader's last entry, `pass`. A committed `pass` exceeds all earlier ones.
     pub(in crate::shard) fn new(
-        context: &Context,
+        now: Time,
         parent: ShardId,
         division: &Division,
+        pass: Revision,
         chunk_len: usize,
+        may_move_leases: bool,
     ) -> Self {
-        let (now, pass) = (context.now.monotonic, context.last_index);
         let (lower, upper) = division.children;
         let feed = |child, side: usize| {
             let span = division.spans[side].clone();
@@ -89,7 +89,7 @@ impl Handover {
             feeds: [feed(lower, 0), feed(upper, 1)],
             changed: Changed::default(),
             admitted_len: 0,
-            copier: Some(Copier::new(division.clone(), context.has_lease_tables)),
+            copier: Some(Copier::new(division.clone(), may_move_leases)),
             running: None,
             stepped_at: now,
             copied_at: None,
