@@ -381,6 +381,8 @@ fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError
         Ok(standalone) => {
             let mut cluster = Cluster::default();
             cluster.summary.shards = standalone.shards;
+            cluster.summary.faults = standalone.faults;
+            cluster.summary.blocked = standalone.blocked;
             return Ok((cluster, Vec::new()));
         }
         Err(error) if error.kind() == ErrorKind::Rejected => {
