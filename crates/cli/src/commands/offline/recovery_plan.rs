@@ -97,8 +97,9 @@ fn apply(
 ) -> Result<Outcome> {
     let bytes = read(file).map_err(|error| unreadable(file, error))?;
     let plan = decode(file, &bytes)?;
-    node.check_recovery(region, &plan)?;
+    // An unfinished plan may lack the children of a split, which the node would report instead.
     check_finished(&plan.missing(), without)?;
+    node.check_recovery(region, &plan)?;
     let name = node.name().to_owned();
     if !accepts(&cost(&plan), yes, format)? {
         return Ok(Outcome::Error);

@@ -39,7 +39,7 @@ fn contents(node: &Server) -> Vec<Value> {
     let read = |namespace| {
         let scan = format!("/v1/namespaces/{namespace}/kv?limit=1000");
         wait_until("the namespace is readable", || {
-            http::ask(&node.url, &scan).is_ok_and(|page| page["items"].is_array())
+            http::ask(&node.url, &scan).is_ok()
         });
         let found = entries(node, namespace).into_iter();
         found.map(move |(key, entry)| json!([namespace, key, entry["value"], entry["values"]]))
@@ -91,7 +91,6 @@ fn two_survivors_of_four_keep_all_keys_and_all_deletes() {
     let recover = |options: &str| offline(&site, &format!("recover --data-dir {options}"));
     recover("n0 --add-to plan").assert_ok();
     recover("n0 --apply plan --without n2,n3 --yes").assert_exit(2, "the plan lacks n1");
-    recover("n0 --apply plan --without n1,n2,n3").assert_exit(2, "no copy of 64 partitions");
     recover("n1 --add-to plan").assert_ok();
     for name in ["n0", "n1"] {
         let applied = recover(&format!("{name} --apply plan --without n2,n3 --yes"));
@@ -115,6 +114,13 @@ fn two_survivors_of_four_keep_all_keys_and_all_deletes() {
 fn recovery_of_one_node_reports_the_data_that_it_leaves_out() {
     let site = Site::new();
     drop(start_cluster(&site, "n", 4));
+    offline(
+        &site,
+        "recover --data-dir n1 --region default --add-to plan",
+    )
+    .assert_ok();
+    let apply = "recover --data-dir n1 --region default --apply plan --without n0,n2,n3";
+    offline(&site, apply).assert_exit(2, "no copy of 64 partitions");
     let recovered = offline(&site, "recover --data-dir n0 --yes");
     recovered.assert_exit(0, "lacks 64 of 256 partitions");
     recovered.assert_stderr("--add-to");
