@@ -3,6 +3,7 @@
 import asyncio
 import ctypes
 import gc
+import json
 import os
 import signal
 import socket
@@ -86,7 +87,7 @@ def test_uwsgi_workers_get_their_own_values(flags: list[str]) -> None:
             with ThreadPoolExecutor(6) as pool:
                 replies = list(pool.map(get, keys))
             assert [reply["value"] for reply in replies] == keys
-            assert replies[0]["threads"] == 1
+            assert replies[0]["threads"] == [1, 2]
             workers |= {reply["worker"] for reply in replies}
     finally:
         os.killpg(server.pid, signal.SIGKILL)
@@ -103,7 +104,8 @@ def test_child_has_its_own_connections_and_random_numbers(client: Client, fork: 
         client.close()
         return [rotated(list(range(1000)))[0] for _ in range(5)]
 
-    assert in_child(fork, write_and_draw) != in_child(fork, write_and_draw)
+    first, second = (json.loads(in_child(fork, write_and_draw)) for _ in range(2))
+    assert first != second
     # This write is not retried, so it would fail on a connection that a child has used.
     kv.put("other", "v")
     assert kv.get("forked").text == "child"

@@ -110,10 +110,12 @@ class AsyncioRuntime:
 
 class AsyncioSignal:
     def __init__(self) -> None:
-        self._event = asyncio.Event()
+        self._event, self._loop = asyncio.Event(), asyncio.get_running_loop()
 
     def set(self) -> None:
-        self._event.set()
+        # The caller may be in another loop. The call fails if this one has been closed.
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self._event.set)
 
     async def wait(self, seconds: float) -> bool:
         with suppress(TimeoutError):

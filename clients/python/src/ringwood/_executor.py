@@ -18,7 +18,7 @@ from ._errors import NODE_FAILURES, RingwoodError, closed, from_problem, transie
 from ._monitor import QUIET, Monitor, Wait
 from ._process import RANDOM, identity
 from ._ring import Directory, Node, Ring, rotated
-from ._runtime import Exchange, Runtime
+from ._runtime import Exchange, Runtime, Signal
 
 # Half of the time for which a shard remembers an idempotency key.
 KEY_LIFETIME = 300
@@ -46,7 +46,8 @@ class Executor:
     def __init__(self, config: Config, directory: Directory, runtime: Runtime) -> None:
         self.config, self._directory, self.runtime = config, directory, runtime
         self.monitor = Monitor(runtime, directory.nodes, self._is_repeatable)
-        self.held_leases: set[object] = set()
+        # Each signal stops the task that renews one lease.
+        self.held_leases: set[Signal] = set()
         self._process = identity()
         self._refreshes, self._next_refresh = 0, -math.inf
 
@@ -59,6 +60,8 @@ class Executor:
 
     async def close(self) -> None:
         self.monitor.close()
+        for stop in self.held_leases.copy():
+            stop.set()
         await self.runtime.close()
 
     async def send(self, call: Call) -> Exchange:

@@ -30,6 +30,7 @@ class AsyncLease:
     ) -> None:
         self._executors, self._new_call, self._key, self._ttl = executors, call, key, ttl
         self._owner = executors.current()
+        self._stop = self._owner.runtime.signal()
         # A lease lasts at least one TTL from the sending of its latest confirmed keep-alive.
         self._valid_until = math.inf
         self._is_lost = self._is_released = False
@@ -55,8 +56,8 @@ class AsyncLease:
 
     async def release(self) -> None:
         """Ends the lease and deletes its keys. Raises `LEASE_NOT_FOUND` if it had expired."""
-        self._stop_renewing()
         if not self._is_released and not self._owner.is_inherited:
+            self._stop_renewing()
             await self._executors.send(self._call(f"leases/{self.id}").write("DELETE", "keyed"))
             self._is_released = True
 
@@ -72,7 +73,8 @@ class AsyncLease:
 
     def _stop_renewing(self) -> None:
         self._is_lost = True
-        self._owner.held_leases.discard(self)
+        self._owner.held_leases.discard(self._stop)
+        self._stop.set()
 
     def _call(self, resource: str) -> Call:
         call = self._new_call(resource)
@@ -87,8 +89,9 @@ class AsyncLease:
         self.id = int((await self._executors.send(call)).json["lease"])
         # The grant may have spent most of the TTL on a failover.
         await self._renew(call.timeout)
-        self._owner.held_leases.add(self)
+        self._owner.held_leases.add(self._stop)
         self._owner.runtime.spawn(self._keep_alive())
+        self._owner.settle()
 
     async def _renew(self, timeout: float) -> None:
         call, sent_at = self._call(f"leases/{self.id}/keep-alive").json({}), monotonic()
@@ -97,18 +100,17 @@ class AsyncLease:
         self._valid_until = sent_at + self._ttl
 
     async def _keep_alive(self) -> None:
-        while True:
+        while not self.lost:
             due = self._valid_until - self._ttl * 2 / 3
-            await self.wait_lost(max(due - monotonic(), TICK))
-            if self.lost:
-                self._stop_renewing()
-                return
+            if await self._stop.wait(max(due - monotonic(), TICK)) or self.lost:
+                break
             try:
                 # A node that hangs must leave time for another one.
                 await self._renew(self._ttl / 4)
             except RingwoodError as error:
                 if not error.retryable:
-                    self._is_lost = True
+                    break
+        self._stop_renewing()
 
 
 class AsyncLock(AsyncLease):

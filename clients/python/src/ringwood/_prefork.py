@@ -3,7 +3,7 @@
 uWSGI loads an application in its master, and then forks without taking or resetting Python's
 global interpreter lock. If another thread holds or awaits that lock, the new worker hangs before
 any code of ours can run. In the master, each operation therefore waits for the client's threads
-to end. Only a lease that is still held keeps its thread.
+to end. Only a lease that is still held keeps its thread, which sleeps between renewals.
 """
 
 import os
@@ -52,9 +52,9 @@ class PreforkExecutor(Executor):
         self._threads.join()
 
     def settle(self) -> None:
-        if not self._operations and not self.held_leases:
+        if not self._operations:
             self.monitor.wake()
-            self._threads.join()
+            self._threads.join(len(self.held_leases))
 
     async def _run(self, operation: Awaitable[T]) -> T:
         if self._threads.is_background():

@@ -26,6 +26,7 @@ from ._runtime import CHUNK_SIZE, CONNECT_TIMEOUT, Exchange, Signal, T, finish
 IDLE_MAX = 15
 # Longer than a probe takes.
 JOIN_TIMEOUT = 5
+JOIN_PAUSE = 0.001
 THREAD_NAME = "ringwood"
 
 
@@ -51,13 +52,14 @@ class ThreadRuntime:
     def is_background(self) -> bool:
         return threading.current_thread().name == THREAD_NAME
 
-    def join(self) -> None:
-        """Waits for the background threads, including those that they start."""
+    def join(self, remaining: int = 0) -> None:
+        """Waits until only `remaining` background threads exist, and lets those reach a wait."""
         deadline = time.monotonic() + JOIN_TIMEOUT
         while self._threads and time.monotonic() < deadline:
-            for thread in self._threads.copy():
-                thread.join(deadline - time.monotonic())
+            time.sleep(JOIN_PAUSE)
             self._forget_ended_threads()
+            if len(self._threads) <= remaining:
+                return
 
     async def sleep(self, seconds: float) -> None:
         self._closed.wait(seconds)
