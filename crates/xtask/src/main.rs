@@ -82,6 +82,8 @@ enum Chore {
     Sizes(sizes::Arguments),
     /// Simulate whole clusters from seeds.
     Sim(sim::Arguments),
+    /// Run real applications on a secured cluster while an operator follows the manual.
+    Drill(system::drill::Arguments),
     /// Import a real directory tree while the server is killed repeatedly.
     KillTest(system::kill_test::Arguments),
     /// Kill, pause, partition and wipe the nodes of a real cluster while clients check every response.
@@ -161,6 +163,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::Sim(arguments) => sim::run(&root(), &arguments),
         Chore::Scale(arguments) => scale::run(&root(), &arguments),
         Chore::Sizes(arguments) => sizes::run(&root(), &arguments),
+        Chore::Drill(arguments) => system::drill::run(&root(), arguments),
         Chore::KillTest(arguments) => system::kill_test::run(&root(), &arguments),
         Chore::RingTest(arguments) => system::ring_test::run(&root(), &arguments),
         Chore::StrongTest(arguments) => system::ring_test::strong::run(&root(), &arguments),

@@ -3,6 +3,7 @@
 pub(crate) mod attack_test;
 pub(crate) mod backup_test;
 pub(crate) mod browser_test;
+pub(crate) mod drill;
 mod encryption;
 pub(crate) mod full_disk_test;
 pub(crate) mod heal_test;

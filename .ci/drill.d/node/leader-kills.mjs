@@ -1,7 +1,7 @@
-// Produces and consumes BullMQ jobs and stream entries through every node, for leader_kills.py.
+// Produces and consumes BullMQ jobs and stream entries through every node, for the event `leader-kills`.
 // Each line of input starts a round with that many of each. At the end of the input, every
 // acknowledged job must complete, and the consumer group must receive every acknowledged entry.
-// Usage: node workload.mjs PORT...
+// Usage: node leader-kills.mjs URL...
 import assert from "node:assert/strict";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -32,12 +32,12 @@ async function retry(attempt) {
   }
 }
 
-function open(port, index) {
-  const connection = { host: "127.0.0.1", port: Number(port) };
+function open(url, index) {
+  const connection = { url };
   const queue = new Queue("jobs", { connection });
   const work = async (job) => void processed.add(job.id);
   const worker = new Worker("jobs", work, { connection, ...WORKER });
-  const [writer, reader] = [new Redis(connection), new Redis(connection)];
+  const [writer, reader] = [new Redis(url), new Redis(url)];
   for (const part of [queue, worker, writer, reader]) part.on("error", (error) => (lastError = error));
   consume(reader, `consumer-${index}`);
   return { queue, writer };

@@ -1,13 +1,11 @@
 // Runs plain, delayed, prioritized, retried, failing, scheduled and dependent BullMQ jobs.
-// Usage: node bullmq.mjs PRODUCER-PORT WORKER-PORT
+// Usage: node bullmq-features.mjs PRODUCER-URL WORKER-URL
 import assert from "node:assert/strict";
 import { once } from "node:events";
 
 import { FlowProducer, Queue, QueueEvents, Worker } from "bullmq";
 
-const [near, far] = process.argv
-  .slice(2)
-  .map((port) => ({ connection: { host: "127.0.0.1", port: Number(port) } }));
+const [near, far] = process.argv.slice(2).map((url) => ({ connection: { url } }));
 
 async function work(job) {
   if (job.attemptsMade < (job.data.failures ?? 0)) throw new Error("planned failure");

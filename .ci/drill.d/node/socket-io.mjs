@@ -1,5 +1,5 @@
 // Joins two socket.io servers through the Redis adapter, in its classic and its sharded form.
-// Usage: node socket-io.mjs PORT OTHER-PORT
+// Usage: node socket-io.mjs URL OTHER-URL
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
@@ -12,8 +12,8 @@ import { io as connect } from "socket.io-client";
 const PATIENCE_MS = 60_000;
 
 /** Starts a server with one client, which is in the room "lobby". */
-async function start(adapter, redisPort) {
-  const open = () => createClient({ url: `redis://127.0.0.1:${redisPort}` }).connect();
+async function start(adapter, url) {
+  const open = () => createClient({ url }).connect();
   const [publisher, subscriber] = [await open(), await open()];
   const http = createServer().listen(0, "127.0.0.1");
   await once(http, "listening");
@@ -28,7 +28,7 @@ async function start(adapter, redisPort) {
 }
 
 for (const adapter of [createAdapter, createShardedAdapter]) {
-  const [near, far] = await Promise.all(process.argv.slice(2).map((port) => start(adapter, port)));
+  const [near, far] = await Promise.all(process.argv.slice(2, 4).map((url) => start(adapter, url)));
   const ids = [near.client.id, far.client.id].sort();
 
   const payload = ["text", Buffer.from([0, 13, 10, 255])];

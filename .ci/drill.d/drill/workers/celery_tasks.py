@@ -1,8 +1,11 @@
-"""The Celery application. The check and its worker each choose a node for it."""
+"""The Celery application."""
 
 from celery import Celery
 
+from drill.workers.jobs import record
+
 app = Celery("celery_tasks")
+app.task(name="record")(record)
 
 
 @app.task

@@ -1,0 +1,178 @@
+"""Job queues. Every acknowledged job must run, and no worker may exit.
+
+A job appends its number to a file, so the evidence that it has run does not depend on the store.
+"""
+
+import logging
+import time
+from abc import abstractmethod
+from pathlib import Path
+from typing import Any
+
+import celery
+import dramatiq
+import rq
+from dramatiq.brokers.redis import RedisBroker
+from kombu.exceptions import OperationalError
+from redis import Redis, RedisError, ResponseError
+
+from drill.apps.base import NodeProgram, RedisApplication
+from drill.checks import eventually, require
+from drill.site.cluster import Cluster
+from drill.workers.jobs import record
+
+# A job counts as dropped once this many later jobs have run.
+OVERTAKEN_MAX = 3
+
+log = logging.getLogger(__name__)
+
+
+class Queue(RedisApplication):
+    # Whether the library delivers a job again if the reply that carried it was lost. If not, an
+    # outage of a node may cost the job that was on its way to the worker, as it does with Redis.
+    redelivers = False
+
+    def __init__(self, cluster: Cluster, folder: Path) -> None:
+        super().__init__(cluster, folder)
+        self.journal = folder / "finished-jobs"
+        self.journal.touch()
+        # The start and the end of the submission of each acknowledged job that is not verified yet.
+        self._submitted: dict[int, tuple[float, float]] = {}
+        self._latest_finished = 0
+        self._verifying_from: int | None = None
+        self._outages = cluster.outages
+
+    @abstractmethod
+    def submit(self, job: int) -> None: ...
+
+    def step(self) -> None:
+        backlog = [end for job, (_, end) in self._submitted.items() if job > self._latest_finished]
+        # The producer slows down while jobs wait, so that a slow worker can catch up.
+        if len(backlog) < 3 or self.history.now > backlog[-1] + 5:
+            self.submit(self.turn)
+            self._submitted[self.turn] = self.history.now, time.monotonic()
+        previous, self._latest_finished = self._latest_finished, max(self._finished(), default=0)
+        eventually(self._latest_finished > previous, "the worker has run no further job")
+
+    def verify(self) -> None:
+        # The latest job is younger than the event, and is left to the next verification.
+        self._verifying_from = self._verifying_from or max(self._submitted, default=0)
+        finished = self._finished()
+        due = [job for job in self._submitted if job < self._verifying_from]
+        missing = [job for job in due if job not in finished]
+        if missing := [j for j in missing if not self.history.has_loss(*self._submitted[j])]:
+            allowance = 0 if self.redelivers else self.cluster.outages - self._outages
+            are_dropped = sum(job > missing[-1] for job in finished) >= OVERTAKEN_MAX
+            eventually(are_dropped and len(missing) <= allowance, f"jobs {missing} have not run")
+            log.warning("%s lost the jobs %s with its connections", self.name, missing)
+        super().verify()
+        for job in due:
+            del self._submitted[job]
+        self._verifying_from, self._outages = None, self.cluster.outages
+
+    def reconnect(self) -> None:
+        """Lets the worker finish the jobs that its end would lose."""
+        deadline = time.monotonic() + self.cluster.options.progress_limit
+        awaited = set() if self.redelivers else self._submitted.keys()
+        while awaited - self._finished() and time.monotonic() < deadline:
+            time.sleep(0.1)
+        super().reconnect()
+
+    def _finished(self) -> set[int]:
+        return set(map(int, self.journal.read_text().split()))
+
+
+class Celery(Queue):
+    name, title, database = "celery", "Celery", 0
+    # Kombu raises `AttributeError` if it publishes on a channel that a timeout has closed.
+    errors = (RedisError, OperationalError, AttributeError)
+
+    def connect(self) -> None:
+        super().connect()
+        self._producer = celery.Celery(broker=self.url, set_as_current=False)
+        self.resources.callback(self._producer.close)
+        app = "--app=drill.workers.celery_tasks"
+        self.spawn("celery", app, "--broker", self.url, "worker", "--concurrency=1")
+
+    def submit(self, job: int) -> None:
+        self._producer.send_task("record", (str(self.journal), job))
+
+    def verify(self) -> None:
+        """Also tries the remote control, which uses channels and scripts."""
+        eventually(self._producer.control.ping(timeout=5, limit=1), "the worker ignores a ping")
+        super().verify()
+
+
+class BullMq(Queue):
+    name, title, database = "bullmq", "BullMQ", 1
+    redelivers = True
+
+    def connect(self) -> None:
+        super().connect()
+        self._program = NodeProgram(self, "bullmq.mjs", self.url, self.journal)
+
+    def submit(self, job: int) -> None:
+        self._program.call("submit", job)
+
+
+class Rq(Queue):
+    name, title, database = "rq", "RQ", 2
+    # The worker forks and connects again for each job.
+    interval = 2.0
+
+    def connect(self) -> None:
+        super().connect()
+        self._queue = rq.Queue(connection=self.resources.enter_context(Redis.from_url(self.url)))
+        self.spawn("rq", "worker", "--url", self.url)
+
+    def submit(self, job: int) -> None:
+        self._queue.enqueue(record, str(self.journal), job)
+
+
+class Dramatiq(Queue):
+    name, title, database = "dramatiq", "Dramatiq", 3
+
+    def connect(self) -> None:
+        super().connect()
+        self._actor = dramatiq.actor(broker=RedisBroker(url=self.url))(record)
+        worker = "dramatiq", "drill.workers.dramatiq_tasks", "--processes=1"
+        self.spawn("env", f"DRILL_REDIS_URL={self.url}", *worker)
+
+    def submit(self, job: int) -> None:
+        self._actor.send(str(self.journal), job)
+
+    def verify(self) -> None:
+        """Also requires that a delayed job is accepted, because its queue has other keys."""
+        self._actor.send_with_options(args=(str(self.journal), 0), delay=100)
+        super().verify()
+
+
+class Streams(Queue):
+    """A consumer group. Its consumers also claim the entries whose delivery was lost."""
+
+    name, title, database = "streams", "Consumer group", 4
+    redelivers = True
+
+    def connect(self) -> None:
+        super().connect()
+        self._consumer = self.resources.enter_context(Redis.from_url(self.url))
+
+    def submit(self, job: int) -> None:
+        self.redis.xadd("jobs", {"job": job})
+
+    def step(self) -> None:
+        try:
+            self._consume(f"consumer-{self.turn % 2}")
+        except ResponseError as error:
+            if "NOGROUP" not in str(error):
+                raise
+            require(not self._finished() or self.history.losses, "the group has disappeared")
+            self._consumer.xgroup_create("jobs", "workers", "0", mkstream=True)
+        super().step()
+
+    def _consume(self, name: str) -> None:
+        claimed: Any = self._consumer.xautoclaim("jobs", "workers", name, min_idle_time=2000)
+        fresh: Any = self._consumer.xreadgroup("workers", name, {"jobs": ">"}, block=100)
+        for entry, fields in claimed[1] + (fresh[0][1] if fresh else []):
+            record(str(self.journal), int(fields[b"job"]))
+            self._consumer.xack("jobs", "workers", entry)

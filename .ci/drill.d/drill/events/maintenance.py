@@ -1,0 +1,113 @@
+"""Restarts and upgrades as in docs/operations/upgrades.md, and rotations as in docs/deployment."""
+
+import secrets
+import shutil
+import ssl
+from pathlib import Path
+
+from drill.apps.base import Application
+from drill.checks import eventually, in_parallel, retry
+from drill.site.cluster import Cluster
+from drill.site.node import HTTP_PORT, Node
+from drill.stage import Stage
+
+
+def rolling_restart(stage: Stage) -> None:
+    roll(stage, stage.cluster.nodes, stage.cluster.release)
+
+
+def rollback(stage: Stage) -> None:
+    cluster, previous = stage.cluster, stage.cluster.release
+    last = stage.random.choice(cluster.nodes)
+    roll(stage, cluster.others(last), stage.options.binary)
+    stage.expect_status(cluster.others(last)[0], f"earlier release.*{last.name}")
+    roll(stage, cluster.others(last), previous)
+
+
+def held_upgrade(stage: Stage) -> None:
+    cluster, previous = stage.cluster, stage.cluster.release
+    cluster.cli("cluster upgrade hold")
+    roll(stage, cluster.nodes, stage.options.binary)
+    roll(stage, cluster.nodes, previous)
+
+
+def upgrade(stage: Stage) -> None:
+    roll(stage, stage.cluster.nodes, stage.options.binary)
+
+
+def certificates(stage: Stage) -> None:
+    def renew(node: Node) -> None:
+        folder = f"renewed-{node.name}"
+        stage.cluster.cli(f"cert create {node.name}={node.address} --ca-dir certs --dir {folder}")
+        shutil.copytree(f"{folder}/{node.name}", f"certs/{node.name}", dirs_exist_ok=True)
+        shutil.rmtree(folder)
+
+    def check() -> None:
+        for node in stage.cluster.nodes:
+            served = ssl.get_server_certificate((node.address, HTTP_PORT))
+            is_new = served in Path(f"certs/{node.name}/tls.crt").read_text()
+            eventually(is_new, f"{node.name} serves its old certificate")
+
+    in_parallel(renew, stage.cluster.nodes)
+    retry(check, stage.options.progress_limit)
+
+
+def keys(stage: Stage) -> None:
+    """Rotates the master key, the data keys and the backup key."""
+    cluster, file = stage.cluster, Path("master.key")
+
+    def in_use() -> set[str]:
+        states = [cluster.get(node, "/v1/cluster/nodes/self") for node in cluster.nodes]
+        return {state["encryption"]["master_key"] for state in states}
+
+    old_ids, old_lines = in_use(), file.read_text().splitlines()
+    cluster.cli("encryption add-key master.key")
+    limit = stage.options.progress_limit
+    retry(lambda: eventually(not in_use() & old_ids, "a node uses the old master key"), limit)
+    rewrite(file, [line for line in file.read_text().splitlines() if line not in old_lines])
+    cluster.cli("encryption rotate-data-key --all-nodes")
+    cluster.cli("encryption add-key backup.key")
+
+
+def tokens(stage: Stage) -> None:
+    """Replaces all tokens: adds a second one, switches the clients, and removes the first."""
+    cluster, file = stage.cluster, Path("admin.token")
+
+    def switch(app: Application) -> None:
+        revoked = app.token
+        stage.issue_token(app)
+        stage.perform(app, app.reconnect)
+        stage.revoke_token(revoked)
+        await_token(cluster, revoked, 401)
+
+    old, new = cluster.token, secrets.token_hex(32)
+    rewrite(file, [old, new])
+    await_token(cluster, new, 200)
+    cluster.token = new
+    rewrite(file, [new])
+    await_token(cluster, old, 401)
+    in_parallel(switch, stage.apps(), threads=2)
+
+
+def roll(stage: Stage, nodes: list[Node], release: Path) -> None:
+    """Restarts one node at a time with the given binary."""
+    stage.cluster.release = release
+    for node in stage.random.sample(nodes, len(nodes)):
+        node.stop(stage.options.limit)
+        stage.cluster.start(node)
+        stage.cluster.await_settled()
+
+
+def await_token(cluster: Cluster, token: str, wanted: int) -> None:
+    def check() -> None:
+        for node in cluster.nodes:
+            status = cluster.request(node, "/v1/namespaces", token=token).status
+            eventually(status == wanted, f"{node.name} answers a token with {status}, not {wanted}")
+
+    retry(check, cluster.options.progress_limit)
+
+
+def rewrite(file: Path, lines: list[str]) -> None:
+    draft = file.with_suffix(".new")
+    draft.write_text("\n".join(lines) + "\n")
+    draft.replace(file)

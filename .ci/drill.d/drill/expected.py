@@ -1,0 +1,61 @@
+"""The cells that are known to fail. The change that repairs one also removes it from this list.
+
+Most of them depend on timing or on the node that a client uses, so a listed cell may also pass.
+"""
+
+from dataclasses import dataclass
+
+# The subjects of an event besides the applications.
+PROCEDURE = "procedure"
+STATUS = "status"
+
+QUEUES = ("celery", "bullmq", "rq", "dramatiq", "streams")
+REDIS = (*QUEUES, "cache", "limiter", "subscribers")
+
+
+@dataclass(frozen=True)
+class ExpectedFailure:
+    events: tuple[str, ...]
+    subjects: tuple[str, ...]
+    reason: str
+    # Whether the cause outlasts the event. The application is then reset even if it has passed.
+    is_lasting: bool = False
+
+
+FAILURES = [
+    ExpectedFailure(
+        ("shards-auto", "split"),
+        ("celery", "bullmq", "dramatiq", "limiter"),
+        "A script cannot use the keys of several shards or routing groups.",
+        is_lasting=True,
+    ),
+    ExpectedFailure(
+        ("quota",),
+        ("cache",),
+        "Eviction ignores reads, so it removes keys that are in use.",
+    ),
+    ExpectedFailure(
+        ("held-upgrade",),
+        (PROCEDURE,),
+        "An upgrade cannot be held, so there is no rollback after the last node has restarted.",
+    ),
+    ExpectedFailure(
+        ("cut-off-node",),
+        REDIS,
+        "A node that is cut off from its peers stays ready, and keeps its Redis clients.",
+    ),
+    ExpectedFailure(
+        ("lost-quorum",),
+        ("celery", "rq"),
+        "Without a quorum, commands fail with `TRYAGAIN`, which ends the workers of Celery and RQ.",
+    ),
+    ExpectedFailure(
+        ("damaged-disk",),
+        (STATUS, *REDIS, "gunicorn", "transfers", "election", "timeline"),
+        "A shard's leader with a damaged table keeps leading, and `status` may not report it.",
+    ),
+]
+
+
+def find(event: str, subject: str) -> ExpectedFailure | None:
+    return next((one for one in FAILURES if event in one.events and subject in one.subjects), None)

@@ -1,0 +1,74 @@
+"""One node of the cluster: its settings and its process."""
+
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from drill.checks import require
+from drill.site.machine import Machine
+from drill.site.process import Process
+
+HTTP_PORT, PEER_PORT, REDIS_PORT = 7400, 7410, 6379
+REQUEST_LIMIT = 256
+# These settings scale a node down, so that light loads reach its limits. Failure detection and all
+# timeouts keep their defaults.
+SETTINGS = {
+    "cluster.partitions": 16,
+    "storage.memory_budget": "64MiB",
+    "storage.chunk_reclaim_delay": "10s",
+    "limits.requests": REQUEST_LIMIT,
+    "limits.value_len": "128KiB",
+    "limits.object_len": "1GiB",
+}
+
+
+class Node:
+    def __init__(self, number: int, region: str) -> None:
+        self.machine = Machine(number)
+        self.name, self.address, self.region = self.machine.name, self.machine.address, region
+        self.url = f"https://{self.address}:{HTTP_PORT}"
+        self.data = self.machine.disk / "data"
+        # The number of times that the node's clients have lost it.
+        self.outages = 0
+        self.process: Process
+
+    def launch(self, binary: Path, peers: list["Node"], flags: str = "") -> None:
+        """Starts the process as in "A secured cluster in ten commands"."""
+        tls = f"certs/{self.name}/tls"
+        arguments = f"""
+            serve --name {self.name} --region {self.region} --data-dir {self.name}/data {flags}
+            --listen {self.address}:{HTTP_PORT} --resp-listen {self.address}:{REDIS_PORT}
+            --peer-listen {self.address}:{PEER_PORT}
+            --join {",".join(f"{peer.address}:{PEER_PORT}" for peer in peers)}
+            --tls-cert {tls}.crt --tls-key {tls}.key
+            --peer-tls-cert {tls}.crt --peer-tls-key {tls}.key --peer-tls-ca certs/ca.crt
+            --encryption-key-file master.key --backup-key-file backup.key --token-file admin.token
+        """.split()
+        arguments += [f"--set={key}={value}" for key, value in SETTINGS.items()]
+        self.process = Process([*self.machine.enter, binary, *arguments], Path(f"{self.name}.log"))
+
+    def check_running(self) -> None:
+        require("panicked" not in self.process.log.read_text(), f"{self.name} has panicked")
+        require(self.process.poll() is None, self.process.describe_exit())
+
+    def stop(self, seconds: float) -> None:
+        self.check_running()
+        self.outages += 1
+        self.process.terminate()
+        require(self.process.wait(seconds) == 0, self.process.describe_exit())
+
+    def kill(self) -> None:
+        self.check_running()
+        self.outages += 1
+        self.process.kill()
+        self.process.wait()
+
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        self.outages += 1
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
