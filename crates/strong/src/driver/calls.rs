@@ -302,6 +302,13 @@ impl Calls {
 
     /// Ends the pause of all parked calls, and the calls among them whose shard has split.
     pub(super) fn retry_parked(&mut self) {
+        for outage in self.outages.values_mut() {
+            outage.release(&mut self.parked);
+        }
+        self.unpark();
+    }
+
+    fn unpark(&mut self) {
         for key in mem::take(&mut self.parked) {
             if !self.end_if_moved(key) {
                 self.ready.push(key);
@@ -388,7 +395,7 @@ impl Calls {
     /// Runs the timers that are due. Returns the calls whose current attempt must be sent again.
     pub(super) fn wake(&mut self, now: Time) -> Vec<CallKey> {
         if self.retry_at.is_some_and(|at| at <= now) {
-            self.retry_parked();
+            self.start_round(now);
         }
         if self.sweep_at.take_if(|at| *at <= now).is_none() {
             return Vec::new();

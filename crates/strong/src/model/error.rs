@@ -104,7 +104,9 @@ pub enum Error {
     #[error("this replica is not the shard's leader; retry")]
     NotLeader,
     /// The snapshot that a scan names has been released.
-    #[error("the shard's snapshot was lost to a restart, a move or a timeout; take a new one")]
+    #[error(
+        "the shard's snapshot was lost to a restart, a move, a timeout or too many newer ones; take a new one"
+    )]
     PinLost,
     /// A cursor or a range token is malformed, or was issued for another request.
     #[error("{why}")]

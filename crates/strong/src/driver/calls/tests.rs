@@ -203,3 +203,30 @@ fn calls_4_long_outage_refuses_only_new_calls_without_effect() {
         [(6, Some(Error::NoLeader)), (0, None)]
     );
 }
+
+#[test]
+fn few_calls_search_for_a_leader_until_one_succeeds() {
+    let (mut calls, mut now) = (Calls::default(), Time::ZERO);
+    for client in 0..1000 {
+        calls.add(
+            (client, None),
+            GROUP,
+            put(None),
+            Durability::Synced,
+            DEADLINE,
+            OnOutage::Wait,
+        );
+    }
+    for _ in 0..5 {
+        for key in mem::take(&mut calls.ready) {
+            calls.await_leader(now, key);
+        }
+        now = calls.next_deadline().unwrap();
+        calls.wake(now);
+        assert_eq!(calls.ready.len(), 64);
+    }
+    let (key, verdict) = (calls.ready.pop().unwrap(), crate::model::Verdict::default());
+    calls.begin(now, key, (1, PEER), true);
+    calls.on_response(now, (1, PEER), Ok(ShardResponse::Verdict { verdict }));
+    assert_eq!(calls.ready.len(), 999);
+}
