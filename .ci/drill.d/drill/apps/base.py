@@ -59,9 +59,12 @@ class Application(ABC):
     def begin_turn(self) -> None:
         self.turn += 1
         self.history.now = time.monotonic()
-        for process in self._processes:
-            if process.poll() is not None:
-                raise Violation(process.describe_exit())
+        for process in [one for one in self._processes if one.poll() is not None]:
+            self._processes.remove(process)
+            self.on_exit(process)
+
+    def on_exit(self, worker: Process) -> None:
+        raise Violation(worker.describe_exit())
 
     def reconnect(self) -> None:
         """Replaces the clients and the workers, and keeps the history."""
@@ -73,7 +76,7 @@ class Application(ABC):
         self.resources.close()
 
     def spawn(self, *command: str | Path, is_piped: bool = False) -> Process:
-        """Starts a worker, whose exit fails the application."""
+        """Starts a worker, whose exit is passed to `on_exit`."""
         variables = {
             "DRILL_URLS": ",".join(node.url for node in self.cluster.nodes),
             "DRILL_TOKEN": self.token,

@@ -4,6 +4,7 @@ A job appends its number to a file, so the evidence that it has run does not dep
 """
 
 import logging
+import re
 import time
 from abc import abstractmethod
 from pathlib import Path
@@ -19,6 +20,7 @@ from redis import Redis, RedisError, ResponseError
 from drill.apps.base import NodeProgram, RedisApplication
 from drill.checks import eventually, require
 from drill.site.cluster import Cluster
+from drill.site.process import Process
 from drill.workers.jobs import record
 
 # A job counts as dropped once this many later jobs have run.
@@ -123,10 +125,26 @@ class Rq(Queue):
     def connect(self) -> None:
         super().connect()
         self._queue = rq.Queue(connection=self.resources.enter_context(Redis.from_url(self.url)))
-        self.spawn("rq", "worker", "--url", self.url)
+        self._start_worker()
+
+    def on_exit(self, worker: Process) -> None:
+        """Acts as the supervisor that RQ needs with any server.
+
+        Its worker exits if a connection breaks during a job. An exit for any other cause fails.
+        """
+        causes = re.findall(r"^[\w.]+Error: .*|Redis connection timeout", worker.output(), re.M)
+        cause = causes[-1] if causes else worker.describe_exit()
+        is_disconnected = re.search("ConnectionError|TimeoutError|connection timeout", cause)
+        has_outage = self.cluster.outages > self._outages
+        require(is_disconnected and has_outage, f"the worker has exited: {cause}")
+        log.warning("restarting the worker of RQ after: %s", cause)
+        self._start_worker()
 
     def submit(self, job: int) -> None:
         self._queue.enqueue(record, str(self.journal), job)
+
+    def _start_worker(self) -> None:
+        self.spawn("rq", "worker", "--url", self.url)
 
 
 class Dramatiq(Queue):

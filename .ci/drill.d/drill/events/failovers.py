@@ -8,7 +8,7 @@ from redis.client import PubSub
 
 from drill.checks import NotYet, require, retry
 from drill.events.faults import endure_absence
-from drill.events.libraries import DATABASE, start_script
+from drill.events.libraries import DATABASE, start_script, urls
 from drill.site.node import Node
 from drill.stage import Stage
 
@@ -67,7 +67,7 @@ def leader_kills(stage: Stage) -> None:
     """BullMQ and a consumer group must lose nothing at full speed, with a kill in each round."""
     cluster = stage.cluster
     cluster.redis(DATABASE, "XGROUP", "CREATE", "entries", "group", "0", "MKSTREAM")
-    with start_script(cluster, "leader-kills.mjs") as workload:
+    with start_script(cluster, "leader-kills.mjs", urls(cluster)) as workload:
         watchdog = threading.Timer(TIME_LIMIT * stage.options.patience, workload.kill)
         watchdog.start()
         for _ in range(ROUNDS):

@@ -102,13 +102,13 @@ def urls(cluster: Cluster) -> list[str]:
     return [cluster.redis_url(node.address, DATABASE) for node in cluster.nodes]
 
 
-def start_script(cluster: Cluster, script: str) -> Process:
-    """Starts a script of the folder `node`, with the Redis URL of each node as its arguments."""
-    command = ["node", str(cluster.options.work / "node" / script), *urls(cluster)]
+def start_script(cluster: Cluster, script: str, arguments: list[str]) -> Process:
+    """Starts a script of the folder `node`."""
+    command = ["node", str(cluster.options.work / "node" / script), *arguments]
     variables = {"NODE_EXTRA_CA_CERTS": str(cluster.ca)}
     return Process(command, Path(f"{script}.log"), variables, is_piped=True)
 
 
 def run_script(cluster: Cluster, script: str) -> None:
-    with start_script(cluster, script) as process:
+    with start_script(cluster, script, urls(cluster)) as process:
         require(process.wait(cluster.options.limit) == 0, process.describe_exit())

@@ -5,13 +5,12 @@ of one of them keep sending gets to one node, without waiting for the responses.
 still serve the bystander and the operator's failover.
 """
 
-import threading
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 from drill.checks import eventually, require, retry
+from drill.events.libraries import start_script
 from drill.site.cluster import REGION, Cluster
 from drill.site.node import REQUEST_LIMIT, Node
 from drill.stage import Stage
@@ -74,17 +73,8 @@ def probe_bystander(stage: Stage, node: Node) -> None:
 
 @contextmanager
 def steady_gets(cluster: Cluster, node: Node, path: str) -> Iterator[None]:
-    done = threading.Event()
-
-    def send() -> None:
-        pool, due = ThreadPoolExecutor(REQUEST_LIMIT * 5 // 4), time.monotonic()
-        while not done.wait(max(0, due - time.monotonic())):
-            pool.submit(cluster.request, node, path)
-            due += 1 / GETS_PER_SECOND
-        pool.shutdown(cancel_futures=True)
-
-    threading.Thread(target=send, daemon=True).start()
-    try:
+    arguments = [node.url + path, cluster.token, str(GETS_PER_SECOND)]
+    with start_script(cluster, "steady-gets.mjs", arguments) as client:
+        require(client.read_line(), "the client of the unavailable namespace cannot connect")
         yield
-    finally:
-        done.set()
+        require(client.poll() is None, client.describe_exit())

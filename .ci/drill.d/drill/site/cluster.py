@@ -20,7 +20,7 @@ from redis import Redis, RedisError
 from drill.checks import NotYet, eventually, require, retry
 from drill.options import Options
 from drill.site.machine import create_network
-from drill.site.node import REDIS_PORT, REQUEST_LIMIT, Node
+from drill.site.node import REDIS_PORT, Node
 
 Json = dict[str, Any]
 REGION = "eu"
@@ -43,7 +43,7 @@ class Cluster:
     @cached_property
     def _http(self) -> urllib3.PoolManager:
         tls = ssl.create_default_context(cafile=self.ca)
-        return urllib3.PoolManager(ssl_context=tls, retries=False, maxsize=2 * REQUEST_LIMIT)
+        return urllib3.PoolManager(ssl_context=tls, retries=False, maxsize=4)
 
     @property
     def outages(self) -> int:

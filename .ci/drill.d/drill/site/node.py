@@ -10,7 +10,7 @@ from drill.site.machine import Machine
 from drill.site.process import Process
 
 HTTP_PORT, PEER_PORT, REDIS_PORT = 7400, 7410, 6379
-REQUEST_LIMIT = 256
+REQUEST_LIMIT = 128
 # These settings scale a node down, so that light loads reach its limits. Failure detection and all
 # timeouts keep their defaults.
 SETTINGS = {
@@ -49,7 +49,7 @@ class Node:
         self.process = Process([*self.machine.enter, binary, *arguments], Path(f"{self.name}.log"))
 
     def check_running(self) -> None:
-        require("panicked" not in self.process.log.read_text(), f"{self.name} has panicked")
+        require("panicked" not in self.process.output(), f"{self.name} has panicked")
         require(self.process.poll() is None, self.process.describe_exit())
 
     def stop(self, seconds: float) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 
 class Process(subprocess.Popen[str]):
-    """A process in a group of its own. Leaving its `with` block kills the group."""
+    """A process in a session of its own, like a service. Leaving its `with` block kills it."""
 
     def __init__(
         self,
@@ -21,6 +21,7 @@ class Process(subprocess.Popen[str]):
     ) -> None:
         self.log = log
         with log.open("a") as file:
+            self._log_start = file.tell()
             super().__init__(
                 command,
                 stdin=subprocess.PIPE if is_piped else subprocess.DEVNULL,
@@ -28,7 +29,7 @@ class Process(subprocess.Popen[str]):
                 stderr=file,
                 env=os.environ | (variables or {}),
                 text=True,
-                process_group=0,
+                start_new_session=True,
             )
 
     def write_line(self, line: object) -> None:
@@ -39,8 +40,12 @@ class Process(subprocess.Popen[str]):
         assert self.stdout is not None
         return self.stdout.readline()
 
+    def output(self) -> str:
+        """Returns the part of the log that this process has written."""
+        return self.log.read_bytes()[self._log_start :].decode(errors="replace")
+
     def describe_exit(self) -> str:
-        last = self.log.read_text(errors="replace").strip().rpartition("\n")[2]
+        last = self.output().strip().rpartition("\n")[2]
         return f"{self.log.stem} has exited with {self.returncode}; its log ends with: {last}"
 
     def __exit__(self, *_: object) -> None:
