@@ -6,7 +6,7 @@ use std::process::Command;
 use ringwood_testkit::http;
 use serde_json::{Value, json};
 
-use super::cluster::start_cluster;
+use super::cluster::{start_cluster, start_cluster_with};
 use super::{Site, batch, entries, get, key, put_keys};
 use crate::cluster::{is_replicated, wait_until};
 use crate::large;
@@ -68,7 +68,7 @@ fn shared_keys(site: &Site, node: &Server, namespace: &str) -> Vec<String> {
 #[test]
 fn two_survivors_of_four_keep_all_keys_and_all_deletes() {
     let site = Site::new();
-    let mut nodes = start_cluster(&site, "n", 4);
+    let mut nodes = start_cluster_with(&site, "n", 4, &["--partitions=16"]);
     fill(&site, &nodes[0]);
     let before = contents(&nodes[0]);
     wait_until("no hints are waiting", || {
