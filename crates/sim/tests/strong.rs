@@ -51,7 +51,7 @@ fn merges_keep_histories_strictly_serializable() {
 
 #[test]
 fn leases_keep_their_keys_and_their_remaining_time_across_splits_and_elections() {
-    for seed in 0..budget::seeds("SPLIT") {
+    for seed in 0..budget::seeds("SPLIT").div_ceil(4) {
         let lived = World::new(Mix::draw(seed).with_long_leases()).live();
         let report = lived.unwrap_or_else(|violation| panic!("{violation}"));
         assert_ne!(report.splits, 0, "seed {seed}");

@@ -17,11 +17,13 @@ impl Mix {
             transactors: 0,
             expirers: 0,
             lockers: 0,
+            programs: 0.0,
             leaseholders: 8,
             leader_fault: Some(*random.pick(&[LeaderFault::Restart, LeaderFault::Isolate])),
             leader_fault_every: 4 * SECOND,
             splits: strong.splits.map(|splits| SplitMix {
                 is_ranged: false,
+                act_every: 3 * SECOND,
                 full_disk: 0.0,
                 ..splits
             }),
