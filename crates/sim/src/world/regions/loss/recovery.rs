@@ -6,6 +6,7 @@ use ringwood_protocol::topology::Command;
 use ringwood_types::PartitionId;
 
 use super::{Checked, agreed_values};
+use crate::member::Member;
 use crate::mix::SITES;
 use crate::queue::{Moment, SECOND};
 use crate::world::World;
@@ -27,6 +28,10 @@ impl World {
         }
         let (survivors, lost) = choose_survivors(&self.sim);
         let values = agreed_values(&mut self.sim, &[&survivors[..], &lost].concat())?;
+        // The final checks have corrupted records, and a scrub does not sync its corrections.
+        for node in self.sim.nodes.iter().filter_map(Member::serving) {
+            node.engine().sync().expect("the faults are over");
+        }
         self.recover(None, &survivors, &lost)?;
         self.wait_until_serving(&survivors)?;
         // The operator may replace the lost nodes before or after accepting the loss.
