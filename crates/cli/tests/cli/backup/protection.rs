@@ -14,7 +14,10 @@ const TRANSACTION: &str = "MULTI\r\nSET k changed\r\nFLUSHDB ASYNC\r\nEXEC";
 /// Starts a node, and returns it with a function that sends Redis commands.
 fn start(site: &Site) -> (Server, impl Fn(&str) -> String + use<>) {
     let address = free_address();
-    let node = Server::start_with(&site.path("data"), &["--resp-listen", &address]);
+    let node = Server::start_with(
+        &site.path("data"),
+        &["--resp-listen", &address, "--partitions=8"],
+    );
     (node, move |commands: &str| redis_reply(&address, commands))
 }
 

@@ -29,6 +29,7 @@ impl<'a> Secured<'a> {
             "--resp-listen",
             &redis_address,
             "--set=limits.value_len=65536",
+            "--partitions=8",
         ];
         let node = Server::start_with(&site.path(name), &flags);
         Self {
@@ -55,7 +56,8 @@ impl<'a> Secured<'a> {
         let number = self.tokens_issued.replace(self.tokens_issued.get() + 1);
         let token = self.admin(&format!("token create t{number} --role writer -n shop"));
         let commands = format!("AUTH {}\r\nSELECT shop\r\n{command}", token.trim());
-        redis_reply(&self.redis_address, &commands).replacen("+OK +OK ", "", 1)
+        let replies = redis_reply(&self.redis_address, &commands);
+        replies.strip_prefix("+OK +OK").unwrap().trim().to_owned()
     }
 
     fn load(&self, result: &str) {

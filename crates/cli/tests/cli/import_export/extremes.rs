@@ -127,7 +127,10 @@ fn expiry_beyond_the_longest_ttl_is_copied() {
         json!({"key": "large", "value": long, "expires_at": year_9999}),
         json!({"key": "set", "type": "set", "elements": [{"value": "v"}], "expires_at": latest}),
     ];
-    let settings = ["--set=limits.value_len=65536"];
+    let settings = [
+        "--set=limits.value_len=65536",
+        "--set=limits.object_len=16MiB",
+    ];
     for (mode, format, count) in [
         ("eventual", "csv", 2),
         ("eventual", "ndjson", 3),
