@@ -108,7 +108,7 @@ fn bugs_are_reported_under_their_own_invariant() {
         (Plant::RepairMints, &[15], 200, 0),
         (Plant::ReadNotMonotonic, &[16], 200, 28),
         (Plant::Node(Node::ScanNotRepaired), &[16], 200, 0),
-        (Plant::Node(Node::SetReadNotRepaired), &[16], 200, 0),
+        (Plant::Node(Node::SetReadNotRepaired), &[16], 200, 12),
         (Plant::SuspectGivenUp, &[20], 200, 0),
         (Plant::OneSurvivorKept, &[1, 21], 30, 0),
         (Plant::GroupTorn, &[24], 200, 0),

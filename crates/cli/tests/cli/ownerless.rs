@@ -108,11 +108,12 @@ fn sloppy_set_addition_succeeds_with_one_live_replica() {
     assert_eq!(must(survivor, "set get key --consistency one").out, "red\n");
 }
 
-/// An increment becomes an intent if its read has no quorum.
+/// An increment becomes an intent if its read has no quorum. It then waits for the senior replica,
+/// which is the founder.
 #[test]
 fn one_namespace_cannot_take_all_room_for_intents() {
     let directory = tempfile::tempdir().unwrap();
-    let [survivor, others @ ..] = &mut start_nodes::<3>(directory.path(), "8", &[]);
+    let [others @ .., survivor] = &mut start_nodes::<3>(directory.path(), "8", &[]);
     wait_until("ownerless writes are enabled", || {
         is_replicated(survivor)
             && metric(survivor, "ringwood_ownerless_writes_enabled") == Some(1.0)

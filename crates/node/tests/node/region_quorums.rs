@@ -108,16 +108,18 @@ fn is_found(cluster: &Cluster, at: usize, level: Level) -> bool {
 
 #[test]
 fn a_local_write_is_visible_in_its_region_and_at_each_quorum() {
-    let cluster = Cluster::in_regions(&REGIONS);
-    let request = sized_put(&cluster, US, "key", 1);
-    let stays_local = |to: usize, _: &PeerRequest| assert_eq!(REGIONS[to], "us");
-    run(&cluster, (US, Level::Quorum), request, stays_local).unwrap();
-    assert_eq!(scanned_keys(&cluster, US + 1, Level::Quorum), 1);
-    assert_eq!(scanned_keys(&cluster, EU, Level::Quorum), 0);
-    assert_eq!(scanned_keys(&cluster, EU, Level::EachQuorum), 1);
-    assert!(!is_found(&cluster, EU, Level::Quorum));
-    assert!(is_found(&cluster, EU, Level::EachQuorum));
-    assert!(is_found(&cluster, EU, Level::Quorum), "after read repair");
+    let is_scanned: fn(&Cluster, usize, Level) -> bool =
+        |cluster, at, level| scanned_keys(cluster, at, level) == 1;
+    for is_visible in [is_scanned, is_found] {
+        let cluster = Cluster::in_regions(&REGIONS);
+        let request = sized_put(&cluster, US, "key", 1);
+        let stays_local = |to: usize, _: &PeerRequest| assert_eq!(REGIONS[to], "us");
+        run(&cluster, (US, Level::Quorum), request, stays_local).unwrap();
+        assert!(is_visible(&cluster, US + 1, Level::Quorum));
+        assert!(!is_visible(&cluster, EU, Level::Quorum));
+        assert!(is_visible(&cluster, EU, Level::EachQuorum));
+        assert!(is_visible(&cluster, EU, Level::Quorum), "after read repair");
+    }
 }
 
 #[test]
