@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use crate::cluster::{TIMEOUT, free_address, wait_until};
 use crate::support::{Ran, Server, ringwood, run, wait_for};
 use ringwood_testkit::Process;
 use serde_json::Value;
@@ -316,4 +317,46 @@ fn token_create_warns_of_an_open_node_and_of_a_lifetime_without_a_unit() {
     assert!(created.code == 0 && created.out.starts_with("rwt_"));
     created.assert_stderr("no --token-file");
     created.assert_stderr("in 90 seconds");
+}
+
+/// Libraries reconnect after a closed connection, but an error reply ends a Celery worker.
+#[test]
+fn decommissioned_node_closes_redis_connections_without_an_error() {
+    let directory = tempfile::tempdir().unwrap();
+    let tokens = secret(directory.path(), "tokens", TOKEN);
+    let access = ["--token-file", tokens.to_str().unwrap()];
+    let start = |name: &str, peers: &str, flags: &[&str]| {
+        let own = ["--name", name, "--peer-listen", peers, "--partitions=4"];
+        let flags = [&own, flags, &access].concat();
+        Server::start_with(&directory.path().join(name), &flags)
+    };
+    let (peers, redis) = (free_address(), free_address());
+    let first = start("n1", &peers, &[]);
+    let admin = |command: &str| {
+        let words = Vec::from_iter(command.split(' ').chain(access));
+        first.run(&words).assert_ok().out
+    };
+    let token = admin("token create app --role writer");
+    admin("namespace create redis --mode strong");
+    let flags = ["--join", &peers, "--resp-listen", &redis];
+    let second = start("n2", &free_address(), &flags);
+    let app = secret(directory.path(), "app", &token);
+    let whoami = ["whoami", "--token-file", app.to_str().unwrap()];
+    wait_until("n2 accepts the token", || second.run(&whoami).code == 0);
+
+    let clients = ["BLPOP jobs 0", "SUBSCRIBE news"].map(|command| {
+        let mut client = TcpStream::connect(&redis).unwrap();
+        client.set_read_timeout(Some(TIMEOUT)).unwrap();
+        write!(client, "AUTH {}\r\n{command}\r\n", token.trim()).unwrap();
+        let mut accepted = [0; 5];
+        client.read_exact(&mut accepted).unwrap();
+        assert_eq!(&accepted, b"+OK\r\n");
+        client
+    });
+    admin("cluster leave n2 --allow-under-replication --wait");
+    for mut client in clients {
+        let mut replies = String::new();
+        client.read_to_string(&mut replies).unwrap();
+        assert!(!replies.contains('-'), "{replies}");
+    }
 }

@@ -182,10 +182,11 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
     }
 
     async fn send_messages(&mut self) -> Result<(), End> {
-        self.connection
-            .take_messages(&mut self.transport.output)
-            .map_err(End::Refused)?;
-        self.transport.flush().await
+        match self.connection.take_messages(&mut self.transport.output) {
+            Ok(()) => self.transport.flush().await,
+            Err(_) if self.connection.must_reconnect() => Err(End::Finished),
+            Err(error) => Err(End::Refused(error)),
+        }
     }
 
     /// Parses a batch of requests. Returns whether the input has no further complete request.
@@ -271,6 +272,9 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
             }
         };
         self.connection.control().set_blocked(false);
+        if matches!(reply, Reply::Error(_)) && self.connection.must_reconnect() {
+            return Err(End::Finished);
+        }
         self.transport
             .output
             .push(reply, self.connection.protocol());

@@ -110,10 +110,19 @@ impl<'a> Connection<'a> {
     }
 
     /// Returns whether the client has a valid token, or needs none. A token that was accepted earlier
-    /// still counts while this node cannot check it, so that its commands get a temporary error.
+    /// still counts while this node cannot check it.
     #[must_use]
     pub fn is_authenticated(&self) -> bool {
         !(self.authenticate()).is_err_and(|error| error.code() == Code::Unauthorized)
+    }
+
+    /// Returns whether this node cannot check the token that it has accepted, for example because it has
+    /// left its cluster. The connection must then close without an error reply. Libraries reconnect
+    /// after that, but an error ends many workers.
+    #[cold]
+    #[must_use]
+    pub fn must_reconnect(&self) -> bool {
+        (self.authenticate()).is_err_and(|error| error.code() == Code::Unavailable)
     }
 
     /// Returns the protocol version for replies.
@@ -145,6 +154,9 @@ impl<'a> Connection<'a> {
     ) -> Flow<'a> {
         let (started, waiting) = (Instant::now(), requests.len());
         let (caller, request_id) = (self.caller(), Arc::clone(&self.request_id));
+        if matches!(caller.principal, Principal::Unidentified) && self.must_reconnect() {
+            return Flow::Quit;
+        }
         let trace = self.redis.backend.replication.tracer.begin(None, false);
         let first = requests
             .front()
