@@ -28,6 +28,12 @@ const KEY_LIFETIME_MS = 300_000;
 const SAMPLE = 8;
 /** These errors are retryable, but last until an operator or another client acts. */
 const LASTING = ["DISK_FULL", "LOCK_HELD"];
+/**
+ * A node that is cut off from its peers passes every probe, but reports these errors. Requests then
+ * prefer other nodes for some seconds.
+ */
+const CUT_OFF = ["INSUFFICIENT_REPLICAS", "DEADLINE_EXCEEDED"];
+const AVOIDANCE_MS = 10_000;
 
 export interface Config {
   urls: string[];
@@ -183,10 +189,12 @@ export class Executor {
   }
 
   #firstUp(nodes: Node[], tried: Node[]): Node | undefined {
-    return nodes.find((node, index) => {
+    const isUsable = (node: Node) => node.isUp && !tried.includes(node);
+    const preferred = nodes.find((node, index) => {
       if (!node.isUp && index < SAMPLE) this.#monitor.probe(node);
-      return node.isUp && !tried.includes(node);
+      return isUsable(node) && node.avoidedUntil <= performance.now();
     });
+    return preferred ?? nodes.find(isUsable);
   }
 
   /** Makes one attempt, and returns its error. */
@@ -226,6 +234,7 @@ export class Executor {
       ? transient("UNREACHABLE", `${node.url} rejects its advertised name`)
       : fromProblem(problem);
     node.isUp = !isNodeFailure(error);
+    if (CUT_OFF.includes(error.code)) node.avoidedUntil = node.respondedAt + AVOIDANCE_MS;
     // The namespace may have been created through another node a moment ago.
     error.retryable ||= lags && error.code === "NAMESPACE_NOT_FOUND";
     if (call.effect === "read") error.outcome = "not_applied";

@@ -21,6 +21,7 @@ type Position = (key: Data, routing: string) => number;
 export class Node {
   isUp: boolean;
   respondedAt = -Infinity;
+  avoidedUntil = -Infinity;
   nextProbe = -Infinity;
   isExamined = false;
 

@@ -197,3 +197,12 @@ test("sloppy and maxStaleMs reach the server", async (context) => {
   const queries = requests.map(({ url }) => url.split("?")[1]);
   assert.deepEqual(queries, [...Array(5).fill("sloppy=true"), "max_stale_ms=500"]);
 });
+
+test("writes avoid a node that cannot reach its peers", async (context) => {
+  const cutOff = await serve(context, [problem("INSUFFICIENT_REPLICAS", true, "unknown")]);
+  const client = new Client([cutOff.address, (await serve(context, [OK])).address]);
+  context.after(() => client.close());
+  const [kv, started] = [client.namespace(), performance.now()];
+  for (let count = 0; count < 20; count++) await kv.put("k", "v").catch(() => {});
+  assert.ok(cutOff.requests.length <= 1 + (performance.now() - started) / 10_000);
+});

@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -241,3 +242,12 @@ def test_sloppy_and_max_stale_ms_reach_the_server(connect: Connect, serve: Serve
 def test_key_that_expires_after_the_year_9999_is_readable(connect: Connect, serve: Serve) -> None:
     server = serve(reply("v", headers={"ringwood-expires-at": 2**63 - 1}))
     assert connect(server.address).namespace().get("k").expires_at.year == 9999
+
+
+def test_writes_avoid_a_node_that_cannot_reach_its_peers(connect: Connect, serve: Serve) -> None:
+    cut_off, healthy = serve(problem("INSUFFICIENT_REPLICAS", True, "unknown")), serve(OK)
+    kv, started = connect([cut_off.address, healthy.address]).namespace(), time.monotonic()
+    for _ in range(20):
+        with suppress(RingwoodError):
+            kv.put("k", "v")
+    assert len(cut_off.requests) <= 1 + (time.monotonic() - started) / 10

@@ -176,7 +176,7 @@ fn least_loaded<'a>(
     is_usable: impl Fn(&&Arc<Endpoint>) -> bool,
 ) -> Option<&'a Arc<Endpoint>> {
     let usable = endpoints.filter(|one| is_usable(one));
-    usable.min_by_key(|one| one.load())
+    usable.min_by_key(|one| (one.is_avoided(), one.load()))
 }
 
 /// Iterates from a random position, so that ties spread evenly.

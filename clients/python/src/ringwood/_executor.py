@@ -28,6 +28,10 @@ ATTEMPT_MIN = 0.05
 SAMPLE = 8
 # These errors are retryable, but last until an operator or another client acts.
 LASTING = ("DISK_FULL", "LOCK_HELD")
+# A node that is cut off from its peers passes every probe, but reports these errors. Requests then
+# prefer other nodes for some seconds.
+CUT_OFF = ("INSUFFICIENT_REPLICAS", "DEADLINE_EXCEEDED")
+AVOIDANCE = 10
 
 
 @dataclass(frozen=True)
@@ -147,12 +151,15 @@ class Executor:
         return node or min(seeds, key=lambda seed: (not seed.is_up, seed in tried))
 
     def _first_up(self, nodes: list[Node], tried: list[Node]) -> Node | None:
+        avoided = None
         for index, node in enumerate(nodes):
             if node.is_up and node not in tried:
-                return node
+                if node.avoided_until <= monotonic():
+                    return node
+                avoided = avoided or node
             if not node.is_up and index < SAMPLE:
                 self.monitor.probe(node)
-        return None
+        return avoided
 
     async def _attempt(self, call: Call, attempt: Wait) -> None:
         node, exchange = attempt.node, attempt.exchange
@@ -187,6 +194,8 @@ class Executor:
             if problem.code == "HOST_FORBIDDEN" and node.identity:
                 problem = transient("UNREACHABLE", f"{node.url} rejects its advertised name")
             node.is_up = problem.code not in NODE_FAILURES
+            if problem.code in CUT_OFF:
+                node.avoided_until = monotonic() + AVOIDANCE
             # The namespace may have been created through another node a moment ago.
             lags = int(reported or epoch) < self._directory.highest_epoch
             problem.retryable |= lags and problem.code == "NAMESPACE_NOT_FOUND"

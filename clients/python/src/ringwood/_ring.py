@@ -20,6 +20,7 @@ class Node:
     identity: str | None = None
     is_up: bool = True
     responded_at: float = -math.inf
+    avoided_until: float = -math.inf
     next_probe: float = -math.inf
 
 

@@ -149,3 +149,17 @@ async fn watch_continues_from_its_cursor_on_the_next_node() {
     }
     assert!(!second.seen(|one| one.path.ends_with("cursor=a")).is_empty());
 }
+
+#[tokio::test]
+async fn writes_avoid_a_node_that_cannot_reach_its_peers() {
+    let no_quorum = Reply::problem(Code::InsufficientReplicas, Outcome::Unknown);
+    let cut_off = Mock::for_writes("eventual", vec![no_quorum; 20]).await;
+    let healthy = Mock::for_writes("eventual", Vec::new()).await;
+    let builder = Client::builder([&cut_off.address, &healthy.address]);
+    let client = builder.routing(Routing::Configured).build().unwrap();
+    let (started, mut failures) = (tokio::time::Instant::now(), 0);
+    for _ in 0..20 {
+        failures += u64::from(client.namespace("app").put("k", "v").await.is_err());
+    }
+    assert!(failures <= 1 + started.elapsed().as_secs() / 10);
+}

@@ -36,6 +36,7 @@ const PROBE_BODY_LEN_MAX: usize = 64 << 10;
 /// For this long after a response, a node counts as running without a ping.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
+const AVOIDANCE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Endpoint {
     pub(crate) address: Address,
@@ -58,6 +59,7 @@ struct State {
     is_broken: bool,
     has_been_up: bool,
     next_probe: Instant,
+    avoided_until: Option<Instant>,
     /// The time of the latest successful request or answered ping.
     responded: Option<Instant>,
     /// The start of the latest ping in the background, unless the node has responded since.
@@ -91,6 +93,7 @@ impl Endpoint {
                 is_broken: false,
                 has_been_up: is_up,
                 next_probe: Instant::now(),
+                avoided_until: None,
                 responded: None,
                 pinged: None,
             }),
@@ -104,6 +107,15 @@ impl Endpoint {
     /// Returns whether the endpoint is down after a failed request or probe.
     pub(crate) fn has_failed(&self) -> bool {
         !self.is_up() && self.state().is_broken
+    }
+
+    /// Makes requests prefer other endpoints for some seconds. This one stays usable.
+    pub(crate) fn avoid(&self) {
+        self.state().avoided_until = Some(Instant::now() + AVOIDANCE);
+    }
+
+    pub(crate) fn is_avoided(&self) -> bool {
+        (self.state().avoided_until).is_some_and(|until| Instant::now() < until)
     }
 
     pub(crate) fn load(&self) -> usize {
