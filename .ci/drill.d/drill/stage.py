@@ -21,7 +21,7 @@ from drill.site.node import Node
 from drill.site.status import await_status
 
 # The seconds for which a check waits in a cell that is expected to fail.
-EXPECTED_FAILURE_LIMIT = 15
+EXPECTED_FAILURE_LIMIT = 10
 
 
 class Stage:

@@ -73,9 +73,9 @@ class Queue(RedisApplication):
         self._verifying_from, self._outages = None, self.cluster.outages
 
     def reconnect(self) -> None:
-        """Lets the worker finish the jobs that its end would lose."""
+        """Lets a running worker finish its jobs first."""
         deadline = time.monotonic() + self.cluster.options.progress_limit
-        awaited = set() if self.redelivers else self._submitted.keys()
+        awaited = self._submitted.keys() if self._processes else set()
         while awaited - self._finished() and time.monotonic() < deadline:
             time.sleep(0.1)
         super().reconnect()
