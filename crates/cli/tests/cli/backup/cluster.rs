@@ -18,16 +18,6 @@ const KEYS: usize = 1000;
 
 /// Starts a balanced cluster whose nodes are named `PREFIX0`, `PREFIX1` and so on.
 pub(super) fn start_cluster(site: &Site, prefix: &str, size: usize) -> Vec<Server> {
-    start_cluster_with(site, prefix, size, &[])
-}
-
-/// Like [`start_cluster`], with `more` flags for every node.
-pub(super) fn start_cluster_with(
-    site: &Site,
-    prefix: &str,
-    size: usize,
-    more: &[&str],
-) -> Vec<Server> {
     start_cluster_with(site, prefix, size, |_| String::new())
 }
 
@@ -44,7 +34,7 @@ pub(super) fn start_cluster_with(
         let name = format!("{prefix}{number}");
         let flags = format!("--name {name} --peer-listen {peer} --join {join}");
         let flags = format!("{flags} --bootstrap-expect {expect}{}", more(number));
-        Server::start_with(&site.path(&name), &[&site.words(&flags)[..], more].concat())
+        Server::start_with(&site.path(&name), &site.words(&flags))
     };
     let nodes: Vec<Server> = thread::scope(|scope| {
         let starts = peers.iter().enumerate();

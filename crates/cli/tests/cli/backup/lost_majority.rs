@@ -68,7 +68,7 @@ fn shared_keys(site: &Site, node: &Server, namespace: &str) -> Vec<String> {
 #[test]
 fn two_survivors_of_four_keep_all_keys_and_all_deletes() {
     let site = Site::new();
-    let mut nodes = start_cluster_with(&site, "n", 4, &["--partitions=16"]);
+    let mut nodes = start_cluster_with(&site, "n", 4, |_| " --partitions=16".to_owned());
     fill(&site, &nodes[0]);
     let before = contents(&nodes[0]);
     wait_until("no hints are waiting", || {
