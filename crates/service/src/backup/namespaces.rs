@@ -193,8 +193,12 @@ impl<'a> RestoredNamespaces<'a> {
             (self.manifest.auto_rebalance).filter(|_| view.supports(Feature::AutoRebalance));
         let no_plan = LatestPlan::default();
         let control = ClusterControl::new(self.backend, &no_plan);
-        control.update_settings(&job_context(), &settings).await?;
-        Ok(())
+        let updated = control.update_settings(&job_context(), &settings).await;
+        updated.map(drop).map_err(|error| {
+            let detail =
+                format!("all keys are restored, but applying the cluster settings failed: {error}");
+            ServiceError::new(error.code(), detail)
+        })
     }
 
     /// Sets every field of a policy that can change.

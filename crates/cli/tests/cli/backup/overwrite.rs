@@ -8,13 +8,15 @@ use std::time::Duration;
 use ringwood_testkit::http;
 use serde_json::json;
 
-use super::cluster::{start_cluster, start_cluster_with};
+use super::cluster::start_cluster_with;
 use super::{Site, batch, contents, entries, get, key, latest_job, put_keys, status_page};
 use crate::cluster::{free_address, wait_until};
 use crate::support::{Ran, Server, spawn_piped};
 use crate::upgrade::redis_reply;
 
 const OVERWRITE: &str = "restore URL --overwrite --yes";
+/// Each partition adds a task to every job.
+const FEW_PARTITIONS: &str = "--partitions=8";
 
 /// Repeats a command while its shard has no leader, as on a loaded machine.
 fn redis(address: &str, command: &str) -> String {
@@ -86,7 +88,10 @@ fn assert_clients_follow_the_restore(site: &Site, node: &Server, address: &str) 
 #[test]
 fn clients_of_a_standalone_node_see_the_old_data_and_then_the_new() {
     let (site, address) = (Site::new(), free_address());
-    let mut node = Server::start_with(&site.path("node"), &["--resp-listen", &address]);
+    let mut node = Server::start_with(
+        &site.path("node"),
+        &[FEW_PARTITIONS, "--resp-listen", &address],
+    );
     assert_clients_follow_the_restore(&site, &node, &address);
     assert!(
         node.log()
@@ -107,7 +112,7 @@ fn clients_of_a_standalone_node_see_the_old_data_and_then_the_new() {
 fn clients_of_a_cluster_see_the_old_data_and_then_the_new() {
     let (site, addresses) = (Site::new(), [(); 3].map(|()| free_address()));
     let mut nodes = start_cluster_with(&site, "n", 3, |at| {
-        format!(" --resp-listen {}", addresses[at])
+        format!(" {FEW_PARTITIONS} --resp-listen {}", addresses[at])
     });
     assert_clients_follow_the_restore(&site, &nodes[0], &addresses[1]);
 
@@ -126,7 +131,7 @@ fn clients_of_a_cluster_see_the_old_data_and_then_the_new() {
 #[test]
 fn crash_cancellation_and_protection_leave_the_current_data() {
     let site = Site::new();
-    let mut node = site.node("node");
+    let mut node = Server::start_with(&site.path("node"), &[FEW_PARTITIONS]);
     site.run(&node, "namespace create s --mode strong");
     put_keys(&node, "default", 0..60, 10_000);
     site.back_up(&node);
@@ -172,7 +177,7 @@ fn crash_cancellation_and_protection_leave_the_current_data() {
 #[test]
 fn context_from_before_the_restore_covers_no_restored_version() {
     let site = Site::new();
-    let node = site.node("node");
+    let node = Server::start_with(&site.path("node"), &[FEW_PARTITIONS]);
     site.run(&node, "namespace create carts --conflicts siblings");
     let read =
         |name| get(&node, &format!("/v1/namespaces/{name}/kv"))["items"][0]["context"].take();
@@ -206,7 +211,13 @@ fn tokens_and_their_functions_survive_only_with_keep_tokens() {
     let file = file.to_str().unwrap();
     let mut node = Server::start_with(
         &site.path("node"),
-        &["--resp-listen", &address, "--token-file", file],
+        &[
+            FEW_PARTITIONS,
+            "--resp-listen",
+            &address,
+            "--token-file",
+            file,
+        ],
     );
     let admin =
         |node: &Server, command: &str| site.json(node, &format!("--token-file {file} {command}"));
@@ -239,7 +250,7 @@ fn tokens_and_their_functions_survive_only_with_keep_tokens() {
 #[test]
 fn cycles_of_backup_and_restore_use_few_generations_of_a_range_namespace() {
     let site = Site::new();
-    let node = start_cluster(&site, "n", 1).remove(0);
+    let node = start_cluster_with(&site, "n", 1, |_| format!(" {FEW_PARTITIONS}")).remove(0);
     site.run(
         &node,
         "namespace create r --mode strong --shards auto --partitioning range",
