@@ -21,9 +21,8 @@ use crate::id::{BackupId, ClusterTag};
 use crate::manifest::Origin;
 use crate::prune::Retention;
 
-pub use job::{Ending, Job, Outcome, Phase, Restore, RestoreTarget, Work};
+pub use job::{Ending, Job, Outcome, Phase, Restore, RestoreTarget, Staging, Work};
 pub use schedule::Schedule;
-pub use staging::Staging;
 
 /// The number of finished jobs that the ledger keeps, apart from older unfinished restores.
 const HISTORY_LEN: usize = 10;

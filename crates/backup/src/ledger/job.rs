@@ -5,7 +5,6 @@
 use ringwood_env::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-use super::Staging;
 use crate::id::BackupId;
 use crate::injected_bugs::{InjectedBug, is_injected};
 use crate::progress::Progress;
@@ -89,6 +88,15 @@ pub struct Restore {
     pub clears: Option<u32>,
     /// The progress of the interrupted restore that this one continues.
     pub resumes: Option<Progress>,
+}
+
+/// The state of a restore that uses hidden namespaces.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Staging {
+    /// Whether the namespaces are switched while they are empty, which frees the space of the old data.
+    pub is_in_place: bool,
+    /// Whether clients use the new namespaces.
+    pub has_switched: bool,
 }
 
 /// One namespace of a restore.

@@ -4,19 +4,9 @@
 //! change of these facts is committed together with the matching change of the namespaces (`staging-2`).
 
 use ringwood_node::{StagedNamespace, StagingRequest};
-use serde::{Deserialize, Serialize};
 
 use super::{Job, Ledger, Phase, Restore, Work};
 use crate::injected_bugs::{InjectedBug, is_injected};
-
-/// The state of a restore that uses hidden namespaces.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Staging {
-    /// Whether the namespaces are switched while they are empty, which frees the space of the old data.
-    pub is_in_place: bool,
-    /// Whether clients use the new namespaces.
-    pub has_switched: bool,
-}
 
 impl Restore {
     /// Returns the phase in which the switch happens, or `None` if the restore has no switch.

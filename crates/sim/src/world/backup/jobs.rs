@@ -13,9 +13,8 @@ use ringwood_backup::{
 };
 use ringwood_node::Node;
 use ringwood_protocol::raft::Role;
-use ringwood_types::PartitionId;
+use ringwood_types::{NamespaceId, PartitionId};
 
-use super::overwrite::Destinations;
 use super::port::{Port, TaskId};
 use super::tasks::Output;
 use super::{Backups, INVARIANT, Step, schedule_step};
@@ -40,6 +39,9 @@ const PARTITION_REPEATED: f64 = 0.15;
 /// rarely hit a task, and a run has many backups but only one restore.
 const CRASH_IN_UPLOAD: f64 = 0.03;
 const CRASH_IN_LOAD: f64 = 0.3;
+
+/// The namespace that receives the keys of each namespace of a backup, by its id in the backup.
+pub(super) type Destinations = BTreeMap<u32, NamespaceId>;
 
 /// The running job.
 pub(super) struct Job {

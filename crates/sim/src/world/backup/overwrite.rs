@@ -3,16 +3,15 @@
 //! The ledger is in the metadata group, as in the server. The next step is proposed on a random node until
 //! it is committed, so duplicates and outdated steps race with later ones and with a cancellation.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringwood_backup::Manifest;
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Phase, Restore, Staging, Work};
 use ringwood_node::{StagedNamespace, StagingRequest};
 use ringwood_protocol::topology::{Command, Generation, Topology, is_hidden, staged_name};
-use ringwood_types::NamespaceId;
 
-use super::{INVARIANT, jobs};
+use super::INVARIANT;
+use super::jobs::{self, Destinations};
 use crate::world::World;
 use crate::world::state::Sim;
 
@@ -20,9 +19,6 @@ use crate::world::state::Sim;
 const CANCELLED: f64 = 0.3;
 /// The probability that a node crashes soon after a step is proposed.
 const CRASH_IN_STEP: f64 = 0.1;
-
-/// The namespace that receives the keys of each namespace of a backup, by its id in the backup.
-pub(super) type Destinations = BTreeMap<u32, NamespaceId>;
 
 pub(super) struct Overwrite {
     manifest: Arc<Manifest>,
