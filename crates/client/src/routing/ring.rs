@@ -148,7 +148,13 @@ impl RingCopy {
                 .min_by_key(|node| !node.leadership.leads(namespace, slice)),
             false => (shuffled(replicas).filter_map(usable))
                 .filter(|node| node.is_remote == is_remote)
-                .min_by_key(|node| (node.is_in_other_zone, node.endpoint.load())),
+                .min_by_key(|node| {
+                    (
+                        node.endpoint.is_avoided(),
+                        node.is_in_other_zone,
+                        node.endpoint.load(),
+                    )
+                }),
         };
         best.map(|node| &node.endpoint)
     }
