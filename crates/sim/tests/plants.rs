@@ -33,7 +33,7 @@ fn bugs_in_replication_and_expiry_are_detected() {
         (Plant::ActorIgnored, ANY, 200, 0),
         (Plant::GapSeen, ANY, 200, 0),
         (Plant::TtlCountedAnew, ANY, 200, 0),
-        (Plant::TtlShort, ANY, 200, 0),
+        (Plant::TtlShort, ANY, 200, 9),
         (Plant::TtlLong, ANY, 200, 0),
     ];
     assert_detected(identity, cases);
@@ -43,7 +43,7 @@ fn bugs_in_replication_and_expiry_are_detected() {
 fn bugs_in_nodes_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::FenceIgnored, ANY, 200, 0),
-        (Node::ExpiredDropped, ANY, 200, 0),
+        (Node::ExpiredDropped, ANY, 200, 1),
         (Node::AnyActorCounts, ANY, 1000, 0),
         (Node::SaidUnwritten, ANY, 200, 0),
         (Node::DotNotJournaled, ANY, 500, 5),
@@ -52,7 +52,7 @@ fn bugs_in_nodes_are_detected() {
         (Node::BatchRepliesReversed, ANY, 200, 0),
         (Node::UnansweredBatchResent, ANY, 200, 0),
         (Node::ReadJoinsInFlight, ANY, 200, 0),
-        (Node::HeldIntentNotReported, ANY, 200, 11),
+        (Node::HeldIntentNotReported, ANY, 200, 5),
         (Node::IntentMintedAtDelivery, ANY, 200, 0),
         (Node::IntentBelowFloorMinted, ANY, 200, 5),
         (Node::IntentFloorNotReported, ANY, 200, 1),
@@ -66,9 +66,9 @@ fn bugs_in_ownerless_siblings_are_detected() {
         (Node::ReceiptIgnored, ANY, 30, 0),
         (Node::ReceiptNotInherited, ANY, 30, 0),
         (Node::AnyReplicaAppliesIntents, ANY, 100, 0),
-        (Node::NamedIntentSurvives, ANY, 100, 11),
-        (Node::DoubtfulWriteHeld, ANY, 100, 0),
-        (Node::IntentsReportedAsHints, &[27], 30, 0),
+        (Node::NamedIntentSurvives, ANY, 100, 4),
+        (Node::DoubtfulWriteHeld, ANY, 100, 3),
+        (Node::IntentsReportedAsHints, &[27], 30, 1),
     ];
     assert_detected(Plant::Node, cases);
 }
@@ -89,9 +89,9 @@ fn bugs_in_turns_are_detected() {
 #[test]
 fn bugs_in_coordinators_are_detected() {
     let cases: &[Case<_>] = &[
-        (Coordinator::OlderIgnored, ANY, 500, 45),
+        (Coordinator::OlderIgnored, ANY, 500, 34),
         (Coordinator::MintedAgainBehind, ANY, 200, 0),
-        (Coordinator::AnswersCarried, ANY, 200, 21),
+        (Coordinator::AnswersCarried, ANY, 200, 10),
         (Coordinator::SilenceIsNo, ANY, 200, 11),
         (Coordinator::FirstAnswerOnly, ANY, 200, 0),
     ];
@@ -106,7 +106,7 @@ fn bugs_are_reported_under_their_own_invariant() {
         (Plant::Node(Node::CountsFromZero), &[7], 200, 0),
         (Plant::SuccessorIgnored, &[13], 200, 0),
         (Plant::RepairMints, &[15], 200, 0),
-        (Plant::ReadNotMonotonic, &[16], 200, 28),
+        (Plant::ReadNotMonotonic, &[16], 200, 31),
         (Plant::Node(Node::ScanNotRepaired), &[16], 200, 0),
         (Plant::Node(Node::SetReadNotRepaired), &[16], 200, 12),
         (Plant::SuspectGivenUp, &[20], 200, 0),
@@ -133,7 +133,7 @@ fn bugs_in_the_topology_of_regions_are_detected() {
 fn bugs_in_regional_quorums_and_purges_are_detected() {
     let in_coordinators: &[Case<_>] = &[
         (Coordinator::RemoteAckCountsLocally, &[2, 43], 30, 0),
-        (Coordinator::EachQuorumIgnoresFillingRegion, &[2], 100, 2),
+        (Coordinator::EachQuorumIgnoresFillingRegion, &[2], 100, 0),
     ];
     assert_detected(Plant::Coordinator, in_coordinators);
     let in_nodes: &[Case<_>] = &[
@@ -149,7 +149,7 @@ fn bugs_in_shipping_are_detected() {
         (Node::RegionHintWrittenLate, &[42], 30, 0),
         (Node::RegionHintDroppedUnflagged, &[42], 30, 0),
         (Node::LagResetByDroppedHint, &[44], 30, 0),
-        (Node::LagResetByLostDisk, &[44], 200, 5),
+        (Node::LagResetByLostDisk, &[44], 200, 2),
     ];
     assert_detected(Plant::Node, cases);
 }
@@ -157,7 +157,7 @@ fn bugs_in_shipping_are_detected() {
 #[test]
 fn bugs_in_backups_are_detected() {
     let cases: &[Case<_>] = &[
-        (Backup::OneReplicaRead, &[26], 200, 8),
+        (Backup::OneReplicaRead, &[26], 200, 0),
         (Backup::ManifestBeforeData, &[26], 200, 0),
         (Backup::SharedObjectPruned, &[26], 200, 0),
         (Backup::SwitchedBeforeLoad, &[26], 20, 0),
@@ -169,8 +169,8 @@ fn bugs_in_backups_are_detected() {
 #[test]
 fn bugs_in_large_values_are_detected() {
     let cases: &[Case<_>] = &[
-        (Node::ManifestBeforeChunks, &[36], 30, 0),
-        (Node::SiblingManifestIgnored, &[36], 30, 1),
+        (Node::ManifestBeforeChunks, &[36], 30, 1),
+        (Node::SiblingManifestIgnored, &[36], 30, 0),
         (Node::AbsentReplicaIgnored, &[36], 100, 4),
         (Node::ClosedUploadCommitted, &[36], 100, 6),
         (Node::ChunksInOneRegion, &[36], 30, 0),
