@@ -12,13 +12,14 @@ export async function follow(copy, { address, protos, token, namespace }) {
   const files = ["ringwood/v1/kv.proto", "ringwood/v1/watch.proto"];
   const definition = loadSync(files, { includeDirs: [protos], longs: String, arrays: true });
   const { KvService, WatchService } = grpc.loadPackageDefinition(definition).ringwood.v1;
-  const [kv, watches] = [KvService, WatchService].map((Service) => new Service(address, grpc.credentials.createSsl()));
+  // Each attempt has its own connections, so that the load balancer can choose another node.
+  const open = (Service) => new Service(address, grpc.credentials.createSsl(), { "grpc.use_local_subchannel_pool": 1 });
   const metadata = new grpc.Metadata();
   metadata.set("authorization", `Bearer ${token}`);
   const revisions = new Map();
   let cursor;
 
-  async function scan() {
+  async function scan(kv) {
     const pages = await kv.scan({ namespace }, metadata).toArray();
     copy.clear();
     revisions.clear();
@@ -33,7 +34,7 @@ export async function follow(copy, { address, protos, token, namespace }) {
     else copy.delete(`${key}`);
   }
 
-  async function watch() {
+  async function watch(watches) {
     const stream = watches.watch({ namespace, cursor }, metadata);
     const watchdog = setTimeout(() => stream.cancel(), SILENCE_MAX_MS);
     for await (const message of stream) {
@@ -44,14 +45,17 @@ export async function follow(copy, { address, protos, token, namespace }) {
   }
 
   for (; ; await sleep(500)) {
+    const [kv, watches] = [KvService, WatchService].map(open);
     try {
-      if (!cursor) await scan();
-      await watch();
+      if (!cursor) await scan(kv);
+      await watch(watches);
     } catch (error) {
       if (typeof error.code !== "number") throw error;
       console.error(new Date(), error.message);
       // This is the status of HISTORY_COMPACTED.
       if (error.code === grpc.status.OUT_OF_RANGE) cursor = undefined;
     }
+    kv.close();
+    watches.close();
   }
 }

@@ -34,7 +34,7 @@ class Carts(SdkApplication):
         self._write(wish, "listed", lambda: self._wishes.change_set("list", add=[wish]))
         self._write("visits", "+1", lambda: self._visits.increment("shop"))
         if self.turn % 4 == 0:
-            self.data.update(cart, lambda merged: merged, merge=union)
+            self.data.modify(cart, lambda merged: merged, merge=union)
             for old in sorted(self._wishes.get_set("list"))[:-WISHES_MAX][:5]:
                 with self.history.writing(old, None):
                     self._wishes.change_set("list", remove=[old])

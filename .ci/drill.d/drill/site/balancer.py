@@ -1,7 +1,8 @@
 """A TCP load balancer for the Redis and gRPC clients, which know only one address.
 
 It gives new connections to the ready nodes in turn, and does not end TLS. It probes `/readyz` every
-second. After two failed probes in a row, it closes the node's connections.
+second. After two failed probes in a row, it closes the node's connections. As in Kubernetes, a
+process that has just started gets no connections until it has passed a probe.
 """
 
 import itertools
@@ -9,12 +10,13 @@ import logging
 import socket
 import threading
 import time
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from contextlib import suppress
 
 from drill.site.cluster import Cluster
 from drill.site.node import HTTP_PORT, REDIS_PORT, Node
+from drill.site.process import Process
 
 HOST = "127.0.0.1"
 FAILED_PROBES_MAX = 2
@@ -26,6 +28,7 @@ class Balancer:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._failed_probes: Counter[Node] = Counter()
+        self._admitted: set[Process] = set()
         self._connections: dict[socket.socket, Node] = {}
         self._turns = itertools.count()
 
@@ -37,7 +40,9 @@ class Balancer:
     def _probe(self) -> None:
         while True:
             for node in list(self._cluster.nodes):
-                is_ready = self._cluster.is_ready(node)
+                process, is_ready = node.process, self._cluster.is_ready(node)
+                if is_ready:
+                    self._admitted.add(process)
                 self._failed_probes[node] = 0 if is_ready else self._failed_probes[node] + 1
                 if self._failed_probes[node] == FAILED_PROBES_MAX:
                     log.info("%s is not ready", node.name)
@@ -49,8 +54,8 @@ class Balancer:
             spawn(self._serve, listener.accept()[0], port)
 
     def _serve(self, client: socket.socket, port: int) -> None:
-        nodes, turn = list(self._cluster.nodes), next(self._turns)
-        nodes = nodes[turn % len(nodes) :] + nodes[: turn % len(nodes)]
+        nodes = deque(node for node in list(self._cluster.nodes) if node.process in self._admitted)
+        nodes.rotate(next(self._turns))
         with client:
             for node in sorted(nodes, key=lambda node: self._failed_probes[node]):
                 with suppress(OSError), socket.create_connection((node.address, port)) as server:
