@@ -57,6 +57,12 @@ export type BatchReply = {
   succeeded: number;
   unprocessed: BatchBody;
 };
+export type BlockedRow = {
+  action: string;
+  message: string;
+  namespace?: string | null;
+  work: string;
+};
 export type ChangeReply = { epoch: number; moves: number; status: string };
 export type CheckpointReply = { status: string; to: string };
 export type CheckpointState = {
@@ -68,6 +74,7 @@ export type CheckpointState = {
 export type ClusterReply = {
   audit_age_seconds?: number | null;
   awaits?: string | null;
+  blocked: BlockedRow[];
   brake?: string | null;
   cluster?: string | null;
   epoch: number;
@@ -248,6 +255,7 @@ export type Item = {
   content_type?: string | null;
   context?: string | null;
   encoding?: null | Encoding;
+  expires_at?: number | null;
   key?: string | null;
   key64?: string | null;
   op: Operation;
@@ -275,6 +283,7 @@ export type JobReply = {
   resumed: boolean;
   scheduled: boolean;
   seconds_left?: number | null;
+  staged?: boolean;
   started_at: number;
   state: string;
   unfinished?: boolean;
@@ -422,6 +431,7 @@ export type Policy = {
   keyspace_events?: string | null;
   mode: string;
   partitioning?: string | null;
+  protected?: boolean | null;
   read_consistency?: string | null;
   replicas: number;
   requests_per_second?: number | null;
