@@ -38,6 +38,10 @@ impl Service<Request<Incoming>> for Constant {
     }
 }
 
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a ready response must not allocate"
+)]
 pub(crate) enum Answer {
     Now(Option<Response<ResponseBody>>),
     Later(Pin<Box<dyn Future<Output = Response<ResponseBody>> + Send>>),

@@ -528,6 +528,10 @@ fn strip_body(response: &mut FullResponse) {
 }
 
 /// A response that is ready, or the future that produces it.
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a ready response must not allocate"
+)]
 pub(crate) enum ResponseFuture {
     Ready(Option<FullResponse>),
     Pending(Pin<Box<dyn Future<Output = FullResponse> + Send>>),

@@ -16,10 +16,10 @@ const VALUE_LEN: usize = 200 << 10;
 /// An upper bound on every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Limits with memory for four large responses.
+/// Limits with memory for four large responses of one namespace.
 fn small() -> Limits {
     Limits {
-        answer_bytes: 1100 << 10,
+        answer_bytes: 1240 << 10,
         answer_wait: Duration::from_millis(50),
         ..Limits::default()
     }
@@ -64,7 +64,7 @@ async fn streams_that_nobody_reads_hold_no_more_than_their_part() {
     assert_eq!(
         (held.len(), refused),
         (4, 4),
-        "three quarters of the budget"
+        "one namespace's share of three quarters of the budget"
     );
     let full = client.get("/kv/0").await;
     full.assert_problem(503, "OVERLOADED");
