@@ -44,13 +44,13 @@ fn bugs_in_nodes_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::FenceIgnored, ANY, 200, 0),
         (Node::ExpiredDropped, ANY, 200, 1),
-        (Node::AnyActorCounts, ANY, 1000, 0),
+        (Node::AnyActorCounts, ANY, 1000, 28),
         (Node::SaidUnwritten, ANY, 200, 0),
-        (Node::DotNotJournaled, ANY, 500, 5),
-        (Node::AheadIgnored, ANY, 200, 4),
+        (Node::DotNotJournaled, ANY, 500, 19),
+        (Node::AheadIgnored, ANY, 200, 0),
         (Node::BatchAnsweredEarly, ANY, 200, 0),
         (Node::BatchRepliesReversed, ANY, 200, 0),
-        (Node::UnansweredBatchResent, ANY, 200, 0),
+        (Node::UnansweredBatchResent, ANY, 200, 4),
         (Node::ReadJoinsInFlight, ANY, 200, 0),
         (Node::HeldIntentNotReported, ANY, 200, 5),
         (Node::IntentMintedAtDelivery, ANY, 200, 0),
@@ -171,8 +171,8 @@ fn bugs_in_large_values_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::ManifestBeforeChunks, &[36], 30, 1),
         (Node::SiblingManifestIgnored, &[36], 30, 0),
-        (Node::AbsentReplicaIgnored, &[36], 100, 4),
-        (Node::ClosedUploadCommitted, &[36], 100, 6),
+        (Node::AbsentReplicaIgnored, &[36], 100, 73),
+        (Node::ClosedUploadCommitted, &[36], 100, 17),
         (Node::ChunksInOneRegion, &[36], 30, 0),
         (Node::RemoteManifestIgnored, &[36], 30, 2),
     ];

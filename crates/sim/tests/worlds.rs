@@ -25,16 +25,20 @@ fn clients_of_any_world_are_told_the_truth() {
 
 #[test]
 fn hot_key_refuses_no_write_and_coalesces_reads() {
-    let (mut again, mut coalesced) = (0, 0);
+    let mut again = 0;
     for seed in 0..budget::seeds("SIM").div_ceil(40) {
         let mut mix = Mix::draw(seed).with_hot_key();
         mix.coalesces = true;
-        let report = World::new(mix).live().unwrap();
-        again += report.minted_again;
-        coalesced += report.coalesced;
+        again += World::new(mix).live().unwrap().minted_again;
     }
-    // On a fast network, a single run may have no reads that overlap.
-    assert!(again > 0 && coalesced > 0);
+    assert!(again > 0);
+    // Those runs may have no equal reads that overlap. A slow network and one level make them likely.
+    let aim = |mix: &mut Mix| {
+        *mix = mix.clone().plain().with_hot_key();
+        (mix.coalesces, mix.delay_max) = (true, SECOND / 50);
+        (mix.levels, mix.faults_for) = (0.0, 2 * SECOND);
+    };
+    assert_reached(aim, |report| report.coalesced);
 }
 
 #[test]
