@@ -77,7 +77,7 @@ fn bugs_in_ownerless_siblings_are_detected() {
 fn bugs_in_turns_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::LaneAnswersBeforeSync, ANY, 200, 0),
-        (Node::LaneConfusesRequests, ANY, 200, 18),
+        (Node::LaneConfusesRequests, ANY, 200, 60),
         (Node::MintedVersionsSwapped, ANY, 200, 0),
         (Node::NewerRecordWithheld, ANY, 200, 0),
     ];
@@ -184,14 +184,14 @@ fn bugs_in_large_values_are_detected() {
 #[test]
 fn bugs_in_strong_namespaces_are_detected() {
     let cases: &[Case<_>] = &[
-        (Strong::FailureWithoutReadIndex, &[17], 100, 6),
-        (Strong::ReadIgnoresLock, &[17], 30, 0),
+        (Strong::FailureWithoutReadIndex, &[17], 100, 2),
+        (Strong::ReadIgnoresLock, &[17], 30, 2),
         (Strong::AppliedIndexSeparate, &[30], 30, 0),
         (Strong::SoleVoterAnswersEarly, &[17, 31], 30, 0),
         (Strong::MarkOutlivesState, &[17, 30], 30, 0),
-        (Strong::StalledLeaderStays, &[27], 30, 0),
+        (Strong::StalledLeaderStays, &[27], 30, 1),
         (Strong::NoSharedLocks, &[17], 30, 0),
-        (Strong::CutAtDifferentPoints, &[17], 30, 0),
+        (Strong::CutAtDifferentPoints, &[17], 30, 1),
         (Strong::NoDeduplication, &[32], 30, 0),
         (Strong::FailureNotRecorded, &[32], 30, 0),
         (Strong::FollowerExpiresKey, &[17], 30, 1),
@@ -224,7 +224,7 @@ fn bugs_in_strong_lanes_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::CopyInWrongLane, ANY, 30, 0),
         (Strong::LanesShareRequestIds, ANY, 30, 0),
-        (Strong::WritePassesLongEvaluation, ANY, 30, 0),
+        (Strong::WritePassesLongEvaluation, ANY, 30, 1),
         (Strong::LargeEntryKeepsOldRows, ANY, 30, 0),
         (Strong::SubscriptionSkipsEvents, ANY, 30, 0),
     ];
