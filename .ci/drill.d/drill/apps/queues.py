@@ -30,9 +30,9 @@ log = logging.getLogger(__name__)
 
 
 class Queue(RedisApplication):
-    # The jobs that one outage of a node may cost, as with Redis: those in one reply to the worker.
-    # It is 0 if the library delivers them again.
-    losses_per_outage = 1
+    # Whether the library delivers a job again if the reply that carried it was lost. If not, an
+    # outage of a node may cost the job that was on its way to the worker, as it does with Redis.
+    redelivers = False
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         super().__init__(cluster, folder)
@@ -63,7 +63,7 @@ class Queue(RedisApplication):
         due = [job for job in self._submitted if job < self._verifying_from]
         missing = [job for job in due if job not in finished]
         if missing := [j for j in missing if not self.history.has_loss(*self._submitted[j])]:
-            allowance = self.losses_per_outage * (self.cluster.outages - self._outages)
+            allowance = 0 if self.redelivers else self.cluster.outages - self._outages
             are_dropped = sum(job > missing[-1] for job in finished) >= OVERTAKEN_MAX
             eventually(are_dropped and len(missing) <= allowance, f"jobs {missing} have not run")
             log.warning("%s lost the jobs %s with its connections", self.name, missing)
@@ -107,7 +107,7 @@ class Celery(Queue):
 
 class BullMq(Queue):
     name, title, database = "bullmq", "BullMQ", 1
-    losses_per_outage = 0
+    redelivers = True
 
     def connect(self) -> None:
         super().connect()
@@ -149,8 +149,6 @@ class Rq(Queue):
 
 class Dramatiq(Queue):
     name, title, database = "dramatiq", "Dramatiq", 3
-    # One fetch takes two jobs for each of the worker's eight threads.
-    losses_per_outage = 16
 
     def connect(self) -> None:
         super().connect()
@@ -171,7 +169,7 @@ class Streams(Queue):
     """A consumer group. Its consumers also claim the entries whose delivery was lost."""
 
     name, title, database = "streams", "Consumer group", 4
-    losses_per_outage = 0
+    redelivers = True
 
     def connect(self) -> None:
         super().connect()
