@@ -101,21 +101,55 @@ proptest! {
     fn watch_2_old_cursor_reads_overlapping_shards_once_and_in_order(
         (steps, range, known) in (boundaries(), range(), 0usize..16),
     ) {
-        let at = |layout: &Layout, index| {
-            let shards = layout.sharding.of_range(&range).into_iter();
-            WatchCursor::new(layout, shards.map(|shard| (shard, Revision::new(index))))
-        };
-        let (actual, old) = (toggled(&steps), at(&toggled(&steps[..known]), 1));
-        let span = |shard| actual.sharding.span(shard).unwrap();
-        let mut running = watch(&actual, range.clone(), Some(old)).unwrap();
-        let (mut read, mut outcome) = (Vec::new(), None);
-        while let Some(Call { shard, .. }) = running.calls.pop() {
-            prop_assert!(read.iter().all(|&one| one < shard || !span(one).overlaps(&span(shard))));
-            read.push(shard);
-            outcome = running.respond(shard, read_through(300));
-        }
-        prop_assert_eq!(outcome, Some(empty_page(at(&actual, 300))));
+        assert_old_cursor_reads_in_order(&steps, known, &range);
     }
+}
+
+/// The key `b` is placed at `b/`, after the end of this range. Two shards can therefore overlap each
+/// other and the range, and yet share none of its keys.
+#[test]
+fn watch_2_range_may_have_a_key_in_a_distant_shard() {
+    let steps = "b- ba b- a- b a- b- b a a a b a b a a".split(' ');
+    let steps = Vec::from_iter(steps.map(Bytes::from));
+    assert_old_cursor_reads_in_order(
+        &steps,
+        0,
+        &KeyRange {
+            start: "-".into(),
+            end: Some("b-".into()),
+        },
+    );
+}
+
+/// Resumes a watch whose cursor knows the first `known` of `steps`. The owners of each key must be read
+/// once, from the oldest to the newest.
+fn assert_old_cursor_reads_in_order(steps: &[Bytes], known: usize, range: &KeyRange) {
+    let at = |layout: &Layout, index| {
+        let shards = layout.sharding.of_range(range).into_iter();
+        WatchCursor::new(layout, shards.map(|shard| (shard, Revision::new(index))))
+    };
+    let (actual, old) = (toggled(steps), at(&toggled(&steps[..known]), 1));
+    let mut running = watch(&actual, range.clone(), Some(old)).unwrap();
+    let (mut read, mut outcome) = (Vec::new(), None);
+    while let Some(Call { shard, .. }) = running.calls.pop() {
+        assert!(!read.contains(&shard));
+        read.push(shard);
+        outcome = running.respond(shard, read_through(300));
+    }
+    let mut keys = vec![String::new()];
+    for _ in 0..3 {
+        keys = Vec::from_iter(
+            keys.iter()
+                .flat_map(|key| "-/ab".chars().map(move |last| format!("{key}{last}"))),
+        );
+        for key in keys.iter().filter(|key| range.contains(key.as_bytes())) {
+            let owners = read
+                .iter()
+                .filter(|&&one| actual.sharding.owns(one, key.as_bytes()));
+            assert!(owners.is_sorted(), "{key} in {read:?}");
+        }
+    }
+    assert_eq!(outcome, Some(empty_page(at(&actual, 300))));
 }
 
 #[test]
