@@ -32,6 +32,7 @@ use sha2::{Digest, Sha256};
 use super::{Node, NodeInner};
 use crate::error::{NodeError, OpenError};
 use crate::identity::NodeFormat;
+use crate::namespace::Namespace;
 use crate::storage::catalog::{self, Catalog};
 
 const PREFIX: &[u8] = b"token/";
@@ -56,6 +57,8 @@ pub struct TokenRegistry<'a> {
 pub(crate) struct TokenTable {
     /// `None` while the node accepts no issued token (`tokens-3`).
     accepted: ArcSwapOption<Tokens>,
+    /// The set before the latest restore that moved a token to another namespace.
+    before_transfer: ArcSwapOption<Tokens>,
     version: AtomicU64,
     /// The records on this node's disk. The lock serializes local changes.
     local: Mutex<LocalTokens>,
@@ -99,6 +102,23 @@ impl<'a> TokenRegistry<'a> {
     pub fn with<T>(self, work: impl FnOnce(&Tokens) -> T) -> Result<T, NodeError> {
         let accepted = self.shared.tokens.accepted.load();
         accepted.as_deref().map(work).ok_or(NodeError::NoView)
+    }
+
+    /// Returns whether a scoped token belongs to `namespace`, and not to another one of that name.
+    ///
+    /// The tokens and the catalog apply the switch of a restore at different times. A token from before
+    /// the switch therefore belongs to both namespaces, until the set shows that it is revoked.
+    #[must_use]
+    pub fn is_issued_for(self, token: &Token, namespace: &Namespace) -> bool {
+        let is_for = |one: &Token, id| one.scope.as_ref().is_some_and(|at| at.namespace_id == id);
+        let was_transferred = || {
+            let earlier = self.shared.tokens.before_transfer.load();
+            let earlier = earlier.as_ref().and_then(|all| all.find(&token.hash));
+            earlier.is_some_and(|one| is_for(one, namespace.id()))
+        };
+        is_for(token, namespace.id())
+            || namespace.predecessor.is_some_and(|id| is_for(token, id))
+            || was_transferred()
     }
 
     /// Returns a number that grows with every change. Read it before a lookup, and the result of
@@ -178,8 +198,17 @@ impl<'a> TokenRegistry<'a> {
     /// Replaces the set that requests see, unless it is already this one.
     pub(crate) fn publish(self, tokens: Option<Arc<Tokens>>) {
         let table = &self.shared.tokens;
-        if table.accepted.load().as_ref().map(Arc::as_ptr) == tokens.as_ref().map(Arc::as_ptr) {
+        let earlier = table.accepted.load();
+        if earlier.as_ref().map(Arc::as_ptr) == tokens.as_ref().map(Arc::as_ptr) {
             return;
+        }
+        if let (Some(old), Some(new)) = (&*earlier, &tokens)
+            && old.iter().any(|one| {
+                new.find(&one.hash)
+                    .is_some_and(|now| now.scope != one.scope)
+            })
+        {
+            table.before_transfer.store(Some(Arc::clone(old)));
         }
         // ORDER: a reader that sees the new version must also see the new set.
         table.accepted.store(tokens);
@@ -271,6 +300,7 @@ impl TokenTable {
         };
         Ok(Self {
             accepted: ArcSwapOption::new(is_standalone.then(|| Arc::new(local.valid(catalog)))),
+            before_transfer: ArcSwapOption::empty(),
             version: AtomicU64::new(0),
             local: Mutex::new(local),
             listeners: Mutex::default(),

@@ -11,7 +11,8 @@ use ringwood_node::{
     Policy, PolicyChange, Request,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::{Generation, View};
+use ringwood_protocol::topology::{self, Generation, View};
+use ringwood_types::NamespaceId;
 
 use crate::builders::{batch_request, delete_request, put_request, scan_all};
 use crate::cluster_world::site;
@@ -443,4 +444,27 @@ fn strong_namespace_raises_the_node_format_for_good() {
     let world = world.after_power_cut(0);
     let system = world.node().engine().keyspace("system").unwrap();
     assert_eq!(system.get(b"identity").unwrap().unwrap()[..], identity[..]);
+}
+
+#[test]
+fn member_that_skips_topologies_tells_a_new_namespace_from_a_restored_one() {
+    let world = World::new();
+    let admin = world.node().namespace_admin();
+    let adopt = |all: &[(u32, &str)]| {
+        let all = all.iter().map(|&(id, name)| topology::Namespace {
+            id: NamespaceId::new(id),
+            name: name.into(),
+            policy: b"{}"[..].into(),
+            revision: 2,
+        });
+        admin.adopt(&Vec::from_iter(all)).unwrap();
+    };
+    let follows = |id| admin.is_counterpart(&world.namespace("a"), NamespaceId::new(id));
+    adopt(&[(10, "a")]);
+    adopt(&[(11, "a"), (12, "a~staged")]);
+    assert!(!follows(10));
+    adopt(&[(12, "a")]);
+    assert!(follows(11));
+    adopt(&[(12, "a~replaced"), (13, "a")]);
+    assert!(follows(12));
 }

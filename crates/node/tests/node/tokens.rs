@@ -1,8 +1,10 @@
 //! Issued tokens on a standalone node, and their way into and through a cluster.
 
 use ringwood_env::faulty::{CrashMode, FaultyDisk};
-use ringwood_node::{Node, NodeError, OfflineMember, Policy, hash_token};
-use ringwood_protocol::topology::{Command, Role, Token, TokenRefusal, TokenScope};
+use ringwood_node::{
+    Node, NodeError, OfflineMember, Policy, StagedNamespace, StagingRequest, hash_token,
+};
+use ringwood_protocol::topology::{Command, Generation, Role, Token, TokenRefusal, TokenScope};
 
 use crate::cluster_world;
 use crate::world::{START, World};
@@ -121,4 +123,48 @@ fn tokens_3_tokens_follow_a_node_into_a_cluster_and_a_revoked_one_never_returns(
     world.start(0, None);
     world.steps(4000, |world| accepted_at(world, 0).is_some());
     assert_eq!(accepted_at(&world, 0).unwrap(), "b");
+}
+
+#[test]
+fn only_a_transferred_token_is_valid_on_both_sides_of_a_switch() {
+    let world = World::new();
+    let (node, old) = (world.node(), world.namespace("default"));
+    let stage = |request| node.stage_locally(&request, "job", b"").unwrap().unwrap();
+    let issue = |name| {
+        let scope = Some(TokenScope {
+            namespace: "default".into(),
+            namespace_id: world.namespace("default").id(),
+            prefix: String::new(),
+        });
+        node.tokens()
+            .create(Token {
+                scope,
+                ..token(name)
+            })
+            .unwrap();
+    };
+    let record = |name| {
+        node.tokens()
+            .with(|all| all.named(name).cloned())
+            .unwrap()
+            .unwrap()
+    };
+    let staged = vec![StagedNamespace {
+        name: "default".into(),
+        policy: Policy::default(),
+        generation: Generation::FIRST,
+        home: None,
+        keeps_tokens: true,
+    }];
+    issue("kept");
+    let earlier = record("kept");
+    stage(StagingRequest::Create(staged.clone()));
+    stage(StagingRequest::Switch(staged));
+    issue("new");
+    assert!(
+        node.tokens()
+            .is_issued_for(&earlier, &world.namespace("default"))
+    );
+    assert!(node.tokens().is_issued_for(&record("kept"), &old));
+    assert!(!node.tokens().is_issued_for(&record("new"), &old));
 }

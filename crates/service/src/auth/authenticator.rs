@@ -166,18 +166,12 @@ impl Authenticator {
         let Some(scope) = &token.scope else {
             return Ok(());
         };
-        match self.node.in_namespace(&scope.namespace, |one| one.id()) {
-            Ok(id) if id == scope.namespace_id => Ok(()),
-            // A restore has transferred the token, and the catalog is on the other side of the switch.
-            Ok(_)
-                if self
-                    .node
-                    .namespace_admin()
-                    .by_id(scope.namespace_id)
-                    .is_some() =>
-            {
-                Ok(())
-            }
+        let tokens = self.node.tokens();
+        match self
+            .node
+            .in_namespace(&scope.namespace, |one| tokens.is_issued_for(token, one))
+        {
+            Ok(true) => Ok(()),
             _ => {
                 let detail =
                     "this node does not have the namespace of the token yet; retry shortly";

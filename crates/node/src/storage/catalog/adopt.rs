@@ -87,9 +87,11 @@ impl Catalog {
                 .get(&one.name)
                 .filter(|former| former.id != one.id)
             {
-                // A switch raises the revision. A namespace that was dropped and created again has the first.
-                namespace.predecessor = (one.revision > 1).then_some(former.id);
-                if committed.iter().all(|other| other.id != former.id) {
+                // Only a restore renames a namespace. Otherwise the name was dropped and created again.
+                let is_kept = committed.iter().any(|other| other.id == former.id);
+                let is_restored = is_kept || names.with_id(one.id).is_some();
+                namespace.predecessor = is_restored.then_some(former.id);
+                if !is_kept {
                     changed.push(former.with_name(replaced_name(&one.name)));
                 }
             }
