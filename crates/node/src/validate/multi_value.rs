@@ -45,7 +45,14 @@ impl Validator<'_> {
                 deadline: write.deadline(),
             },
         };
-        let context = self.causal_context(partition, &put.key, put.context.as_deref())?;
+        let token = put.context.as_deref();
+        let context = match self.causal_context(partition, &put.key, token) {
+            // The put becomes a sibling. A delete with such a context is refused, because it would remove nothing.
+            Err(_) if token.is_some_and(|one| self.is_from_counterpart(partition, one)) => {
+                Some(CausalHistory::new())
+            }
+            verified => verified?,
+        };
         Ok(MultiValueWrite {
             partition,
             operation,
@@ -138,11 +145,7 @@ impl Validator<'_> {
         token: Option<&str>,
     ) -> Result<Option<CausalHistory>, NodeError> {
         let secret = &self.shared.identity.secret;
-        let verify =
-            |token| match context_token::verify(secret, self.namespace, partition, key, token) {
-                Err(_) if self.is_from_counterpart(partition, token) => Ok(CausalHistory::new()),
-                verified => verified,
-            };
+        let verify = |token| context_token::verify(secret, self.namespace, partition, key, token);
         Ok(token.map(verify).transpose()?)
     }
 }

@@ -10,6 +10,8 @@
 //! - `staging-2`: each step is committed together with a compare-and-set of the record of the restore.
 //!   A cancelled restore therefore never switches, and hidden namespaces end with their restore.
 //! - `staging-3`: every shard of a replacement has a later generation than every shard that it replaces.
+//! - `staging-4`: a staged namespace has every key that the restore has written to it. A loss cannot be
+//!   accepted in it, and a recovery of the cluster drops it.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -89,7 +91,9 @@ pub struct Replacement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StagingRefusal {
     /// A switch names a namespace that is not staged.
-    #[error("a hidden namespace of the restore no longer exists; start the restore again")]
+    #[error(
+        "a recovery of the cluster has dropped the hidden namespaces of the restore; start the restore again"
+    )]
     NotStaged,
     /// The switch would violate `staging-3`.
     #[error(
@@ -99,6 +103,11 @@ pub enum StagingRefusal {
     /// A split or a merge could violate `staging-3`.
     #[error("a restore is replacing the namespace, so its shards do not split or merge")]
     BeingReplaced,
+    /// An accepted loss would violate `staging-4`.
+    #[error(
+        "the running restore would replace the current data with an incomplete copy; run `ringwood backup cancel` first"
+    )]
+    WouldLoseKeys,
 }
 
 encoded_variants!(StagingStep {
@@ -126,4 +135,5 @@ encoded_variants!(StagingRefusal {
     1 => NotStaged {},
     2 => Outdated {},
     3 => BeingReplaced {},
+    4 => WouldLoseKeys {},
 });

@@ -187,24 +187,8 @@ impl<'a> Namespaces<'a> {
         })
     }
 
-    /// Returns the tenant of a namespace that a restore creates as `name`. In the backup, that namespace
-    /// is called `source` and has the tenant `saved`. A `whole` backup brings its functions with it.
-    pub(crate) fn restored_tenant(
-        self,
-        name: &str,
-        source: &str,
-        saved: Option<u64>,
-        whole: bool,
-    ) -> Option<u64> {
-        match self.backend.node.namespace(name) {
-            Ok(replaced) if !whole => replaced.policy().tenant,
-            _ if name == source => saved,
-            _ => self.new_tenant(),
-        }
-    }
-
     /// Returns the tenant of a new namespace. It needs none while there is no code to inherit.
-    fn new_tenant(self) -> Option<u64> {
+    pub(crate) fn new_tenant(self) -> Option<u64> {
         let node = &self.backend.node;
         let has_code = node.namespace(SCRIPTS_NAMESPACE).is_ok();
         (has_code && node.supports(Feature::FunctionsById)).then(|| SystemRandom.next_u64())

@@ -246,8 +246,8 @@ impl PhaseRunner<'_> {
                 job.pruned = Some(self.prune(&target, &own).await?);
             }
             (phase, Work::Restore(restore)) => {
-                let (_, manifest) = catalog::find(&target, Some(&restore.id)).await?;
-                let namespaces = RestoredNamespaces::new(backend, &manifest);
+                let (plan, manifest) = catalog::find(&target, Some(&restore.id)).await?;
+                let namespaces = RestoredNamespaces::new(backend, &plan, &manifest);
                 namespaces
                     .run(&self.runtime.ledger, self.job, restore)
                     .await?;

@@ -14,13 +14,13 @@ use std::sync::Arc;
 use ringwood_api::error::Code;
 use ringwood_api::json::SettingsBody;
 use ringwood_backup::ledger::{Job, Phase, Restore, RestoreTarget};
-use ringwood_backup::{Manifest, NamespaceEntry};
+use ringwood_backup::{ClusterTag, Manifest, NamespaceEntry, Plan};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange};
 use ringwood_protocol::topology::{Boundary, Feature, Generation, Home, NodeRole};
 
 use super::job_context;
 use super::register::LedgerRegister;
-use crate::admin::{ClusterControl, LatestPlan, Namespaces};
+use crate::admin::{ClusterControl, LatestPlan, Namespaces, SCRIPTS_NAMESPACE};
 use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
 use crate::mass_deletion::MassDeletion;
@@ -31,11 +31,18 @@ use staging::StagingPhase;
 pub(super) struct RestoredNamespaces<'a> {
     backend: &'a Backend,
     manifest: &'a Manifest,
+    /// Whether the backup has the tag of this cluster.
+    is_own: bool,
 }
 
 impl<'a> RestoredNamespaces<'a> {
-    pub(super) fn new(backend: &'a Backend, manifest: &'a Manifest) -> Self {
-        Self { backend, manifest }
+    pub(super) fn new(backend: &'a Backend, plan: &Plan, manifest: &'a Manifest) -> Self {
+        let is_own = plan.cluster == ClusterTag::of(backend.node.identity().ring);
+        Self {
+            backend,
+            manifest,
+            is_own,
+        }
     }
 
     /// Runs the phase [`Phase::Prepare`] or [`Phase::Finish`] of `job`, and updates its `restore`.
@@ -236,21 +243,34 @@ impl<'a> RestoredNamespaces<'a> {
 
     /// Returns the policy under which the keys are written. `is_whole` is set if all namespaces are restored.
     fn initial_policy(&self, target: &RestoreTarget, is_whole: bool) -> Result<Policy> {
-        let (name, saved) = (&target.name, self.policy(target)?);
-        let source = self.entry(target).map_or(name, |entry| &entry.name);
+        let saved = self.policy(target)?;
         Ok(Policy {
-            tenant: Namespaces::new(self.backend).restored_tenant(
-                name,
-                source,
-                saved.tenant,
-                is_whole,
-            ),
+            tenant: self.tenant(target, saved.tenant, is_whole),
             protected: false,
             value_len_max: None,
             requests_per_second: None,
             bytes_max: None,
             ..saved
         })
+    }
+
+    /// Returns the tenant of a restored namespace, which selects its Redis functions.
+    ///
+    /// Without a tenant, the name selects them. That is safe only if the functions and the namespace come
+    /// from the same cluster.
+    fn tenant(&self, target: &RestoreTarget, saved: Option<u64>, is_whole: bool) -> Option<u64> {
+        let keeps_name = self.entry(target).is_none_or(|one| one.name == target.name);
+        let has_code = self
+            .manifest
+            .namespaces
+            .iter()
+            .any(|one| one.name == SCRIPTS_NAMESPACE);
+        let finds_own_code = saved.is_some() || self.is_own || (is_whole && has_code);
+        match self.backend.node.namespace(&target.name) {
+            Ok(replaced) if !is_whole => replaced.policy().tenant,
+            _ if keeps_name && finds_own_code => saved,
+            _ => Namespaces::new(self.backend).new_tenant(),
+        }
     }
 
     /// Returns the policy in the backup, with no more shards than this cluster has partitions.

@@ -154,7 +154,7 @@ impl<'a> Backups<'a> {
     pub async fn cancel(self, _context: &RequestContext<'_>) -> Result<JobReply> {
         let cancel = |ledger: &mut Ledger| {
             if ledger.running().is_some_and(|job| !job.can_be_cancelled()) {
-                let detail = "the restore has already replaced the namespaces, so it cannot be cancelled; it ends in a few seconds";
+                let detail = "the restore has already replaced the namespaces, so it cannot be cancelled; `ringwood backup status --wait` follows its last step";
                 return Err(ServiceError::new(Code::BackupJobRunning, detail));
             }
             let job = ledger.end(self.now(), ledger::Outcome::Cancelled).cloned();

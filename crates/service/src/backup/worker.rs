@@ -14,6 +14,7 @@ use ringwood_backup::{
     restore_partition, upload_partition, verify_partition, verify_restorable,
 };
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
+use ringwood_protocol::topology::StagingRefusal;
 use ringwood_types::NamespaceId;
 use tokio::time::{sleep, timeout};
 
@@ -289,7 +290,10 @@ impl Worker {
             let admin = self.backend.node.namespace_admin();
             let namespace = target.id.and_then(|id| admin.by_id(NamespaceId::new(id)));
             let namespace = namespace.ok_or_else(|| {
-                let detail = format!("namespace {:?} was dropped during the restore", target.name);
+                let detail = match restore.is_staged() {
+                    true => StagingRefusal::NotStaged.to_string(),
+                    false => format!("namespace {:?} was dropped during the restore", target.name),
+                };
                 ServiceError::new(Code::NamespaceNotFound, detail)
             })?;
             Ok((target.source, namespace))

@@ -137,6 +137,10 @@ pub(crate) fn consequence(job: &JobReply) -> String {
             "No key was restored, and replaced namespaces may have lost their data. Run the same \
              command again with `--id {id}`."
         ),
+        ("restore", "finish") => format!(
+            "All keys are restored, but policies or cluster settings may not be. To apply them, run \
+             the same command with `--id {id} --resume` and without --overwrite."
+        ),
         ("restore", _) => format!(
             "The restore is incomplete. To resume it, run the same command with `--id {id} \
              --resume` and without --overwrite. If the backup is damaged, restore an older one with \
@@ -195,7 +199,7 @@ mod tests {
             ("restore", "verify", "Nothing was changed"),
             ("restore", "clear", "same command again with `--id ID`"),
             ("restore", "load", "`--id ID --resume` and without"),
-            ("restore", "finish", "To resume it"),
+            ("restore", "finish", "All keys are restored"),
         ] {
             let text = consequence(&failed(kind, phase));
             assert!(text.contains(expected), "{kind} in {phase}: {text}");

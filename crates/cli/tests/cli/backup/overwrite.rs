@@ -11,7 +11,7 @@ use serde_json::json;
 use super::cluster::start_cluster_with;
 use super::{Site, batch, contents, entries, get, key, latest_job, put_keys, status_page};
 use crate::cluster::{free_address, wait_until};
-use crate::support::{Ran, Server, spawn_piped};
+use crate::support::{Ran, Server, ringwood, run, spawn_piped};
 use crate::upgrade::redis_reply;
 
 const OVERWRITE: &str = "restore URL --overwrite --yes";
@@ -175,6 +175,47 @@ fn crash_cancellation_and_protection_leave_the_current_data() {
 }
 
 #[test]
+fn staging_4_recovery_fails_the_restore_and_keeps_the_current_data() {
+    let site = Site::new();
+    let mut node = start_cluster_with(&site, "n", 1, |_| format!(" {FEW_PARTITIONS}")).remove(0);
+    put_keys(&node, "default", 0..60, 10_000);
+    site.back_up(&node);
+    site.run(&node, "put later value");
+    site.run(&node, &format!("{OVERWRITE} --detach --rate 64KiB"));
+    wait_until("the restore writes keys", || {
+        latest_job(&node)["phase"] == "load"
+    });
+    // A synced write also makes the metadata's commit index durable.
+    site.run(&node, "put last value");
+    node.kill();
+    let recover = format!("recover --yes --data-dir {}", site.path("n0").display());
+    run(&mut ringwood(&site.words(&recover))).assert_ok();
+    node.restart();
+    wait_until("the restore ends", || {
+        latest_job(&node)["state"] != "running"
+    });
+    let error = latest_job(&node)["error"].to_string();
+    assert!(error.contains("recovery"), "{error}");
+    assert_eq!(entries(&node, "default").len(), 62);
+}
+
+#[test]
+fn refused_overwrite_keeps_the_node_format() {
+    let site = Site::new();
+    let node = Server::start_with(&site.path("node"), &[FEW_PARTITIONS]);
+    let is_raised = || {
+        let files = fs::read_dir(site.path("node")).unwrap();
+        let mut contents = files.filter_map(|file| fs::read(file.unwrap().path()).ok());
+        contents.any(|bytes| String::from_utf8_lossy(&bytes).contains(r#"{"format":12"#))
+    };
+    site.back_up(&node);
+    let refused = node.run(&site.words(&format!("{OVERWRITE} -n default --as NO")));
+    assert!(refused.code != 0 && !is_raised());
+    site.run(&node, OVERWRITE);
+    assert!(is_raised());
+}
+
+#[test]
 fn context_from_before_the_restore_covers_no_restored_version() {
     let site = Site::new();
     let node = Server::start_with(&site.path("node"), &[FEW_PARTITIONS]);
@@ -189,6 +230,15 @@ fn context_from_before_the_restore_covers_no_restored_version() {
     site.run(&node, OVERWRITE);
     for (name, context) in contexts {
         assert!(context.is_string());
+        if name == "carts" {
+            let delete = format!(
+                "-n carts delete {} --context={}",
+                key(0),
+                context.as_str().unwrap()
+            );
+            node.run(&site.words(&delete))
+                .assert_stderr("another key or namespace");
+        }
         let put = json!({"op": "put", "key": key(0), "value": "later", "context": context});
         batch(&node, name, [put].into_iter());
     }

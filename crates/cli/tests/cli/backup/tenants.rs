@@ -132,6 +132,21 @@ fn functions_follow_their_tenant_through_restores() {
 }
 
 #[test]
+fn namespace_of_another_cluster_inherits_no_functions() {
+    let site = Site::new();
+    let [source, node] = ["source", "data"].map(|name| Secured::start(&site, name));
+    source.admin("namespace create shop --mode strong");
+    source.admin("backup create URL");
+    node.admin("namespace create shop --mode strong");
+    node.load("private");
+    for restore in ["restore URL -n shop", "restore URL"] {
+        node.admin("namespace drop shop --yes");
+        node.admin(restore);
+        assert_eq!(node.redis("FCALL f 0"), NOT_FOUND);
+    }
+}
+
+#[test]
 fn key_in_the_error_of_a_job_reaches_neither_a_monitor_nor_a_bundle() {
     let site = Site::new();
     let (source, node) = (site.node("source"), Secured::start(&site, "data"));

@@ -48,6 +48,7 @@ impl Topology {
             return Err(Refused::CoordinatorOnly { node: survivor });
         }
         self.cluster = cluster;
+        self.drop_staged()?;
         self.skip_unknown_numbers();
         for id in self.partition_ids() {
             self.assign_to(id, survivor);

@@ -312,6 +312,7 @@ impl Topology {
         survivor: NodeId,
     ) -> Result<(&Group, Generation), Refused> {
         let group = self.find_group(id, generation)?;
+        self.check_loss(|namespace| namespace == id.namespace)?;
         let node = self.member(survivor)?;
         if !node.state.is_active() {
             return Err(Refused::NodeFailed { node: survivor });

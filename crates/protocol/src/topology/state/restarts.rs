@@ -202,6 +202,7 @@ impl Topology {
     }
 
     pub(super) fn accept_loss(&mut self, partitions: &[PartitionId]) -> Change {
+        self.check_loss(|_| !partitions.is_empty())?;
         for &id in partitions {
             let partition = self.find_partition(id)?;
             let is_spared = self.spared_regions(partition).len() == self.regions.iter().len();

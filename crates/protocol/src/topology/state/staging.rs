@@ -61,6 +61,29 @@ impl Topology {
         }
     }
 
+    /// INVARIANT staging-4: refuses a loss that affects a staged namespace.
+    pub(super) fn check_loss(&self, affects: impl Fn(NamespaceId) -> bool) -> Result<(), Refused> {
+        match self.staged().any(affects) {
+            true => Err(refusal(StagingRefusal::WouldLoseKeys)),
+            false => Ok(()),
+        }
+    }
+
+    /// INVARIANT staging-4: the survivors of a cluster may lack keys of its staged namespaces.
+    pub(super) fn drop_staged(&mut self) -> Result<(), Refused> {
+        for id in Vec::from_iter(self.staged()) {
+            self.drop_namespace(id)?;
+        }
+        Ok(())
+    }
+
+    fn staged(&self) -> impl Iterator<Item = NamespaceId> {
+        let suffix = staged_name("");
+        self.namespaces()
+            .filter(move |one| one.name.ends_with(&suffix))
+            .map(|one| one.id)
+    }
+
     /// INVARIANT staging-1, staging-2
     pub(super) fn stage(
         &mut self,

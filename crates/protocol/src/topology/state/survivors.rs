@@ -40,6 +40,7 @@ impl Topology {
         self.check_survivors(survivors)?;
         let kept = Vec::from_iter(survivors.iter().map(|&node| self.region_of(node)));
         self.cluster = cluster;
+        self.drop_staged()?;
         if !self.planted.has(Plant::IncarnationsReissued) {
             self.skip_unknown_numbers();
         }

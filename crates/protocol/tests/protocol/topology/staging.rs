@@ -4,7 +4,7 @@ use ringwood_protocol::topology::{
     Command, CommandId, DEFAULT_NAMESPACE, Generation, GroupId, Home, NewNamespace, Refused,
     Replacement, Request, StagingRefusal, StagingStep, Topology,
 };
-use ringwood_types::NamespaceId;
+use ringwood_types::{NamespaceId, PartitionId};
 
 use super::cluster::{Cluster, node};
 
@@ -142,4 +142,42 @@ fn staging_3_replaced_shard_never_reaches_the_generation_of_its_replacement() {
         survivor: node(1),
     });
     assert_eq!(cluster.refuses(switch), refused(StagingRefusal::Outdated));
+}
+
+#[test]
+fn staging_4_no_loss_is_accepted_in_a_staged_namespace() {
+    let (mut cluster, _) = staged();
+    let group = GroupId {
+        namespace: id_of(&cluster, "added~staged"),
+        shard: 0,
+    };
+    let why = StagingRefusal::WouldLoseKeys;
+    for command in [
+        Command::ForceGroup {
+            group,
+            generation: Generation::new(1),
+            survivor: node(1),
+        },
+        Command::AcceptLoss {
+            partitions: vec![PartitionId::new(0)],
+        },
+    ] {
+        assert_eq!(cluster.refuses(command), Refused::Staging { why });
+    }
+}
+
+#[test]
+fn staging_4_recovery_drops_the_staged_namespaces() {
+    let lost = staged().0.topology;
+    let (id, survivors) = (lost.cluster(), [node(1), node(2)]);
+    for recovered in [
+        lost.clone().survived_by(node(1), id, 1, 16),
+        lost.survived_by_nodes(&survivors, id, 16),
+    ] {
+        let recovered = recovered.unwrap();
+        assert_eq!(
+            Vec::from_iter(recovered.namespaces().map(|one| &*one.name)),
+            ["default", "data"]
+        );
+    }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ringwood_api::error::Code;
 use ringwood_api::json::RestoreBody;
 use ringwood_backup::ledger::{Ledger, Restore, RestoreTarget, Staging};
-use ringwood_backup::{ClusterTag, NamespaceEntry, Plan};
+use ringwood_backup::{NamespaceEntry, Plan};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, Scan};
 use ringwood_protocol::topology::{Feature, Generation, Refused};
@@ -52,8 +52,7 @@ impl RestoredNamespaces<'_> {
             return Err(ServiceError::new(Code::BackupJobNotFound, detail));
         }
         let ring = self.backend.node.identity().ring;
-        let is_own =
-            backup.cluster == ClusterTag::of(ring) && ledger.has_taken(&self.manifest.origin);
+        let is_own = self.is_own && ledger.has_taken(&self.manifest.origin);
         for target in &mut restore.targets {
             let (name, policy) = (&target.name, self.policy(target)?);
             self.check_support(target, &policy)?;
@@ -81,7 +80,7 @@ impl RestoredNamespaces<'_> {
         if !request.overwrite {
             return Ok(None);
         }
-        match self.backend.node.enable_staging() {
+        match self.backend.node.require(Feature::StagedRestores) {
             Ok(()) => Ok(Some(Staging {
                 is_in_place: request.in_place,
                 has_switched: false,

@@ -52,7 +52,7 @@ impl Backups<'_> {
             return Err(Error::HalfRestored(plan.id).into());
         }
         let ledger = self.runtime.ledger.read().await?.ledger;
-        let namespaces = RestoredNamespaces::new(&self.runtime.backend, &manifest);
+        let namespaces = RestoredNamespaces::new(&self.runtime.backend, &plan, &manifest);
         let restore = namespaces.plan(body, &plan, &ledger).await?;
         if restore.resumes.is_none() && ledger.unfinished_restores().count() >= UNFINISHED_MAX {
             let detail = format!(
@@ -63,6 +63,9 @@ impl Backups<'_> {
         }
         if restore.is_atomic() {
             space::check(Members(self.runtime), &manifest, &restore).await?;
+        }
+        if restore.staging.is_some() {
+            self.runtime.backend.node.enable_staging()?;
         }
         self.start_restore(&url, rate, restore, plan.key).await
     }
