@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 /// A timeout that is generous even on a loaded machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Returns a loopback address that is currently unused.
+/// Returns a loopback address that no other test or connection takes.
 pub(crate) fn free_address() -> String {
-    ports::ephemeral_addresses(1).unwrap()[0].to_string()
+    ports::free_address().unwrap().to_string()
 }
 
 pub(crate) fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {

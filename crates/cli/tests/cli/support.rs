@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 
-use ringwood_testkit::{Process, signal};
+use ringwood_testkit::{Process, log_tail, ports, signal};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::Value;
 
@@ -168,7 +168,9 @@ impl Server {
     }
 
     pub(crate) fn start_with(data_dir: &Path, arguments: &[&str]) -> Self {
-        let mut server = Self::begin_at(data_dir, "127.0.0.1:0", arguments);
+        // With port 0, another process could take the port during a restart.
+        let listen = ports::free_address().unwrap().to_string();
+        let mut server = Self::begin_at(data_dir, &listen, arguments);
         server.url = server.wait_until_ready();
         server
     }
@@ -240,6 +242,15 @@ impl Server {
             scope.spawn(move || _ = pipe.write_all(stdin));
             child.wait_with_output().unwrap().into()
         })
+    }
+}
+
+impl Drop for Server {
+    /// Shows the log of a failed test's server, which is deleted with the temporary directory.
+    fn drop(&mut self) {
+        if thread::panicking() {
+            eprintln!("{}", log_tail(&log_of(&self.data_dir)));
+        }
     }
 }
 
