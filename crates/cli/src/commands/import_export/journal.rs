@@ -142,8 +142,9 @@ pub(crate) struct Progress {
     /// Bytes of the file that an export has written. An import leaves this field at zero, except in
     /// releases up to 0.3.0, whose imports count lines instead of records in `items`.
     pub(crate) offset: u64,
-    /// Whether an export writes to a temporary file, because it replaces an earlier one.
-    #[serde(default)]
+    /// Whether an export writes to a temporary file, because it replaces an earlier one. Releases
+    /// before 0.17.0 reject the field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_part_file: bool,
     /// The last exported key.
     pub(crate) last_key: Option<Vec<u8>>,
