@@ -124,7 +124,9 @@ impl Command {
             | Self::PlaceGroup { .. } => FORMAT_WITH_SPLITS,
             Self::BeginMerge { .. } | Self::ReadyToMerge { .. } => FORMAT_WITH_MERGES,
             Self::RaiseProtocol { version } => Release::of(*version).metadata_format,
-            Self::Stage { .. } => Release::of(Feature::StagedRestores.protocol()).metadata_format,
+            Self::Stage { .. } | Self::DropUnchangedNamespace { .. } => {
+                Release::of(Feature::StagedRestores.protocol()).metadata_format
+            }
             Self::CreateStrongNamespace { .. }
             | Self::GroupMembers { .. }
             | Self::ForceGroup { .. } => FORMAT_WITH_GROUPS,
