@@ -30,6 +30,8 @@ from ringwood_client.api.default import (
     cluster_sizes_get_v_1_cluster_sizes,
     cluster_slow_requests_get_v_1_cluster_slow_requests,
     cluster_stay_post_v_1_cluster_stay,
+    cluster_upgrade_finish_post_v_1_cluster_upgrade_finish,
+    cluster_upgrade_hold_post_v_1_cluster_upgrade_hold,
     cluster_where_get_v_1_cluster_where,
     livez_get_livez,
     namespace_create_post_v_1_namespaces,
@@ -170,6 +172,10 @@ def use_cluster_changes(client: Client) -> None:
     ):
         expect(models.ChangeReply, reply)
     expect(models.RepairReply, cluster_repair_post_v_1_cluster_repair.sync(client=client))
+    held = cluster_upgrade_hold_post_v_1_cluster_upgrade_hold.sync(client=client)
+    assert expect(models.UpgradeReply, held).held
+    finished = cluster_upgrade_finish_post_v_1_cluster_upgrade_finish.sync(client=client)
+    assert not expect(models.UpgradeReply, finished).held
 
     left = cluster_leave_post_v_1_cluster_leave.sync(client=client, body=second)
     expect_problem("TOO_FEW_NODES", left)

@@ -45,7 +45,7 @@ pub use cluster::{
 };
 pub use cluster_change::{
     ApplyBody, ChangeReply, LoadRow, NodeBody, PlanReply, PlannedMove, RepairReply, ReplaceBody,
-    Seconds, SettingsBody, SettingsReply,
+    Seconds, SettingsBody, SettingsReply, UpgradeReply,
 };
 pub use cluster_shards::{OutgrownNamespace, ShardRow, ShardsReply, ShardsSummary};
 pub use collection::{

@@ -373,6 +373,7 @@ impl Loaded {
         let mut node = NodeConfig::new(self.raw.data_dir.clone());
         node.engine.memory_budget = storage.memory_budget.len();
         node.partitions = self.partitions()?;
+        node.hold_upgrade = self.raw.cluster.hold_upgrade;
         node.engine.memtable_len = memtable_len(storage);
         node.engine.threads = storage.background_threads;
         node.engine.background_rate = Some(storage.background_rate.0).filter(|rate| *rate > 0);

@@ -245,6 +245,8 @@ pub struct ClusterStatus {
     pub moves: usize,
     /// Whether an automatic rebalance is due.
     pub rebalance_pending: bool,
+    /// Whether an operator holds upgrades, which keeps the features of later releases off.
+    pub upgrade_held: bool,
     /// The hints that wait for delivery.
     pub hints_waiting: u64,
     /// The shards of all strong namespaces.

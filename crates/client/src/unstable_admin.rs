@@ -80,6 +80,10 @@ calls! {
     change_settings(body: &SettingsBody) -> SettingsReply = Put("/v1/cluster/settings").json(body);
     /// Starts an anti-entropy repair.
     repair() -> RepairReply = Post("/v1/cluster/repair");
+    /// Keeps the peer protocol and the stored formats, so that an upgrade can be rolled back.
+    hold_upgrade() -> UpgradeReply = Post("/v1/cluster/upgrade/hold");
+    /// Lifts the hold. **Earlier releases refuse the data directories afterwards.**
+    finish_upgrade() -> UpgradeReply = Post("/v1/cluster/upgrade/finish");
 
     /// Plans a rebalance without starting it.
     plan() -> PlanReply = Post("/v1/cluster/plan");

@@ -261,6 +261,9 @@ impl Cluster {
         let cx = &mut self.cx;
         self.admission
             .tick(cx, now, self.registration.is_leader(cx));
+        if self.registration.is_registered() {
+            FeatureGate::propose_configured_hold(cx, now);
+        }
         if self.registration.is_leader(cx) {
             self.feature_gate.tick(cx, now, own_version);
             (self.reconciler).tick(cx, now, self.admission.is_readmitting());

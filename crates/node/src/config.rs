@@ -76,6 +76,9 @@ pub struct NodeConfig {
     pub partitions: Option<PartitionCount>,
     /// The cluster that a new store joins. With `None`, a new store draws its own parameters.
     pub joins: Option<ClusterParams>,
+    /// Whether the node holds the upgrade to this release, unless that upgrade has been finished. A new
+    /// store or cluster is not held.
+    pub hold_upgrade: bool,
     /// The maximum size of a value. Default: 1 MiB. At most 16 MiB minus 283 bytes; see also
     /// [`NodeConfig::value_len_greatest`].
     pub value_len_max: usize,
@@ -127,6 +130,7 @@ impl NodeConfig {
             data: KeyspaceOptions::default(),
             partitions: None,
             joins: None,
+            hold_upgrade: false,
             value_len_max: 1 << 20,
             batch_items_max: 10_000,
             namespaces_max: 1024,

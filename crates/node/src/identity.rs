@@ -45,6 +45,18 @@ impl NodeFormat {
     pub(crate) const fn of_protocol(protocol: u16) -> Self {
         Self(Release::of(protocol).node_format)
     }
+
+    /// Reads the format of an open store.
+    pub(crate) fn load(system: &Keyspace) -> ringwood_lsm::Result<Self> {
+        let stored = system.get(KEY)?;
+        let stored = stored.and_then(|json| serde_json::from_slice::<StoredFormat>(&json).ok());
+        Ok(Self(stored.map_or(FIRST_FORMAT, |stored| stored.format)))
+    }
+
+    /// Returns the first protocol version whose release reads this format.
+    pub(crate) fn first_protocol(self) -> u16 {
+        Release::of_node_format(self.0).protocol
+    }
 }
 
 /// Raises the format of an open store.
@@ -70,9 +82,7 @@ impl FormatUpgrades {
             return Ok(());
         }
         let _guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let stored = system.get(KEY)?;
-        let stored = stored.and_then(|json| serde_json::from_slice::<StoredFormat>(&json).ok());
-        if stored.map_or(FIRST_FORMAT, |stored| stored.format) < format.0 {
+        if NodeFormat::load(system)? < format {
             let mut batch = Batch::new().allow_on_full_disk();
             batch.put(system.id(), KEY, &identity.to_json(format.0))?;
             db.write(&batch, Durability::Synced)?;

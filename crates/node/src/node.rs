@@ -21,6 +21,7 @@ pub(crate) mod staging;
 pub(crate) mod statistics;
 pub(crate) mod tokens;
 pub(crate) mod traffic;
+mod upgrade_hold;
 mod uploads;
 
 use std::collections::BTreeMap;
@@ -57,6 +58,7 @@ use slow_peers::SlowPeers;
 use statistics::{Counters, NodeStatistics};
 use tokens::TokenTable;
 use traffic::Traffic;
+use upgrade_hold::UpgradeHold;
 use uploads::Uploads;
 
 /// The keyspace of the node's own records.
@@ -117,6 +119,7 @@ pub(crate) struct NodeInner {
     pub(crate) admitted_peers: ArcSwapOption<Vec<NodeId>>,
     /// The peer protocol of `view`, or `u32::MAX` without a view. It is cheaper to load than the view.
     view_protocol: AtomicU32,
+    pub(crate) upgrade_hold: UpgradeHold,
     /// Serialises changes of `view`.
     view_lock: Mutex<()>,
     /// Whether this node is the sole replica of every partition. Requests then skip the view.

@@ -34,7 +34,6 @@ use ringwood_strong::group::DirectReads;
 use ringwood_strong::message::Frame;
 use ringwood_strong::model::Now;
 use ringwood_types::NodeId;
-use ringwood_wire::Versions;
 
 use crate::identity::DIRECTORY_KEY;
 use crate::namespace::Namespace;
@@ -61,8 +60,8 @@ pub struct Strong {
     driver: Driver,
     /// The messages that this node passes on between two peers whose link is cut.
     in_transit: VecDeque<Frame>,
-    /// The view and the catalog version that the driver has.
-    source: Option<(Option<Arc<View>>, u64)>,
+    /// The view, the catalog version and the standalone protocol that the driver has.
+    source: Option<(Option<Arc<View>>, u64, u16)>,
     /// The namespaces with a storage quota, and whether the driver takes it as reached.
     quotas: Vec<(Arc<Namespace>, bool)>,
     next_quota_check: Time,
@@ -155,10 +154,11 @@ impl Strong {
     /// [`reconfigure`](Self::reconfigure). This is cheap.
     pub fn is_outdated(&mut self, now: Time) -> bool {
         let shared = &self.node.shared;
-        let is_current = |(view, changes): &(Option<Arc<View>>, u64)| {
+        let is_current = |(view, changes, standalone_protocol): &(Option<Arc<View>>, u64, u16)| {
             let installed = shared.view.load();
             view.as_ref().map(Arc::as_ptr) == installed.as_ref().map(Arc::as_ptr)
                 && *changes == shared.catalog.changes()
+                && *standalone_protocol == shared.upgrade_hold.protocol()
         };
         if !self.source.as_ref().is_some_and(is_current) {
             return true;
@@ -177,8 +177,13 @@ impl Strong {
         let shared = &self.node.shared;
         let locked = self.checks_directory.lock();
         let mut checks_directory = locked.unwrap_or_else(PoisonError::into_inner);
+        let standalone_protocol = shared.upgrade_hold.protocol();
         // ORDER: a change after this line is noticed by the next turn.
-        self.source = Some((self.node.view(), shared.catalog.changes()));
+        self.source = Some((
+            self.node.view(),
+            shared.catalog.changes(),
+            standalone_protocol,
+        ));
         self.retry_at = None;
         let mut namespaces = shared.catalog.list();
         namespaces.retain(|namespace| namespace.policy().is_strong());
@@ -212,7 +217,7 @@ impl Strong {
             nodes: self.active_nodes(),
             regions: self.regions(),
             is_rolled_back: directory == Some(Directory::Copied),
-            protocol: (self.node.view()).map_or(Versions::OURS.newest(), |view| view.protocol()),
+            protocol: (self.node.view()).map_or(standalone_protocol, |view| view.protocol()),
         };
         if let Err(error) = self.driver.configure(self.now(now), &configuration) {
             tracing::error!(%error, "cannot open the shards of strong namespaces; retrying");

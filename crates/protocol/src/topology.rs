@@ -57,6 +57,7 @@ mod span;
 mod staging;
 mod state;
 mod token;
+mod upgrade;
 mod view;
 
 pub use command::{
@@ -94,6 +95,7 @@ pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation, Witnesses};
 pub use token::{
     Role, TOKEN_PREFIX_LEN_MAX, TOKENS_MAX, Token, TokenHash, TokenRefusal, TokenScope, Tokens,
 };
+pub use upgrade::UpgradeState;
 pub use view::{View, ViewNode};
 
 pub use crate::region::RegionId;

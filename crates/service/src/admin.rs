@@ -5,7 +5,7 @@
 //! | [`Namespaces`] | Create, list, change and drop namespaces; move their homes and split their shards |
 //! | [`Tokens`] | Create, list and revoke issued tokens |
 //! | [`ClusterView`] | Report nodes, regions, partitions, shards, moves, settings and the location of a key |
-//! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; remove regions; start a repair |
+//! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; remove regions; start a repair; hold and finish an upgrade |
 //! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys, history, events and quotas |
 //! | [`Maintenance`] | Verify and compact this node's store, and take a checkpoint |
 //! | [`Encryption`] | Rotate the master key and the data key of this node |

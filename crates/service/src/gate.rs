@@ -213,6 +213,8 @@ impl Gate {
                 | Op::ClusterCancel
                 | Op::ClusterAcceptLoss
                 | Op::ClusterRepair
+                | Op::ClusterUpgradeHold
+                | Op::ClusterUpgradeFinish
                 | Op::ClusterSet,
             ) => "cluster",
             Some(

@@ -193,7 +193,7 @@ codes! {
     BackupKeyMismatch 409 "BACKUP_KEY_MISMATCH" false "The backup key does not fit"
         "A node lacks the key of an encrypted backup, or has a backup key although the backup is not encrypted.";
     UpgradeRequired 409 "UPGRADE_REQUIRED" false "A node must be upgraded"
-        "The operation needs a newer version of Ringwood on one of the nodes.";
+        "The operation needs a newer version of Ringwood on one of the nodes, or `ringwood cluster upgrade finish`.";
     KeyTooLarge 413 "KEY_TOO_LARGE" false "The key is too large"
         "The key, or a set's key together with one element, exceeds the key size limit.";
     ValueTooLarge 413 "VALUE_TOO_LARGE" false "The value is too large"

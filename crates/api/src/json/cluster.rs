@@ -51,6 +51,8 @@ pub struct ClusterReply {
     /// The members that keep `peer_protocol` below the responding node's version, because they run
     /// an earlier release or did not respond within 0.5 s.
     pub upgrade_blocked_by: Vec<String>,
+    /// Whether an operator keeps `peer_protocol` and the stored formats, to be able to roll back.
+    pub upgrade_held: bool,
     /// Replicas that lost data and are being rebuilt.
     pub rebuilding: usize,
     /// The number of nodes that reported the hint, repair and scrub figures below.

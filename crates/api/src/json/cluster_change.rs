@@ -6,6 +6,17 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
 
+/// The state of an upgrade after it was held or finished.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct UpgradeReply {
+    /// Whether the peer protocol and the stored formats are kept until the upgrade is finished.
+    pub held: bool,
+    /// The recorded version of the peer protocol.
+    pub peer_protocol: u16,
+    /// The release that introduced this version, such as `0.16.0`.
+    pub release: String,
+}
+
 /// A rebalancing plan.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct PlanReply {

@@ -2,14 +2,15 @@
 //! repair, and key lookup.
 //!
 //! Each command calls the cluster API. With `--wait` it then polls until the partition moves have
-//! finished. `settings`, `regions` and `hot_keys` implement the commands of these names, and `rows` formats
-//! responses as text.
+//! finished. `settings`, `regions`, `upgrade` and `hot_keys` implement the commands of these names, and
+//! `rows` formats responses as text.
 
 mod hot_keys;
 mod per_node;
 mod regions;
 mod rows;
 mod settings;
+mod upgrade;
 
 use std::io;
 use std::thread;
@@ -32,6 +33,7 @@ pub(crate) use per_node::{Compact, Version};
 use hot_keys::HotKeys;
 use regions::Region;
 use settings::Settings;
+use upgrade::Upgrade;
 
 /// Polling interval of `--wait`.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -105,6 +107,8 @@ pub(crate) enum Cluster {
     },
     HotKeys(HotKeys),
     Settings(Settings),
+    #[command(subcommand)]
+    Upgrade(Upgrade),
 }
 
 /// The `--wait` flag.
@@ -192,6 +196,7 @@ impl Cluster {
             Self::Where { key } => locate(client, &key, format)?,
             Self::HotKeys(hot_keys) => hot_keys.run(client, format)?,
             Self::Settings(settings) => settings.run(client, format)?,
+            Self::Upgrade(upgrade) => upgrade.run(client, format)?,
         }
         Ok(Outcome::Done)
     }

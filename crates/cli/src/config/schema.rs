@@ -84,6 +84,10 @@ pub(crate) struct RawCluster {
     /// How long adjacent range shards must be empty before they merge. 0 disables merges. Give all
     /// nodes the same value.
     pub(super) merge_after: Span,
+    /// Hold each upgrade until `ringwood cluster upgrade finish`, so that it can be rolled back. This also
+    /// applies to a standalone node. Release 0.16.0 refuses this key in a file, and ignores its
+    /// environment variable.
+    pub(super) hold_upgrade: bool,
     /// Name of the node: up to 63 lower-case letters, digits, `.`, `_` and `-`, starting with a
     /// letter or a digit. The default is derived from the host name if
     /// `cluster.bootstrap_expect` is set, and otherwise from the node's id.
@@ -364,6 +368,7 @@ impl Default for RawCluster {
             bootstrap_expect: 0,
             partitions: 0,
             merge_after: Span(600_000),
+            hold_upgrade: false,
             name: OptionalText::default(),
             zone: OptionalText::default(),
             region: OptionalText::default(),

@@ -122,6 +122,10 @@ pub(crate) struct ClusterFlags {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX)))]
     pub(crate) partitions: Option<u32>,
 
+    /// Keep the option of rolling back to the previous release until `ringwood cluster upgrade finish`.
+    #[arg(long)]
+    pub(crate) hold_upgrade: bool,
+
     /// Name of the node.
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
@@ -254,6 +258,7 @@ impl Sources {
             join,
             bootstrap_expect,
             partitions,
+            hold_upgrade,
             name,
             zone,
             region,
@@ -273,6 +278,10 @@ impl Sources {
                 bootstrap_expect.map(Value::from),
             ),
             ("cluster.partitions", partitions.map(Value::from)),
+            (
+                "cluster.hold_upgrade",
+                hold_upgrade.then(|| Value::from(true)),
+            ),
             ("cluster.name", text(name)),
             ("cluster.zone", text(zone)),
             ("cluster.region", text(region)),

@@ -39,6 +39,8 @@
 //! `fixtures/make-merges.sh` wrote a tenth with release 0.16.0, node format 11 and metadata format 12.
 //! Three of four range shards have merged. `n3` missed a write to the new shard, and `n2` was killed.
 
+mod hold;
+
 use std::io::{self, Write};
 use std::net::TcpStream;
 use std::path::Path;

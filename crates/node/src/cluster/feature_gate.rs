@@ -14,12 +14,16 @@
 //!   cannot decode. Peers also refuse its connections, and a data directory that has applied the
 //!   raise has a node format that earlier releases refuse. Protocol 11 changes no stored format, so
 //!   only the refusal of connections keeps release 0.11.0 out.
+//! - `gate-3`: no raise follows an upgrade hold in the log until the hold is lifted. A member that is
+//!   configured to hold upgrades allows no raise until it has applied a hold or the end of one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::{BASELINE_PROTOCOL, Command, Node, NodeState, Topology};
+use ringwood_protocol::topology::{
+    BASELINE_PROTOCOL, Command, Node, NodeState, Release, Topology, UpgradeState,
+};
 use ringwood_types::NodeId;
 
 use super::context::Context;
@@ -45,8 +49,9 @@ impl FeatureGate {
     /// Raises the version if all members allow it, or else polls them. This node must be the
     /// leader, and `own` is its report.
     pub(super) fn tick(&mut self, cx: &mut Context, now: Time, own: VersionReport) {
-        let is_behind = |topology: &&Topology| topology.protocol() < own.newest;
-        let Some(topology) = cx.metadata.topology().filter(is_behind) else {
+        // INVARIANT gate-3: a hold that is not applied yet leaves the log unsettled.
+        let may_rise = |one: &&Topology| one.protocol() < own.newest && !one.is_upgrade_held();
+        let Some(topology) = cx.metadata.topology().filter(may_rise) else {
             return self.reports.clear();
         };
         self.reports.insert(cx.me, (now, own));
@@ -101,6 +106,28 @@ impl FeatureGate {
         };
     }
 
+    /// INVARIANT gate-3: returns the version that this node reports to the leader.
+    pub(super) fn offered_version(cx: &Context) -> u16 {
+        match lacks_configured_hold(cx) {
+            true => BASELINE_PROTOCOL,
+            false => Release::NEWEST.protocol,
+        }
+    }
+
+    /// Proposes the hold that this node's configuration asks for, if it is missing.
+    pub(super) fn propose_configured_hold(cx: &mut Context, now: Time) {
+        // Without a recorded version, a member may be unable to decode a register. This node's report
+        // then holds the version back by itself.
+        if let Some(topology) = cx.metadata.topology()
+            && topology.protocol() > BASELINE_PROTOCOL
+            && lacks_configured_hold(cx)
+        {
+            let protocol = topology.protocol();
+            let command = topology.upgrade_command(UpgradeState::Held { protocol });
+            cx.outbox.propose(now, command);
+        }
+    }
+
     /// INVARIANT gate-2: upgrades the node format once the topology records a version. An earlier
     /// release then reports a newer directory, instead of damaged cluster metadata.
     pub(super) fn on_topology(cx: &Context) {
@@ -117,6 +144,14 @@ impl FeatureGate {
             );
         }
     }
+}
+
+fn lacks_configured_hold(cx: &Context) -> bool {
+    let is_decided = |topology: &Topology| {
+        topology.protocol() >= Release::NEWEST.protocol
+            || (topology.upgrade_state()).is_some_and(UpgradeState::covers_this_release)
+    };
+    cx.node.shared.upgrade_hold.is_configured && !cx.metadata.topology().is_some_and(is_decided)
 }
 
 fn members(topology: &Topology) -> impl Iterator<Item = &Node> {

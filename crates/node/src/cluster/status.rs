@@ -7,9 +7,9 @@ use ringwood_protocol::raft::Status;
 use ringwood_protocol::swim::{self, MemberView};
 use ringwood_protocol::topology::Topology;
 use ringwood_types::{ClusterId, NodeId, PartitionId};
-use ringwood_wire::Versions;
 
 use super::Cluster;
+use super::feature_gate::FeatureGate;
 use super::message::VersionReport;
 use super::report::NodeReport;
 use super::rollback_check::StartupBlocker;
@@ -40,7 +40,7 @@ impl Cluster {
     #[must_use]
     pub fn version_report(&self) -> VersionReport {
         VersionReport {
-            newest: Versions::OURS.newest(),
+            newest: FeatureGate::offered_version(&self.cx),
             start: self.registration.boot_ids().current(),
         }
     }

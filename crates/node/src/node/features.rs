@@ -3,7 +3,7 @@
 //! A cluster uses a feature only after it has recorded that every member supports it. A node also
 //! raises the format of its data directory before it stores data that an earlier release would
 //! misread. A member does so when its cluster records a version, and a standalone node when it
-//! first needs the feature.
+//! first needs the feature. An upgrade hold delays both.
 
 use std::sync::atomic::Ordering::Acquire;
 
@@ -14,8 +14,8 @@ use crate::error::NodeError;
 use crate::identity::NodeFormat;
 
 impl Node {
-    /// Returns whether every member of the cluster supports `feature`. This is true on a standalone
-    /// node, and false on a member that has no view yet.
+    /// Returns whether every member of the cluster supports `feature`. This is false during a hold of
+    /// the upgrade that adds the feature, even on a standalone node, and on a member that has no view yet.
     ///
     /// In a cluster, a feature that is supported stays supported.
     #[must_use]
@@ -86,7 +86,7 @@ impl NodeInner {
     pub(crate) fn supports(&self, feature: Feature) -> bool {
         match u16::try_from(self.view_protocol.load(Acquire)) {
             Ok(protocol) => protocol >= feature.protocol(),
-            Err(_) => self.is_standalone(),
+            Err(_) => self.is_standalone() && self.upgrade_hold.protocol() >= feature.protocol(),
         }
     }
 

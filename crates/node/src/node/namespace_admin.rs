@@ -104,8 +104,12 @@ impl NodeInner {
     /// Returns the topology of a cluster whose only member is this standalone node, as `me`.
     pub(crate) fn first_topology(&self, me: NewNode, cluster: ClusterId) -> Topology {
         let shards = self.catalog.standalone_shards();
-        Topology::bootstrap(self.origin(me, cluster))
-            .with_groups(&shards, self.catalog.highest_generation())
+        let first = Topology::bootstrap(self.origin(me, cluster))
+            .with_groups(&shards, self.catalog.highest_generation());
+        match self.upgrade_hold.held() {
+            Some(protocol) => first.held_at(protocol),
+            None => first,
+        }
     }
 }
 
@@ -251,6 +255,9 @@ impl NamespaceAdmin<'_> {
     /// reports a newer directory, instead of a damaged catalog.
     fn upgrade_format_for(self, policy: &Policy) -> Result<(), NodeError> {
         for feature in policy.features() {
+            if self.shared.upgrade_hold.protocol() < feature.protocol() {
+                return Err(NodeError::NotUpgraded { feature });
+            }
             self.shared
                 .upgrade_format_for_shards(NodeFormat::of(feature))?;
         }

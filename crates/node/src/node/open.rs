@@ -25,6 +25,7 @@ use super::slow_peers::SlowPeers;
 use super::statistics::Counters;
 use super::tokens::TokenTable;
 use super::traffic::Traffic;
+use super::upgrade_hold::UpgradeHold;
 use super::uploads::Uploads;
 use super::{DATA, HINTS, Node, NodeInner, SYSTEM};
 use crate::bootstrap_state::BootstrapState;
@@ -86,6 +87,7 @@ impl Node {
             false if config.joins.iter().any(ClusterParams::is_rejoining) => Watermarks::default(),
             false => Watermarks::empty(),
         };
+        let is_new_store = Identity::load(&system, &config.engine.path)?.is_none();
         let identity = load_or_create_identity(&db, &system, &data, &config)?;
         identity.check(&config)?;
         // A cluster member serves nothing until it has a view, because its partitions may have
@@ -137,6 +139,7 @@ impl Node {
                 admitted_peers: Default::default(),
                 active_members: Default::default(),
                 view_protocol: AtomicU32::new(u32::MAX),
+                upgrade_hold: UpgradeHold::new(config.hold_upgrade),
                 view_lock: Mutex::default(),
                 catalog,
                 tokens,
@@ -159,6 +162,7 @@ impl Node {
                 random: config.engine.random,
             }),
         };
+        node.open_upgrade_hold(is_new_store)?;
         // A node must start on a full disk. Earlier releases cannot decode the record of a shard with
         // unflushed state, so they never serve such state, whatever the node format.
         if is_standalone

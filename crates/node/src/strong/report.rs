@@ -18,7 +18,7 @@ impl Strong {
     #[must_use]
     pub fn report(&self) -> Option<ShardsReport> {
         let are_open = self.retry_at.is_none() && self.driver.can_host();
-        let (view, _) = self.source.as_ref().filter(|_| are_open)?;
+        let (view, ..) = self.source.as_ref().filter(|_| are_open)?;
         let copies = (self.driver.groups()).filter_map(|one| describe(one.id(), one.status()));
         (view.is_some() || self.node.shared.is_standalone()).then(|| ShardsReport {
             copies: copies.collect(),

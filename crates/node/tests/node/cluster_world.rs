@@ -72,6 +72,8 @@ pub(crate) struct World {
     pub(crate) partitions: u32,
     /// The machines that send no version reports, like an earlier release.
     pub(crate) outdated: BTreeSet<usize>,
+    /// The machines that are configured to hold upgrades.
+    pub(crate) holding: BTreeSet<usize>,
     /// The machines that start as coordinators.
     pub(crate) coordinators: BTreeSet<usize>,
     /// The regions with which machines start.
@@ -116,6 +118,7 @@ impl World {
             pages: 0,
             partitions,
             outdated: BTreeSet::new(),
+            holding: BTreeSet::new(),
             coordinators: BTreeSet::new(),
             regions: BTreeMap::new(),
         };
@@ -137,6 +140,7 @@ impl World {
 
     pub(crate) fn config(&self, at: usize) -> NodeConfig {
         let mut config = NodeConfig::new("store");
+        config.hold_upgrade = self.holding.contains(&at);
         let machine = &self.machines[at];
         config.engine.disk = Arc::new(machine.disk.clone());
         config.engine.clock = Arc::<ManualClock>::clone(&machine.clock);

@@ -8,6 +8,7 @@ mod feature_gate;
 mod regions;
 mod sole_voter;
 mod stale_disks;
+mod upgrade_hold;
 
 use std::ops::Bound::Unbounded;
 use std::time::Duration;

@@ -247,7 +247,7 @@ pub enum Refused {
     #[error("the value was modified concurrently")]
     RegisterChanged,
     /// The cluster has not recorded that every member supports a feature.
-    #[error("{feature} requires Ringwood {} or later on every member; upgrade or remove the members that `ringwood status` lists, and retry",
+    #[error("{feature} requires Ringwood {} or later on every node, and a finished upgrade; upgrade or remove any members that `ringwood status` lists, run `ringwood cluster upgrade finish`, and retry",
         feature.release())]
     NotUpgraded {
         /// The feature.

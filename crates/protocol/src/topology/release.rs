@@ -40,6 +40,8 @@ pub struct Release {
 impl Release {
     /// The release that introduced the newest protocol of this build.
     pub const NEWEST: Self = RELEASES[RELEASES.len() - 1];
+    /// The release that introduced the protocol before the newest one.
+    pub const PREVIOUS: Self = RELEASES[RELEASES.len() - 2];
 
     /// Returns the release that introduced `protocol`, or the nearest one in the table.
     #[must_use]
@@ -49,6 +51,13 @@ impl Release {
             at -= 1;
         }
         RELEASES[at]
+    }
+
+    /// Returns the first release in the table that reads the node format `format`, or else the newest.
+    #[must_use]
+    pub fn of_node_format(format: u32) -> Self {
+        let first = RELEASES.iter().find(|one| one.node_format >= format);
+        first.copied().unwrap_or(Self::NEWEST)
     }
 
     const fn new(version: &'static str, protocol: u16, metadata: u8, node: u32) -> Self {

@@ -5,11 +5,15 @@
 //! anything changes. If the cluster changes in between and rejects a later command, the error has
 //! the outcome `unknown`.
 
+pub(super) mod upgrade;
+
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use ringwood_api::error::{Code, Outcome};
-use ringwood_api::json::{ChangeReply, PlanReply, RepairReply, SettingsBody, SettingsReply};
+use ringwood_api::json::{
+    ChangeReply, PlanReply, RepairReply, SettingsBody, SettingsReply, UpgradeReply,
+};
 use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::{self, Command, CommandId, Refused, Request, Topology};
 use ringwood_types::{Epoch, NodeId};
@@ -43,6 +47,22 @@ impl<'a> ClusterControl<'a> {
             backend,
             latest_plan,
         }
+    }
+
+    /// Keeps the recorded protocol and the stored formats, also on a standalone node.
+    ///
+    /// # Errors
+    /// `UPGRADE_REQUIRED` if the cluster has never recorded a protocol.
+    pub async fn hold_upgrade(self, context: &RequestContext<'_>) -> Result<UpgradeReply> {
+        upgrade::hold(self.backend, context).await
+    }
+
+    /// Lifts the hold and switches on the features of this release, also on a standalone node.
+    ///
+    /// # Errors
+    /// `UPGRADE_REQUIRED` if a member runs an earlier release or does not respond. The hold then stays.
+    pub async fn finish_upgrade(self, context: &RequestContext<'_>) -> Result<UpgradeReply> {
+        upgrade::finish(self.backend, context).await
     }
 
     /// Computes the moves that would balance the cluster, without starting them.

@@ -12,10 +12,10 @@ use ringwood_api::json::{
 };
 use ringwood_node::{NodeReport, RepairBacklog};
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::{self, AutoRebalance, NodeState, Partition, majority};
+use ringwood_protocol::topology::{self, AutoRebalance, Partition, majority};
 use ringwood_types::{NodeId, PartitionId};
-use ringwood_wire::Versions;
 
+use super::control::upgrade;
 use super::shards::ShardReports;
 use super::snapshot::{ClusterSnapshot, is_departing};
 use super::{faults, locate, progress, regions, ring, settings};
@@ -49,7 +49,7 @@ impl<'a> ClusterView<'a> {
             regions::shipping(self.backend, &snapshot),
             ShardReports::collect(self.backend, &snapshot),
             faults::collect(self.backend, &snapshot),
-            upgrade_blockers(self.backend, &snapshot)
+            upgrade::blockers(self.backend, &snapshot)
         );
         let blocked = Box::pin(blocked::find(
             self.backend,
@@ -189,6 +189,7 @@ pub(super) fn summarize(
         rebalance_pending: topology.auto_rebalance() == AutoRebalance::Due,
         peer_protocol: topology.protocol(),
         upgrade_blocked_by: Vec::new(),
+        upgrade_held: topology.is_upgrade_held(),
         rebuilding: replicas.filter(|replica| replica.rebuilding).count(),
         nodes_heard: nodes_reporting,
         hints_waiting: backlog.hints,
@@ -203,28 +204,6 @@ pub(super) fn summarize(
         awaits: blocker.map(|blocker| snapshot.with_names(&blocker.to_string())),
         brake: snapshot.failure_guard.map(|guard| guard.to_string()),
     }
-}
-
-/// Returns the names of the members that keep the recorded protocol version below this node's.
-async fn upgrade_blockers(backend: &Backend, snapshot: &ClusterSnapshot) -> Vec<String> {
-    let recorded = snapshot.topology.protocol();
-    let Some(member) = backend
-        .member()
-        .filter(|_| recorded < Versions::OURS.newest())
-    else {
-        return Vec::new();
-    };
-    let healthy: Vec<NodeId> = snapshot.healthy_nodes().collect();
-    let reports = member.versions(&healthy).await;
-    let blocks = |node: &&topology::Node| {
-        let report = reports.get(&node.id);
-        node.state != NodeState::Removed
-            && !report.is_some_and(|report| report.allows_raise(node, recorded))
-    };
-    let blockers = snapshot.topology.nodes().filter(blocks);
-    let mut names: Vec<String> = blockers.map(|node| node.name.clone()).collect();
-    names.sort();
-    names
 }
 
 /// Counts the partitions that lack a read quorum of in-sync replicas on nodes that report serving.

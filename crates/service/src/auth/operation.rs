@@ -160,6 +160,8 @@ operations! {
     ClusterAcceptLoss "cluster_accept_loss" Admin Administer;
     ClusterRepair "cluster_repair" Admin Administer;
     ClusterSet "cluster_set" Admin Administer;
+    ClusterUpgradeHold "cluster_upgrade_hold" Admin Administer;
+    ClusterUpgradeFinish "cluster_upgrade_finish" Admin Administer;
     NodeGet "node_get" Monitoring Connect;
     NodeConfig "node_config" Monitoring Monitor;
     NodeLeadership "node_leadership" Monitoring Connect;

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use ringwood_api::json::{
     ChangeReply, ClusterReply, LeadershipReply, MovesReply, NodesReply, PartitionsReply, PlanReply,
-    RegionsReply, RepairReply, RingReply, SettingsBody, SettingsReply, ShardsReply, WhereReply,
+    RegionsReply, RepairReply, RingReply, SettingsBody, SettingsReply, ShardsReply, UpgradeReply,
+    WhereReply,
 };
 use ringwood_node::DEFAULT_NAMESPACE;
 
@@ -57,6 +58,8 @@ guarded!(ClusterControl {
     ClusterRemoveRegion: fn remove_region(name: &str) -> ChangeReply, Target::subject(name);
     ClusterAcceptLoss: fn accept_loss() -> ChangeReply, Target::NONE;
     ClusterRepair: fn repair() -> RepairReply, Target::NONE;
+    ClusterUpgradeHold: fn hold_upgrade() -> UpgradeReply, Target::NONE;
+    ClusterUpgradeFinish: fn finish_upgrade() -> UpgradeReply, Target::NONE;
 });
 
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]

@@ -368,7 +368,7 @@ impl Reading {
 }
 
 /// Fetches the cluster summary and members. Both are empty for an older server without the cluster
-/// API. A standalone node has only the summary of its shards.
+/// API. A standalone node has only its shards, faults, blocked work and upgrade hold.
 fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError> {
     // The server waits for a frozen member in each of these requests, so they run concurrently.
     let (summary, nodes) = join(
@@ -383,6 +383,8 @@ fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError
             cluster.summary.shards = standalone.shards;
             cluster.summary.faults = standalone.faults;
             cluster.summary.blocked = standalone.blocked;
+            cluster.summary.peer_protocol = standalone.peer_protocol;
+            cluster.summary.upgrade_held = standalone.upgrade_held;
             return Ok((cluster, Vec::new()));
         }
         Err(error) if error.kind() == ErrorKind::Rejected => {

@@ -10,6 +10,11 @@ use crate::cluster_world::{World, site};
 
 /// Returns a cluster of three that was founded together with an earlier release, on machine 2.
 fn mixed_cluster() -> World {
+    cluster_of_protocol(3)
+}
+
+/// Like [`mixed_cluster`], with an earlier release that supports `protocol`.
+pub(super) fn cluster_of_protocol(protocol: u16) -> World {
     let mut world = World::new(1);
     (world.machines[0].up, world.machines[0].disk) = (None, FaultyDisk::new(1));
     world.partitions = 4;
@@ -17,7 +22,7 @@ fn mixed_cluster() -> World {
     let mut config = world.config(0);
     config.joins = Some(Cluster::founding_params(&config, &nodes[0]));
     let founder = Node::open(config).unwrap();
-    Cluster::found(&founder, nodes[0].clone(), &nodes[1..], 3).unwrap();
+    Cluster::found(&founder, nodes[0].clone(), &nodes[1..], protocol).unwrap();
     drop(founder);
     world.outdated.insert(2);
     world.start(0, None);
@@ -35,9 +40,9 @@ fn supports(world: &World, at: usize) -> bool {
     world.node(at).supports(Feature::OwnerlessWrites)
 }
 
-/// Returns whether earlier releases refuse the store of a machine.
-fn has_new_format(world: &World, at: usize) -> bool {
-    let system = world.node(at).engine().keyspace("system").unwrap();
+/// Returns whether earlier releases refuse the store of a node.
+pub(super) fn has_new_format(node: &Node) -> bool {
+    let system = node.engine().keyspace("system").unwrap();
     let identity = system.get(b"identity").unwrap().unwrap();
     identity.starts_with(br#"{"format":12,"#)
 }
@@ -45,7 +50,7 @@ fn has_new_format(world: &World, at: usize) -> bool {
 #[test]
 fn new_cluster_has_all_features_at_once() {
     let world = World::of(1, 1);
-    assert!(supports(&world, 0) && has_new_format(&world, 0));
+    assert!(supports(&world, 0) && has_new_format(world.node(0)));
     assert!(world.topology(0).unwrap().auto_rebalance().is_on());
 }
 
@@ -53,7 +58,7 @@ fn new_cluster_has_all_features_at_once() {
 fn gate_1_version_is_raised_only_when_every_member_has_just_reported_it() {
     let mut world = mixed_cluster();
     world.run_for(5);
-    assert!(!supports(&world, 0) && !has_new_format(&world, 0));
+    assert!(!supports(&world, 0) && !has_new_format(world.node(0)));
 
     // Machine 1 has reported, but it could return with an earlier release.
     world.machines[1].up = None;
@@ -63,7 +68,7 @@ fn gate_1_version_is_raised_only_when_every_member_has_just_reported_it() {
 
     world.restart(1);
     world.steps(4000, |world| (0..3).all(|at| supports(world, at)));
-    assert!((0..3).all(|at| has_new_format(&world, at)));
+    assert!((0..3).all(|at| has_new_format(world.node(at))));
     let setting = world.topology(0).unwrap().auto_rebalance();
     assert_eq!(setting, AutoRebalance::Off);
 

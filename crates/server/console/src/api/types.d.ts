@@ -101,6 +101,7 @@ export type ClusterReply = {
   scrub_age_seconds?: number | null;
   shards: ShardsSummary;
   upgrade_blocked_by: string[];
+  upgrade_held: boolean;
 };
 export type CollectionReply = {
   elements: Element[];

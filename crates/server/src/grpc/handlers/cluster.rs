@@ -32,6 +32,7 @@ pub(in crate::grpc) async fn status(
         replicas: summary.replicas.into(),
         peer_protocol: summary.peer_protocol.into(),
         upgrade_blocked_by: summary.upgrade_blocked_by,
+        upgrade_held: summary.upgrade_held,
         waiting_for: summary.awaits,
         failure_guard: summary.brake,
     })

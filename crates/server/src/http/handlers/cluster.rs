@@ -84,6 +84,12 @@ actions! {
     POST "/v1/cluster/stay" => stay,
         "cluster_stay" AdminWrite ClusterStay, body: json::<NodeBody>(),
         reply: json::<ChangeReply>();
+    /// Keep the peer protocol and the stored formats
+    POST "/v1/cluster/upgrade/hold" => command(cluster_control.hold_upgrade),
+        "cluster_upgrade_hold" AdminWrite ClusterUpgradeHold, reply: json::<UpgradeReply>();
+    /// Lift the hold and switch on the features of this release
+    POST "/v1/cluster/upgrade/finish" => command(cluster_control.finish_upgrade),
+        "cluster_upgrade_finish" AdminWrite ClusterUpgradeFinish, reply: json::<UpgradeReply>();
     /// Read the cluster settings
     GET "/v1/cluster/settings" => forward(cluster_view.settings),
         "cluster_settings" Monitor ClusterSettings, reply: json::<SettingsReply>();

@@ -89,8 +89,9 @@ impl RestoredNamespaces<'_> {
                 Ok(None)
             }
             Err(NodeError::NotUpgraded { .. }) => {
-                let detail = "a member runs a release that cannot replace namespaces atomically, so nothing \
-                              was restored. Finish the upgrade, or stop the clients and pass `--in-place` \
+                let detail = "namespaces cannot be replaced atomically during an upgrade, so nothing was \
+                              restored. Upgrade every node and run `ringwood cluster upgrade finish`, or \
+                              stop the clients and pass `--in-place` \
                               without `--keep-tokens`, which deletes the current data first";
                 Err(ServiceError::new(Code::UpgradeRequired, detail))
             }

@@ -32,7 +32,11 @@ fn healthy(metrics: &str) -> Reading {
 fn every_unhealthy_condition_needs_attention() {
     type Change = fn(&mut Reading);
     assert!(text(&healthy(BUSY), None, 80).contains(ALL_IS_WELL));
-    let changes: [(Change, &str); 9] = [
+    let changes: [(Change, &str); 10] = [
+        (
+            |now| now.cluster.summary.upgrade_held = true,
+            "Upgrades are held",
+        ),
         (
             |now| now.cluster.summary.upgrade_blocked_by = vec!["n2".to_owned()],
             "The features of this release are off",

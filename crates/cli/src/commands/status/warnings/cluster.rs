@@ -8,7 +8,7 @@ use crate::ui::human;
 use super::super::reading::{Reading, is_coordinator};
 use super::{Warning, regions};
 
-/// Returns the warnings about the cluster. A standalone node has none.
+/// Returns the warnings about the cluster. A standalone node can only have an upgrade hold.
 pub(super) fn detect(now: &Reading) -> Vec<Warning> {
     let cluster = [
         unknown(now),
@@ -21,6 +21,7 @@ pub(super) fn detect(now: &Reading) -> Vec<Warning> {
         unresponsive(now),
         disputed(now),
         upgrade_blocked(now),
+        upgrade_held(now),
     ];
     let degraded = now.members.iter().map(|member| degraded(now, member));
     cluster.into_iter().chain(degraded).flatten().collect()
@@ -223,7 +224,25 @@ fn upgrade_blocked(now: &Reading) -> Option<Warning> {
              or do not respond: {}.",
             names.join(", ")
         ),
-        action: "Upgrade, restart or remove them. The features then switch on automatically."
+        action: match now.cluster.summary.upgrade_held {
+            true => "Upgrade, restart or remove them before you finish the upgrade.",
+            false => "Upgrade, restart or remove them. The features then switch on automatically, which \
+                ends the option of rolling back. To keep it, first run `ringwood cluster upgrade hold`.",
+        }
+        .to_owned(),
+    })
+}
+
+fn upgrade_held(now: &Reading) -> Option<Warning> {
+    let cluster = &now.cluster.summary;
+    cluster.upgrade_held.then(|| Warning {
+        severe: false,
+        message: format!(
+            "Upgrades are held at peer protocol {}, so the features of later protocols stay off.",
+            cluster.peer_protocol
+        ),
+        action: "Once every node runs the new release and you no longer need to roll back, run \
+            `ringwood cluster upgrade finish`."
             .to_owned(),
     })
 }

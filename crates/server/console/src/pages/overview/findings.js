@@ -223,6 +223,13 @@ function* risks(cluster, history) {
     const title = `The features of this release are waiting for ${names(cluster.upgrade_blocked_by)}`;
     yield { tone, title, advice: "Upgrade, restart or remove these nodes." };
   }
+  if (cluster.upgrade_held) {
+    yield {
+      tone,
+      title: `Upgrades are held at peer protocol ${cluster.peer_protocol}`,
+      advice: "Once you no longer need to roll back, run `ringwood cluster upgrade finish`.",
+    };
+  }
 }
 
 /**

@@ -134,6 +134,8 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
         | "cluster_cancel"
         | "cluster_repair"
         | "cluster_set"
+        | "cluster_upgrade_hold"
+        | "cluster_upgrade_finish"
         | "node_compact"
         | "node_verify"
         | "node_rotate_master_key"

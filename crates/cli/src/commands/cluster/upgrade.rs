@@ -1,0 +1,47 @@
+//! The `cluster upgrade` commands, which keep and end the option of rolling back.
+
+use std::io;
+
+use anyhow::Result;
+use clap::Subcommand;
+use ringwood_client::blocking::Wait as _;
+
+use crate::client::Client;
+use crate::ui::output::{self, Format};
+
+/// Hold or finish an upgrade of a cluster or a standalone node.
+#[derive(Subcommand, Clone, Copy, Debug)]
+pub(crate) enum Upgrade {
+    /// Keep the present peer protocol and stored formats, so that an upgrade can be rolled back.
+    ///
+    /// The features of later releases stay off until `finish`. Release 0.16.0 lacks this command. To
+    /// upgrade from it, start the new release with --hold-upgrade.
+    Hold,
+    /// Lift the hold, and switch on the features of the running release. This cannot be undone.
+    ///
+    /// Earlier releases refuse the data directories afterwards. The command changes nothing while a
+    /// member runs an earlier release or does not respond.
+    Finish,
+}
+
+impl Upgrade {
+    pub(super) fn run(self, client: &Client, format: Format) -> Result<()> {
+        let call = match self {
+            Self::Hold => client.admin().hold_upgrade(),
+            Self::Finish => client.admin().finish_upgrade(),
+        };
+        let reply = call.with_json().wait()?;
+        let (release, protocol) = (&reply.release, reply.peer_protocol);
+        match (format, self) {
+            (Format::Json, _) => output::json(&mut io::stdout(), &reply)?,
+            (Format::Table, Self::Hold) => output::text(format_args!(
+                "upgrades are held at release {release} (peer protocol {protocol}) until \
+                 `ringwood cluster upgrade finish`\n"
+            ))?,
+            (Format::Table, Self::Finish) => output::text(format_args!(
+                "the upgrade to release {release} (peer protocol {protocol}) is finished\n"
+            ))?,
+        }
+        Ok(())
+    }
+}

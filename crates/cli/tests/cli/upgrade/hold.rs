@@ -1,0 +1,63 @@
+//! The upgrade hold through the command line. `cargo xtask upgrade-test` also runs the earlier release.
+
+use super::{NODES, get_json, serves, start_copy, unpack};
+use crate::cluster::{free_address, wait_until};
+use crate::support::{Server, must};
+
+const PROTECT: [&str; 5] = ["namespace", "set", "default", "--protected", "true"];
+const REMEDY: &str = "ringwood cluster upgrade finish";
+
+#[test]
+fn flag_on_one_member_holds_a_cluster_of_release_0_16_0_until_all_can_finish() {
+    let directory = tempfile::tempdir().unwrap();
+    unpack("merges-0.16.0.tar.gz", directory.path());
+    let peers = NODES.map(|_| free_address());
+    let start = |at, flags: &[&str]| start_copy(directory.path(), &peers, at, flags);
+    let mut nodes = [start(0, &[]), start(1, &[]), start(2, &["--hold-upgrade"])];
+    wait_until("all nodes serve", || nodes.iter().all(serves));
+    wait_until("the hold is set", || state(&nodes[0]).0);
+
+    nodes[2].kill();
+    let refused = nodes[0].run(&["cluster", "upgrade", "finish"]);
+    assert_ne!(refused.code, 0);
+    refused.assert_stderr("n3. Upgrade, restart or remove them");
+    nodes[2].restart();
+    assert_held_and_finish(&nodes[0], 14);
+}
+
+#[test]
+fn flag_holds_an_existing_standalone_node() {
+    let (directory, node) = Server::temporary();
+    node.stop();
+    let mut node = Server::start_with(&directory.path().join("data"), &["--hold-upgrade"]);
+    assert_held_and_finish(&node, 14);
+
+    // The command holds the next upgrade, and takes no feature away.
+    must(&node, "cluster upgrade hold").assert_stdout("held at release");
+    node.kill();
+    node.restart();
+    assert!(state(&node).0);
+    node.run(&PROTECT).assert_ok();
+}
+
+fn assert_held_and_finish(node: &Server, protocol: u64) {
+    assert_eq!(state(node), (true, protocol));
+    node.run(&["status"]).assert_stdout("Upgrades are held");
+    node.run(&PROTECT).assert_stderr(REMEDY);
+    // On a loaded machine, a member may respond too late.
+    wait_until("the upgrade is finished", || {
+        node.run(&["cluster", "upgrade", "finish"]).code == 0
+    });
+    let (is_held, raised) = state(node);
+    assert!(!is_held && raised > protocol);
+    node.run(&PROTECT).assert_ok();
+}
+
+/// Returns whether upgrades are held, and the recorded protocol.
+fn state(node: &Server) -> (bool, u64) {
+    let summary = get_json(node, "/v1/cluster");
+    (
+        summary["upgrade_held"] == true,
+        summary["peer_protocol"].as_u64().unwrap(),
+    )
+}

@@ -1,0 +1,118 @@
+//! The upgrade hold of a standalone node. `cluster::feature_gate` implements the hold of a cluster.
+//!
+//! A standalone node normally has all features, and raises its format when it first uses one. A hold
+//! limits it to the features of one protocol version, so that this version's release can still open
+//! the store. The hold is a local register, which earlier releases ignore.
+//!
+//! # Invariants
+//! - `hold-1`: the protocol never decreases while the node runs, and is never below the one that the
+//!   format of the store implies. A hold therefore never hides a feature whose data is stored.
+
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use ringwood_protocol::topology::{Release, UpgradeState};
+use ringwood_wire::Encoded;
+
+use super::{Node, registers};
+use crate::error::{NodeError, OpenError};
+use crate::identity::NodeFormat;
+
+const NOT_HELD: u16 = 0;
+
+/// This node's own part of the upgrade hold.
+#[derive(Debug)]
+pub(crate) struct UpgradeHold {
+    /// See [`NodeConfig::hold_upgrade`](crate::NodeConfig::hold_upgrade).
+    pub(crate) is_configured: bool,
+    /// The protocol that the local register keeps, or [`NOT_HELD`].
+    held: AtomicU16,
+    /// Serialises the changes, so that `held` matches the register.
+    lock: Mutex<()>,
+}
+
+impl UpgradeHold {
+    pub(super) const fn new(is_configured: bool) -> Self {
+        Self {
+            is_configured,
+            held: AtomicU16::new(NOT_HELD),
+            lock: Mutex::new(()),
+        }
+    }
+
+    /// Returns the protocol at which a standalone node is held, if it is.
+    pub(crate) fn held(&self) -> Option<u16> {
+        Some(self.held.load(Ordering::Acquire)).filter(|&protocol| protocol != NOT_HELD)
+    }
+
+    /// Returns the protocol whose features a standalone node may use.
+    pub(crate) fn protocol(&self) -> u16 {
+        self.held().unwrap_or(Release::NEWEST.protocol)
+    }
+}
+
+impl Node {
+    /// Durably limits a standalone node to its present features, also under later releases. Blocks on
+    /// disk I/O.
+    ///
+    /// # Errors
+    /// The errors of a synced write.
+    pub fn hold_upgrade_locally(&self) -> Result<(), NodeError> {
+        let hold = &self.shared.upgrade_hold;
+        let _guard = hold.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let protocol = hold.protocol();
+        self.store_upgrade_state(UpgradeState::Held { protocol })?;
+        hold.held.store(protocol, Ordering::Release);
+        Ok(())
+    }
+
+    /// Durably gives a standalone node all features of this release. Earlier releases refuse its store
+    /// afterwards. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// The errors of a synced write.
+    pub fn finish_upgrade_locally(&self) -> Result<(), NodeError> {
+        let hold = &self.shared.upgrade_hold;
+        let _guard = hold.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        // ORDER: a request that was admitted under the hold has not raised the format, but its shard
+        // may evaluate it with the new features.
+        self.raise_format(NodeFormat::of_protocol(Release::NEWEST.protocol))?;
+        self.store_upgrade_state(UpgradeState::FINISHED)?;
+        hold.held.store(NOT_HELD, Ordering::Release);
+        Ok(())
+    }
+
+    /// Loads the hold, or sets the one that the configuration asks for. The node must not serve yet.
+    pub(super) fn open_upgrade_hold(&self, is_new_store: bool) -> Result<(), OpenError> {
+        let (hold, system) = (&self.shared.upgrade_hold, self.shared.store.system());
+        let stored = system.get(&registers::key_of(UpgradeState::REGISTER))?;
+        let mut state = stored.and_then(|value| UpgradeState::decode(&value).ok());
+        let needed = NodeFormat::load(system)?.first_protocol();
+        if hold.is_configured
+            && self.shared.is_standalone()
+            && needed < Release::NEWEST.protocol
+            && !state.is_some_and(UpgradeState::covers_this_release)
+        {
+            let protocol = Release::PREVIOUS.protocol;
+            let configured = match is_new_store {
+                true => UpgradeState::FINISHED,
+                false => UpgradeState::Held { protocol },
+            };
+            // A node must start on a full disk.
+            if let Err(error) = self.store_upgrade_state(configured) {
+                tracing::warn!(%error, "cannot store the upgrade hold; keep cluster.hold_upgrade set for the next start");
+            }
+            state = Some(configured);
+        }
+        if let Some(UpgradeState::Held { protocol }) = state {
+            // INVARIANT hold-1
+            let protocol = protocol.clamp(needed, Release::NEWEST.protocol);
+            hold.held.store(protocol, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    fn store_upgrade_state(&self, state: UpgradeState) -> Result<(), NodeError> {
+        self.set_local_register(UpgradeState::REGISTER, &state.to_vec())
+    }
+}

@@ -1,0 +1,144 @@
+//! The upgrade hold, in a cluster and on a standalone node.
+
+use ringwood_env::faulty::FaultyDisk;
+use ringwood_node::{Node, NodeError, Policy};
+use ringwood_protocol::topology::{Feature, Release, UpgradeState};
+
+use super::feature_gate::{cluster_of_protocol, has_new_format};
+use crate::cluster_world::World;
+
+const OLD: u16 = Release::PREVIOUS.protocol;
+/// A feature of the newest release.
+const FEATURE: Feature = Feature::ProtectedNamespaces;
+
+#[test]
+fn gate_3_hold_outlives_restarts_until_the_upgrade_is_finished() {
+    let mut world = cluster_of_protocol(OLD);
+    set_state(&mut world, UpgradeState::Held { protocol: OLD });
+    world.outdated.clear();
+    for at in 0..3 {
+        world.restart(at);
+        assert_stays_held(&mut world);
+    }
+    finish(&mut world);
+}
+
+#[test]
+fn gate_3_last_upgraded_member_sets_its_configured_hold_before_it_allows_a_raise() {
+    let mut world = cluster_of_protocol(OLD);
+    world.outdated.clear();
+    world.holding.insert(2);
+    world.restart(2);
+    let (_, cluster) = world.machines[2].up.as_ref().unwrap();
+    assert!(cluster.version_report().newest <= OLD);
+    assert_stays_held(&mut world);
+
+    world.holding.clear();
+    world.restart(2);
+    assert_stays_held(&mut world);
+}
+
+#[test]
+fn configured_hold_does_not_undo_the_finish() {
+    let mut world = cluster_of_protocol(OLD);
+    world.holding.insert(1);
+    world.restart(1);
+    assert_stays_held(&mut world);
+    // Machine 2 delays the raise, so machine 1 restarts between the finish and the raise.
+    set_state(&mut world, UpgradeState::FINISHED);
+    world.restart(1);
+    world.run_for(5);
+    world.outdated.clear();
+    world.steps(4000, |world| world.node(1).supports(FEATURE));
+    assert!(!world.topology(1).unwrap().is_upgrade_held());
+}
+
+#[test]
+fn standalone_node_refuses_new_features_until_the_upgrade_is_finished() {
+    let world = world_with_empty_disk();
+    drop(open(&world, false));
+    for is_configured in [true, false] {
+        let node = open(&world, is_configured);
+        node.hold_upgrade_locally().unwrap();
+        for refused in [create_protected(&node), node.enable_staging()] {
+            assert!(matches!(refused, Err(NodeError::NotUpgraded { .. })));
+        }
+        assert!(!has_new_format(&node));
+    }
+    let node = open(&world, true);
+    node.finish_upgrade_locally().unwrap();
+    assert!(node.supports(FEATURE) && has_new_format(&node));
+    drop(node);
+    create_protected(&open(&world, true)).unwrap();
+}
+
+#[test]
+fn hold_1_configuration_holds_neither_a_new_store_nor_one_that_uses_new_features() {
+    let world = world_with_empty_disk();
+    for _ in 0..2 {
+        assert!(open(&world, true).supports(FEATURE));
+    }
+    let world = world_with_empty_disk();
+    create_protected(&open(&world, false)).unwrap();
+    assert!(open(&world, true).supports(FEATURE));
+}
+
+#[test]
+fn standalone_node_takes_its_hold_into_a_new_cluster() {
+    let mut world = world_with_empty_disk();
+    drop(open(&world, false));
+    drop(open(&world, true));
+    world.start(0, None);
+    assert_stays_held(&mut world);
+    finish(&mut world);
+}
+
+fn world_with_empty_disk() -> World {
+    let mut world = World::with_partitions(1, 4);
+    (world.machines[0].up, world.machines[0].disk) = (None, FaultyDisk::new(1));
+    world
+}
+
+/// Opens the first machine as a standalone node.
+fn open(world: &World, hold_upgrade: bool) -> Node {
+    let mut config = world.config(0);
+    config.hold_upgrade = hold_upgrade;
+    Node::open(config).unwrap()
+}
+
+fn create_protected(node: &Node) -> Result<(), NodeError> {
+    let policy = Policy {
+        protected: true,
+        ..Policy::default()
+    };
+    node.namespace_admin().create("vault", policy).map(drop)
+}
+
+fn set_state(world: &mut World, state: UpgradeState) {
+    let command = world.topology(0).unwrap().upgrade_command(state);
+    world.propose(0, command).unwrap().unwrap();
+}
+
+/// Gives the leader time for a raise, and checks that the previous release can still read every member.
+fn assert_stays_held(world: &mut World) {
+    let machines = 0..world.machines.len();
+    world.steps(8000, |world| machines.clone().all(|at| world.serves(at)));
+    world.run_for(5);
+    for at in machines {
+        let topology = world.topology(at).unwrap();
+        assert_eq!(
+            (topology.is_upgrade_held(), topology.protocol()),
+            (true, OLD)
+        );
+        assert_eq!(topology.to_snapshot()[0], Release::PREVIOUS.metadata_format);
+        assert!(!world.node(at).supports(FEATURE) && !has_new_format(world.node(at)));
+    }
+}
+
+fn finish(world: &mut World) {
+    set_state(world, UpgradeState::FINISHED);
+    world.steps(4000, |world| {
+        let mut nodes = (0..world.machines.len()).map(|at| world.node(at));
+        nodes.all(|node| node.supports(FEATURE) && has_new_format(node))
+    });
+}

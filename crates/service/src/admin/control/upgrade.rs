@@ -1,0 +1,151 @@
+//! Holds and finishes an upgrade, and finds the members that delay one.
+//!
+//! In a cluster, both operations only change the [`UpgradeState`]. The metadata leader records the new
+//! protocol once no hold is left, because only the leader can rule out a concurrent rollback of a member.
+
+use std::time::Duration;
+
+use ringwood_api::error::{Code, Outcome};
+use ringwood_api::json::UpgradeReply;
+use ringwood_node::{Node, NodeError};
+use ringwood_protocol::topology::{
+    self, BASELINE_PROTOCOL, NodeState, Refused, Release, Topology, UpgradeState,
+};
+use ringwood_types::NodeId;
+use tokio::time::{Instant, sleep};
+
+use super::super::commit::{commit, wait_for_peers};
+use super::super::snapshot::ClusterSnapshot;
+use crate::backend::Backend;
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+use crate::task::spawn_blocking;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Sets the hold. The reply has the protocol that is really kept, even if a raise was committed first.
+pub(super) async fn hold(backend: &Backend, context: &RequestContext<'_>) -> Result<UpgradeReply> {
+    if backend.member().is_none() {
+        return change_locally(backend, Node::hold_upgrade_locally).await;
+    }
+    let protocol = ClusterSnapshot::take(backend).await?.topology.protocol();
+    set_state(backend, context, UpgradeState::Held { protocol }).await?;
+    let pending = "the hold was committed, but this node does not show it";
+    wait_until(backend, context, Topology::is_upgrade_held, pending).await
+}
+
+/// Lifts the hold, and waits until the protocol of this release is recorded.
+pub(super) async fn finish(
+    backend: &Backend,
+    context: &RequestContext<'_>,
+) -> Result<UpgradeReply> {
+    if backend.member().is_none() {
+        return change_locally(backend, Node::finish_upgrade_locally).await;
+    }
+    let names = blockers(backend, &ClusterSnapshot::take(backend).await?).await;
+    if !names.is_empty() {
+        let detail = format!(
+            "the upgrade was not finished, because these members run an earlier release or do not \
+             respond: {}. Upgrade, restart or remove them, and retry",
+            names.join(", ")
+        );
+        return Err(ServiceError::new(Code::UpgradeRequired, detail));
+    }
+    set_state(backend, context, UpgradeState::FINISHED).await?;
+    let is_finished =
+        |now: &Topology| now.protocol() >= Release::NEWEST.protocol && !now.is_upgrade_held();
+    let pending = "the hold was lifted, and the cluster records the new protocol as soon as every \
+                   member responds";
+    wait_until(backend, context, is_finished, pending).await
+}
+
+/// Returns the names of the members that keep the recorded protocol version below this node's.
+pub(in crate::admin) async fn blockers(
+    backend: &Backend,
+    snapshot: &ClusterSnapshot,
+) -> Vec<String> {
+    let recorded = snapshot.topology.protocol();
+    let is_behind = recorded < Release::NEWEST.protocol;
+    let Some(member) = backend.member().filter(|_| is_behind) else {
+        return Vec::new();
+    };
+    let healthy: Vec<NodeId> = snapshot.healthy_nodes().collect();
+    let reports = member.versions(&healthy).await;
+    let blocks = |node: &&topology::Node| {
+        let report = reports.get(&node.id);
+        node.state != NodeState::Removed
+            && !report.is_some_and(|report| report.allows_raise(node, recorded))
+    };
+    let blockers = snapshot.topology.nodes().filter(blocks);
+    let mut names: Vec<String> = blockers.map(|node| node.name.clone()).collect();
+    names.sort();
+    names
+}
+
+async fn change_locally(
+    backend: &Backend,
+    change: fn(&Node) -> Result<(), NodeError>,
+) -> Result<UpgradeReply> {
+    let node = backend.node.clone();
+    spawn_blocking(move || change(&node)).await.map_err(|_| {
+        let detail = "the state of the upgrade could not be stored; see the server log";
+        ServiceError::new(Code::Internal, detail).with_outcome(Outcome::Unknown)
+    })??;
+    Ok(describe(&ClusterSnapshot::take(backend).await?.topology))
+}
+
+/// Commits `state` even if this node's topology already has it, because that topology may be stale.
+async fn set_state(
+    backend: &Backend,
+    context: &RequestContext<'_>,
+    state: UpgradeState,
+) -> Result<()> {
+    loop {
+        let topology = ClusterSnapshot::take(backend).await?.topology;
+        if topology.protocol() == BASELINE_PROTOCOL {
+            let detail = "a cluster from before release 0.5.0 cannot store a hold. Start a node with \
+                          --hold-upgrade instead, and restart it without that flag to finish the upgrade";
+            return Err(ServiceError::new(Code::UpgradeRequired, detail));
+        }
+        match commit(backend, context, topology.upgrade_command(state)).await? {
+            Ok(_) => return Ok(()),
+            Err(Refused::RegisterChanged) if has_time(context) => sleep(POLL_INTERVAL).await,
+            Err(refused) => return Err(refused.into()),
+        }
+    }
+}
+
+/// Waits until the topology satisfies `is_done`. `pending` describes the state after a timeout.
+async fn wait_until(
+    backend: &Backend,
+    context: &RequestContext<'_>,
+    is_done: fn(&Topology) -> bool,
+    pending: &str,
+) -> Result<UpgradeReply> {
+    loop {
+        match ClusterSnapshot::take(backend).await {
+            Ok(snapshot) if is_done(&snapshot.topology) => {
+                wait_for_peers(backend, snapshot.topology.epoch()).await;
+                return Ok(describe(&snapshot.topology));
+            }
+            _ if has_time(context) => sleep(POLL_INTERVAL).await,
+            _ => {
+                let detail = format!("{pending}; check `ringwood status`");
+                let error = ServiceError::new(Code::ClusterUndecided, detail);
+                return Err(error.with_outcome(Outcome::Unknown));
+            }
+        }
+    }
+}
+
+fn has_time(context: &RequestContext<'_>) -> bool {
+    Instant::now() + POLL_INTERVAL < context.deadline.expires_at()
+}
+
+fn describe(topology: &Topology) -> UpgradeReply {
+    UpgradeReply {
+        held: topology.is_upgrade_held(),
+        peer_protocol: topology.protocol(),
+        release: Release::of(topology.protocol()).version.to_owned(),
+    }
+}
