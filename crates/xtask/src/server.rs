@@ -26,6 +26,7 @@ struct Program {
     data_dir: PathBuf,
     log: PathBuf,
     settings: Vec<String>,
+    environment: &'static [(&'static str, &'static str)],
 }
 
 impl Server {
@@ -51,6 +52,7 @@ impl Server {
             data_dir: directory.join("data"),
             log: logs.join("server.log"),
             settings: settings.to_vec(),
+            environment: &[],
         };
         let (process, url, took) = program.spawn(&ports::free_address()?.to_string())?;
         Ok(Self {
@@ -155,6 +157,11 @@ impl Server {
         self.program.settings.extend(settings);
     }
 
+    /// Replaces the additional environment variables for the next restart.
+    pub(crate) fn set_environment(&mut self, variables: &'static [(&'static str, &'static str)]) {
+        self.program.environment = variables;
+    }
+
     /// Restarts the server with the same address and data.
     pub(crate) fn restart(&mut self) -> Result<()> {
         let address = self.url.trim_start_matches("http://");
@@ -179,7 +186,7 @@ impl Program {
     fn spawn(&self, listen: &str) -> Result<(Process, String, Duration)> {
         let started = Instant::now();
         let mut command = Command::new(&self.binary);
-        command.arg("serve");
+        command.arg("serve").envs(self.environment.iter().copied());
         for setting in &self.settings {
             command.args(["--set", setting]);
         }

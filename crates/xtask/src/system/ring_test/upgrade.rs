@@ -1,4 +1,5 @@
-//! The rolling-upgrade test: a cluster of an earlier release is upgraded one node at a time.
+//! The rolling-upgrade test: a cluster of an earlier release is upgraded with a hold, rolled back and
+//! upgraded again, one node at a time. A standalone node takes the same steps.
 //!
 //! The clients of the ring test work throughout and check every response against their own
 //! history. After each node the cluster runs with mixed versions for a while, and a node of each
@@ -6,22 +7,28 @@
 //! `commands` checks each release's command line against the other release's servers.
 
 mod commands;
+mod held_data;
+mod strong_load;
 
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use ringwood_testkit::{http, ports, wait};
 use serde_json::json;
 
 use super::client::Client;
-use super::cluster::Urls;
+use super::cluster::{PATIENCE, POLL, Urls};
 use super::shared::Shared;
 use super::{check_replicas, total_counts, under_load};
 use crate::server::Server;
 use crate::{binary, release};
+use held_data::HeldData;
 
 const CLIENTS: u64 = 4;
+/// The setting that the manual recommends, because the old release also starts with it.
+const HOLD: &[(&str, &str)] = &[("RINGWOOD_CLUSTER_HOLD_UPGRADE", "true")];
 
 /// `cargo xtask upgrade-test`.
 #[derive(clap::Args)]
@@ -35,8 +42,8 @@ pub(crate) struct Arguments {
     /// The number of nodes.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(3..=20))]
     nodes: u16,
-    /// Seconds of load before the first upgrade and after each one.
-    #[arg(long, default_value_t = 20)]
+    /// Seconds of load before the first change of a binary and after each one.
+    #[arg(long, default_value_t = 8)]
     seconds: u64,
     /// The profile to build the new binary with.
     #[arg(long, default_value = "release")]
@@ -60,6 +67,12 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let seed = u64::from(std::process::id());
     eprintln!("upgrade test: in {}", directory.path().display());
 
+    let releases = Releases {
+        old: &old,
+        new: &new,
+    };
+    check_standalone(releases, &directory.path().join("standalone"))?;
+
     let settings = ["storage.memory_budget=128MiB".to_owned()];
     let mut nodes = Server::cluster(&old, directory.path(), arguments.nodes, &settings)?;
     let urls = Urls::default();
@@ -73,9 +86,15 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         .map(|number| Client::new(number, &urls, &shared, seed))
         .collect();
     let pause = Duration::from_secs(arguments.seconds);
-    under_load(&mut clients, |_| {
-        thread::sleep(pause);
-        (0..nodes.len()).try_for_each(|index| upgrade(&mut nodes, index, &new, &urls, pause))
+    let strong_keys = strong_load::during(&urls, || {
+        under_load(&mut clients, |_| {
+            thread::sleep(pause);
+            round_trip(&mut nodes, releases, directory.path(), |nodes, binary| {
+                (0..nodes.len()).try_for_each(|index| replace(nodes, index, binary, &urls, pause))
+            })?;
+            thread::sleep(pause);
+            Ok(())
+        })
     })?;
 
     clients.iter_mut().try_for_each(Client::check_levels)?;
@@ -87,21 +106,87 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let answers = total_counts(&clients).to_json();
     println!(
         "{:#}",
-        json!({ "answers": answers, "keys_checked": checked })
+        json!({ "answers": answers, "keys_checked": checked, "strong_keys_checked": strong_keys })
     );
-    std::fs::remove_dir_all(directory.path())?;
+    fs::remove_dir_all(directory.path())?;
     Ok(())
 }
 
-/// Upgrades one node as the manual describes, then crashes it and its neighbour in turn.
-fn upgrade(
+/// The binaries of the two releases.
+#[derive(Clone, Copy)]
+struct Releases<'a> {
+    old: &'a Path,
+    new: &'a Path,
+}
+
+fn check_standalone(releases: Releases<'_>, directory: &Path) -> Result<()> {
+    fs::create_dir(directory)?;
+    let mut nodes = [Server::start(releases.old, directory)?];
+    round_trip(&mut nodes, releases, directory, |nodes, binary| {
+        // After a kill, the other release must also read the write-ahead log.
+        nodes[0].kill()?;
+        nodes[0].replace_binary(binary);
+        nodes[0].restart()
+    })?;
+    nodes[0].stop()
+}
+
+/// Upgrades with a hold, rolls back, upgrades again and finishes. `install` gives all nodes a binary.
+fn round_trip(
+    nodes: &mut [Server],
+    Releases { old, new }: Releases<'_>,
+    directory: &Path,
+    install: impl Fn(&mut [Server], &Path) -> Result<()>,
+) -> Result<()> {
+    let (url, backups) = (nodes[0].url().to_owned(), directory.join("backups"));
+    fs::create_dir(&backups)?;
+    let data = HeldData {
+        binary: new,
+        url: &url,
+        redis: ports::free_address()?,
+        backups: &backups,
+    };
+    nodes[0].add_settings([format!("resp_listen={}", data.redis)]);
+    let protocol = http::ask(&url, "/v1/cluster")?["peer_protocol"].take();
+    let ensure_held = || {
+        let summary = http::ask(&url, "/v1/cluster")?;
+        ensure!(
+            summary["peer_protocol"] == protocol,
+            "the hold has failed: {summary}"
+        );
+        Ok(())
+    };
+
+    nodes.iter_mut().for_each(|node| node.set_environment(HOLD));
+    install(nodes, new)?;
+    data.write()?;
+    commands::check(new, &url, directory, "held")?;
+    ensure_held()?;
+
+    install(nodes, old)?;
+    data.check()?;
+    commands::check(old, &url, directory, "rolled-back")?;
+
+    // The hold is stored, and the old release has kept it.
+    nodes.iter_mut().for_each(|node| node.set_environment(&[]));
+    install(nodes, new)?;
+    data.check()?;
+    ensure_held()?;
+
+    let finish = || http::call("POST", &url, "/v1/cluster/upgrade/finish", "{}");
+    eprintln!("finished: {}", wait::retry(PATIENCE, POLL, finish)?);
+    data.check()
+}
+
+/// Replaces one node's binary as the manual describes, then crashes it and its neighbour in turn.
+fn replace(
     nodes: &mut [Server],
     index: usize,
     binary: &Path,
     urls: &Urls,
     pause: Duration,
 ) -> Result<()> {
-    eprintln!("upgrading n{}", index + 1);
+    eprintln!("restarting n{} with {}", index + 1, binary.display());
     nodes[index].stop()?;
     nodes[index].replace_binary(binary);
     nodes[index].restart()?;
