@@ -19,6 +19,8 @@ x-node: &node
   environment:
     # For `docker compose exec n1 ringwood ...`.
     RINGWOOD_TOKEN_FILE: /run/secrets/tokens
+    # An upgrade can be rolled back until `ringwood cluster upgrade finish`.
+    RINGWOOD_CLUSTER_HOLD_UPGRADE: "true"
   secrets: [tokens, peer-secret]
   # A secret keeps its owner on the host. The node reads it as a member of the owner's group.
   group_add: ["${SECRETS_GROUP:?run ./create-secrets first}"]

@@ -6,6 +6,10 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# Whether a new image can be rolled back until `ringwood cluster upgrade finish`. Its new features
+# stay off until then.
+holdUpgrade: true
+
 # The number of nodes. New nodes receive their share of the data automatically.
 replicas: 3
 # The pods that have left the cluster through `ringwood cluster leave`. An upgrade refuses to remove

@@ -62,6 +62,11 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            {{- /* With --reuse-values from an earlier chart, the value is absent. */}}
+            {{- if ne (toString .Values.holdUpgrade) "false" }}
+            - name: RINGWOOD_CLUSTER_HOLD_UPGRADE
+              value: "true"
+            {{- end }}
             # These configure client commands that run through `kubectl exec`.
             - name: RINGWOOD_URL
               value: {{ $scheme }}://$(POD_NAME).{{ include "ringwood.podDomain" . }}:7400
