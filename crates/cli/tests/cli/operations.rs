@@ -2,6 +2,7 @@
 
 pub(crate) mod bundle;
 mod isolation;
+mod namespace_header;
 mod otel;
 
 use std::thread;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use crate::cluster::{TIMEOUT, free_address, wait_until};
-use crate::support::{Ran, Server, ringwood, run, wait_for};
+use crate::support::{Ran, Server, must, ringwood, run, wait_for};
 use ringwood_testkit::Process;
 use serde_json::Value;
 
@@ -24,10 +24,24 @@ fn secret(directory: &Path, name: &str, text: &str) -> PathBuf {
 }
 
 fn guarded(directory: &Path) -> (Server, PathBuf) {
+    guarded_with(directory, &[])
+}
+
+/// Starts a server that requires a token, and returns it with the file of that token.
+pub(crate) fn guarded_with(directory: &Path, flags: &[&str]) -> (Server, PathBuf) {
     let tokens = secret(directory, "tokens", &format!("{TOKEN}\n"));
     let arguments = ["--token-file", tokens.to_str().unwrap()];
-    let server = Server::start_with(&directory.join("data"), &arguments);
+    let server = Server::start_with(&directory.join("data"), &[&arguments, flags].concat());
     (server, tokens)
+}
+
+/// Creates a token with `options`, and returns its file, which is beside the file `root`.
+pub(crate) fn issue(server: &Server, root: &Path, name: &str, options: &str) -> PathBuf {
+    let command = format!(
+        "--token-file {} token create {name} {options}",
+        root.display()
+    );
+    secret(root.parent().unwrap(), name, &must(server, &command).out)
 }
 
 #[test]

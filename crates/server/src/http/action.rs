@@ -144,7 +144,9 @@ impl Dialect {
 pub(crate) struct Route<'a> {
     pub(crate) action: &'static Action,
     pub(crate) dialect: Dialect,
+    /// The namespace in the path, or else in the header `Ringwood-Namespace`.
     pub(crate) namespace: Option<&'a str>,
+    pub(crate) has_namespace_in_path: bool,
     /// The part of the path that matches `{key}`, `{id}` or `{name}`.
     pub(crate) key: &'a str,
 }

@@ -174,19 +174,21 @@ mod tests {
     }
 
     #[test]
-    fn only_paths_with_a_namespace_describe_conditional_writes() {
+    fn paths_without_a_namespace_describe_its_header_and_conditional_writes() {
         let document = parsed();
-        for (path, expected) in [
-            ("/kv/{key}", false),
-            ("/v1/namespaces/{ns}/raw/{key}", true),
+        for (path, takes_header) in [
+            ("/kv/{key}", true),
+            ("/v1/namespaces/{ns}/raw/{key}", false),
         ] {
             let put = &document["paths"][path]["put"];
             let parameters = put["parameters"].as_array().unwrap();
-            for name in ["If-Match", "Idempotency-Key", "lease"] {
-                let is_described = parameters.iter().any(|one| one["name"] == name);
-                assert_eq!(is_described, expected, "{path} {name}");
-            }
-            assert_eq!(put["responses"]["412"].is_object(), expected, "{path}");
+            let has = |name: &str| parameters.iter().any(|one| one["name"] == name);
+            assert!(
+                has("If-Match") && has("Idempotency-Key") && has("lease"),
+                "{path}"
+            );
+            assert_eq!(has("Ringwood-Namespace"), takes_header, "{path}");
+            assert!(put["responses"]["412"].is_object(), "{path}");
         }
     }
 

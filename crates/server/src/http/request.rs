@@ -5,6 +5,7 @@ pub(crate) mod body;
 pub(crate) mod client_hints;
 pub(crate) mod headers;
 pub(crate) mod json;
+pub(crate) mod namespace_header;
 pub(crate) mod params;
 pub(crate) mod preconditions;
 pub(crate) mod prefer;

@@ -38,12 +38,13 @@ use super::request::allowed_hosts::AllowedHosts;
 use super::request::body::RequestBody;
 use super::request::client_hints::{self, ClientHints, EPOCH};
 use super::request::headers::KnownHeaders;
+use super::request::namespace_header;
 use super::request::params;
 use super::request::preconditions::{self, Verdict};
 use super::request::query::Query;
 use super::request::request_id::{REQUEST_ID, RequestId};
 use super::request::tokens::Tokens;
-use super::response::headers::{NO_CACHE, NOSNIFF, recycle};
+use super::response::headers::{NO_CACHE, NO_STORE, NOSNIFF, recycle};
 use super::response::problem::{Problem, Result};
 use super::response::{FullResponse, empty};
 use super::routes::{self, NoRoute, RAW_GET, RAW_PUT};
@@ -93,7 +94,7 @@ impl Service<Request<Incoming>> for Router {
             return respond(remote, parts, body, None);
         }
         let headers = KnownHeaders::of(&parts.headers);
-        let route = routes::find(&parts.method, parts.uri.path());
+        let route = route_of(&parts, &headers);
         let mut exchange = Exchange::start(remote, &parts, &headers, &route);
         let read = match route {
             Ok(route)
@@ -137,6 +138,12 @@ impl Service<Request<Incoming>> for Router {
     }
 }
 
+#[inline]
+fn route_of<'a>(request: &'a Parts, headers: &KnownHeaders<'a>) -> RouteMatch<'a> {
+    let route = routes::find(&request.method, request.uri.path())?;
+    Ok(namespace_header::apply(route, headers))
+}
+
 /// Identifies the caller of a raw read, and returns whether the read can take the fast path. Any
 /// request that might be rejected takes the general path instead.
 fn admit_to_fast_path(
@@ -147,6 +154,7 @@ fn admit_to_fast_path(
 ) -> bool {
     headers.transfer_encoding.is_none()
         && client_hints::check(headers).is_ok()
+        && namespace_header::check(headers).is_ok()
         && !remote.app.responses.is_full()
         && (remote.identify(caller, parts.version, &parts.uri, headers)).is_ok()
 }
@@ -206,7 +214,7 @@ async fn stream(
     chunks: raw::Chunks,
 ) -> Result<FullResponse> {
     // Decoding the request again keeps the key out of the state of every small read.
-    let route = routes::find(&request.method, request.uri.path());
+    let route = route_of(request, &KnownHeaders::of(&request.headers));
     let route = route.expect("the read was started with this route");
     let key = params::key(route.key, &mut Query::of(&request.uri, &request.headers))?;
     raw::download(app, context, (route, &key), response?, chunks).await
@@ -223,7 +231,7 @@ fn respond(
     // An async block uses its captures in place. An async function would copy its arguments.
     ResponseFuture::boxed(async move {
         let (app, headers) = (&remote.app, &KnownHeaders::of(&parts.headers));
-        let route = routes::find(&parts.method, parts.uri.path());
+        let route = route_of(&parts, headers);
         let exchange =
             exchange.get_or_insert_with(|| Exchange::start(&remote, &parts, headers, &route));
         let mut body = RequestBody::new(incoming, parts.version, headers);
@@ -289,7 +297,7 @@ fn review(
     }
 }
 
-/// Checks the host, origin, token, transfer coding, timeout, route, role and server load, in that order.
+/// Checks the host, origin, token, transfer coding, other headers, route, role and server load, in that order.
 fn admit<'a>(
     remote: &'a Remote,
     caller: &mut Caller,
@@ -302,6 +310,7 @@ fn admit<'a>(
     }
     check_transfer_encoding(headers)?;
     client_hints::check(headers)?;
+    namespace_header::check(headers)?;
     let route = route.map_err(no_route)?;
     let (service, operation) = (&remote.app.service, route.action.operation);
     // INVARIANT access-4: the gate refuses an administrative request once its object is known.
@@ -360,6 +369,7 @@ struct Exchange {
     action: Option<&'static Action>,
     version: Version,
     hints: ClientHints,
+    has_namespace_header: bool,
     trace: Trace,
 }
 
@@ -378,6 +388,7 @@ impl Exchange {
             action,
             version: parts.version,
             hints: ClientHints::of(headers),
+            has_namespace_header: headers.namespace.is_some(),
             trace: trace::begin(&remote.app, action, headers),
         }
     }
@@ -402,14 +413,17 @@ impl Exchange {
 
     /// Turns the result into a response, and records it in the metrics and the log.
     fn finish(&self, app: &App, request: &mut Parts, result: Result<FullResponse>) -> FullResponse {
+        if let Err(problem) = &result
+            && app.service.is_unlogged(&self.caller)
+        {
+            let route = route_of(request, &KnownHeaders::of(&request.headers));
+            self.log_failure(app, route.ok(), &problem.error);
+        }
         recycle(&mut request.headers);
-        let (method, path) = (&request.method, request.uri.path());
+        let method = &request.method;
         let code = result.as_ref().err().map(|problem| problem.code());
         let mut response = result.unwrap_or_else(|problem| {
             app.metrics.record_error(self.action, problem.code());
-            if app.service.is_unlogged(&self.caller) {
-                self.log_failure(app, routes::find(method, path).ok(), &problem.error);
-            }
             let is_write = self.action.is_some_and(Action::is_write);
             problem.into_response(self.id.as_str(), is_write)
         });
@@ -427,7 +441,11 @@ impl Exchange {
             self.add_epoch(app, headers);
         }
         if is_read(method) {
-            headers.insert(header::CACHE_CONTROL, NO_CACHE);
+            let caching = match self.has_namespace_header {
+                true => NO_STORE,
+                false => NO_CACHE,
+            };
+            headers.insert(header::CACHE_CONTROL, caching);
         }
         // On a 304, `Content-Length` would have to be the length of the value.
         if *method == Method::HEAD && response.status() != StatusCode::NOT_MODIFIED {

@@ -38,6 +38,7 @@ pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, NoRo
         action,
         dialect: Dialect::of(path),
         namespace,
+        has_namespace_in_path: namespace.is_some(),
         key,
     })
 }
@@ -128,6 +129,7 @@ mod tests {
             action: named("put"),
             dialect: Dialect::Native,
             namespace: Some("pets"),
+            has_namespace_in_path: true,
             key: "cat",
         };
         assert_eq!(route, expected);

@@ -118,7 +118,10 @@ async fn everything_described_is_there() {
 async fn check_known(server: &Running, method: &str, path: &str) {
     // A watch would occupy a shared connection.
     let mut client = Client::connect(server.address).await;
-    let answer = client.call(&method.to_uppercase(), path, &[], b"").await;
+    let strong = [("Ringwood-Namespace", "s")];
+    let answer = client
+        .call(&method.to_uppercase(), path, &strong, b"")
+        .await;
     assert!(answer.status != 405, "{method} {path}");
     if answer.status >= 400 && method != "head" {
         let body: Value = answer.json();

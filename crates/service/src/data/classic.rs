@@ -26,12 +26,28 @@ pub struct Classic<'a> {
 }
 
 impl Classic<'_> {
-    /// Returns the names of the nodes that replicate a key of an eventual namespace.
+    /// Returns the names of the nodes that replicate a key. In a strong namespace, these are the
+    /// voters of its shard.
     #[must_use]
     pub fn replica_names(self, namespace: &Namespace, key: &[u8]) -> Vec<String> {
         let node = &self.backend.node;
-        let names = node.placement().replica_names(namespace, key);
+        let names = match namespace.policy().is_strong() {
+            true => self.voter_names(namespace, key),
+            false => node.placement().replica_names(namespace, key),
+        };
         names.unwrap_or_else(|| vec![format!("node-{}", node.identity().node)])
+    }
+
+    fn voter_names(self, namespace: &Namespace, key: &[u8]) -> Option<Vec<String>> {
+        let node = &self.backend.node;
+        let (view, groups) = (node.view()?, node.groups()?.groups);
+        let group = groups.get(node.strong_group(namespace, key));
+        let voters = group.into_iter().flat_map(|group| &group.voters);
+        Some(
+            voters
+                .filter_map(|one| Some(view.node(one.node)?.name.clone()))
+                .collect(),
+        )
     }
 
     /// Ensures that this node's next write gets a higher number than the write at `time`.

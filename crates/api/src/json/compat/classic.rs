@@ -16,7 +16,7 @@ pub struct ClassicWriteReply<T = String> {
     /// The key.
     #[serde(flatten)]
     pub key: KeyText,
-    /// `success` under `/api/v1`, and otherwise `ok`.
+    /// `deleted` for a delete. For a put, `success` under `/api/v1`, and otherwise `ok`.
     pub status: &'static str,
     /// A number that grows with each successive write of the key.
     pub version: u64,

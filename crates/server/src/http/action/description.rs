@@ -29,8 +29,6 @@ pub(crate) struct Description {
     pub(crate) may_be_held: bool,
     pub(crate) query: &'static str,
     pub(crate) headers: &'static str,
-    /// The query parameters and request headers that only strong namespaces accept.
-    pub(crate) strong_only: &'static str,
     pub(crate) reply_headers: &'static str,
 }
 
@@ -46,7 +44,6 @@ pub(crate) const DEFAULTS: Description = Description {
     may_be_held: false,
     query: "",
     headers: "",
-    strong_only: "read max_stale_ms min_revision snapshot lease Idempotency-Key",
     reply_headers: "",
 };
 

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::Method;
 use ringwood_api::error::Code;
-use ringwood_node::Namespace;
+use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
 use ringwood_protocol::quorum::Level;
 use ringwood_service::RequestContext;
 use ringwood_service::auth::Operation;
 use ringwood_service::data::{RequestedConsistency, Strong, StrongWrite, WriteOptions};
 use ringwood_service::operations::{
-    ChangeOptions, GetOptions, NamespaceHandle, StrongOnly, Writer,
+    ChangeOptions, GetOptions, NamespaceHandle, StrongOnly, Writer, implied_namespace,
 };
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -50,12 +50,12 @@ pub(crate) fn is_read(method: &Method) -> bool {
 pub(super) struct NoArguments {}
 
 impl<'a> Call<'a> {
-    /// Returns the namespace name in the path, if the route has one.
+    /// Returns the name of the namespace, if the request has one.
     pub(super) fn namespace_name(&self) -> Result<Option<Cow<'a, str>>> {
         params::namespace(self.route.namespace)
     }
 
-    /// Looks up the namespace in the path, or the default namespace.
+    /// Looks up the namespace that the request names, or the default namespace.
     pub(super) fn namespace(&self) -> Result<Arc<Namespace>> {
         let name = self.namespace_name()?;
         let namespaces = self.app.service.namespaces();
@@ -63,7 +63,7 @@ impl<'a> Call<'a> {
         Ok(namespaces.resolve(&self.context, operation, name.as_deref())?)
     }
 
-    /// Looks up the namespace in the path, if the route has one.
+    /// Looks up the namespace, if the request names one.
     pub(super) fn named_namespace(&self) -> Result<Option<Arc<Namespace>>> {
         self.route.namespace.map(|_| self.namespace()).transpose()
     }
@@ -103,13 +103,17 @@ impl<'a> Call<'a> {
     /// `sloppy` or its namespace is strong.
     #[cold]
     fn imply_sloppy(&self, consistency: &mut RequestedConsistency) -> Result<()> {
-        if consistency.write == Some(Level::One)
-            && self.is_classic()?
-            && (self.named_namespace()?).is_none_or(|namespace| !namespace.policy().is_strong())
-        {
+        if consistency.write == Some(Level::One) && self.is_classic()? && !self.is_strong()? {
             consistency.sloppy.get_or_insert(true);
         }
         Ok(())
+    }
+
+    fn is_strong(&self) -> Result<bool> {
+        // The implied namespaces of counters and sets are eventual, and may not exist yet.
+        let may_be_strong = self.route.namespace.is_some()
+            || implied_namespace(self.route.action.operation) == Some(DEFAULT_NAMESPACE);
+        Ok(may_be_strong && self.namespace()?.policy().is_strong())
     }
 
     /// Returns whether the response has the classic style. A write must ask before it starts,

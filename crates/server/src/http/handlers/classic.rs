@@ -23,22 +23,20 @@ pub(super) fn write(
     key: &[u8],
     applied: Applied,
 ) -> FullResponse {
+    let classic = call.app.service.keys().classic();
+    let dialect = call.route.dialect;
+    let replicas = (dialect == Dialect::Compat).then(|| classic.replica_names(namespace, key));
+    let encode = |native| json::ok(&written(native, dialect, replicas));
     match applied {
         Eventual(done) => {
-            let classic = call.app.service.keys().classic();
             classic.advance_past(done.version.time);
-            let mut reply = written(entries::written(key, done));
-            if call.route.dialect == Dialect::Compat {
-                reply.status = "success";
-                reply.replicas = Some(classic.replica_names(namespace, key));
-            }
-            let mut response = json::ok(&reply);
+            let mut response = encode(entries::written(key, done));
             Ignored::of(call).report(&mut response);
             response
         }
         Strong(done) => {
-            let reply = written(records::written(key, &done.result, done.revision));
-            records::with_write_headers(json::ok(&reply), &done)
+            let response = encode(records::written(key, &done.result, done.revision));
+            records::with_write_headers(response, &done)
         }
     }
 }
@@ -78,15 +76,23 @@ pub(super) fn entry(native: EntryReply<LazyText>) -> ClassicEntryReply<LazyText>
     }
 }
 
-fn written(native: WriteReply<LazyText>) -> ClassicWriteReply<LazyText> {
+fn written(
+    native: WriteReply<LazyText>,
+    dialect: Dialect,
+    replicas: Option<Vec<String>>,
+) -> ClassicWriteReply<LazyText> {
     let version = number(Some(&native.version), native.revision.as_deref()).unwrap_or_default();
     let is_delete = native.status == WriteStatus::Deleted;
     let (key, key64) = (native.key, native.key64);
     ClassicWriteReply {
         key: KeyText { key, key64 },
-        status: "ok",
+        status: match dialect {
+            _ if is_delete => "deleted",
+            Dialect::Compat => "success",
+            Dialect::Native => "ok",
+        },
         version,
-        replicas: None,
+        replicas,
         deleted: is_delete.then_some(true),
         tombstone_version: is_delete.then_some(version),
         revision: native.revision,

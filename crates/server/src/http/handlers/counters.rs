@@ -24,7 +24,7 @@ actions! {
     /// Increment or decrement a counter
     POST "/v1/counters/{key}" "/v1/namespaces/{ns}/counters/{key}" => increment,
         "counter_count" Write CounterIncrement, body: optional_json::<CountBody>(),
-        reply: json::<CounterReply>(), query: "key64 r w sloppy durability ttl", strong_only: "ttl",
+        reply: json::<CounterReply>(), query: "key64 r w sloppy durability ttl",
         headers: "If-Match If-None-Match Idempotency-Key", reply_headers: COUNTER_REPLY,
         may_be_held: true;
     /// Delete a counter

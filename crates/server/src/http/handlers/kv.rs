@@ -34,7 +34,6 @@ actions! {
         "/api/v1/kv/batch" => get,
         "get" Read Get, reply: json::<EntryReply>(), classic_reply: Some(json::<ClassicEntryReply>()),
         query: "key64 r w sloppy encoding read max_stale_ms min_revision",
-        strong_only: "read min_revision",
         headers: "If-Match If-None-Match", reply_headers: "Ringwood-Replicas Ringwood-Revision";
     /// Store a value
     PUT "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
@@ -53,7 +52,7 @@ actions! {
 }
 
 async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
-    let (namespace, key) = (call.named_namespace()?, call.key()?);
+    let (namespace, key) = (call.namespace()?, call.key()?);
     let encoding = params::named_encoding(&mut call.query)?;
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
     let now = call.app.service.now();

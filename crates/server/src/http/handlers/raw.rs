@@ -34,7 +34,6 @@ actions! {
     GET "/kv/{key}" "/v1/namespaces/{ns}/raw/{key}" => get,
         "raw_get" Read Get, reply: Shape::Bytes,
         query: "key64 r w sloppy read max_stale_ms min_revision version",
-        strong_only: "read min_revision",
         headers: "If-Match If-None-Match Range If-Range",
         reply_headers: "ETag Ringwood-Context Ringwood-Expires-At Ringwood-Replicas
             Ringwood-Replica-Nodes Accept-Ranges Ringwood-Revision Ringwood-Create-Revision
@@ -117,7 +116,7 @@ pub(crate) async fn download(
 }
 
 async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
-    let (namespace, key) = (call.named_namespace()?, call.key()?);
+    let (namespace, key) = (call.namespace()?, call.key()?);
     let version = call.query.take("version")?;
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
     let mut fetched = keys.get(&call.context, &key, options).await?;
@@ -142,7 +141,7 @@ pub(crate) async fn put(call: &mut Call<'_>) -> Result<FullResponse> {
     let writer = call.writer(call.keys(&namespace))?;
     put.content_type = params::content_type(call.headers)?;
     // The Python and Node.js clients stream to the path with a namespace, and cannot be recognised.
-    let is_classic = call.is_classic()? && call.route.namespace.is_none();
+    let is_classic = call.is_classic()? && !call.route.has_namespace_in_path;
     let value = large::read_value(call, &namespace).await?;
     let applied = match value {
         // `received` keeps its memory reservation until the write is done.

@@ -8,7 +8,7 @@ use hyper::header::HeaderName;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{
     CompatDeleteReply, CompatNotFound, CounterReply, Encoding, EntryReply, ItemReply, KeyText,
-    PageReply, WriteStatus,
+    PageReply, WriteReply, WriteStatus,
 };
 use ringwood_env::UnixMillis;
 use ringwood_node::PageEntry;
@@ -105,23 +105,25 @@ pub(super) fn default_encoding(call: &Call<'_>, is_classic: bool) -> Encoding {
 
 /// Encodes the result of a put or a delete.
 pub(super) fn write(call: &Call<'_>, key: &[u8], applied: Applied) -> FullResponse {
-    let (version, write) = match applied {
-        Eventual(written) => (written.version, entries::written(key, written)),
-        Strong(done) => {
-            let reply = records::written(key, &done.result, done.revision);
-            return records::with_write_headers(json::ok(&reply), &done);
-        }
-    };
-    let mut response = match (call.route.dialect, &write.status) {
+    let encode = |write: WriteReply<LazyText>| match (call.route.dialect, &write.status) {
         (Dialect::Compat, WriteStatus::Deleted) => json::ok(&CompatDeleteReply {
-            write,
+            tombstone_version: write.version.clone(),
             deleted: true,
-            tombstone_version: LazyText::Version(version),
+            write,
         }),
         _ => json::ok(&write),
     };
-    Ignored::of(call).report(&mut response);
-    response
+    match applied {
+        Eventual(written) => {
+            let mut response = encode(entries::written(key, written));
+            Ignored::of(call).report(&mut response);
+            response
+        }
+        Strong(done) => {
+            let response = encode(records::written(key, &done.result, done.revision));
+            records::with_write_headers(response, &done)
+        }
+    }
 }
 
 /// Describes one page of a scan.

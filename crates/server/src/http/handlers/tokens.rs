@@ -1,11 +1,12 @@
 //! Handlers for `/v1/tokens` and `/v1/whoami`.
 
 use hyper::StatusCode;
-use hyper::header::{self, HeaderValue};
+use hyper::header;
 
 use super::call::Call;
 use crate::http::request::json::parse;
 use crate::http::request::query::percent_decode;
+use crate::http::response::headers::NO_STORE;
 use crate::http::response::problem::Result;
 use crate::http::response::{FullResponse, json};
 
@@ -36,8 +37,7 @@ async fn create(call: &mut Call<'_>) -> Result<FullResponse> {
     let tokens = call.app.service.tokens();
     let mut response = json::ok(&tokens.create(&call.context, &body).await?);
     *response.status_mut() = StatusCode::CREATED;
-    let no_store = HeaderValue::from_static("no-store");
-    (response.headers_mut()).insert(header::CACHE_CONTROL, no_store);
+    (response.headers_mut()).insert(header::CACHE_CONTROL, NO_STORE);
     Ok(response)
 }
 

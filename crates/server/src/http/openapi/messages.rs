@@ -42,9 +42,9 @@ pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static
         ),
         ("default", error("An error; see the field `code`")),
     ];
-    if operation.is_conditional(method) && !matches!(*method, Method::GET | Method::HEAD) {
+    if operation.is_conditional() && !matches!(*method, Method::GET | Method::HEAD) {
         all.push(("412", error("A precondition does not hold")));
-    } else if operation.is_conditional(method) {
+    } else if operation.is_conditional() {
         let about = "`If-None-Match` lists the current version";
         all.push(("304", response(method, about, Shape::Nothing, headers)));
         all.push(("412", error("`If-Match` does not list the current version")));

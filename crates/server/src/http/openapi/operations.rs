@@ -1,6 +1,7 @@
 //! Derives the parameters, headers and bodies that an action has on one of its paths.
 
 use hyper::Method;
+use ringwood_service::operations::implied_namespace;
 
 use crate::http::action::description::{Description, Shape};
 use crate::http::action::{Action, Dialect};
@@ -8,8 +9,7 @@ use crate::http::action::{Action, Dialect};
 /// An action as one path offers it.
 pub(super) struct Operation {
     pub(super) row: Description,
-    /// Whether the path can name a strong namespace.
-    may_be_strong: bool,
+    takes_namespace_header: bool,
     is_data: bool,
 }
 
@@ -19,31 +19,28 @@ impl Operation {
             (Dialect::Native, _) | (_, Shape::Nothing) => native,
             (Dialect::Compat, _) => compat,
         };
-        let (mut row, may_be_strong) = (action.description, path.contains("{ns}"));
+        let (mut row, has_namespace) = (action.description, path.contains("{ns}"));
         row.body = choose(row.body, row.compat_body);
         row.reply = choose(row.reply, row.compat_reply);
-        // A raw put has a classic status only in the default namespace.
-        (row.classic_reply).take_if(|reply| may_be_strong && matches!(reply, Shape::Nothing));
+        // A raw put has a classic status only on the path without a namespace.
+        (row.classic_reply).take_if(|reply| has_namespace && matches!(reply, Shape::Nothing));
         Self {
             row,
-            may_be_strong,
+            takes_namespace_header: !has_namespace && implied_namespace(action.operation).is_some(),
             is_data: action.is_data(),
         }
     }
 
     /// Returns the query parameters that the operation accepts.
     pub(super) fn query_parameters(&self) -> Vec<&'static str> {
-        let mut names = self.accepted(self.row.query);
+        let mut names = Vec::from_iter(self.row.query.split_ascii_whitespace());
         names.extend(self.may_have_long_query().then_some("query_in_header"));
         names
     }
 
     /// Returns the request headers that the operation accepts with `method`.
     pub(super) fn request_headers(&self, method: &Method) -> Vec<&'static str> {
-        let mut names = self.accepted(self.row.headers);
-        if !self.is_conditional(method) {
-            names.retain(|name| !matches!(*name, "If-Match" | "If-None-Match"));
-        }
+        let mut names = Vec::from_iter(self.row.headers.split_ascii_whitespace());
         if !self.has_ranges(method) {
             names.retain(|name| !matches!(*name, "Range" | "If-Range"));
         }
@@ -53,15 +50,15 @@ impl Operation {
         names.extend(self.may_have_long_query().then_some("Ringwood-Query"));
         names.extend(["Ringwood-Timeout-Ms", "Ringwood-Epoch", "X-Request-Id"]);
         names.extend(self.row.classic_reply.map(|_| "Ringwood-Api-Style"));
+        names.extend(self.takes_namespace_header.then_some("Ringwood-Namespace"));
         if self.is_data {
             names.extend(["Ringwood-Trace", "traceparent"]);
         }
         names
     }
 
-    pub(super) fn is_conditional(&self, method: &Method) -> bool {
-        let is_read = matches!(*method, Method::GET | Method::HEAD);
-        has(self.row.headers, "If-Match") && (is_read || self.may_be_strong)
+    pub(super) fn is_conditional(&self) -> bool {
+        has(self.row.headers, "If-Match")
     }
 
     pub(super) fn has_minimal_response(&self) -> bool {
@@ -74,11 +71,6 @@ impl Operation {
 
     fn may_have_long_query(&self) -> bool {
         has(self.row.query, "key64") || has(self.row.query, "start")
-    }
-
-    fn accepted(&self, names: &'static str) -> Vec<&'static str> {
-        let is_accepted = |name: &&str| self.may_be_strong || !has(self.row.strong_only, name);
-        names.split_ascii_whitespace().filter(is_accepted).collect()
     }
 }
 

@@ -122,6 +122,10 @@ fn request_header(name: &str) -> &'static str {
             "`native` or `classic`; the node's `--api-style` is the default. A classic response has \
              numeric versions, and its values under `/v1` are text by default"
         }
+        "Ringwood-Namespace" => {
+            "The namespace, instead of the route's default one. A read with this header is not cached, and \
+             never returns 304"
+        }
         "Ringwood-Query" => "With `query_in_header`: a query that is too long for the URL",
         "Prefer" => "`return=minimal` omits the response body, and the read that it needs",
         "Range" => "One byte range of the value, such as `bytes=0-99`",
@@ -167,7 +171,10 @@ pub(super) fn response_header(name: &str) -> Header {
         "Idempotent-Replayed" => (String, "`true` if this is the result of an earlier request"),
         "Accept-Ranges" => (String, "`bytes`, for a value larger than 16 KiB"),
         "Content-Range" => (String, "The returned byte range and the value's length"),
-        "Cache-Control" => (String, "`no-cache` for a value, or `no-store` for a secret"),
+        "Cache-Control" => (
+            String,
+            "`no-cache` for a value, or `no-store` for a secret or with `Ringwood-Namespace`",
+        ),
         "Preference-Applied" => (String, "The preference of `Prefer` that was followed"),
         "Ringwood-Ignored" => (String, "The request headers that had no effect"),
         "Location" => (String, "The path of the new resource"),

@@ -46,6 +46,7 @@ head! {
     /// An alias of `Ringwood-Consistency`.
     consistency_alias "x-consistency-level",
     api_style "ringwood-api-style",
+    namespace "ringwood-namespace",
     context "ringwood-context",
     timeout "ringwood-timeout-ms",
     epoch "ringwood-epoch",

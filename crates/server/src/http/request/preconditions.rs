@@ -68,6 +68,10 @@ fn compare(headers: &KnownHeaders<'_>, current: Option<&[u8]>) -> Result<Verdict
             return Err(mismatch(current));
         }
     }
+    // The tag may come from a cache that read this URL in another namespace.
+    if headers.namespace.is_some() {
+        return Ok(Verdict::Proceed);
+    }
     let is_weakly_current = |tag: &[u8]| is_current(tag.strip_prefix(b"W/").unwrap_or(tag));
     let further = headers.further_lines(header::IF_NONE_MATCH);
     let mut lines = headers.if_none_match.into_iter().chain(further);
@@ -97,11 +101,14 @@ fn mismatch(current: Option<&[u8]>) -> Box<Problem> {
 }
 
 /// Returns whether a read may return a range of the value with the tag `current`. `If-Range` needs
-/// a strong match, so a weak tag or a date gets the whole value.
+/// a strong match, so a weak tag or a date gets the whole value. So does a read with
+/// `Ringwood-Namespace`, whose tag may belong to another namespace.
 pub(crate) fn allow_range(headers: &KnownHeaders<'_>, current: &[u8]) -> bool {
-    headers
-        .if_range
-        .is_none_or(|tag| tag.as_bytes() == current && !headers.is_repeated(&header::IF_RANGE))
+    headers.if_range.is_none_or(|tag| {
+        tag.as_bytes() == current
+            && headers.namespace.is_none()
+            && !headers.is_repeated(&header::IF_RANGE)
+    })
 }
 
 /// Rejects a write that has a precondition. Ignoring it would overwrite the state that the client

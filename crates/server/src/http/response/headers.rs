@@ -23,6 +23,8 @@ pub(crate) const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
 /// Makes a cache ask the server before it reuses a response. Without this, a cache may guess a
 /// lifetime, and serve an overwritten or deleted value, or an old 404.
 pub(crate) const NO_CACHE: HeaderValue = HeaderValue::from_static("no-cache");
+/// Forbids a cache to keep a response.
+pub(crate) const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 /// A larger map is not recycled, because idle connections would keep its memory.
 const SPARE_CAPACITY_MAX: usize = 24;
 

@@ -47,7 +47,7 @@ pub(crate) fn to_vec(body: &impl Serialize, capacity: usize) -> Vec<u8> {
 }
 
 /// A JSON string that is formatted during serialization, without an allocation of its own.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum LazyText {
     Utf8(String),
     Base64(Slice),

@@ -59,10 +59,13 @@ static OF_RECORD: LazyLock<HeaderMap> = LazyLock::new(|| {
     ])
 });
 
-/// Returns whether a read asks for the whole value, without a precondition.
+/// Returns whether a read asks for the whole value, without a precondition or a namespace header.
 #[inline]
 pub(crate) fn is_requested(method: &Method, headers: &KnownHeaders<'_>) -> bool {
-    *method == Method::GET && headers.range.is_none() && !preconditions::are_present(headers)
+    *method == Method::GET
+        && headers.range.is_none()
+        && headers.namespace.is_none()
+        && !preconditions::are_present(headers)
 }
 
 /// Returns the headers of the response, or `None` if `fetched` needs the general encoder.
