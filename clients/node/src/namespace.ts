@@ -171,7 +171,7 @@ export class Namespace {
     const call = this.#requests.call("batch").json({ items: ops });
     const writes = ops.map((op) => op.toJSON().op !== "get");
     if (writes.includes(true))
-      this.#requests.sloppy(call).write("POST", idempotent ? "idempotent" : this.#requests.effect);
+      this.#requests.sloppy(call).write("POST", idempotent ? "idempotent" : "keyedIfStrong");
     const results = (await this.#executor.send<Results>(call)).json.results.map(resultOfJson);
     for (const [index, { error }] of results.entries()) {
       if (error && writes[index]) conclude(call, error);
@@ -196,7 +196,7 @@ export class Namespace {
 
   /** Adds to a counter, and returns its new value. */
   async increment(key: Data, by: number | bigint = 1): Promise<bigint> {
-    const call = this.#requests.crdt("counters", key).write("POST", this.#requests.effect);
+    const call = this.#requests.crdt("counters", key).write("POST", "keyedIfStrong");
     this.#requests.sloppy(call).json({ by: BigInt(by).toString() });
     return BigInt((await this.#executor.send<{ value: string }>(call)).json.value);
   }

@@ -1,6 +1,6 @@
 // Builds the requests of one namespace, with the options of a handle.
 
-import { Call, namespacePath, type Effect, type Upload } from "./call.js";
+import { Call, namespacePath, type Upload } from "./call.js";
 import { transient, warn, type Problem } from "./errors.js";
 import type { Executor, NamespaceJson } from "./executor.js";
 import { Entry, entryOfHeaders } from "./model.js";
@@ -30,7 +30,6 @@ type Settings = { timeoutMs: number; consistency?: Consistency; sloppy?: boolean
 
 /** @internal */
 export class Requests {
-  readonly effect: Effect;
   readonly #path: string;
 
   constructor(
@@ -39,8 +38,6 @@ export class Requests {
     readonly settings: Settings,
   ) {
     this.#path = namespacePath(name);
-    // The default namespace is always eventual.
-    this.effect = name === "default" ? "write" : "keyedIfStrong";
   }
 
   with(settings: Partial<Settings>): Requests {
@@ -74,7 +71,7 @@ export class Requests {
     const ifRevision = requiredRevision(options);
     const call = this.sloppy(this.raw(key)).header("ringwood-context", context);
     if (ifRevision === undefined)
-      return call.write(method, idempotent ? "idempotent" : this.effect);
+      return call.write(method, idempotent ? "idempotent" : "keyedIfStrong");
     // Only a strong namespace accepts a condition.
     return call.header("if-match", `"${ifRevision}"`).write(method, "keyed");
   }

@@ -105,6 +105,14 @@ def test_write_is_repeated_only_if_safe(connect, serve, mode, idempotent, script
     assert (outcome, keys) == (expected, keys[:1] * len(script))
 
 
+def test_write_to_a_strong_default_namespace_is_repeated(connect, serve) -> None:
+    server = serve(DROP, OK)
+    server.routes["/v1/namespaces/default"] = server.routes["/v1/namespaces/n"]
+    connect(server.address).namespace().put("k", "v")
+    first, second = (headers["idempotency-key"] for _, headers in server.requests)
+    assert first == second
+
+
 def test_scan_grows_its_pages_up_to_the_limit_of_the_server(connect, serve) -> None:
     more, last = (reply({"items": [], "cursor": cursor}) for cursor in ("c", None))
     server = serve(more, more, more, problem("PARAMETER_INVALID"), more, last, more, last)

@@ -63,8 +63,8 @@ use encryption::ServerKeys;
 pub(crate) use error::ConfigError;
 use keys::flatten;
 use ranges::numbers;
-pub(crate) use schema::LogFormat;
 use schema::RawStorage;
+pub(crate) use schema::{DefaultMode, LogFormat};
 use sources::DEFAULT;
 pub(crate) use sources::{Loaded, Sources};
 pub(crate) use tls::TlsFiles;
@@ -371,6 +371,7 @@ impl Loaded {
         let data_compression = compression("storage.compression", &storage.compression)?;
         let bottom = compression("storage.bottom_compression", &storage.bottom_compression)?;
         let mut node = NodeConfig::new(self.raw.data_dir.clone());
+        node.default_mode = self.raw.default_mode.into();
         node.engine.memory_budget = storage.memory_budget.len();
         node.partitions = self.partitions()?;
         node.hold_upgrade = self.raw.cluster.hold_upgrade;

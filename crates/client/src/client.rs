@@ -61,7 +61,8 @@ impl Client {
         Namespace { scope }
     }
 
-    /// Returns a handle for the namespace `default`, which is eventual and always exists.
+    /// Returns a handle for the namespace `default`, which always exists. It is eventual, unless the
+    /// store was created with `--default-mode strong`.
     #[must_use]
     pub fn default_namespace(&self) -> Namespace {
         self.namespace(DEFAULT_NAMESPACE)

@@ -3,7 +3,8 @@
 //! ```no_run
 //! # async fn example() -> ringwood_client::Result<()> {
 //! let client = ringwood_client::Client::connect("localhost:7400").await?;
-//! let kv = client.default_namespace();
+//! // Created with `ringwood namespace create app --mode strong`.
+//! let kv = client.namespace("app");
 //! kv.put("greeting", "hello").await?;
 //! let entry = kv.get("greeting").await?;
 //! assert_eq!(entry.unwrap().value, "hello");

@@ -68,7 +68,7 @@ impl Scope {
 
     /// Turns a call from [`Scope::read`] into a write that both modes of namespace may accept.
     pub(crate) fn write(&self, method: Method, mut call: Call, options: &WriteOptions) -> Call {
-        let is_automatic = self.executor.config.idempotency_keys && !self.is_default();
+        let is_automatic = self.executor.config.idempotency_keys;
         let automatic = || is_automatic.then(|| self.executor.new_idempotency_key());
         let key = options.idempotency_key.clone().or_else(automatic);
         call.effect = match &key {

@@ -13,6 +13,7 @@ use ringwood_types::{PartitionCount, RecordHead, Ring};
 use crate::bootstrap_state::BootstrapState;
 use crate::cursor::Secret;
 use crate::error::OpenError;
+use crate::namespace::Mode;
 use sliced_disk::SlicedDisk;
 
 /// The parameters that are fixed when a cluster is created and that every member shares.
@@ -71,6 +72,9 @@ pub struct NodeConfig {
     pub engine: Options,
     /// Options of the data keyspace, applied when the store is created.
     pub data: KeyspaceOptions,
+    /// The mode of the namespace `default` in a new store or cluster. An existing store, and a node that
+    /// joins a cluster, ignore it. Default: eventual.
+    pub default_mode: Mode,
     /// The number of partitions. `None` accepts the number in an existing store and uses 256 for a
     /// new one.
     pub partitions: Option<PartitionCount>,
@@ -128,6 +132,7 @@ impl NodeConfig {
             engine,
             small_syncs,
             data: KeyspaceOptions::default(),
+            default_mode: Mode::Eventual,
             partitions: None,
             joins: None,
             hold_upgrade: false,

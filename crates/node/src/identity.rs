@@ -36,6 +36,9 @@ const KEY: &[u8] = b"identity";
 pub(crate) struct NodeFormat(u32);
 
 impl NodeFormat {
+    /// The format that every release reads.
+    pub(crate) const FIRST: Self = Self(FIRST_FORMAT);
+
     /// Returns the format that a store needs before it holds data of `feature`.
     pub(crate) const fn of(feature: Feature) -> Self {
         Self::of_protocol(feature.protocol())
@@ -193,8 +196,13 @@ impl Identity {
     }
 
     /// Adds the identity to the batch that initializes a new store.
-    pub(crate) fn store(&self, system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
-        batch.put(system.id(), KEY, &self.to_json(FIRST_FORMAT))
+    pub(crate) fn store(
+        &self,
+        system: &Keyspace,
+        batch: &mut Batch,
+        format: NodeFormat,
+    ) -> ringwood_lsm::Result<()> {
+        batch.put(system.id(), KEY, &self.to_json(format.0))
     }
 
     fn to_json(self, format: u32) -> Vec<u8> {

@@ -42,7 +42,7 @@ use crate::error::NodeError;
 use crate::identity::boot_ids::BootIds;
 use crate::identity::watermark::Watermarks;
 use crate::identity::{FormatUpgrades, Identity};
-use crate::namespace::Namespace;
+use crate::namespace::{Mode, Namespace};
 use crate::request::limits::Limits;
 use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
@@ -141,6 +141,8 @@ pub(crate) struct NodeInner {
     format: FormatUpgrades,
     idle: IdleTracker,
     on_idle: fn(),
+    /// The mode of `default` in a cluster that this node founds together with other empty nodes.
+    pub(crate) founding_mode: Mode,
     pub(crate) limits: Limits,
     /// The configured options for keyspaces of users' data.
     pub(crate) data_options: ringwood_lsm::KeyspaceOptions,

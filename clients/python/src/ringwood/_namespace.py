@@ -209,7 +209,7 @@ class AsyncNamespace:
         call = self._requests.call("batch").json({"items": items})
         if any(item["op"] != "get" for item in items):
             call.query(sloppy=self._requests.sloppy).write(
-                "POST", "idempotent" if idempotent else self._requests.effect
+                "POST", "idempotent" if idempotent else "keyed_if_strong"
             )
         results = [
             result_of_json(one) for one in (await self._executors.send(call)).json["results"]
@@ -243,7 +243,7 @@ class AsyncNamespace:
         """Adds to a counter, and returns its new value."""
         call = (
             self._requests.crdt("counters", key)
-            .write("POST", self._requests.effect)
+            .write("POST", "keyed_if_strong")
             .json({"by": by})
         )
         call.query(sloppy=self._requests.sloppy)

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from ._call import Call, Effect, Upload
+from ._call import Call, Upload
 from ._errors import transient
 from ._executor import namespace_path
 from ._executors import Executors
@@ -28,8 +28,6 @@ class Requests:
 
     def __post_init__(self) -> None:
         self._path = namespace_path(self.name)
-        # The default namespace is always eventual.
-        self.effect: Effect = "write" if self.name == "default" else "keyed_if_strong"
 
     def call(self, resource: str) -> Call:
         call = Call(f"{self._path}/{resource}", self.timeout, {}, self.name)
@@ -55,7 +53,7 @@ class Requests:
         call.expects = "nothing"
         call.header("ringwood-context", context)
         if revision is None:
-            return call.write(method, "idempotent" if idempotent else self.effect)
+            return call.write(method, "idempotent" if idempotent else "keyed_if_strong")
         # Only a strong namespace accepts a condition.
         call.header("if-match", f'"{revision}"')
         return call.write(method, "keyed")

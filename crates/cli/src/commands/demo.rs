@@ -23,6 +23,7 @@ use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 
+use crate::config::DefaultMode;
 use crate::config::units::Span;
 use crate::interrupt;
 use crate::outcome::{Outcome, UsageError};
@@ -68,6 +69,9 @@ pub(crate) struct Demo {
     /// Number of partitions, a power of two. The default is 256.
     #[arg(long, value_name = "N")]
     partitions: Option<u32>,
+    /// Mode of the namespace `default`.
+    #[arg(long, value_name = "MODE", value_enum, default_value = "eventual")]
+    default_mode: DefaultMode,
     /// Keep the nodes' data in this directory. By default it is deleted on exit.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,

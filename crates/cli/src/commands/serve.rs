@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
-use ringwood_node::{Cluster, Node, NodeConfig};
+use ringwood_node::{Cluster, DEFAULT_NAMESPACE, Mode, Node, NodeConfig};
 use ringwood_server::{BindError, BoundListener, ServerConfig};
 use ringwood_service::audit::AuditLog;
 use ringwood_service::runtime::{Joining, MemberConfig};
@@ -211,6 +211,7 @@ fn serve(
             if let Some(member) = &member {
                 member.wait_for_topology().await;
             }
+            warn_if_mode_is_ignored(&node, config.node.default_mode);
             systemd.ready();
             announce(format, hints, schemes, addresses, &data_dir, started)?;
             if let Some(address) = founds {
@@ -332,6 +333,18 @@ async fn open(
         joining.record_start(&node).await?;
     }
     Ok(Some((node, joining)))
+}
+
+/// Warns if the store or cluster already had an eventual `default`. This is not an error, because a
+/// restore can change the mode, and the node must still restart afterwards.
+fn warn_if_mode_is_ignored(node: &Node, configured: Mode) {
+    let default = node.namespace(DEFAULT_NAMESPACE);
+    if configured == Mode::Strong && default.is_ok_and(|one| !one.policy().is_strong()) {
+        tracing::warn!(
+            "the namespace `default` stays eventual, because --default-mode applies only to a new store \
+             or cluster; create a strong namespace with `ringwood namespace create NAME --mode strong`"
+        );
+    }
 }
 
 /// Refuses to run a cluster member as a standalone node, because its writes would not be

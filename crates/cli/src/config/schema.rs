@@ -19,6 +19,9 @@ use crate::config::units::{ByteRate, Bytes, Names, OptionalText, Span};
 pub(crate) struct Raw {
     /// Directory that holds the node's data. Only one server can use it at a time.
     pub(super) data_dir: PathBuf,
+    /// Mode of the namespace `default` in a new store or cluster: `eventual` or `strong`. An existing
+    /// store keeps its mode, and a node that joins takes the mode of its cluster.
+    pub(super) default_mode: DefaultMode,
     /// File with the master key that encrypts the data directory, and below it any earlier keys. A
     /// plain directory is encrypted in place. The node follows changes of the file.
     pub(super) encryption_key_file: OptionalText,
@@ -283,6 +286,25 @@ pub(crate) struct RawAudit {
     pub(super) keep_files: usize,
 }
 
+/// The mode of the namespace `default` in a new store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum DefaultMode {
+    /// Any replica accepts writes, and the last write wins.
+    Eventual,
+    /// Adds conditional writes, transactions, watches and locks.
+    Strong,
+}
+
+impl From<DefaultMode> for ringwood_node::Mode {
+    fn from(mode: DefaultMode) -> Self {
+        match mode {
+            DefaultMode::Eventual => Self::Eventual,
+            DefaultMode::Strong => Self::Strong,
+        }
+    }
+}
+
 /// The role of a cluster member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -339,6 +361,7 @@ impl Default for Raw {
     fn default() -> Self {
         Self {
             data_dir: "ringwood-data".into(),
+            default_mode: DefaultMode::Eventual,
             encryption_key_file: OptionalText::default(),
             backup_key_file: OptionalText::default(),
             listen: "127.0.0.1:7400".into(),

@@ -14,7 +14,7 @@ use super::environment::{Environment, OtelVariables};
 use super::error::{ConfigError, explain};
 use super::keys::{Kind, defaults, variable};
 use super::ranges::PARTITIONS_MAX;
-use super::schema::{ApiStyle, Raw, Role};
+use super::schema::{ApiStyle, DefaultMode, Raw, Role};
 use super::tls_flags::TlsFlags;
 use super::units::Bytes;
 use super::{cgroup, file, paths};
@@ -59,6 +59,10 @@ pub(crate) struct Sources {
     /// Host name that clients may use. IP addresses and localhost need no entry. Can be repeated.
     #[arg(long, value_name = "HOST")]
     pub(crate) allowed_host: Vec<String>,
+
+    /// Mode of the namespace `default` in a new store or cluster. The default is eventual.
+    #[arg(long, value_name = "MODE", value_enum)]
+    pub(crate) default_mode: Option<DefaultMode>,
 
     /// Style of HTTP responses. The default is native.
     #[arg(long, value_name = "STYLE", value_enum)]
@@ -297,6 +301,11 @@ impl Sources {
             ),
             ("backup_key_file", path(self.backup_key_file.as_ref())),
             ("data_dir", path(self.data_dir.as_ref())),
+            (
+                "default_mode",
+                self.default_mode
+                    .and_then(|mode| Value::serialize(mode).ok()),
+            ),
             ("http.token_file", path(self.token_file.as_ref())),
             ("insecure", self.insecure.then(|| Value::from(true))),
             ("listen", text(self.listen.clone())),

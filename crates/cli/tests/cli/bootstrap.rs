@@ -1,5 +1,6 @@
 //! Nodes with identical flags found one cluster, and nodes with empty disks join it.
 
+mod default_mode;
 mod partitions;
 mod roles;
 

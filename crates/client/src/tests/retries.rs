@@ -49,6 +49,20 @@ async fn retry_1_strong_write_is_repeated_with_the_same_key() {
 }
 
 #[tokio::test]
+async fn retry_1_write_to_default_is_repeated_only_if_that_namespace_is_strong() {
+    for (mode, writes) in [("strong", 2), ("eventual", 1)] {
+        let mock = Mock::for_writes(mode, vec![Reply::Close]).await;
+        let builder = Client::builder([&mock.address]).routing(Routing::Failover);
+        let client = builder.timeout(Duration::from_secs(60)).build().unwrap();
+        let result = client.default_namespace().put("k", "v").await;
+        assert_eq!(
+            (result.is_ok(), mock.writes().len()),
+            (mode == "strong", writes)
+        );
+    }
+}
+
+#[tokio::test]
 async fn retry_2_only_a_recorded_condition_settles_an_unknown_outcome() {
     for (code, outcome) in [
         (Code::QuotaExceeded, Outcome::Unknown),

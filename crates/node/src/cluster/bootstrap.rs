@@ -12,7 +12,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::raft::{Index, Term, Tuning};
 use ringwood_protocol::swim::Detector;
 use ringwood_protocol::topology::{
-    Command, CommandId, NewNode, NodeRole, Request, Settings, Topology,
+    Command, CommandId, Generation, NewNode, NodeRole, Request, Settings, Topology,
 };
 use ringwood_types::ClusterId;
 use ringwood_wire::Versions;
@@ -43,6 +43,7 @@ use crate::identity::{Identity, new_cluster_id};
 use crate::metadata::{Metadata, MetadataLog};
 use crate::node::Node;
 use crate::offline::force_new_cluster::check_no_lost_entries;
+use crate::storage::catalog::Catalog;
 
 impl Cluster {
     /// Returns whether the node's store already belongs to a cluster.
@@ -121,8 +122,11 @@ impl Cluster {
         }
         let state = BootstrapState::load(system)?.filter(|state| state.node == founder.id);
         let state = state.ok_or_else(|| invalid("requires an empty data directory"))?;
-        let first = Topology::found(node.shared.origin(founder, state.cluster), voters)
-            .map_err(|_| invalid("requires a valid name, zone and weight on every node"))?;
+        let mut origin = node.shared.origin(founder, state.cluster);
+        let shards = Catalog::initialize_origin(&mut origin, node.shared.founding_mode);
+        let first = Topology::found(origin, voters)
+            .map_err(|_| invalid("requires a valid name, zone and weight on every node"))?
+            .with_groups(shards.as_slice(), Generation::FIRST);
         Metadata::bootstrap(db, system.clone(), state.node, &first.limited_to(protocol))
     }
 

@@ -34,6 +34,7 @@ use crate::error::OpenError;
 use crate::identity::boot_ids::BootIds;
 use crate::identity::watermark::Watermarks;
 use crate::identity::{FormatUpgrades, Identity, NodeFormat};
+use crate::namespace::Mode;
 use crate::request::limits::Limits;
 use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
@@ -151,6 +152,7 @@ impl Node {
                 format: FormatUpgrades::default(),
                 idle: IdleTracker::default(),
                 on_idle: config.on_idle,
+                founding_mode: config.default_mode,
                 small_syncs: Arc::clone(&config.small_syncs),
                 limits: Limits::of(&config),
                 data_options: KeyspaceOptions {
@@ -247,12 +249,17 @@ fn load_or_create_identity(
     }
     let identity = Identity::generate(config);
     let mut batch = Batch::new();
-    identity.store(system, &mut batch)?;
+    let (mode, format) = match (config.default_mode, &config.joins) {
+        (Mode::Strong, None) => (Mode::Strong, NodeFormat::of(Feature::StrongDefault)),
+        // A member takes its namespaces from the topology.
+        _ => (Mode::Eventual, NodeFormat::FIRST),
+    };
+    identity.store(system, &mut batch, format)?;
     if let Some((welcome, start)) = config.joins.iter().find_map(|joins| joins.welcome.as_ref()) {
         welcome.store(system, &mut batch)?;
         BootIds::put_first(db, system, &mut batch, *start, welcome.generation)?;
     }
-    Catalog::initialize(system, &mut batch)?;
+    Catalog::initialize(system, &mut batch, mode)?;
     db.write(&batch, Durability::Synced)?;
     Ok(identity)
 }

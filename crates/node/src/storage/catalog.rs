@@ -23,6 +23,7 @@
 //! describes their groups.
 
 mod adopt;
+mod initial;
 mod names;
 
 use std::collections::BTreeMap;
@@ -45,7 +46,7 @@ use names::Names;
 
 /// The name of the namespace that every new store has.
 pub const DEFAULT_NAMESPACE: &str = "default";
-/// Its id, until a restore replaces it.
+/// Its id if it is eventual, until a restore replaces it.
 const DEFAULT_ID: NamespaceId = NamespaceId::new(1);
 
 const PREFIX: &[u8] = b"namespace/";
@@ -75,14 +76,6 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    /// Adds the initial catalog of a new store to `batch`.
-    pub(crate) fn initialize(system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
-        let next = DEFAULT_ID.next().expect("the first has a next");
-        put_next(system, batch, next)?;
-        let default = Namespace::new(DEFAULT_ID, DEFAULT_NAMESPACE.into(), Policy::default());
-        put_namespace(system, batch, &default)
-    }
-
     pub(crate) fn load(system: &Keyspace) -> Result<Self, OpenError> {
         let stored = system.get(NEXT_ID)?;
         let next = stored
@@ -339,25 +332,16 @@ impl Catalog {
     pub(crate) fn committed(&self) -> (Vec<topology::Namespace>, NamespaceId) {
         let next = self.lock();
         let names = self.names.load();
-        let committed = |one: &Arc<Namespace>| topology::Namespace {
-            id: one.id,
-            name: one.name.clone(),
-            policy: encode(&one.policy),
-            revision: 1,
-        };
-        (names.all().map(committed).collect(), *next)
+        (names.all().map(|one| to_committed(one)).collect(), *next)
     }
 
     /// Returns the strong namespaces of a standalone node in id order, which is the order of their
     /// creation.
     pub(crate) fn standalone_shards(&self) -> Vec<StandaloneShards> {
-        let strong = (self.by_id().into_iter()).filter(|one| one.policy.is_strong());
-        let shards = strong.map(|one| StandaloneShards {
-            namespace: one.id,
-            shards: one.policy.shard_count(),
-            generation: one.generation,
-        });
-        shards.collect()
+        self.by_id()
+            .iter()
+            .filter_map(|one| shards_of(one))
+            .collect()
     }
 
     /// Returns the highest generation that this node has used while standalone.
@@ -375,6 +359,23 @@ impl Catalog {
         self.names.store(Arc::new(names));
         self.changes.fetch_add(1, Release);
     }
+}
+
+fn to_committed(namespace: &Namespace) -> topology::Namespace {
+    topology::Namespace {
+        id: namespace.id,
+        name: namespace.name.clone(),
+        policy: encode(&namespace.policy),
+        revision: 1,
+    }
+}
+
+fn shards_of(namespace: &Namespace) -> Option<StandaloneShards> {
+    namespace.policy.is_strong().then(|| StandaloneShards {
+        namespace: namespace.id,
+        shards: namespace.policy.shard_count(),
+        generation: namespace.generation,
+    })
 }
 
 /// Encodes a policy as it is stored in the topology.

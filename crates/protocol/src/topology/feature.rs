@@ -108,6 +108,10 @@ features! {
     28 => FunctionsById, protocol 15, "a namespace with a tenant id";
     /// A snapshot scan reports to its shards whether it continues or has ended.
     30 => ScanProgress, protocol 15, "reporting the end of a snapshot scan";
+    /// The namespace `default` is strong.
+    35 => StrongDefault, protocol 15, "a strong default namespace";
+    /// A report of the slow log names the client of each request.
+    36 => SlowLogClients, protocol 15, "naming clients in the slow log";
 }
 
 impl Feature {

@@ -80,7 +80,8 @@ impl GuardedRead {
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
 impl<'a> Keys<'a> {
     /// Selects a namespace. With `None`, each operation uses its
-    /// [implied namespace](super::implied_namespace), which is eventual.
+    /// [implied namespace](super::implied_namespace), which must be eventual. An adapter therefore
+    /// looks `default` up, and passes `None` only for counters.
     #[inline]
     pub fn of(self, namespace: impl Into<Option<&'a Arc<Namespace>>>) -> NamespaceHandle<'a> {
         NamespaceHandle {

@@ -19,6 +19,7 @@ use self::regions::Shipping;
 use super::process::{Node, Process};
 use super::{Action, Demo, NODES_MAX, groups};
 use crate::client::Client;
+use crate::config::DefaultMode;
 use crate::outcome::UsageError;
 
 /// Offsets of the proxy port and the peer port from a node's client port.
@@ -62,6 +63,7 @@ pub(super) struct Cluster {
     has_resp: bool,
     /// The number of partitions of the ring, if the user has chosen one.
     partitions: Option<u32>,
+    default_mode: DefaultMode,
     dir: PathBuf,
     /// Whether the directory is deleted at shutdown, because `--dir` was not given.
     is_temporary: bool,
@@ -134,6 +136,7 @@ impl Cluster {
             base_port,
             has_resp: options.resp,
             partitions: options.partitions,
+            default_mode: options.default_mode,
             dir,
             is_temporary,
             members: BTreeMap::new(),
@@ -277,6 +280,7 @@ impl Cluster {
             join: None,
             founders: Vec::new(),
             partitions: self.partitions,
+            default_mode: self.default_mode,
             region,
         };
         if let Some(region) = &node.region {

@@ -11,6 +11,7 @@ use anyhow::{Context, Result, anyhow};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::client::{Client, Probe};
+use crate::config::DefaultMode;
 
 /// How long a node may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,6 +46,7 @@ pub(super) struct Node {
     pub(super) founders: Vec<SocketAddr>,
     pub(super) region: Option<String>,
     pub(super) partitions: Option<u32>,
+    pub(super) default_mode: DefaultMode,
 }
 
 impl Node {
@@ -95,6 +97,9 @@ impl Node {
         if let Some(region) = &self.region {
             std::fs::write(self.dir.join(REGION_FILE), region)?;
             command.args(["--region", region]);
+        }
+        if self.default_mode == DefaultMode::Strong {
+            command.arg("--default-mode=strong");
         }
         if let Some(partitions) = self.partitions {
             command.args(["--partitions", &partitions.to_string()]);

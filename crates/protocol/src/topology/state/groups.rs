@@ -30,13 +30,13 @@ impl Topology {
         &self.groups
     }
 
-    /// Adds the groups of a standalone node to the topology that was just
-    /// [bootstrapped](Self::bootstrap) from it. `highest` is the highest generation that the node
+    /// Adds the groups of the first node to a topology that was just [bootstrapped](Self::bootstrap)
+    /// or [founded](Self::found). `highest` is the highest generation that the node
     /// has used.
     #[must_use]
     pub fn with_groups(mut self, namespaces: &[StandaloneShards], highest: Generation) -> Self {
+        let home = self.default_home(RegionId::FIRST);
         for one in namespaces {
-            let home = Home::default();
             self.insert_groups(one.namespace, one.shards, one.generation, home, self.epoch);
         }
         let groups = Arc::make_mut(&mut self.groups);

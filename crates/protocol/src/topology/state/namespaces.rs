@@ -11,7 +11,7 @@ use super::{Change, Changed, Topology};
 
 /// The name of the namespace that exists from the start and cannot be dropped.
 pub(super) const DEFAULT_NAME: &str = "default";
-/// The id of the default namespace, until a restore replaces that namespace.
+/// The id of the eventual default namespace of a new store. A strong or restored one has another id.
 pub const DEFAULT_NAMESPACE: NamespaceId = NamespaceId::new(1);
 
 impl Topology {

@@ -107,6 +107,9 @@ impl RestoredNamespaces<'_> {
             .check(&target.name, policy)?;
         let levels = [policy.read_consistency, policy.write_consistency];
         Namespaces::new(self.backend).check_default_levels(levels)?;
+        if target.name == DEFAULT_NAMESPACE && policy.is_strong() {
+            self.backend.node.require(Feature::StrongDefault)?;
+        }
         if policy.evict {
             self.backend.node.require(Feature::ExtendedRedis)?;
         }
@@ -138,8 +141,12 @@ impl RestoredNamespaces<'_> {
                 .policy()
                 .check_unprotected(name, "overwritten by a restore")?;
         }
+        // `default` can have either mode, but it always holds plain values with the usual routing.
+        let layout = |policy: &Policy| (policy.conflicts, policy.routing);
+        if name == DEFAULT_NAMESPACE && layout(existing.policy()) != layout(policy) {
+            return Err(other_kind(name));
+        }
         let obstacle = match is_same_kind(existing.policy(), policy) {
-            false if name == DEFAULT_NAMESPACE => return Err(other_kind(name)),
             false => "exists with another mode, conflict policy or routing",
             true if policy.is_strong() => "exists and is strong",
             true if self.has_data(existing).await? => "has data",
