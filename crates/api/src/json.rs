@@ -47,7 +47,7 @@ pub use cluster_change::{
     ApplyBody, ChangeReply, LoadRow, NodeBody, PlanReply, PlannedMove, RepairReply, ReplaceBody,
     Seconds, SettingsBody, SettingsReply, UpgradeReply,
 };
-pub use cluster_shards::{OutgrownNamespace, ShardRow, ShardsReply, ShardsSummary};
+pub use cluster_shards::{OutgrownNamespace, ShardBounds, ShardRow, ShardsReply, ShardsSummary};
 pub use collection::{
     CollectionBody, CollectionReply, CollectionType, Element, ElementEditBody, StreamRecord,
     StreamRecordType,

@@ -28,13 +28,14 @@ use std::time::{Duration, SystemTime};
 use ringwood_api::error::Code;
 use ringwood_api::json::RequestTrace;
 use ringwood_node::Node;
+use ringwood_protocol::topology::Feature;
 use tokio::time::Instant;
 
 use crate::context::Caller;
 use crate::telemetry::{DiskMonitor, Page};
 use crate::waits::WaitTag;
 use context::TraceContext;
-use entry::{Period, Step};
+use entry::{Period, Sender, Step};
 use otlp::Exporter;
 use slow_log::SlowLog;
 
@@ -224,9 +225,15 @@ impl Tracer {
 
     /// Returns this node's part of the cluster's slow log.
     pub(crate) fn report(&self, request: SlowLogRequest, disk: &DiskMonitor) -> SlowLogReport {
+        let mut entries = self.log.newest(request, |_| true);
+        if !self.node.supports(Feature::SlowLogClients) {
+            entries
+                .iter_mut()
+                .for_each(|entry| entry.sender = Sender::default());
+        }
         SlowLogReport {
             now: micros(self.started.elapsed()),
-            entries: self.log.newest(request, |_| true),
+            entries,
             slow_syncs: self.slow_syncs(disk, Duration::MAX),
         }
     }
@@ -280,6 +287,7 @@ impl Tracer {
             token: slow_log::token_of(&request.caller.principal),
             error: request.error.map(|code| code.as_str().to_owned()),
             steps: Vec::new(),
+            sender: Sender::of(request.caller),
         }
     }
 

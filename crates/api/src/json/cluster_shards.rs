@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::KeyText;
+
 /// A summary of the shards of all strong namespaces.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
@@ -63,6 +65,9 @@ pub struct ShardRow {
     /// `serving`; `splitting` while it serves and is copied into two new shards; `merging` while it
     /// and an empty neighbour are replaced; `filling` for the new shards; or `retired` afterwards.
     pub role: String,
+    /// The keys of a range shard. Bounds are user data, so only an administrator receives them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bounds: Option<ShardBounds>,
     /// The shard from which this one is being filled.
     pub parent: Option<u16>,
     /// The reason why the latest split or merge of this shard was aborted.
@@ -91,4 +96,14 @@ pub struct ShardRow {
     pub keys: u64,
     /// The size of the keys and values, in bytes.
     pub bytes: u64,
+}
+
+/// The range of keys that a shard owns.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct ShardBounds {
+    /// The inclusive lower bound. It is empty for the first shard.
+    pub start: KeyText,
+    /// The exclusive upper bound. The last shard has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end: Option<KeyText>,
 }

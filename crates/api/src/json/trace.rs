@@ -32,6 +32,12 @@ pub struct RequestTrace {
     pub trace_id: Option<String>,
     /// `http`, `grpc` or `redis`.
     pub protocol: String,
+    /// The IP address of the client, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<String>,
+    /// The name of the client's token, if it sent a valid one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
     /// The operation or the Redis command.
     pub operation: String,
     /// The namespace, if the request had one.

@@ -83,6 +83,7 @@ fn table(requests: &[RequestTrace]) -> Vec<Vec<String>> {
     let head = [
         "TIME",
         "NODE",
+        "CLIENT",
         "NAMESPACE",
         "OPERATION",
         "TOOK",
@@ -95,6 +96,7 @@ fn table(requests: &[RequestTrace]) -> Vec<Vec<String>> {
         vec![
             time(request),
             request.node.clone(),
+            trace::client(request).unwrap_or_else(|| "-".to_owned()),
             request.namespace.as_deref().unwrap_or("-").to_owned(),
             request.operation.clone(),
             trace::micros(request.duration_us),

@@ -23,6 +23,14 @@ pub(crate) fn printer(format: Format) -> fn(&str) {
     }
 }
 
+/// Names the client of a request by its token and its address, as in `billing@192.0.2.7`.
+pub(crate) fn client(trace: &RequestTrace) -> Option<String> {
+    match (&trace.principal, &trace.client) {
+        (Some(principal), Some(address)) => Some(format!("{principal}@{address}")),
+        (principal, address) => principal.as_ref().or(address.as_ref()).cloned(),
+    }
+}
+
 /// Describes a request on one line, and each of its steps on a further line.
 pub(crate) fn breakdown(trace: &RequestTrace) -> String {
     let RequestTrace {
@@ -37,6 +45,7 @@ pub(crate) fn breakdown(trace: &RequestTrace) -> String {
         format!("{operation} on {node} took {took}, cause: {cause}, request: {request_id}");
     for (name, value) in [
         ("namespace", &trace.namespace),
+        ("client", &client(trace)),
         ("error", &trace.error),
         ("trace", &trace.trace_id),
     ] {

@@ -61,13 +61,28 @@ export function diagnostics(cluster, pageTest) {
     },
   );
 
+  pageTest("a retired shard is neither counted nor ready", "#/events", async (page) => {
+    const [sample] = (await cluster.call("GET", "v1/cluster/shards")).shards;
+    const [start, middle] = [{ key: "" }, { key: "<b>m" }];
+    const shards = [
+      { role: "retired", bounds: { start } },
+      { role: "serving", bounds: { start, end: middle } },
+      { role: "serving", bounds: { start: middle } },
+    ].map((one, shard) => ({ ...sample, ...one, shard, state: "ready" }));
+    await page.route("**/v1/cluster/shards", (route) => route.fulfill({ json: { shards } }));
+    await page.goto("#/shards");
+    await page.getByRole("heading", { name: "2 shards, 1 retired" }).waitFor();
+    assert.doesNotMatch(await row(page, "start to end").innerText(), /ready/i);
+    await sees(page, "<b>m to end");
+  });
+
   pageTest("the slow log names a frozen replica", "#/slow-log", async (page) => {
     const [frozen, id] = [cluster.nodes[2].process, "frozen-replica"];
     const headers = { Authorization: `Bearer ${cluster.token}`, "X-Request-Id": id };
     frozen.kill("SIGSTOP");
     setTimeout(() => frozen.kill("SIGCONT"), 1000);
     await fetch(`${cluster.url}/kv/slow?w=3`, { method: "PUT", headers, body: "x" });
-    await page.getByLabel("Filter").fill(id);
+    await page.getByLabel("Filter").fill(`${id} @127.0.0.1`);
     await press(row(page, "replica n3"), "put");
     await sees(page, id);
     await row(page.getByRole("table", { name: "Waits" }), "n3")

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_api::error::Code;
-use ringwood_api::json::{OutgrownNamespace, ShardRow, ShardsReply, ShardsSummary};
+use ringwood_api::json::{OutgrownNamespace, ShardBounds, ShardRow, ShardsReply, ShardsSummary};
 use ringwood_node::{GroupSurvey, Policy, ShardsReport};
-use ringwood_protocol::topology::{Command, GroupMember, Namespace, ShardState};
+use ringwood_protocol::topology::{Command, GroupMember, Namespace, ShardState, Span};
 use ringwood_types::NodeId;
 
 use super::snapshot::ClusterSnapshot;
@@ -144,6 +144,7 @@ impl<'a> ShardReports<'a> {
             shard: group.id.shard,
             state: state.to_owned(),
             role: role.to_owned(),
+            bounds: entry.and_then(|one| bounds(&one.span)),
             parent,
             split_failure: entry
                 .filter(|one| one.state.serves())
@@ -195,5 +196,15 @@ impl<'a> ShardReports<'a> {
         });
         let commands = stuck.filter_map(|survey| survey.force().map_err(unreported).transpose());
         commands.collect()
+    }
+}
+
+fn bounds(span: &Span) -> Option<ShardBounds> {
+    match span {
+        Span::Hash { .. } => None,
+        Span::Range { start, end } => Some(ShardBounds {
+            start: start[..].into(),
+            end: end.as_deref().map(Into::into),
+        }),
     }
 }

@@ -19,6 +19,7 @@ use super::control::upgrade;
 use super::shards::ShardReports;
 use super::snapshot::{ClusterSnapshot, is_departing};
 use super::{faults, locate, progress, regions, ring, settings};
+use crate::auth::Role;
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::Result;
@@ -120,10 +121,16 @@ impl<'a> ClusterView<'a> {
         ring::leadership(self.backend).await
     }
 
-    /// Lists the shards of strong namespaces with their leaders and voters.
-    pub async fn shards(self, _context: &RequestContext<'_>) -> Result<ShardsReply> {
+    /// Lists the shards of strong namespaces with their leaders and voters. Only an administrator of the
+    /// whole cluster receives their bounds, which are parts of keys.
+    pub async fn shards(self, context: &RequestContext<'_>) -> Result<ShardsReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
-        Ok(ShardReports::collect(self.backend, &snapshot).await.list())
+        let mut reply = ShardReports::collect(self.backend, &snapshot).await.list();
+        let principal = context.principal();
+        if principal.role() != Some(Role::Admin) || principal.scope().is_some() {
+            reply.shards.iter_mut().for_each(|row| row.bounds = None);
+        }
+        Ok(reply)
     }
 
     /// Lists the running and planned moves with their progress.

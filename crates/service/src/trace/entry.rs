@@ -11,6 +11,8 @@ use ringwood_node::Node;
 use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
+use crate::auth::Principal;
+use crate::context::Caller;
 use crate::waits::WaitKind;
 
 /// One request.
@@ -32,6 +34,16 @@ pub(crate) struct Entry {
     pub(super) token: Option<u64>,
     pub(super) error: Option<String>,
     pub(super) steps: Vec<Step>,
+    /// A report encodes the senders after all entries.
+    pub(super) sender: Sender,
+}
+
+/// The client that sent a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Sender {
+    pub(super) address: Option<String>,
+    /// The name of its token.
+    pub(super) principal: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +127,8 @@ impl Entry {
             request_id: self.request_id.clone(),
             trace_id: self.trace_id.map(|id| format!("{id:032x}")),
             protocol: self.protocol.clone(),
+            client: self.sender.address.clone(),
+            principal: self.sender.principal.clone(),
             operation: self.operation.clone(),
             namespace: namespace.map(|one| one.name().to_owned()),
             error: self.error.clone(),
@@ -170,6 +184,18 @@ impl Entry {
     }
 }
 
+impl Sender {
+    pub(super) fn of(caller: &Caller) -> Self {
+        Self {
+            address: caller.address.map(|address| address.to_string()),
+            principal: match &caller.principal {
+                Principal::Anonymous => None,
+                principal => principal.name().map(Into::into),
+            },
+        }
+    }
+}
+
 impl Period {
     pub(super) fn overlap(self, other: Self) -> Option<Self> {
         let (start, end) = (self.start.max(other.start), self.end.min(other.end));
@@ -195,7 +221,8 @@ encoded_fields!(Entry {
     token,
     error,
     steps
-});
+} without { sender: Sender::default() });
+encoded_fields!(Sender { address, principal });
 encoded_fields!(Step {
     kind,
     node,
@@ -241,6 +268,7 @@ pub(super) mod tests {
             token: None,
             error: None,
             steps: steps.iter().map(step).collect(),
+            sender: Sender::default(),
         }
     }
 

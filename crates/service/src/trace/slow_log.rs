@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! SlowLogRequest  limit u16 | optional namespace u32 | optional token varint | optional node u64
-//! SlowLogReport   now varint | list of entries | list of slow syncs
+//! SlowLogReport   now varint | list of entries | list of slow syncs | the sender of each entry
 //! ```
+//! The senders are omitted if none is known, which is the form that protocols before 15 read.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,9 +12,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringwood_types::{NamespaceId, NodeId};
-use ringwood_wire::{Kind, RpcRequest, encoded_fields};
+use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields};
 
-use super::entry::{Entry, Period};
+use super::entry::{Entry, Period, Sender};
 use crate::auth::{Principal, Role};
 
 /// The most recent slow requests.
@@ -163,6 +164,12 @@ impl SlowLogReport {
         all.into_iter().take(limit).map(complete).collect()
     }
 
+    fn has_senders(&self) -> bool {
+        self.entries
+            .iter()
+            .any(|entry| entry.sender != Sender::default())
+    }
+
     /// Converts the slow syncs to a clock that showed `now` at the time of this report.
     fn slow_syncs_at(&self, now: u64) -> Vec<Period> {
         let time = |time: u64| now.saturating_sub(self.now.saturating_sub(time));
@@ -190,11 +197,32 @@ encoded_fields!(SlowLogRequest {
     token,
     node
 });
-encoded_fields!(SlowLogReport {
-    now,
-    entries,
-    slow_syncs
-});
+
+impl Encoded for SlowLogReport {
+    fn write(&self, to: &mut Writer) {
+        self.now.write(to);
+        self.entries.write(to);
+        self.slow_syncs.write(to);
+        if self.has_senders() {
+            self.entries.iter().for_each(|entry| entry.sender.write(to));
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let mut report = Self {
+            now: Encoded::read(from)?,
+            entries: Encoded::read(from)?,
+            slow_syncs: Encoded::read(from)?,
+        };
+        if from.is_empty() {
+            return Some(report);
+        }
+        for entry in &mut report.entries {
+            entry.sender = Sender::read(from)?;
+        }
+        report.has_senders().then_some(report)
+    }
+}
 
 impl RpcRequest for SlowLogRequest {
     type Answer = SlowLogReport;
@@ -204,8 +232,6 @@ impl RpcRequest for SlowLogRequest {
 
 #[cfg(test)]
 mod tests {
-    use ringwood_wire::Encoded;
-
     use super::super::entry::tests::{cause, put};
     use super::*;
     use crate::waits::WaitKind;
@@ -259,6 +285,20 @@ mod tests {
                 Some((kind, 2))
             );
         }
+    }
+
+    #[test]
+    fn senders_follow_the_report_that_earlier_protocols_read() {
+        let mut report = SlowLogReport {
+            now: 1,
+            entries: vec![put(&[]); 2],
+            slow_syncs: Vec::new(),
+        };
+        let earlier = report.to_vec();
+        report.entries[1].sender.principal = Some("billing".into());
+        let bytes = report.to_vec();
+        assert!(bytes.starts_with(&earlier));
+        assert_eq!(SlowLogReport::decode(&bytes), Ok(report));
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ringwood_api::json::{ClusterReply, NodeRow, PlanReply, ShardRow, StoredVersion, WhereReply};
+use ringwood_api::json::{
+    ClusterReply, KeyText, NodeRow, PlanReply, ShardRow, StoredVersion, WhereReply, base64_decode,
+};
 
 use crate::ui::{human, output};
 
@@ -95,9 +97,11 @@ pub(super) fn lost_shards(shards: &[ShardRow]) -> Option<String> {
     (!stuck.is_empty()).then(|| format!("these shards may lack acknowledged writes: {names}"))
 }
 
-/// Builds the table of the shards of strong namespaces. A cluster with regions gets two more columns.
+/// Builds the table of the shards of strong namespaces. A cluster with regions gets two more columns,
+/// and so does a list with the bounds of range shards.
 pub(super) fn shards(shards: &[ShardRow]) -> Vec<Vec<String>> {
     let text = |text: &str| output::printable(text.as_bytes());
+    let has_bounds = shards.iter().any(|shard| shard.bounds.is_some());
     let rows = shards.iter().map(|shard| {
         let mut row = vec![
             text(&shard.namespace),
@@ -117,6 +121,11 @@ pub(super) fn shards(shards: &[ShardRow]) -> Vec<Vec<String>> {
         if let Some(home) = &shard.home {
             row.extend([text(home), text(&shard.learners.join(","))]);
         }
+        if has_bounds {
+            let bounds = shard.bounds.as_ref();
+            row.push(bound(bounds.map(|one| &one.start)));
+            row.push(bound(bounds.and_then(|one| one.end.as_ref())));
+        }
         row
     });
     let mut head = titles(&[
@@ -133,7 +142,20 @@ pub(super) fn shards(shards: &[ShardRow]) -> Vec<Vec<String>> {
     if shards.iter().any(|shard| shard.home.is_some()) {
         head.extend(titles(&["HOME", "LEARNERS"]));
     }
+    if has_bounds {
+        head.extend(titles(&["START", "END"]));
+    }
     [head].into_iter().chain(rows).collect()
+}
+
+/// Formats a bound of a shard in quotes, or a dash if there is none.
+fn bound(bound: Option<&KeyText>) -> String {
+    let Some(KeyText { key, key64 }) = bound else {
+        return "-".to_owned();
+    };
+    let binary = key64.as_deref().and_then(base64_decode);
+    let key = key.as_deref().map(str::as_bytes).or(binary.as_deref());
+    format!("\"{}\"", output::printable(key.unwrap_or_default()))
 }
 
 /// Builds the table of each node's load before and after a plan. It is empty if nothing moves.

@@ -1,7 +1,8 @@
 //! Fetches the reports of a debug bundle.
 //!
 //! Only the routes in the two tables and the list of namespaces are read. None of them returns a
-//! secret or a value. The errors of backup jobs can name keys, which are removed here.
+//! secret or a value. The errors of backup jobs and the bounds of shards can name keys, which are
+//! removed here.
 //!
 //! Each node is asked directly, so that a node which is cut off from its
 //! peers still gives its own view. An advertised address gets the token only after it has named the
@@ -182,12 +183,15 @@ impl Reports {
     }
 }
 
-/// Removes the keys from all messages in a report.
+/// Removes the keys from all messages in a report, and the bounds from all shards.
 fn hide_keys(json: &mut Value) {
     match json {
         Value::String(text) => *text = without_keys(text),
         Value::Array(items) => items.iter_mut().for_each(hide_keys),
-        Value::Object(fields) => fields.values_mut().for_each(hide_keys),
+        Value::Object(fields) => {
+            fields.retain(|name, _| name != "bounds");
+            fields.values_mut().for_each(hide_keys);
+        }
         _ => {}
     }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
 
-use crate::cluster::start_nodes;
-use crate::support::{Server, run};
+use crate::cluster::{start_nodes, wait_until};
+use crate::support::{Server, must, run};
+use crate::tokens::{guarded_with, issue};
 
 /// Returns the text of each file, by its path below the archive's folder.
 pub(crate) fn unpack(path: &Path) -> BTreeMap<String, String> {
@@ -98,4 +99,36 @@ fn bundle_of_a_standalone_node_is_complete_and_replaces_no_file() {
         (bundle(&node, "b"), directory.path().join("b").exists()),
         (5, false)
     );
+}
+
+#[test]
+fn bounds_of_shards_reach_an_administrator_but_no_monitor_or_bundle() {
+    let directory = tempfile::tempdir().unwrap();
+    let (node, root) = guarded_with(
+        directory.path(),
+        &["--peer-listen=127.0.0.1:0", "--partitions=8"],
+    );
+    let call = |token: &Path, words: &str| {
+        must(&node, &format!("--token-file {} {words}", token.display())).out
+    };
+    call(
+        &root,
+        "namespace create r --mode strong --partitioning range",
+    );
+    for number in 0..4 {
+        call(&root, &format!("-n r put private/{number} v"));
+    }
+    call(&root, "namespace split r");
+    wait_until("the bound ends one shard and starts another", || {
+        call(&root, "cluster shards").matches("private/").count() == 2
+    });
+    let monitor = issue(&node, &root, "monitor", "--role monitor");
+    assert!(!call(&monitor, "-o json cluster shards").contains("bounds"));
+
+    let file = directory.path().join("bundle");
+    call(
+        &root,
+        &format!("debug bundle --timeout 60s {}", file.display()),
+    );
+    assert!(!unpack(&file)["cluster/shards.json"].contains("private/"));
 }

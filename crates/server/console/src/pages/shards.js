@@ -1,9 +1,11 @@
 /** @file The table of the shards of all strong namespaces. */
 
 import { get } from "../api/client.js";
+import { keyOf } from "../api/keys.js";
 import { h, patch } from "../lib/dom.js";
 import { bytes, count, names, plural } from "../lib/format.js";
 import { rowFilter, segmented } from "../ui/controls.js";
+import { keyText } from "../ui/key-text.js";
 import { card, muted, pageHeader, stateBadge, table } from "../ui/layout.js";
 import { nodeLink } from "../ui/nodes.js";
 import { emptyState, live } from "../ui/states.js";
@@ -11,6 +13,14 @@ import { emptyState, live } from "../ui/states.js";
 /** @import { ShardRow } from "../api/types.js" */
 
 const ROWS_MAX = 256;
+const BOUND_LENGTH_MAX = 40;
+
+/**
+ * A retired shard owns no keys, so its health matters only if it needs an operator.
+ *
+ * @param {ShardRow} shard
+ */
+const stateOf = ({ role, state }) => (role === "retired" && state !== "stuck" ? role : state);
 
 /**
  * The figures by which the table can be ordered, the greatest first.
@@ -18,7 +28,8 @@ const ROWS_MAX = 256;
  * @type {Record<string, (shard: ShardRow) => number>}
  */
 const ORDERS = {
-  Problems: ({ state }) => ["ready", "moving", "leaderless", "stuck"].indexOf(state),
+  Problems: (shard) =>
+    ["retired", "ready", "moving", "leaderless", "stuck"].indexOf(stateOf(shard)),
   Size: (shard) => shard.bytes,
   Lag: ({ lag }) => lag,
 };
@@ -35,10 +46,11 @@ export function open({ parameters, signal }) {
   function draw() {
     const rank = ORDERS[order] ?? (() => 0);
     const found = shards
-      .filter(({ namespace, leader, state, role }) =>
-        filter.matches(namespace, leader, state, role),
-      )
+      .filter((one) => filter.matches(one.namespace, one.leader, stateOf(one), one.role))
       .sort((a, b) => rank(b) - rank(a));
+    const retired = found.filter(({ role }) => role === "retired").length;
+    const title =
+      plural(found.length - retired, "shard") + (retired > 0 ? `, ${count(retired)} retired` : "");
     const actions = found.length > ROWS_MAX && muted(`The first ${ROWS_MAX} are shown`);
     const none =
       shards.length > 0
@@ -46,10 +58,7 @@ export function open({ parameters, signal }) {
         : emptyState("No strong namespaces", "Only a strong namespace has shards.");
     patch(
       content,
-      card(
-        { title: plural(found.length, "shard"), actions },
-        found.length > 0 ? shardTable(found.slice(0, ROWS_MAX)) : none,
-      ),
+      card({ title, actions }, found.length > 0 ? shardTable(found.slice(0, ROWS_MAX)) : none),
     );
   }
   async function update() {
@@ -71,13 +80,14 @@ function shardTable(shards) {
     [
       { title: "Namespace", cell: ({ namespace }) => h("strong", {}, namespace) },
       { title: "Shard", kind: "number", cell: ({ shard }) => String(shard) },
-      { title: "State", cell: ({ state }) => stateBadge(state) },
-      shards.some((one) => one.role !== "serving" || one.split_failure) && {
+      { title: "State", cell: (shard) => stateBadge(stateOf(shard)) },
+      shards.some(({ bounds }) => bounds) && { title: "Range", kind: "wrap", cell: range },
+      shards.some((one) => needsRoleBadge(one) || one.split_failure) && {
         title: "Split",
-        cell: ({ role, parent, split_failure }) => [
-          role !== "serving" && stateBadge(role),
-          typeof parent === "number" && muted(` from ${parent}`),
-          role === "serving" && split_failure && muted(`Aborted: ${split_failure}`),
+        cell: (one) => [
+          needsRoleBadge(one) && stateBadge(one.role),
+          typeof one.parent === "number" && muted(` from ${one.parent}`),
+          one.role === "serving" && one.split_failure && muted(`Aborted: ${one.split_failure}`),
         ],
       },
       { title: "Leader", cell: ({ leader }) => (leader ? nodeLink(leader) : muted("–")) },
@@ -98,4 +108,20 @@ function shardTable(shards) {
     ],
     shards,
   );
+}
+
+/** @param {ShardRow} shard */
+function needsRoleBadge(shard) {
+  return shard.role !== "serving" && shard.role !== stateOf(shard);
+}
+
+/** @param {ShardRow} shard */
+function range({ bounds }) {
+  if (!bounds) return muted("–");
+  const start = keyOf(bounds.start);
+  return [
+    start.length > 0 ? keyText(start, BOUND_LENGTH_MAX) : muted("start"),
+    muted(" to "),
+    bounds.end ? keyText(keyOf(bounds.end), BOUND_LENGTH_MAX) : muted("end"),
+  ];
 }

@@ -17,6 +17,9 @@ const STEP_COLORS = { queue: "amber", disk: "violet" };
 /** @param {number} us */
 const micros = (us) => duration(us / 1e6);
 
+/** @param {RequestTrace} request */
+const clientOf = ({ principal, client }) => [principal, client].filter(Boolean).join("@");
+
 /** @param {import("../app/routes.js").Context} context */
 export function open({ parameters, signal }) {
   const [description, notices] = [h("span"), h("div", { class: "stack" })];
@@ -38,7 +41,15 @@ export function open({ parameters, signal }) {
   }
   function draw() {
     const found = requests.filter((one) =>
-      filter.matches(one.operation, one.namespace, one.node, one.cause, one.error, one.request_id),
+      filter.matches(
+        one.operation,
+        one.namespace,
+        one.node,
+        clientOf(one),
+        one.cause,
+        one.error,
+        one.request_id,
+      ),
     );
     const none =
       requests.length > 0
@@ -79,6 +90,7 @@ function requestTable(requests, choose) {
       },
       { title: "Namespace", cell: ({ namespace }) => namespace ?? muted("–") },
       { title: "Node", cell: ({ node }) => node },
+      { title: "Client", kind: "wrap", cell: (one) => clientOf(one) || muted("–") },
       { title: "Time", cell: ({ started_at }) => muted(date(started_at)) },
       { title: "Duration", kind: "number", cell: ({ duration_us }) => micros(duration_us) },
       { title: "Cause", kind: "wrap", cell: ({ cause }) => cause },
@@ -116,6 +128,8 @@ function breakdown(request, close) {
       ["Error", request.error],
       ["Namespace", request.namespace],
       ["Node", request.node],
+      ["Client", request.client],
+      ["Token", request.principal],
       ["Protocol", request.protocol],
       ["Time", date(request.started_at)],
       ["Request id", request.request_id],

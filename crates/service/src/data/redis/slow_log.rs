@@ -1,5 +1,7 @@
 //! `SLOWLOG`, which shows the Redis commands in this node's slow log.
 
+use std::net::SocketAddr;
+
 use ringwood_node::Node;
 use ringwood_redis::command::{Command, Id, args};
 use ringwood_redis::resp::Reply;
@@ -48,19 +50,21 @@ pub(super) fn is_command(entry: &Entry) -> bool {
 }
 
 /// Returns the six fields of Redis. The cause replaces the arguments, and the request id replaces
-/// the client's name. The log has no addresses.
+/// the client's name. The log has no ports, so the client's address has the port 0.
 fn to_reply(entry: &Entry, node: &Node) -> Reply {
     let request = entry.describe(node);
     let words = [
         request.operation.to_uppercase(),
         format!("(cause: {})", request.cause),
     ];
+    let address = request.client.and_then(|text| text.parse().ok());
+    let address = address.map(|address| SocketAddr::new(address, 0).to_string());
     Reply::Array(vec![
         Reply::count(entry.serial),
         Reply::count(request.started_at / 1000),
         Reply::count(request.duration_us),
         words.into_iter().map(Reply::bulk).collect(),
-        Reply::bulk(""),
+        Reply::bulk(address.unwrap_or_default()),
         Reply::bulk(request.request_id),
     ])
 }

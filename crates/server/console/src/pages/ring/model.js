@@ -43,7 +43,8 @@ export function buildRing({ cluster, members, partitions, moves, shards }) {
     }),
   );
   const movesByPartition = new Map(moves.moves.map((move) => [move.partition, move]));
-  const shardsByPartition = Map.groupBy(shards, (shard) => shard.partition);
+  const current = shards.filter(({ role }) => role !== "retired");
+  const shardsByPartition = Map.groupBy(current, (shard) => shard.partition);
   const slices = partitions.map((partition) => {
     const move = movesByPartition.get(partition.partition);
     const copies = copiesOf(partition, move, nodes);
