@@ -3,7 +3,9 @@
 The given binary stands in for `cargo run` and `cargo install`. The ports of the examples must be
 free. A command must succeed, unless its comment names the error and the exit code.
 
-Usage: tour.py BINARY
+A further COMMAND runs at the end, while the node of the quick start still serves.
+
+Usage: tour.py BINARY [COMMAND...]
 """
 
 import os
@@ -20,13 +22,14 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 TIMEOUT = 300
+PAGES = ["README.md", "docs/quick-start.md"]
 PORTS = [7400, *range(7501, 7506)]
 # The commands that keep running, and the output after which a reader continues.
 SERVERS = {"ringwood dev": "127.0.0.1:7400", "ringwood demo --nodes 5": "started 5 nodes"}
 SKIPPED = ("cargo install ", "cargo xtask test")
 
 
-def main(binary: Path) -> None:
+def main(binary: Path, sequel: list[str]) -> None:
     for port in PORTS:
         socket.create_server(("127.0.0.1", port)).close()
     with tempfile.TemporaryDirectory() as folder, chdir(folder):
@@ -36,13 +39,15 @@ def main(binary: Path) -> None:
         path = f"{folder}:{os.environ['PATH']}"
         os.environ.clear()
         os.environ.update(PATH=path, HOME=folder, TMPDIR=folder)
-        for page in ["README.md", "docs/quick-start.md"]:
+        for page in PAGES:
             steps = list(commands(Path(page).read_text()))
             assert len(steps) > 15, f"{page} has changed its form"
             with ExitStack() as servers:
                 for line, output in steps:
                     run(line, output, servers)
-            print(f"{page}: {len(steps)} commands ran")
+                print(f"{page}: {len(steps)} commands ran", flush=True)
+                if sequel and page == PAGES[-1]:
+                    subprocess.run(sequel, check=True)
 
 
 def commands(page: str) -> Iterator[tuple[str, str | None]]:
@@ -83,4 +88,4 @@ def start(command: str, servers: ExitStack) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]).resolve())
+    main(Path(sys.argv[1]).resolve(), sys.argv[2:])

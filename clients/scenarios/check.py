@@ -1,6 +1,5 @@
 """Runs the tests, examples and scenarios of the installed clients. `.ci/clients` starts it."""
 
-import re
 import secrets
 import subprocess
 import sys
@@ -49,24 +48,6 @@ def tests(binary: Path, work: Path) -> None:
         print("Node.js:", *(line[2:] for line in report if line.startswith("# pass")))
 
 
-def guides(binary: Path, url: str, work: Path) -> None:
-    """Runs the code of each guide as one program, beside the namespaces that a new user has."""
-    for page in ("README.md", "docs/quick-start.md", "docs/clients/recipes.md"):
-        for line in re.findall(
-            r"^ringwood (namespace create [^#\n]*)", (ROOT / page).read_text(), re.M
-        ):
-            run(work, binary, "--url", url, *line.split())
-    for name, language, command in [
-        ("python", "python", (sys.executable, "-W", "error::RuntimeWarning", "-c")),
-        ("node", "js", ("node", "--input-type=module", "--eval")),
-    ]:
-        for page in (f"docs/clients/{name}.md", f"clients/{name}/README.md"):
-            blocks = re.findall(
-                rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.M | re.S
-            )
-            assert run(work, *command, "".join(blocks).replace("localhost:7400", url)), page
-
-
 def examples(url: str, work: Path) -> None:
     for name, expected in EXAMPLES.items():
         commands = [
@@ -85,7 +66,6 @@ def examples(url: str, work: Path) -> None:
 def main(binary: Path, work: Path) -> None:
     tests(binary, work)
     with cluster(binary) as nodes:
-        guides(binary, nodes["n1"].url, work)
         examples(nodes["n1"].url, work)
         for fault, times in faults.run(nodes, work).items():
             steps = ", ".join(f"{sdk} {seconds:.1f} s" for sdk, seconds in times.items())
