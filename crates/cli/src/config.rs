@@ -308,7 +308,7 @@ impl Loaded {
     /// Returns a warning for each key that is set, but depends on another key that is not.
     fn ineffective_settings(&self, config: &Config) -> Vec<String> {
         let missing_key = |key: &str| match key {
-            "cluster.partitions" | "cluster.role" => None,
+            "cluster.hold_upgrade" | "cluster.partitions" | "cluster.role" => None,
             _ if key.starts_with("cluster.") && config.member.is_none() => {
                 Some("cluster.peer_listen")
             }

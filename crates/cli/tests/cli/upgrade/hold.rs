@@ -30,6 +30,7 @@ fn flag_holds_an_existing_standalone_node() {
     let (directory, node) = Server::temporary();
     node.stop();
     let mut node = Server::start_with(&directory.path().join("data"), &["--hold-upgrade"]);
+    assert!(!node.log().contains("has no effect"));
     assert_held_and_finish(&node, 14);
 
     // The command holds the next upgrade, and takes no feature away.
