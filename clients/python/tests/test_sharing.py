@@ -160,6 +160,29 @@ def test_async_client_serves_many_event_loops_and_closes_their_connections() -> 
     assert open_files() <= before
 
 
+def test_generator_releases_its_lock_when_the_loop_ends() -> None:
+    kv = asyncio.run(AsyncClient(URL, **ACCESS).ensure_namespace("loops", mode="strong"))
+    generators, released = [], []
+
+    async def hold(name):
+        lock = await kv.lock(name, ttl=600)
+        try:
+            yield
+        finally:
+            await lock.release()
+            released.append(name)
+
+    async def start(name):
+        generators.append(hold(name))
+        await anext(generators[-1])
+
+    # The order in which a loop closes its generators varies.
+    names = [f"held/{number}" for number in range(20)]
+    for name in names:
+        asyncio.run(start(name))
+    assert released == names
+
+
 def test_async_client_cleans_up_after_loops_that_are_closed_by_hand() -> None:
     client, before = AsyncClient(URL, **ACCESS), open_files()
     for _ in range(3):

@@ -51,7 +51,10 @@ class LoopExecutors(ScopedExecutors[asyncio.AbstractEventLoop]):
         try:
             yield
         finally:
-            self._finalizers.pop(loop, None)
+            if self._finalizers.pop(loop, None) and not self._is_closed:
+                # The application's generators close now too, and may still release a lock.
+                await asyncio.sleep(0)
+                await self.current().monitor.drain(self.config.timeout)
             await super()._retire(loop)
 
     async def _retire(self, scope: asyncio.AbstractEventLoop) -> None:

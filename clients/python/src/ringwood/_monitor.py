@@ -79,6 +79,12 @@ class Monitor:
         """Lets the background task end now, unless a request is waiting."""
         self._wakeup.set()
 
+    async def drain(self, seconds: float) -> None:
+        """Waits up to `seconds` for the requests in flight."""
+        deadline = monotonic() + seconds
+        while self._waits and monotonic() < deadline:
+            await self._runtime.sleep(TICK)
+
     def close(self) -> None:
         with self._lock:
             self.is_closed = True
