@@ -50,17 +50,22 @@ impl PartFile {
     /// to `path` itself, which includes a file in a directory that the user may not change.
     ///
     /// # Errors
-    /// Any other error of `begin`, such as a full disk.
+    /// If the file is write-protected, or any other error of `begin`, such as a full disk.
     pub(crate) fn replacing(
         path: &Path,
         begin: fn(&Path) -> io::Result<(Self, File)>,
     ) -> io::Result<Option<(Self, File)>> {
         // The owner of a descriptor would keep the replaced file.
-        let is_descriptor = path == Path::new("/dev/stdout") || path.starts_with("/dev/fd");
+        let descriptors = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
+        if !path.is_file() || descriptors.iter().any(|one| path.starts_with(one)) {
+            return Ok(None);
+        }
+        // A rename would ignore the file's own write protection.
+        OpenOptions::new().write(true).open(path)?;
         let denied = [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem];
-        match (path.is_file() && !is_descriptor).then(|| begin(path)) {
-            Some(Err(error)) if denied.contains(&error.kind()) => Ok(None),
-            begun => begun.transpose(),
+        match begin(path) {
+            Err(error) if denied.contains(&error.kind()) => Ok(None),
+            begun => begun.map(Some),
         }
     }
 
@@ -113,5 +118,20 @@ impl Drop for PartFile {
             // After a successful rename, the file is already gone.
             let _ = fs::remove_file(&self.part);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn only_a_user_who_may_write_a_file_replaces_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o444)).unwrap();
+        let replacing = PartFile::replacing(file.path(), PartFile::begin);
+        assert_eq!(replacing.is_ok(), fs::write(&file, "").is_ok());
     }
 }

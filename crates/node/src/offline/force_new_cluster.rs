@@ -109,8 +109,12 @@ impl OfflineMember {
             let mut members = group.voters.iter().chain(&group.learners);
             members.any(|member| member.node == self.me)
         };
-        let serving =
-            || (groups.iter()).filter(|one| groups.state(one.id).is_some_and(ShardState::serves));
+        let serving = || {
+            (groups.iter()).filter(|one| {
+                groups.state(one.id).is_some_and(ShardState::serves)
+                    && splits::is_visible(&self.topology, one.id.namespace)
+            })
+        };
         (serving().count(), serving().filter(has_copy).count())
     }
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use ringwood_lsm::Db;
-use ringwood_protocol::topology::{GroupId, Topology};
+use ringwood_protocol::topology::{GroupId, Topology, is_hidden};
 use ringwood_strong::salvage::{Evidence, Sources};
 use ringwood_types::NamespaceId;
 
@@ -46,11 +46,19 @@ pub(super) fn reconcile(old: &Topology, copies: &[Evidence]) -> Result<Topology,
 
 /// Counts the serving shards that have keys for which none of the `copies` is a source.
 pub(super) fn count_missing(topology: &Topology, copies: &[Evidence]) -> usize {
-    let missing = sources(topology, copies).map(|(namespace, sources)| {
+    let used = sources(topology, copies).filter(|&(id, _)| is_visible(topology, id));
+    let missing = used.map(|(namespace, sources)| {
         let serving = topology.groups().serving(namespace);
         serving.filter(|one| !sources.covers(one.id.shard)).count()
     });
     missing.sum()
+}
+
+/// Returns whether clients use a namespace. The hidden ones of a restore do not count as lost data.
+pub(super) fn is_visible(topology: &Topology, id: NamespaceId) -> bool {
+    topology
+        .namespaces()
+        .any(|one| one.id == id && !is_hidden(&one.name))
 }
 
 /// Chooses the best copies of each strong namespace.

@@ -60,10 +60,12 @@ impl OtelVariables {
         let wants_export = self.take("OTEL_TRACES_EXPORTER", "expected otlp or none", |text| {
             (lists(text, "otlp") || lists(text, "none")).then(|| lists(text, "otlp"))
         });
-        if self.take("OTEL_SDK_DISABLED", BOOLEAN, boolean) == Some(true)
-            || wants_export == Some(false)
-        {
-            config.otlp_endpoint = None;
+        let is_off = self.take("OTEL_SDK_DISABLED", BOOLEAN, boolean) == Some(true)
+            || wants_export == Some(false);
+        if is_off {
+            if own_url.is_some() {
+                self.warnings.push("the OTEL_* variables turn the export off, but tracing.otlp_endpoint has precedence".to_owned());
+            }
             return self.warnings;
         }
         for (name, supported, why) in [
