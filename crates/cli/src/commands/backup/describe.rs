@@ -125,7 +125,7 @@ pub(crate) fn consequence(job: &JobReply) -> String {
         }
         ("backup", _) => "No backup was made, and earlier backups are intact.".to_owned(),
         ("prune", _) => {
-            "The kept backups are unchanged. Run the prune again to finish it.".to_owned()
+            "The kept backups are unchanged. To continue, remove any cause of failure and prune again.".to_owned()
         }
         ("verify", _) if has_failed => format!(
             "Backup {id} is not verified. If it is damaged, take a new backup, which uploads the \

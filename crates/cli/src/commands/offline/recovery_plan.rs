@@ -174,13 +174,15 @@ fn check_finished(missing: &[&str], without: &[String]) -> Result<(), UsageError
             _ => format!("the plan lacks {}", missing.join(", ")),
         }));
     }
-    if (missing.iter()).all(|name| without.iter().any(|lost| lost == name)) {
+    let mut forgotten = missing.to_vec();
+    forgotten.retain(|name| without.iter().all(|lost| lost != name));
+    if forgotten.is_empty() {
         return Ok(());
     }
     let what = format!(
         "the plan lacks {}, and a node cannot be added after the plan has been applied; nothing \
          was changed",
-        missing.join(", ")
+        forgotten.join(", ")
     );
     Err(UsageError::new(what).with_help(
         "run --add-to on every survivor first, and name the nodes that are lost with --without",
@@ -227,9 +229,9 @@ mod tests {
     fn plan_is_applied_only_if_every_missing_node_is_declared_lost() {
         assert_eq!(check(&[], &[]), Ok(()));
         assert_eq!(check(&["n2", "n3"], &["n3", "n2"]), Ok(()));
-        for without in [&[][..], &["n3"]] {
+        for (without, expected) in [(&[][..], "lacks n2, n3, and"), (&["n3"], "lacks n2, and")] {
             let error = check(&["n2", "n3"], without).unwrap_err();
-            assert!(error.contains("the plan lacks n2, n3"), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 

@@ -378,6 +378,10 @@ fn precondition_failed(check: &Check) -> ServiceError {
         Check::Exists { exists: false } => "the key already exists".to_owned(),
         Check::Revision {
             is: Comparison::Equal,
+            revision: Revision::NONE,
+        } => "the key already exists".to_owned(),
+        Check::Revision {
+            is: Comparison::Equal,
             revision,
         } => format!("the key has changed since revision {revision}, or is missing; read it again"),
         Check::Revision {

@@ -131,11 +131,22 @@ fn down(now: &Reading) -> Option<Warning> {
     } else {
         replace
     };
+    // A recovery marks the nodes that it leaves out as permanently failed.
+    let exception = match now
+        .members
+        .iter()
+        .any(|one| one.state == "permanently_failed")
+    {
+        true => {
+            " A node that `ringwood recover` left out is lost: never start it with its old data."
+        }
+        false => "",
+    };
     Some(Warning {
         severe: false,
         message: format!("Down: {}.{brake}", down.join(", ")),
         action: format!(
-            "Restart the node, and it catches up automatically. If it is lost, {way_out}."
+            "Restart the node, and it catches up automatically. If it is lost, {way_out}.{exception}"
         ),
     })
 }
