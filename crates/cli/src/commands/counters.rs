@@ -3,7 +3,7 @@
 
 use std::io;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use ringwood_api::error::Code;
@@ -111,6 +111,12 @@ impl Counter {
                 }
             }
             Self::Delete { key, idempotency } => {
+                // The mode of `default` does not matter here, because its counters are stored elsewhere.
+                ensure!(
+                    !idempotency.is_given() || client.chosen_namespace().is_some(),
+                    "--idempotency-key needs a strong namespace, but \"counters\" is eventual; nothing was \
+                     changed. Omit the option, or select a strong namespace with --namespace"
+                );
                 let mut delete = client.calls().delete_counter(key);
                 if let Some(key) = idempotency.key(client)? {
                     delete = delete.idempotency_key(key);

@@ -29,6 +29,8 @@ fn strong_default_stays_without_the_flag_and_reaches_a_joining_node() {
     for command in ["expire k 1h", "lock nightly -- true", "counter add n"] {
         must(&node, command);
     }
+    node.run(&["counter", "delete", "n", "--idempotency-key=once"])
+        .assert_exit(1, "is eventual");
     for path in [
         "/kv/k",
         "/kv/k?read=leader",
