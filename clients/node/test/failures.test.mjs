@@ -199,10 +199,15 @@ test("sloppy and maxStaleMs reach the server", async (context) => {
 });
 
 test("writes avoid a node that cannot reach its peers", async (context) => {
-  const cutOff = await serve(context, [problem("INSUFFICIENT_REPLICAS", true, "unknown")]);
-  const client = new Client([cutOff.address, (await serve(context, [OK])).address]);
+  const cutOff = await serve(context, [problem("INSUFFICIENT_REPLICAS", true, "unknown")], {
+    mode: "eventual",
+  });
+  const client = new Client([
+    cutOff.address,
+    (await serve(context, [OK], { mode: "eventual" })).address,
+  ]);
   context.after(() => client.close());
-  const [kv, started] = [client.namespace(), performance.now()];
+  const [kv, started] = [client.namespace("n"), performance.now()];
   for (let count = 0; count < 20; count++) await kv.put("k", "v").catch(() => {});
   assert.ok(cutOff.requests.length <= 1 + (performance.now() - started) / 10_000);
 });

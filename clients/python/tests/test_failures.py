@@ -253,8 +253,9 @@ def test_key_that_expires_after_the_year_9999_is_readable(connect: Connect, serv
 
 
 def test_writes_avoid_a_node_that_cannot_reach_its_peers(connect: Connect, serve: Serve) -> None:
-    cut_off, healthy = serve(problem("INSUFFICIENT_REPLICAS", True, "unknown")), serve(OK)
-    kv, started = connect([cut_off.address, healthy.address]).namespace(), time.monotonic()
+    cut_off = serve(problem("INSUFFICIENT_REPLICAS", True, "unknown"), mode="eventual")
+    healthy = serve(OK, mode="eventual")
+    kv, started = connect([cut_off.address, healthy.address]).namespace("n"), time.monotonic()
     for _ in range(20):
         with suppress(RingwoodError):
             kv.put("k", "v")

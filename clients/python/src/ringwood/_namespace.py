@@ -242,9 +242,7 @@ class AsyncNamespace:
     async def increment(self, key: Data, by: int = 1) -> int:
         """Adds to a counter, and returns its new value."""
         call = (
-            self._requests.crdt("counters", key)
-            .write("POST", "keyed_if_strong")
-            .json({"by": by})
+            self._requests.crdt("counters", key).write("POST", "keyed_if_strong").json({"by": by})
         )
         call.query(sloppy=self._requests.sloppy)
         return int((await self._executors.send(call)).json["value"])
