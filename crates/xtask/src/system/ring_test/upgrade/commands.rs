@@ -43,7 +43,7 @@ const COMMANDS: &[(&str, i32, &str)] = &[
     ("-n S watch k --limit 0 -o json", 0, "cursor"),
     ("-n S lock l -- echo ran", 0, "ran"),
     ("status -o json", 0, "members"),
-    ("cluster nodes", 0, "n1"),
+    ("cluster nodes", 0, "healthy"),
     ("cluster shards", 0, "S"),
     ("cluster settings", 0, "replicas"),
     ("-n S cluster where k", 0, ""),
