@@ -152,7 +152,7 @@ calls! {
     /// Creates a namespace from a [`CreateBody`], or from the subset that an older server accepts.
     create_namespace(body: &impl Serialize) -> NamespaceReply = Post("/v1/namespaces").json(body);
     /// Changes the policy of a namespace.
-    alter_namespace(name: &str, body: &PolicyChange) -> NamespaceReply
+    alter_namespace(name: &str, body: &impl Serialize) -> NamespaceReply
         = Put(&namespace_path(name)).json(body);
     /// Moves the home of a strong namespace.
     set_home(name: &str, body: &HomeBody) -> HomeReply

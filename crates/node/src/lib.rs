@@ -78,8 +78,8 @@ pub use metadata::{
     Effect as MetadataEffect, Input as MetadataInput, Metadata, MetadataLog, ProposalResult,
 };
 pub use namespace::{
-    ConflictPolicy, Creator, DefaultLevel, Mode, Namespace, Partitioning, Policy, PolicyChange,
-    TTL_SECONDS_MAX,
+    ConflictPolicy, Creator, DefaultLevel, FieldAccess, FieldChange, FieldKind, FieldScope, Mode,
+    Namespace, Partitioning, Policy, PolicyChange, PolicyField, TTL_SECONDS_MAX,
 };
 pub use node::Node;
 pub use node::hot_cache::CacheMiss;

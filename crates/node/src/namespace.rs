@@ -20,8 +20,8 @@ use ringwood_types::{NamespaceId, PartitionCount, Ring, Routing};
 use crate::error::NodeError;
 
 pub use policy::{
-    ConflictPolicy, Creator, DefaultLevel, Mode, Partitioning, Policy, PolicyChange,
-    TTL_SECONDS_MAX,
+    ConflictPolicy, Creator, DefaultLevel, FieldAccess, FieldChange, FieldKind, FieldScope, Mode,
+    Partitioning, Policy, PolicyChange, PolicyField, TTL_SECONDS_MAX,
 };
 use quota::{RateShare, Shortage, SizeEstimate, TokenBucket};
 

@@ -2,6 +2,9 @@
 //!
 //! The types that contain a policy are generic over its type `P`. The server substitutes the
 //! policy type of the node, which has the same JSON form and validates the values.
+//!
+//! [`Policy`] and [`PolicyChange`] are typed views for Rust clients. The server takes its fields and
+//! their schemas from the node, so a new field belongs here only if a client's code uses it.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};

@@ -1,27 +1,26 @@
 //! The `namespace` commands, which manage namespaces and their policies and quotas.
 
+mod flags;
 mod home;
 mod splits;
 
-use std::fmt::Display;
 use std::io;
-use std::str::FromStr;
 
 use anyhow::Result;
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use ringwood_api::error::Code;
-use ringwood_api::json::{NamespaceReply, PolicyChange};
+use ringwood_api::json::NamespaceReply;
 use ringwood_client::blocking::Wait as _;
-use serde::Serialize;
 use serde_json::json;
 
-use crate::client::{Client, Level, Reply};
-use crate::config::units::{Bytes, Rate, Seconds, Span};
+use crate::client::{Client, Reply};
+use crate::config::units::Span;
 use crate::outcome::Outcome;
 use crate::ui::confirm;
 use crate::ui::human;
 use crate::ui::output::{self, Format};
-use splits::{Partitioning, Shards};
+use flags::PolicyFlags;
+pub(crate) use flags::flag_id;
 
 /// List, create, change and drop namespaces.
 #[derive(Subcommand, Debug)]
@@ -61,18 +60,18 @@ pub(crate) enum Namespace {
 
 /// A namespace name with policy options.
 #[derive(Args, Debug)]
-pub(crate) struct Named {
+pub(crate) struct Named<const IS_NEW: bool> {
     /// Name of the namespace: 1 to 63 characters from a-z, 0-9, '.', '_' and '-'.
     name: String,
     #[command(flatten)]
-    policy: Policy,
+    policy: PolicyFlags<IS_NEW>,
 }
 
 /// Arguments of `namespace set`.
 #[derive(Args, Debug)]
 pub(crate) struct Change {
     #[command(flatten)]
-    named: Named,
+    named: Named<false>,
     /// Let the shards of a strong namespace split. This cannot be undone. Asks for confirmation on a
     /// terminal and requires --yes otherwise.
     #[arg(long, value_name = "auto", value_parser = ["auto"], hide_possible_values = true)]
@@ -86,177 +85,11 @@ pub(crate) struct Change {
 #[derive(Args, Debug)]
 pub(crate) struct New {
     #[command(flatten)]
-    named: Named,
-    /// Consistency mode. A strong namespace is linearizable and has compare-and-set, transactions,
-    /// watches and locks. The default is eventual.
-    #[arg(long, value_enum)]
-    mode: Option<Mode>,
-    /// Shards of a strong namespace: `auto` to split them as they grow, or a fixed power of two, up to
-    /// the number of partitions. The default is 1.
-    #[arg(long, value_name = "N|auto")]
-    shards: Option<Shards>,
-    /// How a strong namespace divides its keys among shards. `range` makes scans cheap, implies --shards
-    /// auto, and has no leases or locks. The default is hash.
-    #[arg(long, value_enum)]
-    partitioning: Option<Partitioning>,
-    /// Part of a key that decides its place: whole-key (the default), braces, or before: and a separator.
-    #[arg(long, value_name = "RULE")]
-    routing: Option<String>,
+    named: Named<true>,
     /// Region whose replicas vote in a strong namespace, or `all` to survive the loss of any one of
     /// three regions. The default is the region of the node that gets the request.
     #[arg(long, value_name = "REGION|all")]
     home: Option<String>,
-    /// How concurrent writes are resolved: the last write wins (lww), all values are kept
-    /// (siblings), or the keys are counters or sets that merge automatically.
-    #[arg(long, value_enum)]
-    conflicts: Option<Conflicts>,
-}
-
-/// The consistency mode of a namespace.
-#[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-enum Mode {
-    Eventual,
-    Strong,
-}
-
-/// The conflict resolution policy of a namespace.
-#[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-enum Conflicts {
-    #[value(alias = "lww-register")]
-    Lww,
-    Siblings,
-    PnCounter,
-    GCounter,
-    OrSet,
-    GSet,
-}
-
-/// The policy options. The value `none` removes a limit.
-#[derive(Args, Debug)]
-struct Policy {
-    /// Time to live of values written without one: seconds, or a duration such as 90s, 1h30m or 7d.
-    #[arg(long, value_name = "TIME|none")]
-    default_ttl: Option<Limit<Seconds>>,
-    /// How long a strong namespace keeps its changes for watches. The default is 5m.
-    #[arg(long, value_name = "TIME")]
-    history: Option<Seconds>,
-    /// Acknowledge writes after they are synced to disk (synced) or before (buffered).
-    #[arg(long, value_enum)]
-    durability: Option<Durability>,
-    /// Consistency level of reads that name none. `none` restores the default, a quorum.
-    #[arg(long, value_enum, value_name = "LEVEL", ignore_case = true)]
-    read_consistency: Option<DefaultLevel>,
-    /// Consistency level of writes that name none. `none` restores the default, a quorum.
-    #[arg(long, value_enum, value_name = "LEVEL", ignore_case = true)]
-    write_consistency: Option<DefaultLevel>,
-    /// Use a sloppy quorum: a hint stored for an unavailable replica counts towards a write.
-    #[arg(long, value_name = "true|false")]
-    sloppy: Option<bool>,
-    /// Maximum size of a value, such as 64KiB.
-    #[arg(long, value_name = "SIZE|none")]
-    value_len_max: Option<Limit<Bytes>>,
-    /// Maximum requests per second. Each batch item counts as one. Excess requests get HTTP 429.
-    #[arg(long, value_name = "RATE|none")]
-    requests_per_second: Option<Limit<Rate>>,
-    /// Approximate storage quota, such as 10GiB. Puts are rejected above it.
-    #[arg(long, value_name = "SIZE|none")]
-    bytes_max: Option<Limit<Bytes>>,
-    /// Use a strong namespace as a cache: delete old keys above --bytes-max.
-    #[arg(long, value_name = "true|false")]
-    evict: Option<bool>,
-    /// Refuse to drop the namespace, to delete all its keys at once, and to overwrite it in a restore.
-    #[arg(long, value_name = "true|false")]
-    protected: Option<bool>,
-    /// Number of shards at which splits stop. The default is 256.
-    #[arg(long, value_name = "N")]
-    shards_max: Option<u32>,
-    /// Size above which a shard splits. The default is 4GiB.
-    #[arg(long, value_name = "SIZE")]
-    split_bytes: Option<Bytes>,
-}
-
-/// The point at which a write is acknowledged.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Durability {
-    Synced,
-    Buffered,
-}
-
-/// The default consistency level of a namespace, or `none`.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum DefaultLevel {
-    #[value(alias = "eventual")]
-    One,
-    #[value(alias = "strong")]
-    Quorum,
-    EachQuorum,
-    All,
-    None,
-}
-
-impl DefaultLevel {
-    /// Returns the value of the policy field.
-    fn name(self) -> Option<String> {
-        let level = match self {
-            Self::One => Level::One,
-            Self::Quorum => Level::Quorum,
-            Self::EachQuorum => Level::EachQuorum,
-            Self::All => Level::All,
-            Self::None => return None,
-        };
-        Some(level.as_str().to_owned())
-    }
-}
-
-/// A limit, or `none`.
-#[derive(Clone, Copy, Debug)]
-struct Limit<T>(Option<T>);
-
-impl<T: FromStr<Err: Display>> FromStr for Limit<T> {
-    type Err = String;
-
-    fn from_str(text: &str) -> std::result::Result<Self, String> {
-        match text {
-            "none" => Ok(Self(None)),
-            text => match text.parse() {
-                Ok(limit) => Ok(Self(Some(limit))),
-                Err(error) => Err(error.to_string()),
-            },
-        }
-    }
-}
-
-impl Policy {
-    /// Builds the request body from the options that were given.
-    fn change(&self) -> PolicyChange {
-        let bytes = |limit: Limit<Bytes>| limit.0.map(|Bytes(bytes)| bytes);
-        let durability = |durability| match durability {
-            Durability::Synced => "synced".to_owned(),
-            Durability::Buffered => "buffered".to_owned(),
-        };
-        PolicyChange {
-            history_seconds: self.history.map(|Seconds(seconds)| seconds),
-            default_ttl: self
-                .default_ttl
-                .map(|limit| limit.0.map(|Seconds(seconds)| seconds)),
-            durability: self.durability.map(durability),
-            read_consistency: self.read_consistency.map(DefaultLevel::name),
-            write_consistency: self.write_consistency.map(DefaultLevel::name),
-            sloppy: self.sloppy,
-            value_len_max: self.value_len_max.map(bytes),
-            requests_per_second: self
-                .requests_per_second
-                .map(|limit| limit.0.map(|Rate(rate)| rate)),
-            bytes_max: self.bytes_max.map(bytes),
-            evict: self.evict,
-            protected: self.protected,
-            auto_split: None,
-            shards_max: self.shards_max,
-            split_bytes: self.split_bytes.map(|Bytes(bytes)| bytes),
-        }
-    }
 }
 
 impl Namespace {
@@ -265,21 +98,7 @@ impl Namespace {
         match self {
             Self::List => list(client, format)?,
             Self::Create(new) => {
-                let mut policy = json!(new.named.policy.change());
-                let fixed = [
-                    ("mode", json!(new.mode)),
-                    ("partitioning", json!(new.partitioning)),
-                    ("routing", json!(new.routing)),
-                    ("conflicts", json!(new.conflicts)),
-                ];
-                for (field, value) in fixed
-                    .into_iter()
-                    .chain(new.shards.map(Shards::field))
-                    .filter(|(_, value)| !value.is_null())
-                {
-                    policy[field] = value;
-                }
-                let mut body = json!({ "name": new.named.name, "policy": policy });
+                let mut body = json!({ "name": new.named.name, "policy": new.named.policy.0 });
                 if let Some(home) = new.home {
                     body["home"] = json!(home);
                 }
@@ -291,10 +110,10 @@ impl Namespace {
                     output::info(format, "nothing was changed");
                     return Ok(Outcome::Error);
                 }
-                let change = PolicyChange {
-                    auto_split: shards.is_some().then_some(true),
-                    ..named.policy.change()
-                };
+                let mut change = named.policy.0;
+                if shards.is_some() {
+                    change.insert("auto_split".to_owned(), true.into());
+                }
                 let call = client.admin().alter_namespace(&named.name, &change);
                 report(&call.with_json().wait()?, "changed", format)?;
             }

@@ -15,7 +15,7 @@ use super::{Node, NodeInner};
 use crate::cursor::Position;
 use crate::error::NodeError;
 use crate::identity::NodeFormat;
-use crate::namespace::{DefaultLevel, Namespace, Policy, PolicyChange};
+use crate::namespace::{Namespace, Policy, PolicyChange};
 use crate::request::NamespacePage;
 use crate::storage::SizeSample;
 
@@ -263,17 +263,9 @@ impl NamespaceAdmin<'_> {
         }
         if policy.is_strong() {
             let format = NodeFormat::of(Feature::BatchedLog);
-            return Ok(self.shared.upgrade_format_for_shards(format)?);
+            self.shared.upgrade_format_for_shards(format)?;
         }
-        let format = match (policy.read_consistency, policy.write_consistency) {
-            (Some(DefaultLevel::EachQuorum), _) | (_, Some(DefaultLevel::EachQuorum)) => {
-                NodeFormat::of(Feature::LargeValues)
-            }
-            _ if policy.created_by.is_some() => NodeFormat::of(Feature::Programs),
-            (None, None) => return Ok(()),
-            _ => NodeFormat::of(Feature::DefaultLevels),
-        };
-        Ok(self.shared.upgrade_format(format)?)
+        Ok(())
     }
 
     /// Drops a namespace with all its keys, and revokes the tokens that are scoped to it.

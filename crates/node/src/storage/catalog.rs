@@ -292,8 +292,7 @@ impl Catalog {
         let _changing = self.lock();
         let old = self.find(name)?;
         old.check_alive()?;
-        let policy = old.policy.changed(change);
-        policy.check()?;
+        let policy = old.policy.updated(change)?;
         let mut batch = Batch::new();
         let new = Arc::new(old.with_policy(policy));
         put_namespace(store.system(), &mut batch, &new)?;

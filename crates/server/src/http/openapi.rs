@@ -3,6 +3,7 @@
 mod messages;
 mod operations;
 mod parameters;
+mod policy;
 mod schemas;
 
 use std::sync::OnceLock;

@@ -16,8 +16,8 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{NamespaceList, NamespaceReply};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{
-    Cluster, ConflictPolicy, Creator, DEFAULT_NAMESPACE, DefaultLevel, Mode, Namespace, NodeError,
-    Policy, PolicyChange,
+    Cluster, ConflictPolicy, Creator, DEFAULT_NAMESPACE, Mode, Namespace, NodeError, Policy,
+    PolicyChange,
 };
 use ringwood_protocol::topology::{Command, Feature, Generation, Home, Settings};
 use tokio::time::{Instant, sleep};
@@ -113,7 +113,6 @@ impl<'a> Namespaces<'a> {
         requested_replicas: Option<u8>,
         home: Option<&str>,
     ) -> Result<NamespaceReply<Policy>> {
-        self.check_default_levels([policy.read_consistency, policy.write_consistency])?;
         // A client may have copied the policy of a built-in namespace.
         policy.created_by = None;
         policy.tenant = self.new_tenant();
@@ -148,11 +147,6 @@ impl<'a> Namespaces<'a> {
         name: &str,
         change: PolicyChange,
     ) -> Result<NamespaceReply<Policy>> {
-        let levels = [change.read_consistency, change.write_consistency];
-        self.check_default_levels(levels.map(Option::flatten))?;
-        if change.evict == Some(true) || matches!(change.keyspace_events, Some(Some(_))) {
-            self.backend.node.enable_extended_redis()?;
-        }
         let (node, owned_name) = (self.backend.node.clone(), name.to_owned());
         let namespace = match self.backend.member() {
             None => {
@@ -196,18 +190,6 @@ impl<'a> Namespaces<'a> {
         let node = &self.backend.node;
         let has_code = node.namespace(SCRIPTS_NAMESPACE).is_ok();
         (has_code && node.supports(Feature::FunctionsById)).then(|| SystemRandom.next_u64())
-    }
-
-    /// Rejects default consistency levels while a member may be unable to decode them. That member
-    /// would ignore the whole policy.
-    pub(crate) fn check_default_levels(self, levels: [Option<DefaultLevel>; 2]) -> Result<()> {
-        if levels != [None; 2] {
-            self.backend.node.require(Feature::DefaultLevels)?;
-        }
-        if levels.contains(&Some(DefaultLevel::EachQuorum)) {
-            self.backend.node.require(Feature::Regions)?;
-        }
-        Ok(())
     }
 
     /// Resolves the namespace of a Redis database. If none has this name, it creates a strong
@@ -330,10 +312,6 @@ impl<'a> Namespaces<'a> {
         generation: Generation,
         home: Option<Home>,
     ) -> Result<Arc<Namespace>> {
-        // An earlier release cannot decode these fields.
-        if policy.evict || policy.keyspace_events.is_some() {
-            self.backend.node.enable_extended_redis()?;
-        }
         let node = self.backend.node.clone();
         let Some(member) = self.backend.member() else {
             return self

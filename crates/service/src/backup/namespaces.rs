@@ -214,21 +214,10 @@ impl<'a> RestoredNamespaces<'a> {
             return Ok(());
         }
         let change = PolicyChange {
-            history_seconds: policy.history_seconds,
-            default_ttl: Some(policy.default_ttl),
-            durability: Some(policy.durability),
-            read_consistency: Some(policy.read_consistency),
-            write_consistency: Some(policy.write_consistency),
-            keyspace_events: Some(policy.keyspace_events),
-            sloppy: Some(policy.sloppy),
-            value_len_max: Some(policy.value_len_max),
-            requests_per_second: Some(policy.requests_per_second),
-            bytes_max: Some(policy.bytes_max),
-            evict: Some(policy.evict),
+            // A restore turns neither of these off.
             protected: policy.protected.then_some(true),
             auto_split: policy.auto_split.then_some(true),
-            shards_max: policy.shards_max,
-            split_bytes: policy.split_bytes,
+            ..PolicyChange::to(policy)
         };
         let admin = Namespaces::new(self.backend);
         admin

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{HomeBody, HomeReply, NamespaceList, NamespaceReply, SplitReply};
-use ringwood_node::{DEFAULT_NAMESPACE, Namespace, Policy, PolicyChange};
+use ringwood_node::{DEFAULT_NAMESPACE, FieldAccess, Namespace, Policy, PolicyChange, PolicyField};
 
 use crate::admin::Namespaces;
 use crate::auth::{Operation, Target};
@@ -97,8 +97,10 @@ impl Guarded<'_, Namespaces<'_>> {
     ) -> Result<NamespaceReply<Policy>> {
         let (operation, target) = (Operation::NamespaceSet, Target::namespace(name));
         let namespaces = self.step(context, operation, target.clone())?;
-        if let Some(field) =
-            changed_limit(&change).filter(|_| context.principal().scope().is_some())
+        if context.principal().scope().is_some()
+            && let Some(PolicyField { name: field, .. }) = change
+                .fields()
+                .find(|field| field.access == FieldAccess::Operator)
         {
             let detail = format!(
                 "the token is limited to namespace {name:?}, so it cannot change the limit {field}; \
@@ -111,38 +113,4 @@ impl Guarded<'_, Namespaces<'_>> {
         let pass = self.gate().begin(context, operation, &target)?;
         pass.finish(namespaces.update(context, name, change).await)
     }
-}
-
-/// Returns the first field of `change` that limits the resources or the rights of a tenant.
-fn changed_limit(change: &PolicyChange) -> Option<&'static str> {
-    // The pattern has no `..`, so that a new field must be classified here.
-    let PolicyChange {
-        history_seconds,
-        value_len_max,
-        requests_per_second,
-        bytes_max,
-        evict,
-        protected,
-        auto_split,
-        shards_max,
-        split_bytes,
-        default_ttl: _,
-        durability: _,
-        read_consistency: _,
-        write_consistency: _,
-        keyspace_events: _,
-        sloppy: _,
-    } = change;
-    let limits = [
-        ("history_seconds", history_seconds.is_some()),
-        ("value_len_max", value_len_max.is_some()),
-        ("requests_per_second", requests_per_second.is_some()),
-        ("bytes_max", bytes_max.is_some()),
-        ("evict", evict.is_some()),
-        ("protected", protected.is_some()),
-        ("auto_split", auto_split.is_some()),
-        ("shards_max", shards_max.is_some()),
-        ("split_bytes", split_bytes.is_some()),
-    ];
-    (limits.into_iter()).find_map(|(field, is_changed)| is_changed.then_some(field))
 }

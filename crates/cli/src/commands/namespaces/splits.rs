@@ -1,59 +1,17 @@
-//! The options that let the shards of a namespace split, and the command `namespace split`.
+//! The command `namespace split`, and the messages about shards that split.
 
 use std::io;
-use std::str::FromStr;
 
 use anyhow::Result;
-use clap::ValueEnum;
 use ringwood_api::json::{Policy, SplitReply};
 use ringwood_client::blocking::Wait as _;
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::client::Client;
 use crate::outcome::Outcome;
 use crate::ui::obstacles::Obstacles;
 use crate::ui::output::{self, Format};
 use crate::ui::{confirm, human};
-
-/// The value of `--shards`.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Shards {
-    Fixed(u32),
-    Auto,
-}
-
-/// How a strong namespace divides its keys.
-#[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Partitioning {
-    Hash,
-    Range,
-}
-
-impl Shards {
-    /// Returns the name and the value of the policy field.
-    pub(super) fn field(self) -> (&'static str, Value) {
-        match self {
-            Self::Fixed(count) => ("shards", count.into()),
-            Self::Auto => ("auto_split", true.into()),
-        }
-    }
-}
-
-impl FromStr for Shards {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text {
-            "auto" => Ok(Self::Auto),
-            _ => text
-                .parse()
-                .map(Self::Fixed)
-                .map_err(|_| "expected a number or `auto`"),
-        }
-    }
-}
 
 /// Runs `namespace split`.
 pub(super) fn run(client: &Client, name: &str, format: Format) -> Result<Outcome> {

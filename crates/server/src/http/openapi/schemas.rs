@@ -10,6 +10,7 @@ use utoipa::openapi::schema::{AdditionalProperties, Components, ComponentsBuilde
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::openapi::{ArrayBuilder, Object, ObjectBuilder, Ref, RefOr};
 
+use super::policy;
 use crate::http::action::Action;
 use crate::http::action::description::{Shape, json};
 use crate::http::response::json::to_vec;
@@ -32,6 +33,8 @@ pub(super) fn components(actions: &[Action]) -> Components {
     }
     let mut schemas = Schemas::default();
     schemas.0.extend(all);
+    policy::describe(schemas.object("Policy"));
+    policy::describe_change(schemas.object("PolicyChange"));
     schemas.add_requested_policy();
     schemas.require_fields::<json::RingReply>();
     schemas.require_fields::<json::RingNode>();

@@ -15,7 +15,6 @@ use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, Scan};
 use ringwood_protocol::topology::{Feature, Generation, Refused};
 
 use super::{RestoredNamespaces, is_same_kind, other_kind};
-use crate::admin::Namespaces;
 use crate::backup::job_context;
 use crate::data::{Kv, RequestedConsistency};
 use crate::error::{Result, ServiceError};
@@ -105,19 +104,11 @@ impl RestoredNamespaces<'_> {
             .node
             .namespace_admin()
             .check(&target.name, policy)?;
-        let levels = [policy.read_consistency, policy.write_consistency];
-        Namespaces::new(self.backend).check_default_levels(levels)?;
         if target.name == DEFAULT_NAMESPACE && policy.is_strong() {
             self.backend.node.require(Feature::StrongDefault)?;
         }
-        if policy.evict {
-            self.backend.node.require(Feature::ExtendedRedis)?;
-        }
-        if policy.created_by.is_some() || self.manifest.collections.contains(&target.source) {
+        if self.manifest.collections.contains(&target.source) {
             self.backend.node.require(Feature::Programs)?;
-        }
-        if policy.keyspace_events.is_some() {
-            self.backend.node.require(Feature::ExtendedRedis)?;
         }
         if self.manifest.extended_kinds.contains(&target.source) {
             self.backend.node.enable_extended_redis()?;
