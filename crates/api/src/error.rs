@@ -38,6 +38,36 @@ impl Outcome {
     }
 }
 
+/// Tells apart errors that share a [`Code`] and need different remedies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reason {
+    /// The request needs a strong namespace.
+    NeedsStrong,
+    /// The request needs an eventual namespace.
+    NeedsEventual,
+    /// The request needs a namespace of counters.
+    NeedsCounters,
+    /// The request needs a namespace of sets.
+    NeedsSets,
+    /// The request writes a plain value, but the namespace stores sets.
+    StoresSets,
+}
+
+impl Reason {
+    /// Returns the name used in JSON.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::NeedsStrong => "needs_strong",
+            Self::NeedsEventual => "needs_eventual",
+            Self::NeedsCounters => "needs_counters",
+            Self::NeedsSets => "needs_sets",
+            Self::StoresSets => "stores_sets",
+        }
+    }
+}
+
 /// The body of an error response (`application/problem+json`, RFC 9457).
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = Problem)]
@@ -59,6 +89,12 @@ pub struct ProblemBody {
     /// For writes: `not_applied`, `applied` or `unknown`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<String>,
+    /// The query parameter or the field that was rejected, if the error names one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parameter: Option<String>,
+    /// A stable name for the cause, where the code has several, such as `needs_strong`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 impl ProblemBody {
@@ -74,6 +110,8 @@ impl ProblemBody {
             retryable: code.retryable(),
             request_id: request_id.to_owned(),
             outcome: outcome.map(|outcome| outcome.as_str().to_owned()),
+            parameter: None,
+            reason: None,
         }
     }
 }

@@ -2,15 +2,21 @@
 //!
 //! The server names headers, parameters and fields, which a user of the CLI has never typed. It also
 //! cannot know which options the user has already tried. The error code and the exit code stay.
+//!
+//! The advice depends on the `code`, `parameter` and `reason` of an error, not on its wording.
+
+mod legacy;
 
 use std::time::Duration;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use ringwood_api::error::Code;
+use ringwood_api::error::{Code, Reason};
 use ringwood_client::blocking::Wait;
 
 use crate::client::{Client, ClientError, ErrorExt, Level};
+use crate::command_row::CommandRow;
+use crate::commands::namespaces::flag_id;
 use crate::config::target::Target;
 use crate::outcome::Restated;
 use crate::ui::output;
@@ -20,30 +26,22 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 const USE_STRONG: &str = "`ringwood namespace create NAME --mode strong` creates a strong namespace; \
                           select it with --namespace";
 const MAX_STALE: &str = "parameter \"max_stale_ms\"";
-/// The commands that write and take `--sloppy`.
-const WRITES: [&str; 8] = [
-    "put",
-    "delete",
-    "batch",
-    "import",
-    "counter add",
-    "counter delete",
-    "set add",
-    "set remove",
-];
 
 /// Adds a [`Restated`] to `error` if the command line allows a better message.
 pub(crate) fn explain(
     error: anyhow::Error,
     target: &Target,
     matches: &ArgMatches,
+    rows: &[CommandRow],
 ) -> anyhow::Error {
     let (mut names, mut options) = (Vec::new(), matches);
     while let Some((name, inner)) = options.subcommand() {
         names.push(name);
         options = inner;
     }
+    let row = CommandRow::find(rows, &names);
     let line = CommandLine {
+        is_sloppy_write: row.is_some_and(|row| row.has_sloppy_writes) && !names.contains(&"get"),
         command: names.join(" "),
         options,
         target,
@@ -59,6 +57,8 @@ pub(crate) fn explain(
 struct CommandLine<'a> {
     /// The names of the command and its subcommands, such as `counter add`.
     command: String,
+    /// Whether the command writes, and `--sloppy` applies to it.
+    is_sloppy_write: bool,
     options: &'a ArgMatches,
     target: &'a Target,
 }
@@ -66,6 +66,12 @@ struct CommandLine<'a> {
 impl CommandLine<'_> {
     fn restate(&self, problem: &ClientError, message: String) -> Option<Restated> {
         let (detail, namespace) = (problem.detail(), &self.target.namespace);
+        let parameter = problem.parameter().or_else(|| legacy::parameter(detail));
+        let reason = problem.reason().or_else(|| legacy::reason(detail));
+        let is = |wanted: Reason| reason == Some(wanted.as_str());
+        let create = |conflicts: &str| {
+            format!("omit --namespace, or create a namespace with `--conflicts {conflicts}`")
+        };
         let needs_strong = |ids: &[&str]| {
             let option = ids.iter().find(|id| self.has(id))?.replace('_', "-");
             Some(format!(
@@ -77,47 +83,40 @@ impl CommandLine<'_> {
                 needs_strong(&["if_absent", "if_revision"]),
                 USE_STRONG.into(),
             ),
-            Code::ParameterInvalid if detail.contains("\"lease\"") => {
+            Code::ParameterInvalid if parameter == Some("lease") => {
                 (needs_strong(&["lease"]), USE_STRONG.into())
             }
             Code::OtherKind if self.command == "expire" => (
                 None,
                 format!("use `ringwood put KEY VALUE --ttl TIME`; or {USE_STRONG}"),
             ),
-            Code::OtherKind if detail.contains("is eventual") => (None, USE_STRONG.into()),
-            Code::ParameterInvalid if detail.contains("for_key") => (
+            Code::OtherKind if is(Reason::NeedsStrong) => (None, USE_STRONG.into()),
+            Code::ParameterInvalid if parameter == Some("for_key") => (
                 Some(detail.replace("for_key", "--for-key")),
                 "for example, `ringwood lease grant 30s --for-key jobs/7`".into(),
             ),
-            Code::ContextInvalid if self.has("context") && detail.contains("strong") => (
+            Code::ContextInvalid if self.has("context") && is(Reason::NeedsEventual) => (
                 Some(format!(
                     "--context needs an eventual namespace, but {namespace:?} is strong"
                 )),
                 "use --if-revision with the revision from `ringwood get KEY -o json`".into(),
             ),
-            Code::OtherKind if detail.contains("does not store") => {
-                let policy = if detail.contains("store sets") {
-                    "or-set"
-                } else {
-                    "pn-counter"
-                };
-                (
-                    None,
-                    format!("omit --namespace, or create a namespace with `--conflicts {policy}`"),
-                )
-            }
-            Code::OtherKind if detail.contains("/sets/") => (
+            Code::OtherKind if is(Reason::NeedsSets) => (None, create("or-set")),
+            Code::OtherKind if is(Reason::NeedsCounters) => (None, create("pn-counter")),
+            Code::OtherKind if is(Reason::StoresSets) => (
                 Some(format!("namespace {namespace:?} stores sets, not values")),
                 "use `ringwood set add KEY ELEMENT`".into(),
             ),
-            Code::NamespaceInvalid => (Some(self.policy_cause(detail)?), self.see_help()),
-            Code::ParameterInvalid if detail.contains(MAX_STALE) => {
+            Code::NamespaceInvalid => (
+                Some(self.policy_cause(parameter?, detail)?),
+                self.see_help(),
+            ),
+            Code::ParameterInvalid if parameter == Some("max_stale_ms") => {
                 let cause = detail.replace(MAX_STALE, "--max-stale, in milliseconds,");
                 (Some(cause), self.see_help())
             }
             Code::InsufficientReplicas => {
-                let is_write = WRITES.iter().any(|name| self.command.starts_with(name));
-                let may_be_sloppy = is_write && !self.client()?.is_sloppy();
+                let may_be_sloppy = self.is_sloppy_write && !self.client()?.is_sloppy();
                 let may_be_large = self.command.starts_with("import")
                     || (self.command == "put" && !self.has("value"));
                 (
@@ -139,10 +138,10 @@ impl CommandLine<'_> {
     }
 
     /// Replaces the field in a message of the form `policy FIELD: REASON` with its option.
-    fn policy_cause(&self, detail: &str) -> Option<String> {
-        let (field, reason) = detail.strip_prefix("policy ")?.split_once(": ")?;
-        let id = Some(field.trim_end_matches("_seconds")).filter(|id| self.has(id))?;
-        let reason = reason
+    fn policy_cause(&self, field: &str, detail: &str) -> Option<String> {
+        let id = Some(flag_id(field)).filter(|id| self.has(id))?;
+        let reason = detail
+            .trim_start_matches(&format!("policy {field}: "))
             .replace("this field", "this option")
             .replace("omit it for no limit", "use `none` for no limit");
         Some(format!("--{}: {reason}", id.replace('_', "-")))

@@ -1,7 +1,7 @@
 //! The `ringwood` binary: the server, its command-line client and the maintenance tools.
 //!
-//! This file parses the command line and dispatches to a module of `commands`. The commands share
-//! these layers:
+//! This file has the table of commands, whose syntax `command_row` explains. Each row dispatches to a
+//! module of `commands`. The commands share these layers:
 //!
 //! - `config`: the server configuration, the client's target, and units such as `512MiB`;
 //! - `ui`: results on stdout, diagnostics on stderr, and terminal layout;
@@ -16,6 +16,7 @@
 
 mod advice;
 mod client;
+mod command_row;
 mod commands;
 mod config;
 mod interrupt;
@@ -32,9 +33,14 @@ mod ui;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::client::{ClientError, ErrorExt};
+use crate::command_row::{CommandRow, command_table};
+use crate::commands::{
+    audit, backup, bench, cert, cluster, counters, debug, demo, encryption, health, import_export,
+    kv, lock, man_pages, namespaces, offline, repl, serve, slowlog, status, token,
+};
 use crate::config::ConfigError;
 use crate::config::target::Target;
 use crate::outcome::{Outcome, UsageError, is_closed_pipe};
@@ -78,85 +84,103 @@ struct Arguments {
     command: Command,
 }
 
-// The help of each command is the doc comment of its argument type. A doc comment on a variant
-// would replace it, including its long form.
-#[derive(Subcommand)]
-enum Command {
-    Dev(commands::serve::Dev),
-    Serve(commands::serve::Serve),
-    Demo(commands::demo::Demo),
-    Put(commands::kv::Put),
-    Get(commands::kv::Get),
-    #[command(visible_alias = "del")]
-    Delete(commands::kv::Delete),
-    #[command(visible_alias = "ls")]
-    Scan(commands::kv::Scan),
-    Keys(commands::kv::Keys),
-    Count(commands::kv::Count),
-    Ttl(commands::kv::TimeToLive),
-    Exists(commands::kv::Exists),
-    Expire(commands::kv::Expire),
-    Batch(commands::kv::Batch),
-    Txn(commands::kv::Txn),
-    Watch(commands::kv::Watch),
-    Lock(commands::lock::Lock),
-    #[command(subcommand)]
-    Lease(commands::kv::Lease),
-    #[command(subcommand)]
-    Counter(commands::counters::Counter),
-    #[command(subcommand)]
-    Set(commands::counters::Set),
-    #[command(subcommand)]
-    Namespace(commands::namespaces::Namespace),
-    #[command(subcommand)]
-    Import(commands::import_export::Import),
-    #[command(subcommand)]
-    Export(commands::import_export::Export),
-    #[command(subcommand)]
-    Backup(commands::backup::Backup),
-    Restore(commands::backup::Restore),
-    Status(commands::status::Status),
-    Slowlog(commands::slowlog::Slowlog),
-    Health(commands::health::Health),
-    Version(commands::cluster::Version),
-    Compact(commands::cluster::Compact),
-    #[command(subcommand)]
-    Cluster(commands::cluster::Cluster),
-    #[command(subcommand)]
-    Audit(commands::audit::Audit),
-    #[command(subcommand)]
-    Cert(commands::cert::Cert),
-    #[command(subcommand)]
-    Token(commands::token::Token),
-    #[command(name = "whoami")]
-    WhoAmI(commands::token::WhoAmI),
-    #[command(subcommand)]
-    Encryption(commands::encryption::Encryption),
-    #[command(subcommand)]
-    Debug(commands::debug::Command),
-    Repl(commands::repl::Repl),
-    Verify(commands::offline::Verify),
-    Repair(commands::offline::Repair),
-    ResetClock(commands::offline::ResetClock),
-    Recover(commands::offline::Recover),
-    Vouch(commands::offline::Vouch),
-    Checkpoint(commands::offline::Checkpoint),
-    Bench(commands::bench::Bench),
-    #[command(subcommand)]
-    Config(commands::config::Command),
-    ManPages(commands::man_pages::ManPages),
-    /// Print a completion script for a shell.
-    Completions {
-        /// Shell to generate the script for.
-        shell: clap_complete::Shell,
-    },
+// The commands, in the order in which a new user needs them.
+command_table! { |target, output|
+    "Run a server" {
+        "dev" Dev(serve::Dev).run(output), is_shell_only;
+        "serve" Serve(serve::Serve).run(output), is_shell_only;
+        "demo" Demo(demo::Demo).run(output);
+    }
+    "Keys" {
+        "put" Put(kv::Put).run(&target.client()?, output), takes_keys, has_sloppy_writes;
+        "get" Get(kv::Get).run(&target.client()?, output), takes_keys;
+        "delete" Delete(kv::Delete, visible_alias = "del").run(&target.client()?, output),
+            takes_keys, has_sloppy_writes;
+        "scan" Scan(kv::Scan, visible_alias = "ls").run(&target.client()?, output), takes_keys;
+        "keys" Keys(kv::Keys).run(&target.client()?, output), takes_keys;
+        "count" Count(kv::Count).run(&target.client()?, output), takes_keys;
+        "exists" Exists(kv::Exists).run(&target.client()?, output), takes_keys;
+        "ttl" Ttl(kv::TimeToLive).run(&target.client()?, output), takes_keys;
+        "expire" Expire(kv::Expire).run(&target.client()?, output), takes_keys;
+        "batch" Batch(kv::Batch).run(&target.client()?, output), has_sloppy_writes;
+        "counter" Counter(counters::Counter, subcommand).run(&target.client()?, output),
+            has_sloppy_writes;
+        "set" Set(counters::Set, subcommand).run(&target.client()?, output), has_sloppy_writes;
+    }
+    "Strong namespaces" {
+        "txn" Txn(kv::Txn).run(&target.client()?, output);
+        "watch" Watch(kv::Watch).run(&target.client()?, output), takes_keys;
+        "lock" Lock(lock::Lock).run(&target.client()?, output), takes_keys;
+        "lease" Lease(kv::Lease, subcommand).run(&target.client()?, output);
+    }
+    "Monitor and explore" {
+        "status" Status(status::Status).run(&target.client()?, output);
+        "slowlog" Slowlog(slowlog::Slowlog).run(target, output);
+        "health" Health(health::Health).run(&target.client()?, output);
+        "version" Version(cluster::Version).run(&target.client()?, output);
+        "debug" Debug(debug::Command, subcommand).run(&target.client()?, output);
+        "repl" Repl(repl::Repl).run(target, output, &parser(), ROWS), is_shell_only;
+        "bench" Bench(bench::Bench).run(&target.client()?, output);
+    }
+    "Cluster" {
+        "cluster" Cluster(cluster::Cluster, subcommand).run(&target.client()?, output);
+    }
+    "Namespaces and data" {
+        "namespace" Namespace(namespaces::Namespace, subcommand).run(&target.client()?, output);
+        "import" Import(import_export::Import, subcommand).run(&target.client()?, output),
+            has_sloppy_writes;
+        "export" Export(import_export::Export, subcommand).run(&target.client()?, output), takes_keys;
+    }
+    "Security" {
+        "cert" Cert(cert::Cert, subcommand).run(output);
+        "token" Token(token::Token, subcommand).run(target, output);
+        "whoami" WhoAmI(token::WhoAmI).run(&target.client()?, output);
+        "encryption" Encryption(encryption::Encryption, subcommand).run(target, output);
+        "audit" Audit(audit::Audit, subcommand).run(output);
+    }
+    "Backups" {
+        "backup" Backup(backup::Backup, subcommand).run(target, output);
+        "restore" Restore(backup::Restore).run(&target.client()?, output);
+    }
+    "Data directory maintenance" {
+        "verify" Verify(offline::Verify).run(target, output);
+        "compact" Compact(cluster::Compact).run(&target.client()?, output);
+        "repair" Repair(offline::Repair).run(output);
+        "recover" Recover(offline::Recover).run(output);
+        "vouch" Vouch(offline::Vouch).run(output);
+        "reset-clock" ResetClock(offline::ResetClock).run(output);
+        "checkpoint" Checkpoint(offline::Checkpoint).run(target, output);
+    }
+    "Setup" {
+        "config" Config(commands::config::Command, subcommand).run(output);
+        "completions" Completions(Completions).run(), is_shell_only;
+        "man-pages" ManPages(man_pages::ManPages).run(Arguments::command(), output);
+    }
+}
+
+/// Print a completion script for a shell.
+#[derive(Args)]
+struct Completions {
+    /// Shell to generate the script for.
+    shell: clap_complete::Shell,
+}
+
+impl Completions {
+    fn run(self) -> Result<Outcome> {
+        let mut command = Arguments::command();
+        // Buffer the script, because the generator panics on a closed stdout.
+        let mut script = Vec::new();
+        clap_complete::generate(self.shell, &mut command, "ringwood", &mut script);
+        output::text(String::from_utf8_lossy(&script))?;
+        Ok(Outcome::Done)
+    }
 }
 
 fn main() -> ExitCode {
     if let Some(outcome) = commands::lock::guard::run_if_requested() {
         return outcome.into();
     }
-    let parsed = help::lay_out(parser())
+    let parsed = help::lay_out(parser(), ROWS)
         .try_get_matches()
         .and_then(|matches| {
             let mut arguments = Arguments::from_arg_matches(&matches)?;
@@ -182,9 +206,9 @@ fn main() -> ExitCode {
     if arguments.quiet {
         output::set_quiet();
     }
-    let target = arguments.target.clone();
-    let outcome = run(arguments).unwrap_or_else(|error| {
-        let error = advice::explain(error, &target, &matches);
+    let (command, target) = (arguments.command, arguments.target);
+    let outcome = command.run(&target, format).unwrap_or_else(|error| {
+        let error = advice::explain(error, &target, &matches, ROWS);
         output::error(format, &error);
         outcome_of(&error)
     });
@@ -201,71 +225,6 @@ fn parser() -> clap::Command {
             false => option,
         }
     })
-}
-
-fn run(arguments: Arguments) -> Result<Outcome> {
-    let Arguments {
-        target,
-        output,
-        quiet: _,
-        command,
-    } = arguments;
-    match command {
-        Command::Dev(dev) => dev.run(output),
-        Command::Serve(serve) => serve.run(output),
-        Command::Demo(demo) => demo.run(output),
-        Command::Put(put) => put.run(&target.client()?, output),
-        Command::Get(get) => get.run(&target.client()?, output),
-        Command::Delete(delete) => delete.run(&target.client()?, output),
-        Command::Scan(scan) => scan.run(&target.client()?, output),
-        Command::Keys(keys) => keys.run(&target.client()?, output),
-        Command::Count(count) => count.run(&target.client()?, output),
-        Command::Ttl(ttl) => ttl.run(&target.client()?, output),
-        Command::Exists(exists) => exists.run(&target.client()?, output),
-        Command::Expire(expire) => expire.run(&target.client()?, output),
-        Command::Lease(lease) => lease.run(&target.client()?, output),
-        Command::Batch(batch) => batch.run(&target.client()?, output),
-        Command::Txn(txn) => txn.run(&target.client()?, output),
-        Command::Watch(watch) => watch.run(&target.client()?, output),
-        Command::Lock(lock) => lock.run(&target.client()?, output),
-        Command::Counter(counter) => counter.run(&target.client()?, output),
-        Command::Set(set) => set.run(&target.client()?, output),
-        Command::Namespace(namespace) => namespace.run(&target.client()?, output),
-        Command::Import(import) => import.run(&target.client()?, output),
-        Command::Export(export) => export.run(&target.client()?, output),
-        Command::Backup(backup) => backup.run(&target, output),
-        Command::Restore(restore) => restore.run(&target.client()?, output),
-        Command::Status(status) => status.run(&target.client()?, output),
-        Command::Slowlog(slowlog) => slowlog.run(&target, output),
-        Command::Health(health) => health.run(&target.client()?, output),
-        Command::Version(version) => version.run(&target.client()?, output),
-        Command::Compact(compact) => compact.run(&target.client()?, output),
-        Command::Cluster(cluster) => cluster.run(&target.client()?, output),
-        Command::Audit(audit) => audit.run(output),
-        Command::Cert(cert) => cert.run(output),
-        Command::Token(token) => token.run(&target, output),
-        Command::WhoAmI(whoami) => whoami.run(&target.client()?, output),
-        Command::Encryption(encryption) => encryption.run(&target, output),
-        Command::Debug(debug) => debug.run(&target.client()?, output),
-        Command::Repl(repl) => repl.run(&target, output, &parser()),
-        Command::Verify(verify) => verify.run(&target, output),
-        Command::Repair(repair) => repair.run(output),
-        Command::ResetClock(reset) => reset.run(output),
-        Command::Recover(recover) => recover.run(output),
-        Command::Vouch(vouch) => vouch.run(output),
-        Command::Checkpoint(checkpoint) => checkpoint.run(&target, output),
-        Command::Bench(bench) => bench.run(&target.client()?, output),
-        Command::Config(command) => command.run(output),
-        Command::ManPages(pages) => pages.run(Arguments::command(), output),
-        Command::Completions { shell } => {
-            let mut command = Arguments::command();
-            // Buffer the script, because the generator panics on a closed stdout.
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut command, "ringwood", &mut script);
-            output::text(String::from_utf8_lossy(&script))?;
-            Ok(Outcome::Done)
-        }
-    }
 }
 
 /// Maps an error to its exit code.
@@ -290,5 +249,14 @@ mod tests {
     #[test]
     fn clap_definition_is_consistent() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn help_lists_every_command_once() {
+        let help = help::lay_out(parser(), ROWS).render_help().to_string();
+        for command in parser().get_subcommands() {
+            let about = format!(" {}\n", command.get_about().unwrap());
+            assert_eq!(help.matches(&about).count(), 1, "{about}{help}");
+        }
     }
 }

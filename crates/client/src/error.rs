@@ -70,6 +70,7 @@ impl Error {
             detail: text("detail").unwrap_or_default(),
             retryable: result["retryable"] == true,
             outcome: text("outcome"),
+            reason: text("reason"),
             ..ProblemBody::default()
         })
     }
@@ -141,6 +142,20 @@ impl Error {
     #[must_use]
     pub fn detail(&self) -> &str {
         &self.0.problem.detail
+    }
+
+    /// Returns the query parameter or the field that was rejected, if the server named one.
+    /// Servers before 0.17.0 never do.
+    #[must_use]
+    pub fn parameter(&self) -> Option<&str> {
+        self.0.problem.parameter.as_deref()
+    }
+
+    /// Returns a stable name for the cause, such as `needs_strong`, if the code has several.
+    /// Servers before 0.17.0 send none.
+    #[must_use]
+    pub fn reason(&self) -> Option<&str> {
+        self.0.problem.reason.as_deref()
     }
 
     /// Returns the id under which the server logged the request.

@@ -293,6 +293,13 @@ pub enum NodeError {
         reason: &'static str,
     },
 
+    /// The key of a put in a namespace of sets does not name an element.
+    #[error("namespace {name:?} stores sets; add elements through the …/sets/ routes")]
+    NotASetElement {
+        /// The namespace.
+        name: String,
+    },
+
     /// A stored record is corrupt. Other keys remain readable, and `ringwood verify` reports
     /// details.
     #[error("a record of partition {partition} is corrupt: {cause}")]

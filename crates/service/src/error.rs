@@ -6,9 +6,9 @@ use std::borrow::Cow;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use ringwood_api::error::{Code, Outcome};
+use ringwood_api::error::{Code, Outcome, Reason};
 use ringwood_lsm as lsm;
-use ringwood_node::{NodeError, QuorumFailure};
+use ringwood_node::{NodeError, Policy, QuorumFailure};
 use ringwood_protocol::quorum::{Failure, read, write};
 use ringwood_protocol::topology::{HomeRefusal, Refused, RegionRefusal, TokenRefusal};
 
@@ -26,12 +26,21 @@ pub struct ServiceError {
     detail: Cow<'static, str>,
     outcome: Outcome,
     retry_after: Option<Duration>,
+    /// Few errors have a cause. The box keeps the result of every operation small.
+    cause: Option<Box<Cause>>,
     /// The bytes to reserve for the reply, if only the lack of them has failed a Redis command.
     pub(crate) needed_room: Option<NonZeroU32>,
     /// Whether a write was refused because an engine is behind.
     pub(crate) is_stall: bool,
     /// Whether the request had no effect because it named a shard that has split.
     pub(crate) is_moved: bool,
+}
+
+/// The parts of the detail that programs can match on.
+#[derive(Clone, Debug, Default)]
+struct Cause {
+    parameter: Option<String>,
+    reason: Option<Reason>,
 }
 
 impl ServiceError {
@@ -45,6 +54,7 @@ impl ServiceError {
             detail: detail.into(),
             outcome: Outcome::NotApplied,
             retry_after: (code.retryable() && code.status() >= 500).then_some(DEFAULT_RETRY_AFTER),
+            cause: None,
             needed_room: None,
             is_stall: false,
             is_moved: false,
@@ -73,6 +83,32 @@ impl ServiceError {
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         self.retry_after
+    }
+
+    /// Returns the parameter or the field that was rejected.
+    #[must_use]
+    pub fn parameter(&self) -> Option<&str> {
+        self.cause.as_ref()?.parameter.as_deref()
+    }
+
+    /// Returns the name of the [`Reason`].
+    #[must_use]
+    pub fn reason(&self) -> Option<&'static str> {
+        self.cause.as_ref()?.reason.map(Reason::as_str)
+    }
+
+    /// Names the parameter or the field that was rejected.
+    #[must_use]
+    pub fn with_parameter(mut self, name: &str) -> Self {
+        self.cause.get_or_insert_default().parameter = Some(name.to_owned());
+        self
+    }
+
+    /// Tells the error apart from others with its code.
+    #[must_use]
+    pub fn with_reason(mut self, reason: Reason) -> Self {
+        self.cause.get_or_insert_default().reason = Some(reason);
+        self
     }
 
     /// Replaces the outcome.
@@ -127,6 +163,15 @@ impl From<NodeError> for ServiceError {
             _ => error.to_string(),
         };
         let converted = Self::new(code_of(&error), detail).with_streaming_hint();
+        let converted = match error {
+            NodeError::UnsupportedPolicy { field, .. }
+                if Policy::FIELDS.iter().any(|known| known.name == field) =>
+            {
+                converted.with_parameter(field)
+            }
+            NodeError::NotASetElement { .. } => converted.with_reason(Reason::StoresSets),
+            _ => converted,
+        };
         Self {
             outcome,
             retry_after: error.retry_after().or(converted.retry_after),
@@ -205,7 +250,7 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::RegionLagging { .. } => Code::RegionLagging,
         NodeError::ActorGone => Code::ActorGone,
         NodeError::CounterOverflow => Code::CounterOverflow,
-        NodeError::WrongNamespaceType { .. } => Code::OtherKind,
+        NodeError::WrongNamespaceType { .. } | NodeError::NotASetElement { .. } => Code::OtherKind,
         NodeError::Strong(error) => strong::code_of(error),
         NodeError::HomeUnreachable { .. } => Code::NoLeader,
         _ => Code::Internal,

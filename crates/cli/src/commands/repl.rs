@@ -21,14 +21,12 @@ use clap::{Arg, ArgMatches, Args, Command};
 use rustix::process::Signal;
 
 use crate::client::Client;
+use crate::command_row::CommandRow;
 use crate::config::target::{CA_CERT, SLOPPY, TOKEN_FILE, Target};
 use crate::outcome::Outcome;
 use crate::ui::help;
 use crate::ui::output::{self, Format};
 use crate::{interrupt, os};
-
-/// Commands that are not available at the prompt.
-const EXCLUDED: [&str; 4] = ["dev", "serve", "repl", "completions"];
 
 /// Display order that lists the prompt's own commands last.
 const LAST: usize = 900;
@@ -45,8 +43,14 @@ impl Repl {
     ///
     /// # Errors
     /// If the input cannot be read. A failed command is reported and does not end the prompt.
-    pub(crate) fn run(self, target: &Target, format: Format, command: &Command) -> Result<Outcome> {
-        let session = Session::new(target.clone(), format, command)?;
+    pub(crate) fn run(
+        self,
+        target: &Target,
+        format: Format,
+        command: &Command,
+        rows: &'static [CommandRow],
+    ) -> Result<Outcome> {
+        let session = Session::new(target.clone(), format, command, rows)?;
         if io::stdin().is_terminal() {
             // Ctrl-C must end the running command, but not the prompt.
             interrupt::survive_ctrl_c()?;
@@ -110,16 +114,23 @@ struct Session {
     target: Target,
     format: Format,
     command: Command,
+    rows: &'static [CommandRow],
 }
 
 impl Session {
-    fn new(target: Target, format: Format, command: &Command) -> Result<Self> {
+    fn new(
+        target: Target,
+        format: Format,
+        command: &Command,
+        rows: &'static [CommandRow],
+    ) -> Result<Self> {
         // Report an invalid URL or token file before the first command.
         target.client()?;
         Ok(Self {
             target,
             format,
-            command: prompt_parser(command),
+            command: prompt_parser(command, rows),
+            rows,
         })
     }
 
@@ -242,10 +253,9 @@ impl Session {
 }
 
 /// Builds the parser for the prompt from the CLI's parser.
-fn prompt_parser(command: &Command) -> Command {
-    let commands = command
-        .get_subcommands()
-        .filter(|one| !EXCLUDED.contains(&one.get_name()));
+fn prompt_parser(command: &Command, rows: &[CommandRow]) -> Command {
+    let available = rows.iter().filter(|row| !row.is_shell_only);
+    let commands = available.filter_map(|row| command.find_subcommand(row.name));
     let globals = command.get_arguments().filter(|one| one.is_global_set());
     let namespace = Arg::new("namespace")
         .required(true)

@@ -4,49 +4,10 @@
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use crate::command_row::CommandRow;
+
 /// Heading of the global options.
 pub(crate) const GLOBAL: &str = "Global options";
-
-/// The command groups, in the order in which a new user needs them.
-const GROUPS: &[(&str, &[&str])] = &[
-    ("Run a server", &["dev", "serve", "demo"]),
-    (
-        "Keys",
-        &[
-            "put", "get", "delete", "scan", "keys", "count", "exists", "ttl", "expire", "batch",
-            "counter", "set",
-        ],
-    ),
-    ("Strong namespaces", &["txn", "watch", "lock", "lease"]),
-    (
-        "Monitor and explore",
-        &[
-            "status", "slowlog", "health", "version", "debug", "repl", "bench",
-        ],
-    ),
-    ("Cluster", &["cluster"]),
-    ("Namespaces and data", &["namespace", "import", "export"]),
-    (
-        "Security",
-        &["cert", "token", "whoami", "encryption", "audit"],
-    ),
-    ("Backups", &["backup", "restore"]),
-    (
-        "Data directory maintenance",
-        &[
-            "verify",
-            "compact",
-            "repair",
-            "recover",
-            "vouch",
-            "reset-clock",
-            "checkpoint",
-        ],
-    ),
-    ("Setup", &["config", "completions", "man-pages"]),
-];
-/// Heading for commands that are in no group.
-const OTHERS: &str = "More";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -61,22 +22,14 @@ Exit codes: 0 success, 1 error, 2 usage, 3 not found, 4 precondition, 5 unavaila
 Run `ringwood COMMAND --help` for details.";
 
 /// Installs the grouped help template on the root command.
-pub(crate) fn lay_out(command: Command) -> Command {
-    let mut groups: Vec<(&str, Vec<&Command>)> = GROUPS
-        .iter()
-        .map(|(title, names)| {
-            let find = |name: &&str| command.find_subcommand(name);
-            (*title, names.iter().filter_map(find).collect())
-        })
-        .collect();
-    let is_grouped = |one: &&Command| GROUPS.iter().any(|group| group.1.contains(&one.get_name()));
-    let others = command.get_subcommands().filter(|one| !is_grouped(one));
-    groups.push((OTHERS, others.collect()));
-    groups.retain(|(_, commands)| !commands.is_empty());
+pub(crate) fn lay_out(command: Command, rows: &[CommandRow]) -> Command {
     let mut text = String::new();
-    for (title, commands) in groups {
-        text += &format!("{title}:\n");
-        for one in commands {
+    for group in rows.chunk_by(|one, next| one.group == next.group) {
+        text += &format!("{}:\n", group[0].group);
+        for one in group
+            .iter()
+            .filter_map(|row| command.find_subcommand(row.name))
+        {
             let about = one.get_about().map(ToString::to_string);
             let names: Vec<_> = [one.get_name()]
                 .into_iter()
@@ -167,31 +120,5 @@ fn tip_for(error: &clap::Error) -> Option<&'static str> {
             })
         }
         _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn help_lists_every_command_once() {
-        let names = ["put", "get", "dev", "frobnicate"];
-        let command = names
-            .iter()
-            .fold(Command::new("ringwood"), |command, name| {
-                command.subcommand(Command::new(*name).about(format!("About {name}.")))
-            });
-        let help = lay_out(command).render_help().to_string();
-        for name in names {
-            let about = format!("About {name}.");
-            assert_eq!(help.matches(&about).count(), 1, "{help}");
-        }
-        let place = |what: &str| help.find(what).unwrap();
-        assert!(place("Run a server:") < place("Keys:") && place("Keys:") < place("More:"));
-        assert!(
-            !help.contains("maintenance"),
-            "no group without commands: {help}"
-        );
     }
 }

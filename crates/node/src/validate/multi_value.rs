@@ -184,10 +184,11 @@ fn reject_context(namespace: &Namespace, context: Option<&str>) -> Result<(), No
 
 /// Checks that `key` names a set element: a non-empty set key, a zero byte, and the element.
 fn check_element(namespace: &Namespace, key: &[u8]) -> Result<(), NodeError> {
-    let reason = "stores sets; add elements through the …/sets/ routes";
     match key.iter().position(|&byte| byte == 0) {
         Some(1..) => Ok(()),
-        _ => Err(wrong_type(namespace, reason)),
+        _ => Err(NodeError::NotASetElement {
+            name: namespace.name().into(),
+        }),
     }
 }
 

@@ -63,10 +63,15 @@ pub(super) fn item_error(error: &ServiceError, is_write: bool) -> pb::Error {
 
 fn status(error: &ServiceError, is_write: bool, request_id: &str) -> Status {
     let retryable = error.code().retryable().to_string();
-    let metadata = [("request_id", request_id), ("retryable", &retryable)];
-    let outcome = is_write.then(|| ("outcome", error.outcome().as_str()));
-    let metadata: HashMap<_, _> = (metadata.into_iter().chain(outcome))
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+    let metadata = [
+        ("request_id", Some(request_id)),
+        ("retryable", Some(retryable.as_str())),
+        ("outcome", is_write.then(|| error.outcome().as_str())),
+        ("parameter", error.parameter()),
+        ("reason", error.reason()),
+    ];
+    let metadata: HashMap<_, _> = (metadata.into_iter())
+        .filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())))
         .collect();
     let mut details = ErrorDetails::with_error_info(error.code().as_str(), DOMAIN, metadata);
     // INVARIANT grpc-1. Some clients repeat any call whose status has a `RetryInfo`.

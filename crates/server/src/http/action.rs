@@ -33,6 +33,8 @@ pub(crate) enum Class {
     Read,
     /// An action that changes data, so its errors report an outcome.
     Write,
+    /// A `Write` of one key, which a strong namespace can make conditional.
+    KeyWrite,
     /// Like `Read`, for an administrative action.
     AdminRead,
     /// Like `Write`, for an administrative action.
@@ -52,8 +54,11 @@ pub(crate) enum Class {
 impl Action {
     /// Returns whether the action changes state, in which case its errors report an outcome.
     pub(crate) fn is_write(&self) -> bool {
-        use Class::{AdminWrite, UrgentWrite, WaitingWrite, Write};
-        matches!(self.class, Write | AdminWrite | WaitingWrite | UrgentWrite)
+        use Class::{AdminWrite, KeyWrite, UrgentWrite, WaitingWrite, Write};
+        matches!(
+            self.class,
+            Write | KeyWrite | AdminWrite | WaitingWrite | UrgentWrite
+        )
     }
 
     /// Returns whether the action is a health check. These need no token and no allowed host,
@@ -68,7 +73,7 @@ impl Action {
     pub(crate) fn request_kind(&self) -> Option<RequestKind> {
         match self.class {
             _ if self.operation == Operation::LeaseKeepAlive => Some(RequestKind::KeepAlive),
-            Class::Read | Class::Write => Some(RequestKind::Data),
+            Class::Read | Class::Write | Class::KeyWrite => Some(RequestKind::Data),
             Class::AdminRead | Class::AdminWrite => Some(RequestKind::Administration),
             _ => None,
         }
@@ -85,7 +90,7 @@ impl Action {
 
     /// Returns whether the action reads or writes data without waiting for other clients.
     pub(crate) fn is_data(&self) -> bool {
-        matches!(self.class, Class::Read | Class::Write)
+        matches!(self.class, Class::Read | Class::Write | Class::KeyWrite)
     }
 
     /// Returns whether the action waits for other clients.
@@ -105,11 +110,7 @@ impl Action {
 
     /// Returns whether the action writes one key, which a strong namespace can do conditionally.
     pub(crate) fn writes_one_key(&self) -> bool {
-        use Operation::{CounterDelete, CounterIncrement, Delete, Expire, Put};
-        matches!(
-            self.operation,
-            Put | Delete | Expire | CounterIncrement | CounterDelete
-        )
+        matches!(self.class, Class::KeyWrite)
     }
 }
 

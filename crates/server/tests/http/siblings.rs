@@ -27,6 +27,38 @@ fn values(found: &Value) -> Vec<&str> {
     values.map(|one| one["value"].as_str().unwrap()).collect()
 }
 
+#[tokio::test]
+async fn errors_name_their_parameter_or_reason() {
+    let (_server, mut client) = started().await;
+    make(&mut client, "tags", "or-set").await;
+    let strong = json!({ "name": "s", "policy": { "mode": "strong", "shards": 2 } });
+    client.create_namespace(&strong).await;
+    for (request, body, expected) in [
+        ("GET default/watch", "", "needs_strong"),
+        ("GET default/sets/a", "", "needs_sets"),
+        ("GET tags/counters/a", "", "needs_counters"),
+        ("PUT tags/raw/a", "1", "stores_sets"),
+        (
+            "PUT s/kv/a",
+            r#"{"value":"","context":"x"}"#,
+            "needs_eventual",
+        ),
+        ("PUT default/raw/a?lease=1", "1", "lease"),
+        ("POST s/leases", r#"{"ttl":30}"#, "for_key"),
+        ("PUT s", r#"{"bytes_max":0}"#, "bytes_max"),
+    ] {
+        let (method, path) = request.split_once(' ').unwrap();
+        let path = format!("/v1/namespaces/{path}");
+        let headers = [("Content-Type", "application/json")];
+        let answer = client.call(method, &path, &headers, body.as_bytes()).await;
+        let field = match answer.code().as_str() {
+            "PARAMETER_INVALID" | "NAMESPACE_INVALID" => "parameter",
+            _ => "reason",
+        };
+        assert_eq!(answer.json()[field], expected, "{request}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn siblings_are_told_apart_from_values_and_resolved_with_their_context() {
     let (_server, mut client) = started().await;

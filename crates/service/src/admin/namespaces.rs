@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_api::error::{Code, Outcome};
+use ringwood_api::error::{Code, Outcome, Reason};
 use ringwood_api::json::{NamespaceList, NamespaceReply};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{
@@ -264,7 +264,11 @@ impl<'a> Namespaces<'a> {
             namespace.name(),
             data_type.name
         );
-        Err(ServiceError::new(Code::OtherKind, detail))
+        let reason = match data_type.conflicts.has_sets() {
+            true => Reason::NeedsSets,
+            false => Reason::NeedsCounters,
+        };
+        Err(ServiceError::new(Code::OtherKind, detail).with_reason(reason))
     }
 
     /// Creates a strong namespace for the service's own data, or returns the existing one.
@@ -408,7 +412,7 @@ fn check_replicas(requested: u8, replicas: u8, is_standalone: bool) -> Result<()
         "policy replicas: {requested} is not supported, because all namespaces share one \
          replication factor, which is {actual}; omit the field"
     );
-    Err(ServiceError::new(Code::NamespaceInvalid, detail))
+    Err(ServiceError::new(Code::NamespaceInvalid, detail).with_parameter("replicas"))
 }
 
 /// Converts the failed creation of a built-in namespace into the error of the request that needed

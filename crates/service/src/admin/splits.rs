@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringwood_api::error::Code;
+use ringwood_api::error::{Code, Reason};
 use ringwood_api::json::{SplitReply, UnsplitShard};
 use ringwood_backup::ledger::{Ledger, Work};
 use ringwood_node::cluster::growth::{
@@ -136,13 +136,14 @@ impl<'a> Namespaces<'a> {
 
     fn member_for_splits(self, namespace: &Namespace) -> Result<&'a Member> {
         let (name, policy) = (namespace.name(), namespace.policy());
+        if !policy.is_strong() {
+            let detail = format!("namespace {name:?} is eventual, so it has no shards to split");
+            return Err(ServiceError::new(Code::OtherKind, detail).with_reason(Reason::NeedsStrong));
+        }
         if !policy.auto_split {
-            let detail = match policy.is_strong() {
-                true => format!(
-                    "namespace {name:?} has fixed shards; let them split with `ringwood namespace set {name} --shards auto`"
-                ),
-                false => format!("namespace {name:?} is eventual, so it has no shards to split"),
-            };
+            let detail = format!(
+                "namespace {name:?} has fixed shards; let them split with `ringwood namespace set {name} --shards auto`"
+            );
             return Err(ServiceError::new(Code::OtherKind, detail));
         }
         self.backend.member().ok_or_else(|| {

@@ -22,7 +22,7 @@ mod writes;
 
 use std::sync::Arc;
 
-use ringwood_api::error::Code;
+use ringwood_api::error::{Code, Reason};
 use ringwood_node::{Namespace, Node, NodeError, TTL_SECONDS_MAX, Ttl};
 use ringwood_strong::client::{Layout, Request, Response};
 use ringwood_strong::model::Expiry;
@@ -62,7 +62,7 @@ impl<'a> Strong<'a> {
                  create a namespace with the mode strong",
                 namespace.name()
             );
-            ServiceError::new(Code::OtherKind, detail)
+            ServiceError::new(Code::OtherKind, detail).with_reason(Reason::NeedsStrong)
         })
     }
 

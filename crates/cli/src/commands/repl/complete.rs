@@ -2,6 +2,8 @@
 
 use clap::{Arg, Command, ValueHint};
 
+use crate::command_row::CommandRow;
+
 /// The kind of word that is expected at the cursor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Expected {
@@ -15,8 +17,13 @@ pub(super) enum Expected {
 }
 
 /// Returns the expected word after the words `before`, given its typed prefix `partial`.
-pub(super) fn wanted(root: &Command, before: &[String], partial: &str) -> Expected {
-    let mut place = ParseState::new(root);
+pub(super) fn wanted(
+    root: &Command,
+    rows: &[CommandRow],
+    before: &[String],
+    partial: &str,
+) -> Expected {
+    let mut place = ParseState::new(root, rows);
     for word in before {
         place.pass(word);
     }
@@ -36,6 +43,7 @@ pub(super) fn namespace(before: &[String]) -> Option<&str> {
 /// The parser state after some words of a line.
 struct ParseState<'a> {
     root: &'a Command,
+    rows: &'a [CommandRow],
     command: &'a Command,
     /// The subcommand names seen so far.
     path: Vec<&'a str>,
@@ -48,9 +56,10 @@ struct ParseState<'a> {
 }
 
 impl<'a> ParseState<'a> {
-    fn new(root: &'a Command) -> Self {
+    fn new(root: &'a Command, rows: &'a [CommandRow]) -> Self {
         Self {
             root,
+            rows,
             command: root,
             path: Vec::new(),
             positionals: 0,
@@ -139,26 +148,12 @@ impl<'a> ParseState<'a> {
         if !values.is_empty() {
             return Expected::OneOf(values);
         }
-        let of_data = matches!(
-            self.path.first(),
-            Some(
-                &("get"
-                    | "put"
-                    | "delete"
-                    | "scan"
-                    | "keys"
-                    | "count"
-                    | "exists"
-                    | "ttl"
-                    | "expire"
-                    | "export")
-            ) | Some(&("watch" | "lock"))
-        );
+        let takes_keys = CommandRow::find(self.rows, &self.path).is_some_and(|row| row.takes_keys);
         match (self.path.as_slice(), arg.get_id().as_str()) {
             (_, "namespace") | (["namespace", "set" | "home" | "drop"], "name") => {
                 Expected::Namespace
             }
-            (_, "key" | "keys" | "prefix" | "start" | "end") if of_data => Expected::Key,
+            (_, "key" | "keys" | "prefix" | "start" | "end") if takes_keys => Expected::Key,
             _ if is_path(arg) => Expected::File,
             _ => Expected::Anything,
         }
@@ -179,6 +174,7 @@ mod tests {
     use clap::value_parser;
 
     use super::*;
+    use crate::ROWS;
 
     fn command() -> Command {
         let global =
@@ -242,7 +238,11 @@ mod tests {
         ] {
             let (before, partial) = line.split_once('|').unwrap();
             let before: Vec<_> = before.split_whitespace().map(str::to_owned).collect();
-            assert_eq!(wanted(&command(), &before, partial), expected, "{line}");
+            assert_eq!(
+                wanted(&command(), ROWS, &before, partial),
+                expected,
+                "{line}"
+            );
         }
     }
 
@@ -269,7 +269,7 @@ mod tests {
         ] {
             let (before, partial) = line.split_once('|').unwrap();
             let before: Vec<_> = before.split_whitespace().map(str::to_owned).collect();
-            assert_eq!(wanted(&root, &before, partial), expected, "{line}");
+            assert_eq!(wanted(&root, ROWS, &before, partial), expected, "{line}");
         }
     }
 

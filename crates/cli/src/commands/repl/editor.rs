@@ -156,7 +156,8 @@ impl Completer for Prompt {
         context: &Context<'_>,
     ) -> rustyline::Result<(usize, Vec<Pair>)> {
         let typed = words::typed(&line[..pos]);
-        let names = match complete::wanted(&self.session.command, &typed.before, &typed.partial) {
+        let Session { command, rows, .. } = &self.session;
+        let names = match complete::wanted(command, rows, &typed.before, &typed.partial) {
             Expected::File => return self.files.complete(line, pos, context),
             Expected::Anything => Vec::new(),
             Expected::OneOf(names) => names,

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use ringwood_api::error::Code;
+use ringwood_api::error::{Code, Reason};
 use ringwood_node::{Durability, Ttl};
 use ringwood_proto::v1 as pb;
 use ringwood_protocol::quorum::Level;
@@ -43,7 +43,7 @@ pub(super) fn strong_only<T>(
 
 fn needs_strong(name: &str) -> ServiceError {
     let detail = format!("`{name}` needs a strong namespace, and this one is eventual");
-    ServiceError::new(Code::OtherKind, detail)
+    ServiceError::new(Code::OtherKind, detail).with_reason(Reason::NeedsStrong)
 }
 
 /// Decodes a `page_size`. The default does not exceed `max`, and the node rejects a size that does.

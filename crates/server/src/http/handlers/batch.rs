@@ -154,6 +154,7 @@ fn failure(item: &Item, problem: &Problem) -> ItemReply<LazyText> {
         detail: problem.error.detail().to_owned(),
         retryable: problem.code().retryable(),
         outcome: (item.op != Operation::Get).then(|| problem.error.outcome()),
+        reason: problem.error.reason().map(str::to_owned),
     })
 }
 

@@ -23,13 +23,13 @@ actions! {
         query: "key64 r w sloppy read max_stale_ms min_revision", reply_headers: COUNTER_REPLY;
     /// Increment or decrement a counter
     POST "/v1/counters/{key}" "/v1/namespaces/{ns}/counters/{key}" => increment,
-        "counter_count" Write CounterIncrement, body: optional_json::<CountBody>(),
+        "counter_count" KeyWrite CounterIncrement, body: optional_json::<CountBody>(),
         reply: json::<CounterReply>(), query: "key64 r w sloppy durability ttl",
         headers: "If-Match If-None-Match Idempotency-Key", reply_headers: COUNTER_REPLY,
         may_be_held: true;
     /// Delete a counter
     DELETE "/v1/counters/{key}" "/v1/namespaces/{ns}/counters/{key}" => delete,
-        "counter_delete" Write CounterDelete, reply: json::<WriteReply>(),
+        "counter_delete" KeyWrite CounterDelete, reply: json::<WriteReply>(),
         query: "key64 r w sloppy durability", headers: KEY_WRITE, reply_headers: STRONG_WRITE_REPLY;
 }
 

@@ -17,7 +17,7 @@ actions! {
         query: "key64 r w sloppy read max_stale_ms min_revision";
     /// Change the time to live of a key in a strong namespace
     POST "/v1/namespaces/{ns}/expire/{key}" => expire,
-        "expire" Write Expire, body: json::<ExpireBody>(), reply: json::<WriteReply>(),
+        "expire" KeyWrite Expire, body: json::<ExpireBody>(), reply: json::<WriteReply>(),
         query: "key64 durability", headers: "If-Match If-None-Match Idempotency-Key",
         reply_headers: STRONG_WRITE_REPLY;
 }

@@ -38,14 +38,14 @@ actions! {
     /// Store a value
     PUT "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
         "/api/v1/kv/range" "/api/v1/kv/batch" => put,
-        "put" Write Put, body: json::<PutBody>(), reply: json::<WriteReply>(),
+        "put" KeyWrite Put, body: json::<PutBody>(), reply: json::<WriteReply>(),
         classic_reply: Some(json::<ClassicWriteReply>()),
         query: "key64 r w sloppy durability ttl expires_at encoding lease", headers: KEY_WRITE,
         reply_headers: STRONG_WRITE_REPLY;
     /// Delete a key
     DELETE "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
         "/api/v1/kv/range" "/api/v1/kv/batch" => delete,
-        "delete" Write Delete, reply: json::<WriteReply>(),
+        "delete" KeyWrite Delete, reply: json::<WriteReply>(),
         classic_reply: Some(json::<ClassicWriteReply>()),
         compat_reply: json::<CompatDeleteReply>(), query: "key64 r w sloppy durability",
         headers: KEY_WRITE, reply_headers: STRONG_WRITE_REPLY;

@@ -40,13 +40,13 @@ actions! {
             Ringwood-Lease Ringwood-Namespace-Id";
     /// Store the request body as a value
     PUT "/kv/{key}" "/v1/namespaces/{ns}/raw/{key}" => put,
-        "raw_put" Write Put, body: Shape::Bytes, status: "204", classic_reply: Some(Shape::Nothing),
+        "raw_put" KeyWrite Put, body: Shape::Bytes, status: "204", classic_reply: Some(Shape::Nothing),
         query: "key64 r w sloppy durability ttl expires_at lease", headers: KEY_WRITE,
         reply_headers: "ETag Ringwood-Context Ringwood-Expires-At Ringwood-Replicas
             Ringwood-Replica-Nodes Ringwood-Hints Ringwood-Revision Idempotent-Replayed";
     /// Delete a key
     DELETE "/kv/{key}" "/v1/namespaces/{ns}/raw/{key}" => delete,
-        "raw_delete" Write Delete, status: "204", query: "key64 r w sloppy durability",
+        "raw_delete" KeyWrite Delete, status: "204", query: "key64 r w sloppy durability",
         headers: KEY_WRITE,
         reply_headers: "Ringwood-Context Ringwood-Replicas Ringwood-Replica-Nodes
             Ringwood-Hints Ringwood-Revision Idempotent-Replayed";

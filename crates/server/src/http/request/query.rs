@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use hyper::{HeaderMap, Uri};
 use ringwood_api::error::Code;
+use ringwood_service::ServiceError;
 use ringwood_service::operations::StrongOnly;
 
 use crate::http::response::problem::{Problem, Result};
@@ -187,7 +188,8 @@ pub(crate) fn number<T: FromStr>(text: &str) -> Option<T> {
 
 pub(crate) fn invalid_parameter(name: &str, why: &str) -> Box<Problem> {
     let shown: String = name.chars().take(64).collect();
-    Problem::new(Code::ParameterInvalid, format!("parameter {shown:?} {why}"))
+    let error = ServiceError::new(Code::ParameterInvalid, format!("parameter {shown:?} {why}"));
+    error.with_parameter(&shown).into()
 }
 
 #[cfg(test)]

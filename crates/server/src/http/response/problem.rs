@@ -91,7 +91,11 @@ impl Problem {
     /// Returns the body. Only the error of a write reports an outcome.
     pub(crate) fn to_json(&self, request_id: &str, is_write: bool) -> Vec<u8> {
         let outcome = is_write.then(|| self.error.outcome());
-        let body = ProblemBody::new(self.code(), self.error.detail(), outcome, request_id);
+        let body = ProblemBody {
+            parameter: self.error.parameter().map(str::to_owned),
+            reason: self.error.reason().map(str::to_owned),
+            ..ProblemBody::new(self.code(), self.error.detail(), outcome, request_id)
+        };
         let mut json = serde_json::to_vec(&body).expect("strings and numbers serialize");
         if let Some(fields) = self.extensions.strip_prefix(b"{") {
             json.pop();

@@ -210,6 +210,32 @@ async fn set_update_adds_and_removes_elements() {
 }
 
 #[tokio::test]
+async fn policy_enums_have_the_same_meaning_as_over_http() {
+    let (server, mut http) = crate::started().await;
+    let channel = Channel::connect(server.address).await;
+    for number in 1..=7 {
+        let policy = pb::NamespacePolicy {
+            conflicts: number,
+            read_consistency: 1 + number % 4,
+            durability: 1 + number % 2,
+            ..Default::default()
+        };
+        let created = channel.create(&format!("n{number}"), policy).await;
+        let policy = created.policy.unwrap();
+        assert_eq!(policy.conflicts, number);
+        let stored = http.get(&format!("/v1/namespaces/n{number}")).await.json();
+        for (field, name) in [
+            ("conflicts", policy.conflicts().as_str_name()),
+            ("read_consistency", policy.read_consistency().as_str_name()),
+            ("durability", policy.durability().as_str_name()),
+        ] {
+            let value = stored["policy"][field].as_str().unwrap().replace('-', "_");
+            assert!(name.ends_with(&value.to_uppercase()), "{name}: {value}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn namespace_update_sets_and_clears_only_the_named_fields() {
     let server = Running::start().await;
     let channel = Channel::connect(server.address).await;

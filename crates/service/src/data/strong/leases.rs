@@ -264,7 +264,7 @@ impl<'a> Strong<'a> {
                      to a key that the lease is meant for",
                     self.namespace.name()
                 );
-                Err(ServiceError::new(Code::ParameterInvalid, detail))
+                Err(ServiceError::new(Code::ParameterInvalid, detail).with_parameter("for_key"))
             }
         }
     }

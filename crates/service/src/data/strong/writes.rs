@@ -2,7 +2,7 @@
 //! transactions.
 
 use bytes::Bytes;
-use ringwood_api::error::Code;
+use ringwood_api::error::{Code, Reason};
 use ringwood_node::{BatchItem, Namespace, NodeError, Put, Ttl};
 use ringwood_protocol::quorum::Level;
 use ringwood_protocol::topology::Feature;
@@ -116,7 +116,7 @@ impl<'a> Strong<'a> {
         }
         let detail = "a strong namespace has no causal contexts; make the write conditional on \
                       the key's revision instead";
-        Err(ServiceError::new(Code::ContextInvalid, detail))
+        Err(ServiceError::new(Code::ContextInvalid, detail).with_reason(Reason::NeedsEventual))
     }
 
     /// Runs an operation on one key, provided that the key passes all `checks`.

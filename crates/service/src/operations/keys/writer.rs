@@ -3,7 +3,7 @@
 use std::iter;
 
 use bytes::Bytes;
-use ringwood_api::error::{Code, Outcome};
+use ringwood_api::error::{Code, Outcome, Reason};
 use ringwood_node::{BatchItem, DEFAULT_NAMESPACE, Put, Ttl};
 use ringwood_strong::model::{self, Check, LeaseId, OpResult, limits};
 
@@ -136,7 +136,9 @@ impl<'a> Writer<'a> {
                  or an older value; put the value again with the new TTL, or use a strong namespace",
                 self.handle.name().unwrap_or(DEFAULT_NAMESPACE)
             );
-            return pass.finish(Err(ServiceError::new(Code::OtherKind, detail)));
+            return pass.finish(Err(
+                ServiceError::new(Code::OtherKind, detail).with_reason(Reason::NeedsStrong)
+            ));
         };
         let write = own_write(context, self.write);
         let done = strong.expire(context, key, ttl, &self.checks, write).await;

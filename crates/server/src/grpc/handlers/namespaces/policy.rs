@@ -57,7 +57,7 @@ fn slots(message: &mut pb::NamespacePolicy) -> Vec<(&'static str, Slot<'_>)> {
 pub(super) fn decode(mut given: pb::NamespacePolicy) -> Result<Policy> {
     if let Some(Err(error)) = non_empty(&given.routing).map(|name| name.parse::<Routing>()) {
         let error = ServiceError::new(Code::NamespaceInvalid, format!("policy routing: {error}"));
-        return Err(error);
+        return Err(error.with_parameter("routing"));
     }
     serde_json::from_value(to_json(&mut given)?).map_err(|error| invalid(error.to_string()))
 }
