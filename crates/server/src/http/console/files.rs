@@ -18,6 +18,7 @@ const EMBEDDED: &[(&str, &[u8])] = embed! {
     "api/collections.js"
     "api/folders.js"
     "api/keys.js"
+    "api/policy-fields.js"
     "app/routes.js"
     "app/session.js"
     "app/shell.js"

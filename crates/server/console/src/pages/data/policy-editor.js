@@ -5,16 +5,38 @@
 
 import { request } from "../../api/client.js";
 import { namespacePath } from "../../api/keys.js";
+import { POLICY_FIELDS } from "../../api/policy-fields.js";
 import { h } from "../../lib/dom.js";
 import { words } from "../../lib/format.js";
-import { field, numberIn, numberInput, select } from "../../ui/controls.js";
+import { field, numberIn, numberInput, select, textInput } from "../../ui/controls.js";
 import { openDialog, toast } from "../../ui/dialog.js";
 
 /** @import { NamespaceReply, Policy } from "../../api/types.js" */
 /** @typedef {{ element: HTMLElement, read: () => unknown }} Setting */
 
-const LEVELS = ["one", "quorum", "each-quorum", "all"];
 const NO_LIMIT = "Empty for no limit";
+
+/**
+ * The order and the wording of the fields. Any other field follows, with its name as the label. `states`
+ * names the two values of a switch, and `unset` is the choice that applies while the field is unset.
+ *
+ * @type {Record<string, { label?: string, hint?: string, unit?: number, states?: string[], unset?: string }>}
+ */
+const WORDING = {
+  default_ttl: { label: "Default TTL in seconds", hint: "For later writes. Empty for none." },
+  durability: { hint: "A power failure can lose buffered writes." },
+  read_consistency: { label: "Read level", unset: "quorum" },
+  write_consistency: { label: "Write level", unset: "quorum" },
+  sloppy: { label: "Write quorum", states: ["strict", "sloppy"] },
+  protected: { label: "Drop, flush and overwrite", states: ["allow", "refuse"] },
+  value_len_max: { label: "Largest value in KiB", hint: "Empty for the node's limit", unit: 1024 },
+  requests_per_second: { hint: NO_LIMIT },
+  bytes_max: { label: "Storage quota in MiB", hint: NO_LIMIT, unit: 1 << 20 },
+  evict: { label: "At the quota", states: ["reject puts", "delete old keys"] },
+  history_seconds: { label: "Watch history in seconds" },
+  shards_max: { label: "Most shards" },
+  split_bytes: { label: "Split size in MiB", unit: 1 << 20 },
+};
 
 /**
  * @param {NamespaceReply} namespace
@@ -22,9 +44,10 @@ const NO_LIMIT = "Empty for no limit";
  * @param {() => void} onDone
  */
 export function editPolicy({ name, policy }, session, onDone) {
-  const settings = Object.entries(settingsOf(policy, session.can("administer"))).flatMap(
-    ([key, one]) => (one ? [{ ...one, key, initial: one.read() }] : []),
-  );
+  const settings = fieldsOf(policy, session.can("administer")).map((one) => {
+    const setting = settingOf(one, policy[/** @type {keyof Policy} */ (one.name)] ?? one.fallback);
+    return { ...setting, key: one.name, initial: setting.read() };
+  });
   openDialog({
     title: `Policy of ${name}`,
     content: h(
@@ -50,95 +73,52 @@ export function editPolicy({ name, policy }, session, onDone) {
 /**
  * @param {Policy} policy
  * @param {boolean} withLimits An administrator of one namespace cannot change its limits.
- * @returns {{ [Name in keyof Policy]?: Setting | false }}
  */
-function settingsOf(policy, withLimits) {
-  const isStrong = policy.mode === "strong";
-  const splits = policy.auto_split === true;
-  return {
-    default_ttl: amount(
-      "Default TTL in seconds",
-      policy.default_ttl,
-      "For later writes. Empty for none.",
-    ),
-    durability: choice(
-      "Durability",
-      ["synced", "buffered"],
-      policy.durability,
-      "A power failure can lose buffered writes.",
-    ),
-    read_consistency: choice("Read level", LEVELS, policy.read_consistency ?? "quorum"),
-    write_consistency:
-      !isStrong && choice("Write level", LEVELS, policy.write_consistency ?? "quorum"),
-    sloppy: !isStrong && flag("Write quorum", ["strict", "sloppy"], policy.sloppy),
-    ...(withLimits && {
-      protected: flag("Drop, flush and overwrite", ["allow", "refuse"], policy.protected === true),
-      value_len_max: amount(
-        "Largest value in KiB",
-        policy.value_len_max,
-        "Empty for the node's limit",
-        1 << 10,
-      ),
-      requests_per_second: amount("Requests per second", policy.requests_per_second, NO_LIMIT),
-      bytes_max: amount("Storage quota in MiB", policy.bytes_max, NO_LIMIT, 1 << 20),
-      evict:
-        isStrong && flag("At the quota", ["reject puts", "delete old keys"], policy.evict === true),
-      history_seconds:
-        isStrong && required("Watch history in seconds", policy.history_seconds ?? 300, {}),
-      shards_max: splits && required("Most shards", policy.shards_max ?? 256, { min: 1 }),
-      split_bytes:
-        splits &&
-        required("Split size in MiB", policy.split_bytes ?? 2 ** 32, { step: "any" }, 1 << 20),
-    }),
-  };
+function fieldsOf(policy, withLimits) {
+  const scopes = ["all", policy.mode, policy.auto_split && "splitting"];
+  const order = [...Object.keys(WORDING), ...POLICY_FIELDS.map(({ name }) => name)];
+  // The form omits `auto_split`, which cannot be undone and so needs a confirmation.
+  return POLICY_FIELDS.filter(({ name }) => name !== "auto_split")
+    .filter(({ scope, tenant }) => scopes.includes(scope) && (tenant === true || withLimits))
+    .sort((one, other) => order.indexOf(one.name) - order.indexOf(other.name));
 }
 
 /**
- * @param {string} label
- * @param {number | null | undefined} value
- * @param {string} hint
+ * @param {(typeof POLICY_FIELDS)[number]} policyField
+ * @param {string | number | boolean | undefined} value
  * @returns {Setting}
  */
-function amount(label, value, hint, unit = 1) {
-  const input = numberInput(value && value / unit, unit > 1 ? { min: 1 / unit, step: "any" } : {});
-  return { element: field(label, input, hint), read: () => numberIn(input, unit) ?? null };
+function settingOf({ name, type, choices, clearable, min = 0 }, value) {
+  const {
+    label = words(name),
+    hint,
+    unit = 1,
+    states = ["no", "yes"],
+    unset = "",
+  } = WORDING[name] ?? {};
+  if (type === "integer") {
+    const required = !clearable && value !== undefined;
+    const attributes = { min: min / unit, step: unit > 1 ? "any" : 1, required };
+    const input = numberInput(typeof value === "number" ? value / unit : undefined, attributes);
+    return { element: field(label, input, hint), read: () => numberIn(input, unit) ?? null };
+  }
+  if (type === "boolean") {
+    const control = choice(states, states[value ? 1 : 0]);
+    return { element: field(label, control, hint), read: () => control.value === states[1] };
+  }
+  const text = String(value ?? unset);
+  const blank = clearable && !unset ? [""] : [];
+  const control = choices ? choice([...blank, ...choices], text) : textInput({ value: text });
+  return { element: field(label, control, hint), read: () => control.value || null };
 }
 
 /**
- * Like {@link amount}, for a field that cannot be removed.
- *
- * @param {string} label
- * @param {number} value
- * @param {import("../../lib/dom.js").Attributes} attributes
- * @returns {Setting}
- */
-function required(label, value, attributes, unit = 1) {
-  const input = numberInput(value / unit, { min: 0, required: true, ...attributes });
-  return { element: field(label, input), read: () => numberIn(input, unit) };
-}
-
-/**
- * @param {string} label
  * @param {string[]} values
- * @param {string} selected
- * @param {string} [hint]
- * @returns {Setting}
+ * @param {string | undefined} selected
  */
-function choice(label, values, selected, hint) {
-  const control = select(
+function choice(values, selected) {
+  return select(
     values.map((value) => [value, words(value)]),
     selected,
   );
-  return { element: field(label, control, hint), read: () => control.value };
-}
-
-/**
- * @param {string} label
- * @param {[off: string, on: string]} texts
- * @param {boolean} isOn
- * @returns {Setting}
- */
-function flag(label, [off, on], isOn) {
-  const { element, read } = choice(label, [off, on], isOn ? on : off);
-  return { element, read: () => read() === on };
 }
