@@ -41,7 +41,7 @@ def tests(binary: Path, work: Path) -> None:
     with node(binary, *tls, "--token-file", work / "token") as server:
         access = {"TEST_URL": server.url, "TEST_TOKEN": token, "TEST_CA": f"{work}/certs/ca.crt"}
         pytest = "pytest", "--quiet", "--tb=short", "-p", "no:cacheprovider", PYTHON / "tests"
-        print("Python:", run(work, *pytest, **access)[-1])
+        print("Python:", run(work, *pytest, f"--ringwood-binary={binary}", **access)[-1])
         report = run(
             work, "node", "--test", "--test-reporter=tap", *work.glob("test/*.test.mjs"), **access
         )
