@@ -37,8 +37,9 @@ def main(binary: Path, sequel: list[str]) -> None:
         shutil.copy(ROOT / "README.md", ".")
         shutil.copytree(ROOT / "docs", "docs")
         path = f"{folder}:{os.environ['PATH']}"
+        emulator = {name: value for name, value in os.environ.items() if name.startswith("QEMU_")}
         os.environ.clear()
-        os.environ.update(PATH=path, HOME=folder, TMPDIR=folder)
+        os.environ.update(emulator, PATH=path, HOME=folder, TMPDIR=folder)
         for page in PAGES:
             steps = list(commands(Path(page).read_text()))
             assert len(steps) > 15, f"{page} has changed its form"

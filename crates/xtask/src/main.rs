@@ -64,6 +64,8 @@ enum Chore {
     Package(package::Arguments),
     /// Build a Debian package, and print its path.
     Deb(package::deb::Arguments),
+    /// Build a release: an archive, a Debian package, a wheel, an image and the clients' packages.
+    Dist(package::dist::Arguments),
     /// Run the engine's crash oracle, its model test and its injected bugs at length.
     Crash(engine::Crash),
     /// Corrupt every byte of every kind of file, one at a time, and read the store.
@@ -153,6 +155,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::Semver { list } => release::check_semver(&root(), list),
         Chore::Package(arguments) => package::run(&root(), &arguments),
         Chore::Deb(arguments) => package::deb::run(&root(), &arguments),
+        Chore::Dist(arguments) => package::dist::run(&root(), arguments),
         Chore::UpgradeTest(arguments) => system::ring_test::upgrade::run(&root(), &arguments),
         Chore::Crash(arguments) => engine::crash(&root(), &arguments),
         Chore::Flip(arguments) => engine::flip(&root(), &arguments),

@@ -3,9 +3,10 @@
 //! A package holds only the files of its own crate, so a source that reaches outside of its crate,
 //! or a dependency without a version, works in the repository and fails for users. This check
 //! unpacks all packages into one directory and builds the binary from them alone. `deb`
-//! builds the Debian package.
+//! builds the Debian package, and `dist` all files of a release.
 
 pub(crate) mod deb;
+pub(crate) mod dist;
 
 use std::fs;
 use std::path::{Path, PathBuf};

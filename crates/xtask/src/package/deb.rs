@@ -14,6 +14,7 @@ use walkdir::WalkDir;
 
 use crate::{binary, process};
 
+pub(super) const MAINTAINER: &str = "Local build <root@localhost>";
 const PROGRAM: &str = "usr/bin/ringwood";
 const MANUAL_PAGES: &str = "usr/share/man/man1";
 /// The files that are copied: the path in the repository, and the path in the package.
@@ -51,8 +52,11 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
     /// The contact that the package names.
-    #[arg(long, default_value = "Local build <root@localhost>")]
+    #[arg(long, default_value = MAINTAINER)]
     maintainer: String,
+    /// A file of third-party licence notices to include.
+    #[arg(long, value_name = "FILE")]
+    notices: Option<PathBuf>,
     /// The compression of the package.
     #[arg(long, default_value = "xz", value_parser = ["xz", "gzip", "none"])]
     compression: String,
@@ -70,6 +74,9 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     for script in SCRIPTS {
         let source = root.join("deploy/debian").join(script);
         tree.copy(&source, &format!("DEBIAN/{script}"))?;
+    }
+    if let Some(notices) = &arguments.notices {
+        tree.copy(notices, "usr/share/doc/ringwood/THIRD-PARTY-NOTICES.txt")?;
     }
     let changelog = "usr/share/doc/ringwood/changelog";
     compress(&tree.copy(&root.join("CHANGELOG.md"), changelog)?)?;
