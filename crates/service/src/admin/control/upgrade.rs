@@ -3,11 +3,12 @@
 //! In a cluster, both operations only change the [`UpgradeState`]. The metadata leader records the new
 //! protocol once no hold is left, because only the leader can rule out a concurrent rollback of a member.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::UpgradeReply;
-use ringwood_node::{Node, NodeError};
+use ringwood_node::{Node, NodeError, VersionReport};
 use ringwood_protocol::topology::{
     self, BASELINE_PROTOCOL, NodeState, Refused, Release, Topology, UpgradeState,
 };
@@ -19,16 +20,21 @@ use super::super::snapshot::ClusterSnapshot;
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
+use crate::runtime::Member;
 use crate::task::spawn_blocking;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+type Reports = BTreeMap<NodeId, VersionReport>;
 
 /// Sets the hold. The reply has the protocol that is really kept, even if a raise was committed first.
 pub(super) async fn hold(backend: &Backend, context: &RequestContext<'_>) -> Result<UpgradeReply> {
     if backend.member().is_none() {
         return change_locally(backend, Node::hold_upgrade_locally).await;
     }
-    let protocol = ClusterSnapshot::take(backend).await?.topology.protocol();
+    let topology = ClusterSnapshot::take(backend).await?.topology;
+    check_can_store_hold(&topology)?;
+    let protocol = topology.protocol();
     set_state(backend, context, UpgradeState::Held { protocol }).await?;
     let pending = "the hold was committed, but this node does not show it";
     wait_until(backend, context, Topology::is_upgrade_held, pending).await
@@ -39,10 +45,16 @@ pub(super) async fn finish(
     backend: &Backend,
     context: &RequestContext<'_>,
 ) -> Result<UpgradeReply> {
-    if backend.member().is_none() {
+    let Some(member) = backend.member() else {
         return change_locally(backend, Node::finish_upgrade_locally).await;
-    }
-    let names = blockers(backend, &ClusterSnapshot::take(backend).await?).await;
+    };
+    let snapshot = ClusterSnapshot::take(backend).await?;
+    check_can_store_hold(&snapshot.topology)?;
+    // This node may be the one that is behind, so the goal is the newest protocol of any member.
+    let reports = reports(member, &snapshot).await;
+    let newest = reports.values().map(|report| report.newest);
+    let goal = newest.fold(Release::NEWEST.protocol, u16::max);
+    let names = members_below(goal, &snapshot.topology, &reports);
     if !names.is_empty() {
         let detail = format!(
             "the upgrade was not finished, because these members run an earlier release or do not \
@@ -69,17 +81,38 @@ pub(in crate::admin) async fn blockers(
     let Some(member) = backend.member().filter(|_| is_behind) else {
         return Vec::new();
     };
+    members_below(
+        recorded + 1,
+        &snapshot.topology,
+        &reports(member, snapshot).await,
+    )
+}
+
+async fn reports(member: &Member, snapshot: &ClusterSnapshot) -> Reports {
     let healthy: Vec<NodeId> = snapshot.healthy_nodes().collect();
-    let reports = member.versions(&healthy).await;
+    member.versions(&healthy).await
+}
+
+/// Returns the names of the members that have not reported at least `protocol`.
+fn members_below(protocol: u16, topology: &Topology, reports: &Reports) -> Vec<String> {
     let blocks = |node: &&topology::Node| {
         let report = reports.get(&node.id);
         node.state != NodeState::Removed
-            && !report.is_some_and(|report| report.allows_raise(node, recorded))
+            && !report.is_some_and(|report| report.allows_raise(node, protocol - 1))
     };
-    let blockers = snapshot.topology.nodes().filter(blocks);
+    let blockers = topology.nodes().filter(blocks);
     let mut names: Vec<String> = blockers.map(|node| node.name.clone()).collect();
     names.sort();
     names
+}
+
+fn check_can_store_hold(topology: &Topology) -> Result<()> {
+    if topology.protocol() == BASELINE_PROTOCOL {
+        let detail = "a cluster from before release 0.5.0 cannot store a hold. Start a node with \
+                      --hold-upgrade instead, and restart it without that flag to finish the upgrade";
+        return Err(ServiceError::new(Code::UpgradeRequired, detail));
+    }
+    Ok(())
 }
 
 async fn change_locally(
@@ -102,11 +135,6 @@ async fn set_state(
 ) -> Result<()> {
     loop {
         let topology = ClusterSnapshot::take(backend).await?.topology;
-        if topology.protocol() == BASELINE_PROTOCOL {
-            let detail = "a cluster from before release 0.5.0 cannot store a hold. Start a node with \
-                          --hold-upgrade instead, and restart it without that flag to finish the upgrade";
-            return Err(ServiceError::new(Code::UpgradeRequired, detail));
-        }
         match commit(backend, context, topology.upgrade_command(state)).await? {
             Ok(_) => return Ok(()),
             Err(Refused::RegisterChanged) if has_time(context) => sleep(POLL_INTERVAL).await,
