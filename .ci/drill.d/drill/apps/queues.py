@@ -1,6 +1,10 @@
 """Job queues. Every acknowledged job must run, and no worker may exit.
 
 A job appends its number to a file, so the evidence that it has run does not depend on the store.
+
+An outage of a node can lose the reply that carries jobs to a worker. BullMQ and the consumer group
+deliver those jobs again. RQ and Dramatiq keep them in the store until somebody requeues them. Only
+Celery loses such a job. The libraries behave in the same way with Redis.
 """
 
 import logging
@@ -13,7 +17,7 @@ from typing import Any
 import celery
 import dramatiq
 import rq
-from dramatiq.brokers.redis import RedisBroker
+from dramatiq.brokers.redis import MAINTENANCE_SCALE, RedisBroker
 from kombu.exceptions import OperationalError
 from redis import Redis, RedisError, ResponseError
 
@@ -23,17 +27,13 @@ from drill.site.cluster import Cluster
 from drill.site.process import Process
 from drill.workers.jobs import record
 
-# A job counts as dropped once this many later jobs have run.
+# A job counts as undelivered once this many later jobs have run.
 OVERTAKEN_MAX = 3
 
 log = logging.getLogger(__name__)
 
 
 class Queue(RedisApplication):
-    # Whether the library delivers a job again if the reply that carried it was lost. If not, an
-    # outage of a node may cost the job that was on its way to the worker, as it does with Redis.
-    redelivers = False
-
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         super().__init__(cluster, folder)
         self.journal = folder / "finished-jobs"
@@ -47,6 +47,9 @@ class Queue(RedisApplication):
     @abstractmethod
     def submit(self, job: int) -> None: ...
 
+    def recover(self, jobs: list[int]) -> None:
+        """Handles jobs that an outage left undelivered, if the library does not do so itself."""
+
     def step(self) -> None:
         backlog = [end for job, (_, end) in self._submitted.items() if job > self._latest_finished]
         # The producer slows down while jobs wait, so that a slow worker can catch up.
@@ -59,17 +62,15 @@ class Queue(RedisApplication):
     def verify(self) -> None:
         # The latest job is younger than the event, and is left to the next verification.
         self._verifying_from = self._verifying_from or max(self._submitted, default=0)
-        finished = self._finished()
         due = [job for job in self._submitted if job < self._verifying_from]
-        missing = [job for job in due if job not in finished]
-        if missing := [j for j in missing if not self.history.has_loss(*self._submitted[j])]:
-            allowance = 0 if self.redelivers else self.cluster.outages - self._outages
-            are_dropped = sum(job > missing[-1] for job in finished) >= OVERTAKEN_MAX
-            eventually(are_dropped and len(missing) <= allowance, f"jobs {missing} have not run")
-            log.warning("%s lost the jobs %s with its connections", self.name, missing)
+        missing = self._missing(due)
+        if missing and self.cluster.outages > self._outages and self._is_overtaken(missing[-1]):
+            self.recover(missing)
+            missing = self._missing(due)
+        eventually(not missing, f"jobs {missing} have not run")
         super().verify()
         for job in due:
-            del self._submitted[job]
+            self._submitted.pop(job, None)
         self._verifying_from, self._outages = None, self.cluster.outages
 
     def reconnect(self) -> None:
@@ -79,6 +80,14 @@ class Queue(RedisApplication):
         while awaited - self._finished() and time.monotonic() < deadline:
             time.sleep(0.1)
         super().reconnect()
+
+    def _missing(self, jobs: list[int]) -> list[int]:
+        """Returns those of the jobs that must still run."""
+        waiting = self._submitted.keys() - self._finished()
+        return [j for j in jobs if j in waiting and not self.history.has_loss(*self._submitted[j])]
+
+    def _is_overtaken(self, job: int) -> bool:
+        return sum(other > job for other in self._finished()) >= OVERTAKEN_MAX
 
     def _finished(self) -> set[int]:
         return set(map(int, self.journal.read_text().split()))
@@ -94,20 +103,37 @@ class Celery(Queue):
         self._producer = celery.Celery(broker=self.url, set_as_current=False)
         self.resources.callback(self._producer.close)
         app = "--app=drill.workers.celery_tasks"
-        self.spawn("celery", app, "--broker", self.url, "worker", "--concurrency=1")
+        self._worker = self.spawn("celery", app, "--broker", self.url, "worker", "--concurrency=1")
+        # The broken connections that can no longer explain a lost job.
+        self._settled_breaks = 0
 
     def submit(self, job: int) -> None:
         self._producer.send_task("record", (str(self.journal), job))
+
+    def recover(self, jobs: list[int]) -> None:
+        """Gives up one job for each outage that broke the worker's connection.
+
+        The worker takes one job at a time with `BRPOP`, so the reply holds the only copy.
+        """
+        breaks = self._breaks()
+        if len(jobs) <= min(breaks - self._settled_breaks, self.cluster.outages - self._outages):
+            log.warning("Celery lost the jobs %s with its connections", jobs)
+            self._settled_breaks = breaks
+            for job in jobs:
+                del self._submitted[job]
 
     def verify(self) -> None:
         """Also tries the remote control, which uses channels and scripts."""
         eventually(self._producer.control.ping(timeout=5, limit=1), "the worker ignores a ping")
         super().verify()
+        self._settled_breaks = self._breaks()
+
+    def _breaks(self) -> int:
+        return self._worker.output().count("Connection to broker lost")
 
 
 class BullMq(Queue):
     name, title, database = "bullmq", "BullMQ", 1
-    redelivers = True
 
     def connect(self) -> None:
         super().connect()
@@ -141,7 +167,22 @@ class Rq(Queue):
         self._start_worker()
 
     def submit(self, job: int) -> None:
-        self._queue.enqueue(record, str(self.journal), job)
+        self._queue.enqueue(record, str(self.journal), job, job_id=f"job-{job}")
+
+    def recover(self, jobs: list[int]) -> None:
+        """Requeues the jobs that RQ has recorded as taken by a worker, or as failed.
+
+        RQ's own maintenance takes minutes to declare them failed, and then needs `rq requeue`.
+        """
+        queue = self._queue
+        taken = {
+            *queue.intermediate_queue.get_job_ids(),
+            *queue.started_job_registry.get_job_ids(),
+            *queue.failed_job_registry.get_job_ids(),
+        }
+        for name in taken & {f"job-{job}" for job in jobs}:
+            log.warning("requeueing %s of RQ", name)
+            queue.push_job_id(name)
 
     def _start_worker(self) -> None:
         self.spawn("rq", "worker", "--url", self.url)
@@ -159,6 +200,16 @@ class Dramatiq(Queue):
     def submit(self, job: int) -> None:
         self._actor.send(str(self.journal), job)
 
+    def recover(self, jobs: list[int]) -> None:
+        """Runs Dramatiq's maintenance, which requeues the unacknowledged jobs of dead workers.
+
+        Dramatiq never does so for a live worker. A timeout of 0 makes every worker count as dead.
+        """
+        log.warning("running the maintenance of Dramatiq for the jobs %s", jobs)
+        RedisBroker(
+            client=self.redis, heartbeat_timeout=0, maintenance_chance=MAINTENANCE_SCALE
+        ).do_qsize(self._actor.queue_name)
+
     def verify(self) -> None:
         """Also requires that a delayed job is accepted, because its queue has other keys."""
         self._actor.send_with_options(args=(str(self.journal), 0), delay=100)
@@ -169,7 +220,6 @@ class Streams(Queue):
     """A consumer group. Its consumers also claim the entries whose delivery was lost."""
 
     name, title, database = "streams", "Consumer group", 4
-    redelivers = True
 
     def connect(self) -> None:
         super().connect()
