@@ -9,7 +9,11 @@ from pathlib import Path
 
 
 class Process(subprocess.Popen[str]):
-    """A process in a session of its own, like a service. Leaving its `with` block kills it."""
+    """A process in a process group of its own. Leaving its `with` block kills the group.
+
+    It stays in the caller's session. Linux may share the CPU equally among sessions, and a build
+    with a low priority would then compete with the process as an equal.
+    """
 
     def __init__(
         self,
@@ -29,7 +33,7 @@ class Process(subprocess.Popen[str]):
                 stderr=file,
                 env=os.environ | (variables or {}),
                 text=True,
-                start_new_session=True,
+                process_group=0,
             )
 
     def write_line(self, line: object) -> None:
