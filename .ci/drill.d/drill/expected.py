@@ -35,11 +35,6 @@ FAILURES = [
         "Eviction ignores reads, so it removes keys that are in use.",
     ),
     ExpectedFailure(
-        ("held-upgrade",),
-        (PROCEDURE,),
-        "An upgrade cannot be held, so there is no rollback after the last node has restarted.",
-    ),
-    ExpectedFailure(
         ("cut-off-node",),
         REDIS,
         "A node that is cut off from its peers stays ready, and keeps its Redis clients.",

@@ -26,13 +26,15 @@ def rollback(stage: Stage) -> None:
 
 def held_upgrade(stage: Stage) -> None:
     cluster, previous = stage.cluster, stage.cluster.release
-    cluster.cli("cluster upgrade hold")
     roll(stage, cluster.nodes, stage.options.binary)
+    stage.expect_status(stage.random.choice(cluster.nodes), "Upgrades are held")
+    stage.await_progress()
     roll(stage, cluster.nodes, previous)
 
 
 def upgrade(stage: Stage) -> None:
     roll(stage, stage.cluster.nodes, stage.options.binary)
+    stage.cluster.cli("cluster upgrade finish")
 
 
 def certificates(stage: Stage) -> None:

@@ -21,6 +21,8 @@ SETTINGS = {
     "limits.value_len": "128KiB",
     "limits.object_len": "1GiB",
 }
+# The deployment files set this variable too.
+VARIABLES = {"RINGWOOD_CLUSTER_HOLD_UPGRADE": "true"}
 
 
 class Node:
@@ -46,7 +48,8 @@ class Node:
             --encryption-key-file master.key --backup-key-file backup.key --token-file admin.token
         """.split()
         arguments += [f"--set={key}={value}" for key, value in SETTINGS.items()]
-        self.process = Process([*self.machine.enter, binary, *arguments], Path(f"{self.name}.log"))
+        log = Path(f"{self.name}.log")
+        self.process = Process([*self.machine.enter, binary, *arguments], log, VARIABLES)
 
     def check_running(self) -> None:
         require("panicked" not in self.process.output(), f"{self.name} has panicked")
