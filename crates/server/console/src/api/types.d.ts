@@ -173,6 +173,7 @@ export type FailedItem = {
   key?: string | null;
   key64?: string | null;
   outcome?: string | null;
+  reason?: string | null;
   retryable: boolean;
   status: "failed";
 };
@@ -291,6 +292,7 @@ export type JobReply = {
   uploaded_bytes: number;
   url: string;
 };
+export type KeyText = { key?: string | null; key64?: string | null };
 export type LastBackup = { age_seconds: number; id: string; started_at: number; url: string };
 export type LeadershipReply = { shards: Record<string, number[]> };
 export type LeaseList = { cursor?: string | null; leases: LeaseReply[] };
@@ -476,11 +478,13 @@ export type RegionsReply = RegionRow[];
 export type RepairReply = { away: string[]; status: string };
 export type RequestTrace = {
   cause: string;
+  client?: string | null;
   duration_us: number;
   error?: string | null;
   namespace?: string | null;
   node: string;
   operation: string;
+  principal?: string | null;
   protocol: string;
   request_id: string;
   started_at: number;
@@ -531,7 +535,9 @@ export type SettingsReply = {
   streaming_throughput: number;
   suspicion_threshold: number;
 };
+export type ShardBounds = { end?: null | KeyText; start: KeyText };
 export type ShardRow = {
+  bounds?: null | ShardBounds;
   bytes: number;
   generation: number;
   home?: string | null;
@@ -627,6 +633,7 @@ export type TxnResult = EntryReply & {
 };
 export type TxnStatus = "found" | "missing" | "stored" | "deleted" | "incremented";
 export type UnsplitShard = { reason: string; shard: number };
+export type UpgradeReply = { held: boolean; peer_protocol: number; release: string };
 export type VerifyReply = {
   bytes: number;
   files: number;
