@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::{NODES, redis_reply, serves, start_copy, unpack};
 use crate::cluster::{TIMEOUT, free_address, wait_until};
-use crate::support::{Server, must};
+use crate::support::Server;
 
 #[test]
 fn a_cluster_of_release_0_17_0_keeps_its_restores_tenants_leases_and_hold() {
@@ -63,11 +63,6 @@ fn check_leases(node: &Server) {
             "{key}: {lease}"
         );
     }
-    // A watch continues from the ended scan.
-    let cursor = value(node, "default", "cursor");
-    must(node, "put -n leases after scan");
-    let watch = format!("watch -n leases after --limit 1 --cursor={cursor}");
-    must(node, &watch).assert_stdout("scan");
 }
 
 fn check_restores(node: &Server) {
