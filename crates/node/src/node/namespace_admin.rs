@@ -255,7 +255,7 @@ impl NamespaceAdmin<'_> {
     /// reports a newer directory, instead of a damaged catalog.
     fn upgrade_format_for(self, policy: &Policy) -> Result<(), NodeError> {
         for feature in policy.features() {
-            if self.shared.upgrade_hold.protocol() < feature.protocol() {
+            if self.shared.placement().is_known() && !self.shared.supports(feature) {
                 return Err(NodeError::NotUpgraded { feature });
             }
             self.shared
