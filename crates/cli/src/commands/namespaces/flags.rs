@@ -77,12 +77,15 @@ impl<const IS_NEW: bool> Args for PolicyFlags<IS_NEW> {
 impl<const IS_NEW: bool> FromArgMatches for PolicyFlags<IS_NEW> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let given = |field: &PolicyField| {
-            Some(
-                match (field.name, matches.get_one::<Value>(flag_id(field.name))?) {
-                    ("shards", Value::String(_)) => ("auto_split".to_owned(), true.into()),
-                    (name, value) => (name.to_owned(), value.clone()),
-                },
-            )
+            let id = flag_id(field.name);
+            let value = match field.kind {
+                FieldKind::Switch => Value::Bool(*matches.get_one::<bool>(id)?),
+                _ => matches.get_one::<Value>(id)?.clone(),
+            };
+            Some(match (field.name, value) {
+                ("shards", Value::String(_)) => ("auto_split".to_owned(), Value::Bool(true)),
+                (name, value) => (name.to_owned(), value),
+            })
         };
         Ok(Self(Self::fields().filter_map(given).collect()))
     }
@@ -97,7 +100,8 @@ pub(crate) fn flag_id(field: &str) -> &str {
     field.trim_end_matches("_seconds")
 }
 
-/// Builds the flag of a field. Its parser returns the JSON value.
+/// Builds the flag of a field. Its parser returns the JSON value, except that a switch stays a `bool`:
+/// clap shares the value of `--sloppy` with the global option of that name.
 fn flag(field: &PolicyField) -> Arg {
     let id = flag_id(field.name);
     let help = HELP.iter().find(|row| row.0 == id);
@@ -117,7 +121,7 @@ fn flag(field: &PolicyField) -> Arg {
     let flag = match field.kind {
         FieldKind::Switch => flag
             .value_name("true|false")
-            .value_parser(BoolValueParser::new().map(Value::from)),
+            .value_parser(BoolValueParser::new()),
         FieldKind::Count if has_none => amount(flag, "N", |text| {
             text.parse().map_err(|error| format!("{error}"))
         }),
