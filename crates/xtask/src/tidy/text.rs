@@ -11,6 +11,9 @@ const UNSAFE_MODULES: &str = include_str!("unsafe_modules.txt");
 /// The number of lines above which a Rust file should be split.
 const LINES_MAX: usize = 800;
 
+/// The folder of generated code, which cannot be split.
+const GENERATED: &str = "crates/proto/generated/";
+
 /// This file is exempt because it contains the forbidden patterns.
 const SELF: &str = "crates/xtask/src/tidy/text.rs";
 
@@ -41,7 +44,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
             }
         }
         let lines = text.lines().count();
-        if rust && lines > LINES_MAX {
+        if rust && lines > LINES_MAX && !path.starts_with(GENERATED) {
             findings.push(Finding::warning(
                 path,
                 format!("{lines} lines; cut it before {LINES_MAX}"),
