@@ -12,14 +12,14 @@ use std::time::Duration;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use ringwood_api::error::{Code, Reason};
+use ringwood_cli_core::client::{Client, ClientError, ErrorExt, Level};
+use ringwood_cli_core::outcome::Restated;
+use ringwood_cli_core::ui::output;
 use ringwood_client::blocking::Wait;
 
-use crate::client::{Client, ClientError, ErrorExt, Level};
 use crate::command_row::CommandRow;
 use crate::commands::namespaces::flag_id;
 use crate::config::target::Target;
-use crate::outcome::Restated;
-use crate::ui::output;
 
 /// The time limit of a request that only improves a message.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);

@@ -40,7 +40,6 @@ mod tests;
 mod tls;
 mod tls_flags;
 pub(crate) mod token_file;
-pub(crate) mod units;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -48,6 +47,7 @@ use std::path::{Path, PathBuf};
 
 use figment::value::Value;
 use ringwood_api::json::{ConfigReply, ConfigRow};
+use ringwood_cli_core::units::Bytes;
 use ringwood_lsm::{self as lsm, Compression};
 use ringwood_node::{NodeConfig, OpenError};
 use ringwood_server::{BindError, ExposedPort, Server, ServerConfig};
@@ -68,7 +68,6 @@ pub(crate) use schema::{DefaultMode, LogFormat};
 use sources::DEFAULT;
 pub(crate) use sources::{Loaded, Sources};
 pub(crate) use tls::TlsFiles;
-use units::Bytes;
 
 /// The default of `limits.connections` for `dev`.
 const DEV_CONNECTIONS: usize = 1000;

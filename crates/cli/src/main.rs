@@ -1,51 +1,44 @@
 //! The `ringwood` binary: the server, its command-line client and the maintenance tools.
 //!
 //! This file has the table of commands, whose syntax `command_row` explains. Each row dispatches to a
-//! module of `commands`. The commands share these layers:
+//! module of `commands` or of `ringwood-cli-data`. The commands share `ringwood-cli-core` and these modules:
 //!
-//! - `config`: the server configuration, the client's target, and units such as `512MiB`;
-//! - `ui`: results on stdout, diagnostics on stderr, and terminal layout;
-//! - `client`: sets up the SDK, `ringwood-client`, and explains its errors;
-//! - `advice`: restates a server's error in terms of the command line that caused it;
-//! - `text_input`: decodes the text files that users supply;
-//! - `outcome`, `interrupt`, `os`, `memory`: exit codes, signal handling, system calls and the allocator hook.
+//! - `config`: the server configuration and the client's target;
+//! - `help`: arranges `--help`;
+//! - `advice`: restates a server's error in terms of the command line that caused it.
+//!
+//! A release build does not optimise this crate. Code that runs for each key or request belongs in
+//! another crate (decision 152).
 // `env::Disk` and `env::Clock` are for stored data. The CLI uses the user's files and real time.
 #![allow(clippy::disallowed_methods)]
 // The print macros panic on a closed pipe. Use `ui::output` instead.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod advice;
-mod client;
 mod command_row;
 mod commands;
 mod config;
-mod interrupt;
-mod memory;
-mod os;
-mod outcome;
+mod help;
 mod owner_guard;
-mod part_file;
 #[cfg(test)]
 mod reference;
-mod text_input;
-mod ui;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use ringwood_cli_core::client::{ClientError, ErrorExt};
+use ringwood_cli_core::outcome::{Outcome, UsageError, is_closed_pipe};
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_data::{bench, counters, import_export, kv};
 
-use crate::client::{ClientError, ErrorExt};
 use crate::command_row::{CommandRow, command_table};
 use crate::commands::{
-    audit, backup, bench, cert, cluster, counters, debug, demo, encryption, health, import_export,
-    kv, lock, man_pages, namespaces, offline, repl, serve, slowlog, status, token,
+    audit, backup, cert, cluster, debug, demo, encryption, health, lock, man_pages, namespaces,
+    offline, repl, serve, slowlog, status, token,
 };
 use crate::config::ConfigError;
 use crate::config::target::Target;
-use crate::outcome::{Outcome, UsageError, is_closed_pipe};
-use crate::ui::help;
-use crate::ui::output::{self, Format};
 
 #[derive(Parser)]
 #[command(

@@ -8,7 +8,7 @@ use std::fs::{self, DirEntry};
 use std::os::unix::fs::{DirEntryExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use crate::ui::output;
+use ringwood_cli_core::ui::output;
 
 /// When it is dropped, gives root's new entries in a directory to the owner of that directory.
 pub(crate) struct OwnerGuard {

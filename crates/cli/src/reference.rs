@@ -8,9 +8,9 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use clap::{Arg, ArgAction, Command, CommandFactory};
+use ringwood_cli_core::outcome::Outcome;
 
 use crate::Arguments;
-use crate::outcome::Outcome;
 
 /// Separates the hand-written part of a page from the generated part.
 const MARKER: &str = "<!-- The rest of this page is generated from the code. To update it, run: \

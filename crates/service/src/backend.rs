@@ -40,19 +40,19 @@ use crate::waits::{WaitKind, WaitTag};
 const EPOCH_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The node and the runtime that executes its requests.
-pub(crate) struct Backend {
-    pub(crate) node: Node,
-    pub(crate) replication: Arc<ReplicationDriver>,
-    pub(crate) admission: Admission,
+pub struct Backend {
+    pub node: Node,
+    pub replication: Arc<ReplicationDriver>,
+    pub admission: Admission,
     pub(crate) value_reads: ValueReads,
     member: OnceLock<Member>,
-    pub(crate) client_tls: OnceLock<ClientTls>,
-    pub(crate) config: OnceLock<ConfigReply>,
+    pub client_tls: OnceLock<ClientTls>,
+    pub config: OnceLock<ConfigReply>,
     master_key_file: OnceLock<Arc<MasterKeyFile>>,
     backup_key_file: OnceLock<Arc<dyn KeyFile>>,
     health: Health,
     /// Whether the driver of strong namespaces has left its latest probe unanswered.
-    pub(crate) is_driver_blocked: AtomicBool,
+    pub is_driver_blocked: AtomicBool,
     /// The number of keys that this node has evicted from caches.
     pub(crate) evicted_keys: AtomicU64,
     stage: watch::Receiver<Stage>,
@@ -83,7 +83,7 @@ impl Backend {
     }
 
     /// Returns the cluster membership, or `None` on a standalone node.
-    pub(crate) fn member(&self) -> Option<&Member> {
+    pub fn member(&self) -> Option<&Member> {
         self.member.get()
     }
 
@@ -100,20 +100,20 @@ impl Backend {
         }
     }
 
-    pub(crate) fn master_key_file(&self) -> Option<&Arc<MasterKeyFile>> {
+    pub fn master_key_file(&self) -> Option<&Arc<MasterKeyFile>> {
         self.master_key_file.get()
     }
 
-    pub(crate) fn backup_key_file(&self) -> Option<&dyn KeyFile> {
+    pub fn backup_key_file(&self) -> Option<&dyn KeyFile> {
         self.backup_key_file.get().map(Arc::as_ref)
     }
 
-    pub(crate) fn started_at(&self) -> UnixMillis {
+    pub fn started_at(&self) -> UnixMillis {
         self.health.started_at()
     }
 
     /// Returns the health state and the time at which it was first observed.
-    pub(crate) fn state(&self) -> (NodeState, UnixMillis) {
+    pub fn state(&self) -> (NodeState, UnixMillis) {
         let engine = self.node.engine();
         let state = if *self.stage.borrow() != Stage::Serving {
             NodeState::Stopping
@@ -133,7 +133,7 @@ impl Backend {
 
     /// Waits until this node has applied the topology of `epoch`, including its namespaces. `None`
     /// does not wait.
-    pub(crate) async fn wait_for_epoch(&self, epoch: Option<Epoch>) {
+    pub async fn wait_for_epoch(&self, epoch: Option<Epoch>) {
         while self.node.view().map(|view| view.epoch()) < epoch {
             sleep(EPOCH_POLL_INTERVAL).await;
         }
@@ -186,7 +186,7 @@ impl Backend {
     }
 
     #[inline]
-    pub(crate) fn scheduler(&self) -> &Scheduler {
+    pub fn scheduler(&self) -> &Scheduler {
         &self.replication.scheduler
     }
 
@@ -251,7 +251,7 @@ impl Backend {
 
     /// Completes a request of a background job when the scheduler lets it start. The timeout
     /// counts from then.
-    pub(crate) async fn complete_in_background(
+    pub async fn complete_in_background(
         &self,
         step: Execution,
         deadline: &Deadline,
@@ -266,7 +266,7 @@ impl Backend {
     }
 
     /// Like [`Self::complete_in_background`], for a strong namespace.
-    pub(crate) async fn strong_in_background(
+    pub async fn strong_in_background(
         &self,
         namespace: &Namespace,
         request: client::Request,
@@ -356,7 +356,7 @@ impl Backend {
     /// # Errors
     /// The error of `work`; `OVERLOADED` if it did not start; `DEADLINE_EXCEEDED` if it is still
     /// running at the deadline, in which case it runs to its end.
-    pub(crate) async fn run_blocking<T: Send + 'static>(
+    pub async fn run_blocking<T: Send + 'static>(
         &self,
         deadline: &Deadline,
         work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,

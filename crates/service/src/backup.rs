@@ -1,91 +1,73 @@
-//! Backup and restore as cluster jobs.
+//! Reads and changes the ledger of backup jobs. `ringwood-admin` runs the jobs.
 //!
-//! `ringwood_backup` has the format and the logic. This module connects them to object stores,
-//! peers and timers.
+//! A cluster keeps the ledger in a register of the metadata group, and a standalone node keeps it
+//! in its own store. When a standalone node becomes a cluster, its own ledger stands in for the
+//! register until the first change, so its schedule carries over.
 //!
-//! An operation checks its request and records a job in the ledger, a register of the metadata
-//! group. The leader of that group runs the job and assigns its partitions to the workers, one on
-//! each node. A standalone node is its own leader and worker.
-//!
-//! | Module | Subject |
-//! |---|---|
-//! | `operations` | Starts, cancels and reports jobs |
-//! | `register` | Reads and changes the ledger |
-//! | `leader` | Runs the phases of a job, and the schedule |
-//! | `worker`, `assignment` | Runs the tasks of this node, under a lease and a throttle |
-//! | `members` | Sends requests to the workers |
-//! | `namespaces` | Checks, creates and finishes the namespaces of a restore |
-//! | `space` | Checks that the disks can hold a restore beside the current data |
-//! | `target` | URLs, credentials and the object store client |
-//! | `keys` | Reads this node's backup keys, and checks them against a job |
-//! | `report` | Converts results to their API form |
-//! | `rescue` | Makes a backup from the directories of stopped nodes |
+//! A change of the hidden namespaces of a restore is stored atomically with the ledger (`staging-2`).
 
-mod assignment;
-mod keys;
-mod leader;
-mod members;
-mod namespaces;
-mod operations;
-mod register;
-mod report;
-mod rescue;
-mod space;
-mod target;
-mod worker;
-
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ringwood_backup::BackupId;
+use ringwood_api::error::{Code, Outcome};
 use ringwood_backup::ledger::{Job, Ledger, Work};
-use ringwood_backup::marks::Hold;
-use ringwood_env::{Random, SystemRandom, UnixMillis};
-use ringwood_types::NamespaceId;
-use tokio::sync::Notify;
+use ringwood_node::{Cluster, NodeError, StagingRequest};
+use ringwood_protocol::topology::{Command, Refused};
+use ringwood_types::{Epoch, NamespaceId};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, sleep};
 
+use crate::admin::commit;
 use crate::admission::Deadline;
 use crate::auth::Principal;
 use crate::backend::Backend;
 use crate::context::{Caller, Protocol, RequestContext};
-use crate::error::Result;
+use crate::error::{Result, ServiceError};
+use crate::runtime::Member;
+use crate::task::spawn_blocking;
 
-pub use operations::{Backups, DEFAULT_RATE};
-pub use rescue::{Rescued, rescue};
-pub use ringwood_backup::without_keys;
-
-use register::LedgerRegister;
-pub(crate) use target::TargetUrl;
-use target::{Target, promptly};
-use worker::Worker;
-
+const NAME: &str = Ledger::REGISTER;
+/// The pause before a change is built again from a ledger that has changed in the meantime.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(20);
 /// The time limit of each read, write and metadata change that a job makes.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// This node's part in the cluster's backup jobs.
-pub(crate) struct BackupRuntime {
+type Cached = Option<(u64, Arc<Ledger>)>;
+type Change<'a> = dyn FnMut(&mut Ledger) -> Result<Option<StagingRequest>> + Send + 'a;
+
+/// This node's access to the ledger.
+pub struct LedgerRegister {
     backend: Arc<Backend>,
-    ledger: Arc<LedgerRegister>,
-    worker: Arc<Worker>,
-    /// Wakes the leader when this node has started a job.
-    job_started: Notify,
+    /// The last ledger that was decoded, with its revision. Revision 0 is the local ledger.
+    cached: Arc<Mutex<Cached>>,
+    /// Serializes the changes of this node.
+    changing: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl BackupRuntime {
+/// The ledger as this node knows it.
+pub struct Known {
+    pub ledger: Arc<Ledger>,
+    /// 0 if the metadata group has never stored the ledger, or the node is standalone.
+    pub revision: u64,
+    /// Whether this node leads the jobs.
+    pub is_leader: bool,
+    /// The epoch of the topology that contains the ledger. `None` on a standalone node.
+    pub epoch: Option<Epoch>,
+}
+
+impl LedgerRegister {
     pub(crate) fn new(backend: Arc<Backend>) -> Self {
-        let ledger = Arc::new(LedgerRegister::new(Arc::clone(&backend)));
         Self {
-            worker: Arc::new(Worker::new(Arc::clone(&backend), Arc::clone(&ledger))),
-            job_started: Notify::new(),
             backend,
-            ledger,
+            cached: Arc::default(),
+            changing: Arc::default(),
         }
     }
 
     /// Returns whether the ledger shows a backup that is not committed yet, or cannot be read.
     pub(crate) async fn may_be_backing_up(&self) -> bool {
         let is_backup = |job: &Job| job.unfinished_backup().is_some();
-        match self.ledger.read().await {
+        match self.read().await {
             Ok(known) => known.ledger.running().is_some_and(is_backup),
             Err(_) => true,
         }
@@ -104,61 +86,194 @@ impl BackupRuntime {
             }
             _ => false,
         };
-        self.ledger
-            .read()
+        self.read()
             .await
             .is_ok_and(|known| known.ledger.jobs().any(replaces))
     }
 
-    /// Leads jobs and serves the requests of other leaders until the future is dropped.
-    pub(crate) async fn run(&self) {
-        tokio::join!(leader::run(self), self.worker.serve_peers());
+    /// Returns the latest ledger that this node has applied.
+    pub async fn read(&self) -> Result<Known> {
+        let cached = self.cached().clone();
+        let cached_revision = cached.as_ref().map(|(revision, _)| *revision);
+        let look = move |cluster: &Cluster| {
+            let topology = cluster.topology()?;
+            let register = topology.find_register(NAME);
+            let revision = register.map_or(0, |register| register.revision);
+            let changed = register.filter(|_| Some(revision) != cached_revision);
+            let is_leader = cluster.status().leader == Some(cluster.id());
+            let value = changed.map(|register| register.value.to_vec());
+            Some((revision, value, is_leader, Some(topology.epoch())))
+        };
+        let (revision, value, is_leader, epoch) = match self.backend.member() {
+            None => (0, None, true, None),
+            Some(member) => member.inspect(look).await.flatten().ok_or_else(|| {
+                let detail = "this node has not received the cluster topology";
+                ServiceError::new(Code::Unavailable, detail)
+            })?,
+        };
+        let ledger = match (value, cached) {
+            (Some(value), _) => self.remember(revision, decode(&value)?),
+            (None, Some((_, ledger))) => ledger,
+            (None, None) => self.read_local().await?,
+        };
+        Ok(Known {
+            ledger,
+            revision,
+            is_leader,
+            epoch,
+        })
     }
 
-    /// Changes the ledger, and then releases the backups that no restore needs any more.
-    async fn update_and_release<T: Send>(
+    /// Applies `change` to the ledger atomically. It runs again if another node changes the ledger
+    /// first, and nothing is stored if it fails.
+    pub async fn update<T: Send>(
         &self,
-        change: impl Fn(&mut Ledger) -> Result<T> + Send,
+        mut change: impl FnMut(&mut Ledger) -> Result<T> + Send,
     ) -> Result<T> {
-        let change = move |ledger: &mut Ledger| {
-            let earlier = ledger.clone();
-            Ok((change(ledger)?, ledger.holds_ended_since(&earlier)))
-        };
-        let (result, ended) = self.ledger.update(change).await?;
-        for hold in &ended {
-            self.release(hold).await;
-        }
-        Ok(result)
+        self.update_and_stage(|ledger| Ok((change(ledger)?, None)))
+            .await
     }
 
-    async fn release(&self, hold: &Hold) {
-        let release = async {
-            let target = open_target(&self.backend, &TargetUrl::parse(&hold.url)?)?;
-            hold.release(&target).await;
-            Result::<()>::Ok(())
-        };
-        if let Err(error) = promptly(release).await {
-            tracing::warn!(id = %hold.id, %error, "cannot release the backup of a restore; prune it by its id when it is obsolete");
+    /// Like [`Self::update`], and applies the request that `change` returns in the same commit.
+    pub async fn update_and_stage<T: Send>(
+        &self,
+        mut change: impl FnMut(&mut Ledger) -> Result<(T, Option<StagingRequest>)> + Send,
+    ) -> Result<T> {
+        let mut result = None;
+        self.apply(&mut |ledger| {
+            let (latest, request) = change(ledger)?;
+            result = Some(latest);
+            Ok(request)
+        })
+        .await?;
+        Ok(result.expect("a stored change has a result"))
+    }
+
+    async fn apply(&self, change: &mut Change<'_>) -> Result<()> {
+        let changing = Arc::clone(&self.changing).lock_owned().await;
+        let context = job_context();
+        loop {
+            let known = self.read().await?;
+            let mut ledger = Ledger::clone(&known.ledger);
+            let request = change(&mut ledger)?.or_else(|| ledger.cleanup_since(&known.ledger));
+            let value = serde_json::to_vec(&ledger).expect("a ledger is JSON");
+            let Some(member) = self.backend.member() else {
+                return self.write_local(changing, ledger, value, request).await;
+            };
+            let command = self
+                .command(member, known.revision, value.into(), request)
+                .await?;
+            match commit(&self.backend, &context, command).await? {
+                Ok(_) => return Ok(()),
+                Err(refused) if !is_conflict(refused) => return Err(refused.into()),
+                Err(_) if Instant::now() < context.deadline.expires_at() => {
+                    sleep(CONFLICT_PAUSE).await;
+                }
+                Err(_) => {
+                    let detail = "other nodes kept changing the record of backup jobs; retry";
+                    return Err(ServiceError::new(Code::ChangedMeanwhile, detail));
+                }
+            }
         }
+    }
+
+    async fn command(
+        &self,
+        member: &Member,
+        revision: u64,
+        value: Box<[u8]>,
+        request: Option<StagingRequest>,
+    ) -> Result<Command> {
+        let (name, node) = (NAME.to_owned(), self.backend.node.clone());
+        let Some(request) = request else {
+            return Ok(Command::SetRegister {
+                name,
+                revision,
+                value,
+            });
+        };
+        let build = move |cluster: &Cluster| Some(node.staging_step(cluster.topology()?, &request));
+        let step = member
+            .inspect(build)
+            .await
+            .flatten()
+            .ok_or(NodeError::NoView)??;
+        Ok(Command::Stage {
+            register: name,
+            revision,
+            value,
+            step,
+        })
+    }
+
+    async fn read_local(&self) -> Result<Arc<Ledger>> {
+        let node = self.backend.node.clone();
+        let read = move || node.local_register(NAME);
+        let deadline = job_context().deadline;
+        let stored = self.backend.run_blocking(&deadline, read).await?;
+        let ledger = stored.map_or_else(|| Ok(Ledger::default()), |value| decode(&value))?;
+        // A concurrent change is newer than this read.
+        let mut cached = self.cached();
+        Ok(Arc::clone(&cached.get_or_insert((0, Arc::new(ledger))).1))
+    }
+
+    async fn write_local(
+        &self,
+        changing: OwnedMutexGuard<()>,
+        ledger: Ledger,
+        value: Vec<u8>,
+        request: Option<StagingRequest>,
+    ) -> Result<()> {
+        let (node, cached) = (self.backend.node.clone(), Arc::clone(&self.cached));
+        // The cache and the next change must follow this write even if the caller stops waiting.
+        let write = spawn_blocking(move || {
+            let _changing = changing;
+            match request {
+                Some(request) => node.stage_locally(&request, NAME, &value)??,
+                None => node.set_local_register(NAME, &value)?,
+            }
+            *cached.lock().unwrap_or_else(PoisonError::into_inner) = Some((0, Arc::new(ledger)));
+            Ok(())
+        });
+        write.await.map_err(|_| {
+            let detail = "the record of backup jobs could not be stored; see the server log";
+            ServiceError::new(Code::Internal, detail).with_outcome(Outcome::Unknown)
+        })?
+    }
+
+    fn remember(&self, revision: u64, ledger: Ledger) -> Arc<Ledger> {
+        let ledger = Arc::new(ledger);
+        *self.cached() = Some((revision, Arc::clone(&ledger)));
+        ledger
+    }
+
+    fn cached(&self) -> std::sync::MutexGuard<'_, Cached> {
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
+/// Returns whether a change may succeed if it is built again from the latest topology.
+const fn is_conflict(refused: Refused) -> bool {
+    matches!(
+        refused,
+        Refused::RegisterChanged | Refused::NamespaceChanged { .. } | Refused::Forgotten { .. }
+    )
+}
+
+fn decode(value: &[u8]) -> Result<Ledger> {
+    Ledger::decode(value).map_err(|cause| {
+        let detail =
+            format!("a newer version wrote the record of backup jobs ({cause}); upgrade this node");
+        ServiceError::new(Code::UpgradeRequired, detail)
+    })
+}
+
 /// Returns the context of a request that a job makes on its own behalf.
-pub(crate) fn job_context() -> RequestContext<'static> {
+pub fn job_context() -> RequestContext<'static> {
     static NODE: Caller = Caller::new(Principal::Anonymous, None, Protocol::Internal);
     RequestContext {
         caller: &NODE,
         deadline: Deadline::after(REQUEST_TIMEOUT),
         request_id: "backup-job",
     }
-}
-
-/// Opens a target with the backup keys of this node.
-fn open_target(backend: &Backend, url: &TargetUrl) -> Result<Target> {
-    Ok(Target::open(url, &[backend.node.data_dir()])?.with_keys(keys::read(backend)?))
-}
-
-fn new_backup_id(now: UnixMillis) -> BackupId {
-    let [a, b, c, d, ..] = SystemRandom.next_u64().to_le_bytes();
-    BackupId::new(now, u32::from_le_bytes([a, b, c, d]))
 }

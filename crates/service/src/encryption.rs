@@ -14,7 +14,7 @@ use ringwood_lsm::{EncryptionKey, KeyId};
 
 use crate::error::{Result, ServiceError};
 
-pub(crate) use master::MasterKeyFile;
+pub use master::MasterKeyFile;
 
 /// The keys of one key file. There is at least one.
 #[derive(Clone, Debug)]
@@ -72,7 +72,7 @@ pub struct KeyFiles {
 }
 
 /// Returns the error for a key file that cannot be read.
-pub(crate) fn invalid_key_file(why: &str) -> ServiceError {
+pub fn invalid_key_file(why: &str) -> ServiceError {
     ServiceError::new(
         Code::KeyFileInvalid,
         format!("cannot use the key file {why}"),

@@ -1,5 +1,6 @@
 //! The transport-free error of all operations, and the mapping of lower-level errors to codes.
 
+mod backup;
 mod strong;
 
 use std::borrow::Cow;

@@ -21,9 +21,10 @@ mod pass;
 use std::sync::OnceLock;
 
 use ringwood_api::error::Code;
+use ringwood_api::json::SECRET_PREFIX;
 use ringwood_types::NodeId;
 
-pub(crate) use pass::Pass;
+pub use pass::Pass;
 
 use crate::audit::{self, AuditLog, Class, Entry};
 use crate::auth::{Authenticator, Extents, Operation, Permission, Principal, Target, policy};
@@ -35,7 +36,7 @@ use crate::telemetry::Page;
 const UNKNOWN_OPERATION: &str = "unknown";
 
 /// Authorizes and logs the operations of one node.
-pub(crate) struct Gate {
+pub struct Gate {
     authenticator: Authenticator,
     audit_log: OnceLock<AuditLog>,
     /// The name of this node as the object of an operation.
@@ -109,7 +110,7 @@ impl Gate {
         let _ = self.audit_log.set(log);
     }
 
-    pub(crate) fn authenticator(&self) -> &Authenticator {
+    pub fn authenticator(&self) -> &Authenticator {
         &self.authenticator
     }
 
@@ -128,7 +129,7 @@ impl Gate {
 
     /// Authorizes `operation`, and starts its line of the audit log.
     #[inline]
-    pub(crate) fn enter<'t>(
+    pub fn enter<'t>(
         &self,
         context: &RequestContext<'_>,
         operation: Operation,
@@ -140,7 +141,7 @@ impl Gate {
 
     /// Checks the token and its rights, and logs a refusal.
     #[inline]
-    pub(crate) fn authorize<'t>(
+    pub fn authorize<'t>(
         &self,
         context: &RequestContext<'_>,
         operation: Operation,
@@ -250,7 +251,7 @@ impl Gate {
     }
 
     /// Appends the metrics of the audit log to `page`.
-    pub(crate) fn render_metrics(&self, page: &mut Page) {
+    pub fn render_metrics(&self, page: &mut Page) {
         AuditLog::render(self.audit_log.get(), page);
     }
 }
@@ -271,4 +272,12 @@ fn describe<E, T>(
         namespace: target.namespace,
         request_id: context.request_id,
     })
+}
+
+/// Keeps a secret that a client has sent in place of a name out of the audit log.
+pub fn loggable(name: &str) -> &str {
+    match name.contains(SECRET_PREFIX) {
+        true => SECRET_PREFIX,
+        false => name,
+    }
 }

@@ -14,8 +14,9 @@
 //! |---|---|
 //! | [`operations`] | The public face of every operation: its target, and what a tenant may see of its result |
 //! | [`data`] | Get, put, delete, scan, batch, counters and sets; transactions, watches, leases and locks |
-//! | [`admin`] | Namespaces, cluster views and changes, node status, verify and checkpoint |
-//! | [`backup`] | Backup, restore and their schedule, as cluster jobs |
+//! | [`admin`] | Namespaces, and the snapshot and the commit with which the cluster is changed |
+//! | [`backup`] | The ledger of backup jobs |
+//! | [`internals`] | The access of `ringwood-admin`, which has the other administrative operations |
 //! | [`auth`] | Tokens, principals and permissions |
 //! | [`audit`] | The audit log and its verification |
 //! | [`network`] | Allow-lists of addresses, and trusted proxies |
@@ -38,6 +39,7 @@ pub mod encryption;
 mod error;
 mod gate;
 mod housekeeping;
+pub mod internals;
 mod mass_deletion;
 pub mod network;
 pub mod operations;

@@ -13,7 +13,7 @@ use crate::error::Result;
 
 /// A running deletion. Dropping it, as when the client disconnects, reports an unknown outcome.
 #[must_use]
-pub(crate) struct MassDeletion<'a> {
+pub struct MassDeletion<'a> {
     backend: &'a Backend,
     description: String,
     request_id: String,
@@ -22,11 +22,7 @@ pub(crate) struct MassDeletion<'a> {
 
 impl<'a> MassDeletion<'a> {
     /// Starts the report of `operation`, which is a phrase such as "Drop of namespace shop".
-    pub(crate) fn begin(
-        backend: &'a Backend,
-        context: &RequestContext<'_>,
-        operation: String,
-    ) -> Self {
+    pub fn begin(backend: &'a Backend, context: &RequestContext<'_>, operation: String) -> Self {
         let caller = context.caller;
         let description = match (caller.protocol, caller.principal.name(), caller.address) {
             (Protocol::Internal, ..) | (_, None, _) => operation,
@@ -42,7 +38,7 @@ impl<'a> MassDeletion<'a> {
     }
 
     /// Reports a deletion that has taken effect.
-    pub(crate) fn done(mut self) {
+    pub fn done(mut self) {
         self.outcome = Outcome::Applied;
     }
 
@@ -53,7 +49,7 @@ impl<'a> MassDeletion<'a> {
     }
 
     /// Like [`Self::finish`], for an operation that can succeed without a mass deletion.
-    pub(crate) fn finish_if<T>(mut self, result: &Result<T>, has_deleted: impl FnOnce(&T) -> bool) {
+    pub fn finish_if<T>(mut self, result: &Result<T>, has_deleted: impl FnOnce(&T) -> bool) {
         self.outcome = match result.as_ref().map(has_deleted) {
             Ok(true) => Outcome::Applied,
             Ok(false) => Outcome::NotApplied,

@@ -1,7 +1,7 @@
 //! The operations that clients can call, each with its [`Operation`](crate::auth::Operation) and
 //! its target.
 //!
-//! The modules `data`, `admin` and `backup` implement the operations, and the methods here are the
+//! The modules `data` and `admin` implement the operations, and the methods here are the
 //! only way to them. Redis commands are the exception: `data::redis` takes them through the gate.
 //! The replication driver serves other nodes, and no adapter may use it for a client.
 //!
@@ -35,20 +35,15 @@ macro_rules! guarded {
     };
 }
 
-mod backups;
-mod cluster;
 mod eventual;
 mod keys;
 mod large;
 mod namespaces;
-mod node;
 mod strong;
 mod targets;
-mod tokens;
 
 pub use eventual::implied_namespace;
 pub use keys::{
     ChangeOptions, GetOptions, GuardedRead, Keys, NamespaceHandle, Read, StrongOnly, Writer,
 };
 pub use strong::GuardedStrong;
-pub(crate) use tokens::loggable;

@@ -23,7 +23,7 @@ mod redis_listener;
 mod replication;
 mod strong;
 
-pub(crate) use diagnostics::DiagnosticsRequest;
+pub use diagnostics::DiagnosticsRequest;
 pub use disk_threads::{DiskJobError, DiskThreads};
 pub use faults::Fault;
 pub use member::{JoinError, Joining, Member, MemberConfig};

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ringwood_api::error::Code;
 use ringwood_api::json::{ConfigReply, RequestTrace};
 use ringwood_env::{Clock, UnixMillis};
@@ -13,10 +14,7 @@ use ringwood_node::{Namespace, Node};
 use ringwood_protocol::scheduling::Class;
 use tokio::sync::watch;
 
-use crate::admin::{
-    ClusterControl, ClusterView, Encryption, LatestPlan, Maintenance, MaintenanceSlot, Namespaces,
-    Status, Tokens, follow_key_file, observe_events,
-};
+use crate::admin::Namespaces;
 use crate::admission::Stage;
 use crate::admission::{Limits, RequestKind, RequestPermit, Tenant, WaiterPermit, Waiters};
 use crate::audit::AuditLog;
@@ -24,15 +22,16 @@ use crate::auth::{
     Authenticator, Credentials, Extent, Operation, Principal, Target, TokenCache, TokenStore,
 };
 use crate::backend::Backend;
-use crate::backup::{BackupRuntime, Backups, job_context};
+use crate::backup::LedgerRegister;
 use crate::context::{Caller, RequestContext};
 use crate::data::redis::{Redis, RedisState};
 use crate::data::{Large, Sets, Strong};
 use crate::encryption::KeyFiles;
 use crate::error::{Result, ServiceError};
-use crate::gate::{Gate, Guarded};
+use crate::gate::{Gate, Guarded, loggable};
 use crate::housekeeping;
-use crate::operations::{GuardedStrong, Keys, loggable};
+use crate::internals::Internals;
+use crate::operations::{GuardedStrong, Keys};
 use crate::runtime::{Member, ReplicationDriver};
 use crate::task::spawn_blocking_on;
 use crate::telemetry::history::RequestCounts;
@@ -42,12 +41,10 @@ use crate::trace::{Finished, Trace, Tracer};
 /// The operations of one node, independent of any protocol.
 pub struct Service {
     backend: Arc<Backend>,
-    backups: BackupRuntime,
+    backups: Arc<LedgerRegister>,
     waiters: Waiters,
-    gate: Gate,
+    gate: Arc<Gate>,
     redis: RedisState,
-    latest_plan: LatestPlan,
-    maintenance_slot: MaintenanceSlot,
 }
 
 impl Service {
@@ -69,13 +66,11 @@ impl Service {
         );
         let backend = Arc::new(Backend::new(node, limits, clock.wall(), stage));
         Self {
-            backups: BackupRuntime::new(Arc::clone(&backend)),
+            backups: Arc::new(LedgerRegister::new(Arc::clone(&backend))),
             backend,
             waiters,
-            gate,
+            gate: Arc::new(gate),
             redis: RedisState::default(),
-            latest_plan: LatestPlan::default(),
-            maintenance_slot: MaintenanceSlot::default(),
         }
     }
 
@@ -122,22 +117,15 @@ impl Service {
         metrics.record(caller, counts.map(usize::from), error, took);
     }
 
-    /// Runs the node's periodic work and its backup jobs. The future never completes; drop it to stop the work.
-    pub async fn run_housekeeping(&self) {
-        let backups = move || async move {
-            Backups::new(&self.backups)
-                .status(&job_context())
-                .await
-                .ok()
-        };
-        tokio::join!(
-            observe_events(&self.backend, backups),
-            housekeeping::run(&self.backend),
-            housekeeping::reclaim::run(&self.backend, &self.backups),
-            self.backups.run(),
-            self.redis().announce_expiries(),
-            follow_key_file(&self.backend)
-        );
+    /// Runs the node's periodic work. The future never completes; drop it to stop the work.
+    pub fn run_housekeeping(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            tokio::join!(
+                housekeeping::run(&self.backend),
+                housekeeping::reclaim::run(&self.backend, &self.backups),
+                self.redis().announce_expiries(),
+            );
+        })
     }
 
     /// Samples the node's load for its history. `requests` returns the totals of HTTP and gRPC. The
@@ -337,49 +325,14 @@ impl Service {
         self.gate.guard(Namespaces::new(&self.backend))
     }
 
-    /// Returns the operations on issued tokens.
+    /// Returns the state from which `ringwood-admin` builds its operations.
     #[must_use]
-    pub fn tokens(&self) -> Guarded<'_, Tokens<'_>> {
-        let enforced = self.gate.authenticator().is_enforced();
-        self.gate.guard(Tokens::new(&self.backend, enforced))
-    }
-
-    /// Returns the operations that report the state of the cluster.
-    #[must_use]
-    pub fn cluster_view(&self) -> Guarded<'_, ClusterView<'_>> {
-        self.gate.guard(ClusterView::new(&self.backend))
-    }
-
-    /// Returns the operations that change the cluster.
-    #[must_use]
-    pub fn cluster_control(&self) -> Guarded<'_, ClusterControl<'_>> {
-        self.gate
-            .guard(ClusterControl::new(&self.backend, &self.latest_plan))
-    }
-
-    /// Returns the operations that verify and copy this node's store.
-    #[must_use]
-    pub fn maintenance(&self) -> Guarded<'_, Maintenance<'_>> {
-        self.gate
-            .guard(Maintenance::new(&self.backend, &self.maintenance_slot))
-    }
-
-    /// Returns the operations that rotate this node's keys.
-    #[must_use]
-    pub fn encryption(&self) -> Guarded<'_, Encryption<'_>> {
-        self.gate.guard(Encryption::new(&self.backend))
-    }
-
-    /// Returns the operations that back up and restore the cluster.
-    #[must_use]
-    pub fn backups(&self) -> Guarded<'_, Backups<'_>> {
-        self.gate.guard(Backups::new(&self.backups))
-    }
-
-    /// Returns the operations that report this node's health and metrics.
-    #[must_use]
-    pub fn status(&self) -> Guarded<'_, Status<'_>> {
-        self.gate.guard(Status::new(&self.backend))
+    pub fn internals(&self) -> Internals {
+        Internals {
+            backend: Arc::clone(&self.backend),
+            gate: Arc::clone(&self.gate),
+            ledger: Arc::clone(&self.backups),
+        }
     }
 
     /// Returns the slow log and the exporter of spans.

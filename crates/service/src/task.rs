@@ -17,12 +17,12 @@ use tokio::task::{JoinError, JoinHandle, JoinSet};
 pub(crate) type Erased = Box<dyn Any + Send>;
 
 /// Like [`tokio::spawn`].
-pub(crate) fn spawn<T: Any + Send>(future: impl Future<Output = T> + Send + 'static) -> Task<T> {
+pub fn spawn<T: Any + Send>(future: impl Future<Output = T> + Send + 'static) -> Task<T> {
     Task(spawn_erased(future.map(erase).boxed()), PhantomData)
 }
 
 /// Like [`tokio::task::spawn_blocking`].
-pub(crate) fn spawn_blocking<T: Any + Send>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+pub fn spawn_blocking<T: Any + Send>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
     spawn_blocking_on(&Handle::current(), work)
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn spawn_blocking_on<T: Any + Send>(
 }
 
 /// Like [`JoinHandle`]: dropping it lets the task run on.
-pub(crate) struct Task<T>(JoinHandle<Erased>, PhantomData<fn() -> T>);
+pub struct Task<T>(JoinHandle<Erased>, PhantomData<fn() -> T>);
 
 impl<T> Task<T> {
     pub(crate) fn is_finished(&self) -> bool {
@@ -55,14 +55,14 @@ impl<T: Any> Future for Task<T> {
 }
 
 /// Like [`JoinSet`]: dropping it aborts its tasks.
-pub(crate) struct TaskSet<T>(JoinSet<Erased>, PhantomData<fn() -> T>);
+pub struct TaskSet<T>(JoinSet<Erased>, PhantomData<fn() -> T>);
 
 impl<T: Any + Send> TaskSet<T> {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self(JoinSet::new(), PhantomData)
     }
 
-    pub(crate) fn spawn(&mut self, future: impl Future<Output = T> + Send + 'static) {
+    pub fn spawn(&mut self, future: impl Future<Output = T> + Send + 'static) {
         spawn_erased_in(&mut self.0, future.map(erase).boxed());
     }
 
@@ -74,7 +74,7 @@ impl<T: Any + Send> TaskSet<T> {
         Some(self.0.join_next().await?.map(restore))
     }
 
-    pub(crate) async fn join_all(self) -> Vec<T> {
+    pub async fn join_all(self) -> Vec<T> {
         self.0.join_all().await.into_iter().map(restore).collect()
     }
 }

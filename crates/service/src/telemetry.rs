@@ -6,7 +6,7 @@ pub(crate) mod capacity_metrics;
 mod clock_metrics;
 mod disk_monitor;
 pub mod engine_metrics;
-pub(crate) mod events;
+pub mod events;
 mod health;
 mod histogram;
 pub mod history;

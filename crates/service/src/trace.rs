@@ -43,7 +43,7 @@ pub use collector::{OtlpEndpoint, OtlpOptions};
 pub use context::Sampler;
 pub(crate) use entry::Entry;
 pub use slow_log::SlowLogReport;
-pub(crate) use slow_log::SlowLogRequest;
+pub use slow_log::SlowLogRequest;
 
 /// Waits are recorded from this fraction of the threshold, because several can add up to it.
 const FLOOR_DIVISOR: u32 = 4;
@@ -224,7 +224,7 @@ impl Tracer {
     }
 
     /// Returns this node's part of the cluster's slow log.
-    pub(crate) fn report(&self, request: SlowLogRequest, disk: &DiskMonitor) -> SlowLogReport {
+    pub fn report(&self, request: SlowLogRequest, disk: &DiskMonitor) -> SlowLogReport {
         let mut entries = self.log.newest(request, |_| true);
         if !self.node.supports(Feature::SlowLogClients) {
             entries
@@ -238,7 +238,7 @@ impl Tracer {
         }
     }
 
-    pub(crate) fn threshold_us(&self) -> u64 {
+    pub fn threshold_us(&self) -> u64 {
         micros(self.settings().config.slow_threshold)
     }
 

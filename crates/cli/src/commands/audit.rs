@@ -4,12 +4,11 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Subcommand;
+use ringwood_cli_core::outcome::{Outcome, UsageError, unreadable};
+use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_service::audit::Hash;
 use ringwood_service::audit::verify::{Report, VerifyError, verify};
 use serde::Serialize;
-
-use crate::outcome::{Outcome, UsageError, unreadable};
-use crate::ui::output::{self, Format};
 
 /// Check a node's audit log.
 #[derive(Subcommand, Debug)]

@@ -17,12 +17,12 @@ mod schedule;
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
 use ringwood_api::json::{BackupBody, PruneBody, VerifyBackupBody};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::units::Seconds;
 
-use crate::client::Client;
 use crate::config::target::Target;
-use crate::config::units::Seconds;
-use crate::outcome::Outcome;
-use crate::ui::output::{self, Format};
 
 pub(crate) use restore::Restore;
 

@@ -12,16 +12,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
+use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::units::Span;
 use ringwood_service::tls::{Authority, CertificateInfo, NodeName, Validity};
 use serde::Serialize;
 
 use crate::config::pem_file::{self, PemPaths};
-use crate::config::units::Span;
 use crate::config::{paths, secret_file};
-use crate::outcome::{Outcome, UsageError};
-use crate::ui::human;
-use crate::ui::output::{self, Format};
-
 use files::{Access, NewFiles};
 use node::Node;
 

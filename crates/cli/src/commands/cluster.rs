@@ -12,21 +12,20 @@ mod rows;
 mod settings;
 mod upgrade;
 
-use std::io;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use anyhow::{Result, anyhow, ensure};
 use clap::{Args, Subcommand};
 use ringwood_api::json::{ChangeReply, ClusterReply, NodeBody, NodeRow, NodesReply, ReplaceBody};
+use ringwood_cli_core::client::{Call, Client};
+use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::ui::confirm;
+use ringwood_cli_core::ui::obstacles::Obstacles;
+use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_client::blocking::Wait as _;
 
 use super::status::Status;
-use crate::client::{Call, Client};
-use crate::outcome::{Outcome, UsageError};
-use crate::ui::confirm;
-use crate::ui::obstacles::Obstacles;
-use crate::ui::output::{self, Format};
 
 pub(crate) use per_node::{Compact, Version};
 
@@ -308,7 +307,8 @@ fn ensure_not_connected_node(client: &Client, name: &str) -> Result<()> {
         "{name} is the server that this command is connected to, and it stops once it has left, \
          so --wait cannot work; nothing was changed"
     ));
-    let other = other.map(|node| crate::client::url_like(client.base(), &node.client_address));
+    let other =
+        other.map(|node| ringwood_cli_core::client::url_like(client.base(), &node.client_address));
     Err(match other {
         Some(other) => error.with_help(format!("connect to another node with --url {other}")),
         None => error,

@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 use clap::Subcommand;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::{self, Format};
 
 use crate::config::{Setting, Sources};
-use crate::outcome::Outcome;
-use crate::ui::output::{self, Format};
 
 /// Inspect the server configuration.
 #[derive(Subcommand, Debug)]

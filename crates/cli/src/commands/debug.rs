@@ -11,11 +11,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::ui::output::{self, Format};
 use serde_json::json;
-
-use crate::client::Client;
-use crate::outcome::{Outcome, UsageError};
-use crate::ui::output::{self, Format};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -21,15 +21,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
+use ringwood_cli_core::interrupt;
+use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::ui::terminal::{self, Line, Screen};
+use ringwood_cli_core::units::Span;
 use serde::{Deserialize, Serialize};
 
 use crate::config::DefaultMode;
-use crate::config::units::Span;
-use crate::interrupt;
-use crate::outcome::{Outcome, UsageError};
-use crate::ui::output::{self, Format};
-use crate::ui::terminal::{self, Line, Screen};
-
 use cluster::{Cluster, regions};
 use control::{Connection, Control, Reply};
 

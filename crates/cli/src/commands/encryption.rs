@@ -11,13 +11,12 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Subcommand;
+use ringwood_cli_core::client::NodeSelection;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::Format;
 
 use crate::config::key_file::KeyPath;
 use crate::config::target::Target;
-use crate::outcome::Outcome;
-use crate::ui::output::Format;
-
-use crate::client::NodeSelection;
 use nodes::Request;
 
 /// Create key files, and show and rotate the keys of encrypted nodes.

@@ -3,13 +3,12 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
+use ringwood_cli_core::client::{Client, Probe};
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::retry::Retry;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::units::Span;
 use ringwood_client::blocking::Wait;
-
-use super::retry::Retry;
-use crate::client::{Client, Probe};
-use crate::config::units::Span;
-use crate::outcome::Outcome;
-use crate::ui::output::{self, Format};
 
 /// Check that a node is ready to serve requests.
 ///

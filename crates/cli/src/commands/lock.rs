@@ -14,26 +14,23 @@ mod lease;
 mod tree;
 
 use std::ffi::OsString;
-use std::process;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{process, thread};
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use ringwood_api::error::Code;
 use ringwood_api::json::{Encoding, LockBody, LockReply};
+use ringwood_cli_core::client::{Client, ClientError, ErrorExt};
+use ringwood_cli_core::interrupt;
+use ringwood_cli_core::os::{self, Caught};
+use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::ui::output::{self, Format, fail_without_code_4};
+use ringwood_cli_core::units::{Seconds, Span};
 use ringwood_client::blocking::Wait;
 use ringwood_client::unstable_admin::Data;
 
-use crate::client::{Client, ClientError, ErrorExt};
-use crate::commands::fail_without_code_4;
 use crate::config::target::{FENCING_TOKEN, LEASE};
-use crate::config::units::{Seconds, Span};
-use crate::interrupt;
-use crate::os::{self, Caught};
-use crate::outcome::{Outcome, UsageError};
-use crate::ui::output::{self, Format};
-
 use channel::{Deadlines, Order, Report};
 use guard::Guard;
 use key_check::KeyCheck;

@@ -3,17 +3,15 @@
 //! `clap_mangen` renders the usual sections. This module adds the examples as preformatted text,
 //! the environment variables, the exit codes and a reference to the parent command.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anyhow::{Context, Result};
 use clap::{Args, Command};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
-
-use crate::outcome::Outcome;
-use crate::ui::output::{self, Format};
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::{self, Format};
 
 /// An empty argument of a roff request. `clap_mangen` would omit an empty date, and the following
 /// fields would take its place.

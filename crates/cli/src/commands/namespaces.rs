@@ -10,15 +10,14 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use ringwood_api::error::Code;
 use ringwood_api::json::NamespaceReply;
+use ringwood_cli_core::client::{Client, Reply};
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::ui::{confirm, human};
+use ringwood_cli_core::units::Span;
 use ringwood_client::blocking::Wait as _;
 use serde_json::json;
 
-use crate::client::{Client, Reply};
-use crate::config::units::Span;
-use crate::outcome::Outcome;
-use crate::ui::confirm;
-use crate::ui::human;
-use crate::ui::output::{self, Format};
 use flags::PolicyFlags;
 pub(crate) use flags::flag_id;
 

@@ -7,32 +7,31 @@
 mod recover;
 mod recovery_plan;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use indicatif::{ProgressBar, ProgressStyle};
+use ringwood_admin::verify_reply;
 use ringwood_api::json::{EntryReply, KeyText, NodeReply};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::{Outcome, unreadable};
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::output::{self, Format, printable};
 use ringwood_client::blocking::Wait as _;
 use ringwood_lsm::{Db, Error, KeyRange, Loss, Options, RepairReport};
 use ringwood_node::offline::mark_lost_shards;
 use ringwood_node::{OfflineMember, OpenError, UserKey, UserKeys};
-use ringwood_service::admin::verify_reply;
 use serde_json::{Value, json};
 
-use crate::client::Client;
 use crate::config::encryption::KeyOption;
 use crate::config::paths;
 use crate::config::target::Target;
-use crate::outcome::{Outcome, unreadable};
 use crate::owner_guard::OwnerGuard;
-use crate::ui::human;
-use crate::ui::output::{self, Format, printable};
 
 pub(crate) use recover::Recover;
 
@@ -281,8 +280,8 @@ fn describe_repair(report: &RepairReport, names: &UserKeys) -> Value {
         "tables_rewritten": report.tables_rewritten,
         "table_entries_saved": report.table_entries_saved,
         "log_entries_saved": report.log_entries_saved,
-        "healed": report.healed.iter().map(ringwood_service::admin::damage).collect::<Vec<_>>(),
-        "problems": report.problems.iter().map(ringwood_service::admin::damage).collect::<Vec<_>>(),
+        "healed": report.healed.iter().map(ringwood_admin::damage).collect::<Vec<_>>(),
+        "problems": report.problems.iter().map(ringwood_admin::damage).collect::<Vec<_>>(),
         "lost": report.lost.iter().map(|loss| describe_loss(loss, names)).collect::<Vec<_>>(),
         "set_aside": report.set_aside,
     })

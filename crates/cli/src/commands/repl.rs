@@ -18,15 +18,15 @@ use std::process::{self, Stdio};
 
 use anyhow::{Context, Result};
 use clap::{Arg, ArgMatches, Args, Command};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::{interrupt, os};
 use rustix::process::Signal;
 
-use crate::client::Client;
 use crate::command_row::CommandRow;
 use crate::config::target::{CA_CERT, SLOPPY, TOKEN_FILE, Target};
-use crate::outcome::Outcome;
-use crate::ui::help;
-use crate::ui::output::{self, Format};
-use crate::{interrupt, os};
+use crate::help;
 
 /// Display order that lists the prompt's own commands last.
 const LAST: usize = 900;

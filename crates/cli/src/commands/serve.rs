@@ -16,6 +16,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
+use ringwood_cli_core::outcome::{Outcome, UsageError, unreadable};
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::{interrupt, memory};
 use ringwood_node::{Cluster, DEFAULT_NAMESPACE, Mode, Node, NodeConfig};
 use ringwood_server::{BindError, BoundListener, ServerConfig};
 use ringwood_service::audit::AuditLog;
@@ -24,13 +27,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
 use crate::config::paths::LOCK_FILE;
-use crate::config::token_file;
-use crate::config::{Config, Sources};
-use crate::interrupt;
-use crate::memory;
-use crate::outcome::{Outcome, UsageError, unreadable};
-use crate::ui::output::{self, Format};
-
+use crate::config::{Config, Sources, token_file};
 use log::Log;
 use reload::Reloader;
 use systemd::Systemd;

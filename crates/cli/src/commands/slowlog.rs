@@ -6,12 +6,12 @@ use anyhow::{Result, bail};
 use clap::Args;
 use ringwood_api::error::Code;
 use ringwood_api::json::RequestTrace;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::ui::trace;
 use ringwood_client::blocking::Wait as _;
 
 use crate::config::target::Target;
-use crate::outcome::Outcome;
-use crate::ui::output::{self, Format};
-use crate::ui::trace;
 
 /// The last time that RFC 3339 can express, in milliseconds since the Unix epoch.
 const TIME_MAX: u64 = 253_402_300_799_999;

@@ -18,13 +18,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::Args;
-
-use crate::client::{Client, ClientError};
-use crate::config::units::Span;
-use crate::interrupt::Interrupts;
-use crate::outcome::Outcome;
-use crate::ui::output::{self, Format};
-use crate::ui::terminal::{self, Line, Screen};
+use ringwood_cli_core::client::{Client, ClientError};
+use ringwood_cli_core::interrupt::Interrupts;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::ui::terminal::{self, Line, Screen};
+use ringwood_cli_core::units::Span;
 
 use figures::Figures;
 use reading::Reading;

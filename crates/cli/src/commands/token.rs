@@ -7,15 +7,15 @@ use anyhow::{Result, anyhow};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use ringwood_api::json::{self, IdentityKind, NewTokenReply, SECRET_PREFIX, TokenBody, TokenRow};
+use ringwood_cli_core::client::{Client, Reply};
+use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::units::Seconds;
 use ringwood_client::blocking::Wait as _;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{Client, Reply};
 use crate::config::target::Target;
-use crate::config::units::Seconds;
-use crate::outcome::{Outcome, UsageError};
-use crate::ui::human;
-use crate::ui::output::{self, Format};
 
 const NOT_ENFORCED: &str = "this node has no --token-file, so it accepts every client as an \
     administrator and ignores issued tokens; start every node with --token-file to enforce them";

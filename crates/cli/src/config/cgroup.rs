@@ -7,8 +7,9 @@
 use std::fs;
 use std::path::Path;
 
+use ringwood_cli_core::units::Bytes;
+
 use super::schema::Raw;
-use super::units::Bytes;
 
 const MIB: u64 = 1 << 20;
 /// The smallest default of a budget. It holds one batch of the default size.

@@ -11,6 +11,9 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use clap::Args;
+use ringwood_cli_core::outcome::UsageError;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::units::OptionalText;
 use ringwood_lsm::{Encryption, KeyId, Options, master_key_id};
 use ringwood_service::encryption::{KeyFile, KeyFiles, Keys};
 
@@ -19,9 +22,6 @@ use super::key_file::KeyPath;
 use super::paths::{LOCK_FILE, holds_store};
 use super::secret_file::permission_warning;
 use super::sources::Loaded;
-use super::units::OptionalText;
-use crate::outcome::UsageError;
-use crate::ui::output::{self, Format};
 
 /// The `--encryption-key-file` option of the offline commands.
 #[derive(Args, Debug)]

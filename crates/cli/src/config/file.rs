@@ -6,12 +6,12 @@
 use std::path::Path;
 
 use figment::value::{Dict, Value};
+use ringwood_cli_core::text_input;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::error::ConfigError;
 use super::keys::Kind;
-use crate::text_input;
 
 /// Returns the keys and values of a file.
 pub(super) fn read(path: &Path) -> Result<Dict, ConfigError> {

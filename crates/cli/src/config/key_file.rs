@@ -14,12 +14,12 @@ use std::{fmt, fs};
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use ringwood_cli_core::text_input::TextReader;
 use ringwood_lsm::EncryptionKey;
 use ringwood_service::encryption::{KeyFile, Keys};
 use zeroize::Zeroizing;
 
 use super::paths;
-use crate::text_input::TextReader;
 
 /// The size of the largest key file, in bytes.
 pub(crate) const LEN_MAX: usize = 64 << 10;

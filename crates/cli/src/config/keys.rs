@@ -2,9 +2,9 @@
 //! type of its key.
 
 use figment::value::Value;
+use ringwood_cli_core::units::{ByteRate, Span};
 
 use super::schema::Raw;
-use super::units::{ByteRate, Span};
 
 pub(super) const PREFIX: &str = "RINGWOOD_";
 /// Minimum similarity, from 0 to 1, for a key to be suggested.

@@ -9,6 +9,7 @@ use tracing_subscriber::filter::LevelFilter;
 /// The crates that write to the log.
 const TARGETS: &[&str] = &[
     "ringwood",
+    "ringwood_admin",
     "ringwood_api",
     "ringwood_backup",
     "ringwood_env",
@@ -28,6 +29,12 @@ const TARGETS: &[&str] = &[
     "rustls",
     "tokio",
     "tokio_util",
+];
+
+/// Targets of 0.16.0, each with a further target that now writes some of its messages.
+const MOVED: &[(&str, &str)] = &[
+    ("ringwood_service::admin", "ringwood_admin"),
+    ("ringwood_service::backup", "ringwood_admin::backup"),
 ];
 
 /// Returns the filter to use, and a warning for each part that names no known level or target.
@@ -54,10 +61,11 @@ pub(super) fn correct(filter: &str) -> (String, Vec<String>) {
             ));
             continue;
         }
-        directives.push(match level {
+        let moved = moved(&target);
+        directives.extend([target].into_iter().chain(moved).map(|target| match level {
             Some(level) => format!("{target}{span}={level}"),
             None => format!("{target}{span}"),
-        });
+        }));
     }
     if !has_level {
         let level = if directives.is_empty() {
@@ -68,6 +76,15 @@ pub(super) fn correct(filter: &str) -> (String, Vec<String>) {
         directives.insert(0, level.to_owned());
     }
     (directives.join(","), warnings)
+}
+
+/// Returns the target that has taken over messages of `target`.
+fn moved(target: &str) -> Option<String> {
+    if target == "ringwood_service" {
+        return Some("ringwood_admin".to_owned());
+    }
+    let rename = |(old, new): &(&str, &str)| Some(format!("{new}{}", target.strip_prefix(old)?));
+    MOVED.iter().find_map(rename)
 }
 
 /// Translates the level names of other logging systems.
@@ -103,6 +120,16 @@ mod tests {
             ("info, ringwood-lsm = Warning", "info,ringwood_lsm=warn", 0),
             ("ringwood_lsm::wal=debug", "warn,ringwood_lsm::wal=debug", 0),
             ("error,[a-b{c=1}]=debug", "error,[a-b{c=1}]=debug", 0),
+            (
+                "ringwood_service=info",
+                "warn,ringwood_service=info,ringwood_admin=info",
+                0,
+            ),
+            (
+                "off,ringwood_service::backup::leader",
+                "off,ringwood_service::backup::leader,ringwood_admin::backup::leader",
+                0,
+            ),
             ("verbose", "info", 1),
             ("debug,ringwood_lms=trace", "debug", 1),
         ] {

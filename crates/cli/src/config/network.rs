@@ -1,11 +1,11 @@
 //! Validates the allow-lists, the trusted proxies and the collector of spans.
 
+use ringwood_cli_core::units::Names;
 use ringwood_service::network::{AllowList, Networks, Port, TrustedProxies};
 use ringwood_service::trace::{OtlpEndpoint, TraceConfig};
 
 use super::error::ConfigError;
 use super::sources::{DEFAULT, Loaded};
-use super::units::Names;
 
 impl Loaded {
     pub(super) fn allow_list(&self, port: Port) -> Result<AllowList, ConfigError> {

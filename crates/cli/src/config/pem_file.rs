@@ -3,10 +3,10 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use ringwood_cli_core::text_input;
 use ringwood_service::tls::{InvalidPem, PemFile, PemFiles};
 
 use super::paths;
-use crate::text_input;
 
 /// The paths of a certificate, its private key and, between nodes, the trusted CAs.
 #[derive(Clone, Debug)]

@@ -8,10 +8,10 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use ringwood_cli_core::units::{ByteRate, Bytes, Span};
 use ringwood_node::NodeConfig;
 
 use super::schema::Raw;
-use super::units::{ByteRate, Bytes, Span};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;

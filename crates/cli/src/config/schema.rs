@@ -6,12 +6,11 @@ use std::path::PathBuf;
 
 use clap::ValueEnum;
 use ringwood_api::json::object;
+use ringwood_cli_core::units::{ByteRate, Bytes, Names, OptionalText, Span};
 use ringwood_service::audit::{AuditConfig, Level, OnFailure};
 use ringwood_service::tls::NodeName;
 use ringwood_service::trace::TraceConfig;
 use serde::{Deserialize, Serialize};
-
-use crate::config::units::{ByteRate, Bytes, Names, OptionalText, Span};
 
 /// The contents of a configuration file, before validation.
 #[derive(Clone, Debug, Serialize, Deserialize)]

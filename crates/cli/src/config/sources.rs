@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
+use ringwood_cli_core::units::Bytes;
 
 use super::environment::{Environment, OtelVariables};
 use super::error::{ConfigError, explain};
@@ -16,7 +17,6 @@ use super::keys::{Kind, defaults, variable};
 use super::ranges::PARTITIONS_MAX;
 use super::schema::{ApiStyle, DefaultMode, Raw, Role};
 use super::tls_flags::TlsFlags;
-use super::units::Bytes;
 use super::{cgroup, file, paths};
 use audit_flags::AuditFlags;
 use network_flags::NetworkFlags;

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use ringwood_cli_core::client::{Client, Level, Options};
+use ringwood_cli_core::outcome::UsageError;
+use ringwood_cli_core::ui::output::Format;
+use ringwood_cli_core::units::Span;
 use ringwood_service::tls::CertificateInfo;
 
-use crate::client::{Client, Level, Options};
-use crate::config::units::Span;
 use crate::config::{pem_file, token_file};
-use crate::outcome::UsageError;
-use crate::ui::output::Format;
 
 /// The default port of the HTTP API.
 const PORT: u16 = 7400;
@@ -32,7 +32,7 @@ pub(crate) const LEASE: &str = "RINGWOOD_LEASE";
 
 /// The servers, namespace, credentials and consistency options of a client command.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = crate::ui::help::GLOBAL)]
+#[command(next_help_heading = crate::help::GLOBAL)]
 pub(crate) struct Target {
     /// Server address (host:port, with or without http:// or https://). For failover, give several,
     /// separated by commas or by repeating --url.
@@ -163,7 +163,9 @@ impl Target {
             namespace: self.namespace.clone(),
             level: self.consistency,
             timeout: self.timeout.map(Span::into),
-            on_trace: self.trace.then(|| crate::ui::trace::printer(self.format)),
+            on_trace: self
+                .trace
+                .then(|| ringwood_cli_core::ui::trace::printer(self.format)),
         };
         let client = Client::new(options)?;
         match &self.prefer_region {

@@ -1,8 +1,9 @@
 //! Tests of loading and validating the configuration.
 
+use ringwood_cli_core::units::{ByteRate, Span};
+
 use super::*;
 use crate::config::environment::Environment;
-use crate::config::units::{ByteRate, Span};
 
 fn set(settings: &[&str]) -> Result<Loaded, ConfigError> {
     set_within(settings, None)

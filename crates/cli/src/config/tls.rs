@@ -4,13 +4,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use ringwood_cli_core::units::OptionalText;
 use ringwood_service::tls::{ClientTls, InvalidPem, Mode, PeerTls, PemFile, PemFiles, Reloadable};
 
 use super::error::ConfigError;
 use super::pem_file::PemPaths;
 use super::schema::TlsMode;
 use super::sources::Loaded;
-use super::units::OptionalText;
 
 /// Interval between two checks of the files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
+use ringwood_cli_core::text_input;
 use ringwood_server::Tokens;
 
 use super::paths;
-use crate::text_input;
 
 /// Interval between two reloads.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,6 +4,7 @@
 use std::mem::take;
 use std::sync::Arc;
 
+use ringwood_admin::Admin;
 use ringwood_api::error::Code;
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::{DEFAULT_NAMESPACE, Node};
@@ -32,6 +33,7 @@ use super::transport::response_budget::ResponseBudget;
 /// The service, together with the limits, budgets and metrics of the HTTP adapter.
 pub(crate) struct App {
     pub(crate) service: Service,
+    pub(crate) admin: Admin,
     pub(crate) limits: Limits,
     pub(crate) hosts: AllowedHosts,
     /// The clients that may send requests through a trusted proxy.
@@ -66,8 +68,10 @@ impl App {
         stage: watch::Receiver<Stage>,
     ) -> Self {
         let tokens = tokens.map(Tokens::into_store);
+        let service = Service::new(node, limits.service(), tokens, &SystemClock, stage);
         Self {
-            service: Service::new(node, limits.service(), tokens, &SystemClock, stage),
+            admin: Admin::new(&service),
+            service,
             connections: Budget::new(limits.connections - limits.connections / 32),
             bodies: Budget::new(limits.body_bytes),
             uploads: Budget::new(limits.body_bytes / 2),

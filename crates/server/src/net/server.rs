@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ringwood_api::error::Code;
 use ringwood_api::json::ConfigReply;
 use ringwood_node::Node;
@@ -170,15 +171,9 @@ impl Server {
     pub async fn serve(self, shutdown: impl Future<Output = ()>) -> usize {
         let limit = self.app.limits.connections.min(Semaphore::MAX_PERMITS);
         let permits = Arc::new(Semaphore::new(limit));
-        let accept_resp = async {
-            Some((self.accept(self.listeners.resp.as_ref()?, Protocol::Resp, &permits)).await)
-        };
         tokio::select! {
             () = shutdown => {}
-            never = self.accept(&self.listeners.http, Protocol::Http, &permits) => match never {},
-            Some(never) = accept_resp => match never {},
-            () = self.app.service.run_housekeeping() => {}
-            () = self.app.service.record_history(|| self.app.metrics.request_counts()) => {}
+            () = self.run(&permits) => {}
         }
         drop(self.listeners);
         let open = limit - permits.available_permits();
@@ -200,6 +195,23 @@ impl Server {
         }
         self.app.service.hand_over().await;
         cut
+    }
+
+    /// Accepts connections and runs the node's periodic work until the future is dropped. The box
+    /// keeps this code out of the caller's crate, which may be unoptimised.
+    fn run<'a>(&'a self, permits: &'a Arc<Semaphore>) -> BoxFuture<'a, ()> {
+        let accept_resp = async {
+            Some((self.accept(self.listeners.resp.as_ref()?, Protocol::Resp, permits)).await)
+        };
+        Box::pin(async {
+            tokio::select! {
+                never = self.accept(&self.listeners.http, Protocol::Http, permits) => match never {},
+                Some(never) = accept_resp => match never {},
+                () = self.app.service.run_housekeeping() => {}
+                () = self.app.service.record_history(|| self.app.metrics.request_counts()) => {}
+                () = self.app.admin.run_jobs() => {}
+            }
+        })
     }
 
     async fn accept(

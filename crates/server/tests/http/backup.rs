@@ -146,7 +146,8 @@ async fn rescued_directory_restores_into_a_node_with_fewer_partitions_than_shard
     let directories = [Options::new(checkpoint)];
     let stopped_at = StoppedCluster::open(&directories).unwrap().stopped_at();
     assert!(stopped_at >= Some(written_at - 60_000), "{stopped_at:?}");
-    let rescued = ringwood_service::backup::rescue(&directories, &url, None, false, |_, _| ());
+    let mut ignore = |_, _| ();
+    let rescued = ringwood_admin::backup::rescue(&directories, &url, None, false, &mut ignore);
     assert_eq!(rescued.await.unwrap().shards_missing, 0);
 
     let server = start(2);

@@ -26,7 +26,7 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// `NODE_ALONE` on a standalone node. `CLUSTER_UNDECIDED` if the command was not committed in
 /// time; it may still be committed later.
-pub(crate) async fn commit(
+pub async fn commit(
     backend: &Backend,
     context: &RequestContext<'_>,
     command: Command,
@@ -60,7 +60,7 @@ pub(crate) async fn commit(
 
 /// Waits until all healthy nodes have applied `epoch`, or for [`PROPAGATION_TIMEOUT`]. Returns the
 /// nodes that have confirmed it.
-pub(crate) async fn wait_for_peers(backend: &Backend, epoch: Epoch) -> BTreeSet<NodeId> {
+pub async fn wait_for_peers(backend: &Backend, epoch: Epoch) -> BTreeSet<NodeId> {
     wait_until_applied(backend, &|_| Some(epoch)).await
 }
 

@@ -54,7 +54,7 @@ impl Namespaces<'_> {
     }
 
     /// Returns the home with the name `region`, if a namespace with `policy` can have it.
-    pub(crate) async fn find_home(self, policy: &Policy, region: &str) -> Result<Home> {
+    pub async fn find_home(self, policy: &Policy, region: &str) -> Result<Home> {
         if !policy.is_strong() {
             return Err(Refused::from(HomeRefusal::NotStrong).into());
         }

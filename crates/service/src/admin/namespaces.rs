@@ -30,7 +30,7 @@ use crate::mass_deletion::MassDeletion;
 use crate::runtime::Member;
 
 /// The built-in namespace that stores Redis scripts and functions.
-pub(crate) const SCRIPTS_NAMESPACE: &str = "redis-scripts";
+pub const SCRIPTS_NAMESPACE: &str = "redis-scripts";
 
 /// How often to check whether a committed namespace has reached the local catalog.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -51,7 +51,7 @@ pub(crate) struct DataType {
 }
 
 impl<'a> Namespaces<'a> {
-    pub(crate) fn new(backend: &'a Backend) -> Self {
+    pub fn new(backend: &'a Backend) -> Self {
         Self { backend }
     }
 
@@ -186,7 +186,7 @@ impl<'a> Namespaces<'a> {
     }
 
     /// Returns the tenant of a new namespace. It needs none while there is no code to inherit.
-    pub(crate) fn new_tenant(self) -> Option<u64> {
+    pub fn new_tenant(self) -> Option<u64> {
         let node = &self.backend.node;
         let has_code = node.namespace(SCRIPTS_NAMESPACE).is_ok();
         (has_code && node.supports(Feature::FunctionsById)).then(|| SystemRandom.next_u64())
@@ -308,7 +308,7 @@ impl<'a> Namespaces<'a> {
 
     /// Creates a namespace whose shards, if it is strong, have at least the generation `generation`.
     /// Their default home is this node's region.
-    pub(crate) async fn add(
+    pub async fn add(
         self,
         context: &RequestContext<'_>,
         name: String,

@@ -17,7 +17,7 @@ use crate::error::{Result, ServiceError};
 const BUDGET_WARNING_PERCENT: usize = 75;
 
 /// The reports of the nodes that responded.
-pub(super) struct ShardReports<'a> {
+pub struct ShardReports<'a> {
     snapshot: &'a ClusterSnapshot,
     pub(super) reports: BTreeMap<NodeId, ShardsReport>,
     /// The percentage of this node's room for shard tables that is used.
@@ -26,7 +26,7 @@ pub(super) struct ShardReports<'a> {
 
 impl<'a> ShardReports<'a> {
     /// Asks this node and its healthy peers. A cluster without strong namespaces sends no request.
-    pub(super) async fn collect(backend: &Backend, snapshot: &'a ClusterSnapshot) -> Self {
+    pub async fn collect(backend: &Backend, snapshot: &'a ClusterSnapshot) -> Self {
         let mut reports = BTreeMap::new();
         if !snapshot.topology.groups().is_empty() {
             let me = backend.node.identity().node;
@@ -44,11 +44,11 @@ impl<'a> ShardReports<'a> {
         }
     }
 
-    pub(super) fn surveys(&self) -> Vec<GroupSurvey<'_>> {
+    pub fn surveys(&self) -> Vec<GroupSurvey<'_>> {
         GroupSurvey::all(&self.snapshot.topology, &self.reports)
     }
 
-    pub(super) fn summary(&self) -> ShardsSummary {
+    pub fn summary(&self) -> ShardsSummary {
         let mut summary = ShardsSummary::default();
         let (topology, mut largest) = (&self.snapshot.topology, BTreeMap::new());
         for survey in self.surveys() {
@@ -102,7 +102,7 @@ impl<'a> ShardReports<'a> {
         })
     }
 
-    pub(super) fn list(&self) -> ShardsReply {
+    pub fn list(&self) -> ShardsReply {
         let namespaces = self.snapshot.topology.namespaces();
         let names: BTreeMap<_, _> = namespaces.map(|one| (one.id, &one.name)).collect();
         let row = |survey: &GroupSurvey<'_>| {
@@ -168,7 +168,7 @@ impl<'a> ShardReports<'a> {
     ///
     /// # Errors
     /// `UNAVAILABLE` if a node that may have a better copy has not reported.
-    pub(super) fn force_stuck(&self) -> Result<Vec<Command>> {
+    pub fn force_stuck(&self) -> Result<Vec<Command>> {
         let unreported = |node| {
             let name = self.snapshot.name(node);
             let detail = format!(

@@ -24,34 +24,34 @@ use crate::error::{Result, ServiceError, code_of_refused};
 type Answers<T> = Vec<(NodeId, Result<T, Failure>)>;
 
 /// The cluster as this node saw it at one moment.
-pub(super) struct ClusterSnapshot {
-    pub(super) topology: Topology,
+pub struct ClusterSnapshot {
+    pub topology: Topology,
     /// The leader of the metadata Raft group, if this node knows one.
-    pub(super) leader: Option<NodeId>,
+    pub leader: Option<NodeId>,
     /// The latest known voters and learners of the metadata group.
-    pub(super) raft_members: Members,
+    pub raft_members: Members,
     /// The condition that keeps this node from serving data after a start.
-    pub(super) startup_blocker: Option<StartupBlocker>,
+    pub startup_blocker: Option<StartupBlocker>,
     /// The reason why this node has suspended automatic failure declaration.
-    pub(super) failure_guard: Option<FailureGuard>,
+    pub failure_guard: Option<FailureGuard>,
     /// The pending hints, repairs and scrubs of this node.
-    pub(super) backlog: RepairBacklog,
+    pub backlog: RepairBacklog,
     /// The time since the latest anti-entropy repair of each local partition.
-    pub(super) repair_ages: BTreeMap<PartitionId, Duration>,
+    pub repair_ages: BTreeMap<PartitionId, Duration>,
     /// The number of keys that this node received through anti-entropy repair.
-    pub(super) keys_repaired: u64,
+    pub keys_repaired: u64,
     /// The failure detector's view of each current member, including this node.
-    pub(super) liveness: BTreeMap<NodeId, MemberLiveness>,
+    pub liveness: BTreeMap<NodeId, MemberLiveness>,
     /// `false` on a standalone node.
-    pub(super) is_clustered: bool,
+    pub is_clustered: bool,
 }
 
 /// The local failure detector's view of one member.
 #[derive(Debug)]
-pub(super) struct MemberLiveness {
+pub struct MemberLiveness {
     pub(super) state: State,
-    pub(super) since: UnixMillis,
-    pub(super) reason: String,
+    pub since: UnixMillis,
+    pub reason: String,
 }
 
 impl ClusterSnapshot {
@@ -59,7 +59,7 @@ impl ClusterSnapshot {
     ///
     /// # Errors
     /// `UNAVAILABLE` if this node has not received the topology yet, or has left the cluster.
-    pub(super) async fn take(backend: &Backend) -> Result<Self> {
+    pub async fn take(backend: &Backend) -> Result<Self> {
         let local = MemberLiveness {
             state: State::Healthy,
             since: backend.started_at(),
@@ -135,7 +135,7 @@ impl ClusterSnapshot {
     }
 
     /// Requests a status report from each healthy node. A standalone node has no reports.
-    pub(super) async fn reports(&self, backend: &Backend) -> BTreeMap<NodeId, NodeReport> {
+    pub async fn reports(&self, backend: &Backend) -> BTreeMap<NodeId, NodeReport> {
         let Some(member) = backend.member() else {
             return BTreeMap::new();
         };
@@ -144,13 +144,13 @@ impl ClusterSnapshot {
     }
 
     /// Returns the members that the failure detector considers healthy, including this node.
-    pub(super) fn healthy_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub fn healthy_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         let members = self.liveness.iter();
         members.filter_map(|(&node, liveness)| (liveness.state == State::Healthy).then_some(node))
     }
 
     /// Returns the state of a node. The committed state takes precedence over the failure detector.
-    pub(super) fn state(&self, node: &topology::Node) -> State {
+    pub fn state(&self, node: &topology::Node) -> State {
         match node.state {
             NodeState::Removed => State::Removed,
             NodeState::PermanentlyFailed | NodeState::Removing => State::PermanentlyFailed,
@@ -162,13 +162,13 @@ impl ClusterSnapshot {
     }
 
     /// Returns the name of a node, or its id if it is unknown.
-    pub(super) fn name(&self, node: NodeId) -> String {
+    pub fn name(&self, node: NodeId) -> String {
         let known = self.topology.node(node);
         known.map_or_else(|| node.to_string(), |known| known.name.clone())
     }
 
     /// Returns the other members that may respond, and a failure for each one that is down.
-    pub(super) fn peers_to_ask<T>(&self, me: NodeId) -> (Vec<NodeId>, Answers<T>) {
+    pub fn peers_to_ask<T>(&self, me: NodeId) -> (Vec<NodeId>, Answers<T>) {
         let (mut live, mut answers) = (Vec::new(), Vec::new());
         for node in self.topology.nodes().filter(|node| node.id != me) {
             match self.state(node) {
@@ -184,7 +184,7 @@ impl ClusterSnapshot {
     ///
     /// # Errors
     /// `NODE_NOT_FOUND`, with the names of all members.
-    pub(super) fn find(&self, name: &str) -> Result<&topology::Node> {
+    pub fn find(&self, name: &str) -> Result<&topology::Node> {
         let members = || {
             let nodes = self.topology.nodes();
             nodes.filter(|node| node.state != NodeState::Removed)
@@ -200,7 +200,7 @@ impl ClusterSnapshot {
         })
     }
 
-    pub(super) fn partitions(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
+    pub fn partitions(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
         let ids = self.topology.ring().partitions().iter();
         ids.zip(self.topology.partitions())
     }
@@ -208,7 +208,7 @@ impl ClusterSnapshot {
     /// Returns the partitions that are moving or waiting to move. A partition on a departing node
     /// counts as soon as the departure is committed, before its move is planned. A partition also
     /// counts until the groups that follow it have reached its replicas.
-    pub(super) fn moving_partitions(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
+    pub fn moving_partitions(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
         let unsettled = self
             .topology
             .groups()
@@ -228,7 +228,7 @@ impl ClusterSnapshot {
     }
 
     /// Returns whether a partition has fewer in-sync replicas on reachable nodes than it should.
-    pub(super) fn is_under_replicated(&self, partition: &Partition) -> bool {
+    pub fn is_under_replicated(&self, partition: &Partition) -> bool {
         let is_reachable = |node| {
             let node = self.topology.node(node);
             node.is_some_and(|node| self.state(node) < State::Down)
@@ -242,7 +242,7 @@ impl ClusterSnapshot {
     }
 
     /// Replaces the node ids in `text` with node names.
-    pub(super) fn with_names(&self, text: &str) -> String {
+    pub fn with_names(&self, text: &str) -> String {
         let nodes = self.topology.nodes();
         nodes.fold(text.to_owned(), |text, node| {
             text.replace(&node.id.to_string(), &node.name)
@@ -251,7 +251,7 @@ impl ClusterSnapshot {
 
     /// Converts the rejection of a command into an error that refers to nodes and namespaces by
     /// name.
-    pub(super) fn rejection(&self, refused: &Refused) -> ServiceError {
+    pub fn rejection(&self, refused: &Refused) -> ServiceError {
         let mut detail = self.with_names(&refused.to_string());
         if let Refused::Region { why } = *refused
             && let RegionRefusal::IsHome { namespace } = why
@@ -266,6 +266,6 @@ impl ClusterSnapshot {
 
 /// Returns whether a node is being decommissioned or removed. A permanently failed node is not
 /// departing, because it may return.
-pub(super) fn is_departing(node: &topology::Node) -> bool {
+pub fn is_departing(node: &topology::Node) -> bool {
     matches!(node.state, NodeState::Leaving | NodeState::Removing)
 }

@@ -46,7 +46,7 @@ impl<'a> Namespaces<'a> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
         let mut request = LoadRequest::default();
         let round = loop {
-            let reports = collect(self.backend, member, &snapshot, &request).await;
+            let reports = collect_loads(self.backend, member, &snapshot, &request).await;
             let mut round = SplitRound::plan(&snapshot.topology, &reports, namespace.id(), below);
             round
                 .request
@@ -83,7 +83,7 @@ impl<'a> Namespaces<'a> {
 
     /// Divides the empty shards of a range namespace at the ascending `boundaries`, as far as the limits
     /// on shards allow, and waits for that. The call can be repeated.
-    pub(crate) async fn split_at(
+    pub async fn split_at(
         self,
         context: &RequestContext<'_>,
         namespace: &Namespace,
@@ -93,7 +93,8 @@ impl<'a> Namespaces<'a> {
         let (mut shards, mut grown_at) = (0, Instant::now());
         while grown_at.elapsed() < EMPTY_SPLIT_TIMEOUT {
             let snapshot = ClusterSnapshot::take(self.backend).await?;
-            let reports = collect(self.backend, member, &snapshot, &LoadRequest::default()).await;
+            let reports =
+                collect_loads(self.backend, member, &snapshot, &LoadRequest::default()).await;
             let round = SplitRound::plan_at(&snapshot.topology, reports, id, boundaries);
             if round.is_done() {
                 return Ok(());
@@ -193,7 +194,7 @@ async fn plan_once(
         return None;
     }
     let snapshot = ClusterSnapshot::take(backend).await.ok()?;
-    let reports = collect(backend, member, &snapshot, planner.request()).await;
+    let reports = collect_loads(backend, member, &snapshot, planner.request()).await;
     // A restore creates all shards first, and may reach the last one hours later.
     for namespace in being_restored(&snapshot.topology).unwrap_or_default() {
         planner.postpone_merges(namespace);
@@ -222,7 +223,7 @@ fn being_restored(topology: &Topology) -> Option<Vec<NamespaceId>> {
 }
 
 /// Asks this node and its healthy peers for their load.
-pub(super) async fn collect(
+pub async fn collect_loads(
     backend: &Backend,
     member: &Member,
     snapshot: &ClusterSnapshot,

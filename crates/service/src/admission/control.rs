@@ -30,8 +30,8 @@ const CHUNK_PATIENCE: Duration = Duration::from_secs(60);
 const STALL_DELAY: Duration = Duration::from_millis(100);
 
 /// Decides whether and when a request may proceed.
-pub(crate) struct Admission {
-    pub(crate) limits: Limits,
+pub struct Admission {
+    pub limits: Limits,
     in_flight: Permits,
     keep_alives: Permits,
     administration: Permits,
@@ -80,7 +80,7 @@ impl Admission {
     }
 
     #[inline]
-    pub(crate) fn in_flight(&self) -> usize {
+    pub fn in_flight(&self) -> usize {
         self.in_flight.count()
     }
 

@@ -31,7 +31,7 @@ impl Limits {
     }
 
     /// Returns the size of the largest value of a raw or streamed put, in bytes.
-    pub(crate) fn streamed_len_max(&self) -> u64 {
+    pub fn streamed_len_max(&self) -> u64 {
         self.object_len.max(self.value_len as u64)
     }
 }

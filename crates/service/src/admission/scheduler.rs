@@ -36,7 +36,7 @@ const JOB_PATIENCE: Duration = Duration::from_secs(2);
 const SHARED_FOR: Duration = Duration::from_secs(5);
 
 /// Decides when the requests and the background jobs of one node may start.
-pub(crate) struct Scheduler {
+pub struct Scheduler {
     state: Mutex<State>,
     /// Whether short requests have a window, so that each of them needs the state machine.
     has_window: AtomicBool,
@@ -175,7 +175,7 @@ impl Scheduler {
     }
 
     /// Returns the size of the next page or batch of a background job, in bytes.
-    pub(crate) fn slice_len(&self) -> u32 {
+    pub fn slice_len(&self) -> u32 {
         self.lock().machine.slice_share().slice_len()
     }
 

@@ -41,7 +41,7 @@ struct Cached {
 }
 
 /// The tokens that a node accepts.
-pub(crate) struct Authenticator {
+pub struct Authenticator {
     /// `None` disables authentication.
     file: Option<TokenStore>,
     issued: IssuedTokens,
@@ -60,7 +60,7 @@ impl Authenticator {
     }
 
     /// Returns whether clients need a token.
-    pub(crate) fn is_enforced(&self) -> bool {
+    pub fn is_enforced(&self) -> bool {
         self.file.is_some()
     }
 

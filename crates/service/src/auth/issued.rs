@@ -24,11 +24,11 @@ const SECRET_LEN: usize = SECRET_PREFIX.len() + 2 * RANDOM_LEN;
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The secret of a new token. It has no `Debug` implementation, so it cannot be logged by accident.
-pub(crate) struct Secret(String);
+pub struct Secret(String);
 
 impl Secret {
     /// Draws a secret from the operating system's random number generator.
-    pub(crate) fn generate() -> Result<Self> {
+    pub fn generate() -> Result<Self> {
         let mut random = [0; RANDOM_LEN];
         SystemRandom::new().fill(&mut random).map_err(|_| {
             let detail = "the operating system provided no random numbers for the token";
@@ -41,12 +41,12 @@ impl Secret {
         Ok(Self(text))
     }
 
-    pub(crate) fn hash(&self) -> TokenHash {
+    pub fn hash(&self) -> TokenHash {
         hash_token(self.0.as_bytes())
     }
 
     /// Returns the text that the client is shown once.
-    pub(crate) fn reveal(self) -> String {
+    pub fn reveal(self) -> String {
         self.0
     }
 }

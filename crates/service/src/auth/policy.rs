@@ -17,37 +17,37 @@ use crate::error::{Result, ServiceError};
 /// The objects that an operation uses. The extents are visited only for a token with a prefix and
 /// for the audit log, so building a target costs nothing.
 #[derive(Clone)]
-pub(crate) struct Target<'a, E = Empty<Extent<'a>>> {
-    pub(crate) namespace: Option<&'a str>,
-    pub(crate) extents: E,
+pub struct Target<'a, E = Empty<Extent<'a>>> {
+    pub namespace: Option<&'a str>,
+    pub extents: E,
     /// The name of another object, such as a node or a token. Only the audit log uses it.
-    pub(crate) subject: Option<&'a str>,
+    pub subject: Option<&'a str>,
     /// The name of the Redis command, for the audit log.
-    pub(crate) command: Option<&'static str>,
+    pub command: Option<&'static str>,
 }
 
 /// The extents of a [`Target`].
-pub(crate) trait Extents<'a>: Iterator<Item = Extent<'a>> + Clone {}
+pub trait Extents<'a>: Iterator<Item = Extent<'a>> + Clone {}
 
 impl<'a, E: Iterator<Item = Extent<'a>> + Clone> Extents<'a> for E {}
 
 impl<'a> Target<'a> {
     /// The target of an operation that names no object.
-    pub(crate) const NONE: Self = Self {
+    pub const NONE: Self = Self {
         namespace: None,
         extents: iter::empty(),
         subject: None,
         command: None,
     };
 
-    pub(crate) fn namespace(name: &'a str) -> Self {
+    pub fn namespace(name: &'a str) -> Self {
         Self {
             namespace: Some(name),
             ..Self::NONE
         }
     }
 
-    pub(crate) fn subject(name: &'a str) -> Self {
+    pub fn subject(name: &'a str) -> Self {
         Self {
             subject: Some(name),
             ..Self::NONE
@@ -55,12 +55,12 @@ impl<'a> Target<'a> {
     }
 
     /// Adds the one key that the operation uses.
-    pub(crate) fn key(self, key: &'a [u8]) -> Target<'a, Once<Extent<'a>>> {
+    pub fn key(self, key: &'a [u8]) -> Target<'a, Once<Extent<'a>>> {
         self.extents(iter::once(Extent::Key(key)))
     }
 
     /// Adds all parts of the namespace that the operation uses.
-    pub(crate) fn extents<E: Extents<'a>>(self, extents: E) -> Target<'a, E> {
+    pub fn extents<E: Extents<'a>>(self, extents: E) -> Target<'a, E> {
         Target {
             namespace: self.namespace,
             extents,
@@ -131,7 +131,7 @@ pub(crate) fn decide_by_role(
 
 impl Principal {
     /// Returns whether the client may see the state of the whole node, such as its other clients.
-    pub(crate) fn may_monitor(&self) -> bool {
+    pub fn may_monitor(&self) -> bool {
         decide(self, Operation::Metrics, &Target::NONE).is_ok()
     }
 }

@@ -8,7 +8,7 @@ use ringwood_protocol::topology::{Role, Token, TokenHash};
 use super::scope::{Scope, ScopeKey};
 
 /// The name of [`Principal::Anonymous`] in logs. No issued token may have it.
-pub(crate) const ANONYMOUS: &str = "anonymous";
+pub const ANONYMOUS: &str = "anonymous";
 
 /// The identity of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Principal {
     }
 
     /// Returns whether the client may know that the namespace `name` exists.
-    pub(crate) fn sees_namespace(&self, name: &str) -> bool {
+    pub fn sees_namespace(&self, name: &str) -> bool {
         self.role().is_some() && self.scope().is_none_or(|scope| scope.namespace == name)
     }
 

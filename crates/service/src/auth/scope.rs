@@ -41,7 +41,7 @@ pub struct ScopeKey([u8; 16]);
 
 /// A part of a namespace that an operation uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Extent<'a> {
+pub enum Extent<'a> {
     Key(&'a [u8]),
     /// The keys that start with these bytes.
     Prefix(&'a [u8]),

@@ -48,7 +48,7 @@ pub(crate) enum StartedGet {
 }
 
 impl<'a> Kv<'a> {
-    pub(crate) fn new(backend: &'a Backend) -> Self {
+    pub fn new(backend: &'a Backend) -> Self {
         Self { backend }
     }
 

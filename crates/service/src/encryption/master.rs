@@ -16,7 +16,7 @@ use super::{KeyFile, Keys, invalid_key_file};
 use crate::error::Result;
 
 /// The file with the master keys, and the result of its latest check.
-pub(crate) struct MasterKeyFile {
+pub struct MasterKeyFile {
     file: Arc<dyn KeyFile>,
     /// Orders the checks, so that an earlier content of the file never replaces a later one.
     checking: Mutex<()>,
@@ -41,14 +41,14 @@ impl MasterKeyFile {
     }
 
     /// Reads the file, and switches to its first key if that is safe. This blocks on the disk.
-    pub(crate) fn follow(&self, db: &Db) {
+    pub fn follow(&self, db: &Db) {
         let _checking = lock(&self.checking);
         self.record(self.check(db).err());
     }
 
     /// Switches to the first key of the file, even if the file lacks the key in use. This blocks on
     /// the disk.
-    pub(crate) fn rotate(&self, db: &Db) -> Result<()> {
+    pub fn rotate(&self, db: &Db) -> Result<()> {
         let _checking = lock(&self.checking);
         let keys = self.file.read_durably();
         switch(db, &keys.map_err(|why| invalid_key_file(&why))?)?;
@@ -57,7 +57,7 @@ impl MasterKeyFile {
     }
 
     /// Describes the encryption of a store, or returns `None` if it is plain.
-    pub(crate) fn describe(file: Option<&Self>, db: &Db) -> Option<EncryptionState> {
+    pub fn describe(file: Option<&Self>, db: &Db) -> Option<EncryptionState> {
         let status = db.encryption_status()?;
         let problem = file.and_then(|file| lock(&file.problem).clone());
         Some(EncryptionState {

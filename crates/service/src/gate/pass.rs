@@ -6,7 +6,7 @@ use crate::error::{Result, ServiceError};
 
 /// Records the outcome of one operation. Dropping it records an unknown outcome.
 #[must_use]
-pub(crate) struct Pass(Option<Entry>);
+pub struct Pass(Option<Entry>);
 
 impl Pass {
     /// Adds the objects of `target` to `entry`.
@@ -35,7 +35,7 @@ impl Pass {
     }
 
     /// Names a further object of the operation in `field`.
-    pub(crate) fn note(&mut self, field: &'static str, text: &str) {
+    pub fn note(&mut self, field: &'static str, text: &str) {
         if let Some(entry) = &mut self.0 {
             entry.detail(field, text);
         }
@@ -43,7 +43,7 @@ impl Pass {
 
     /// Records `result` and returns it.
     #[inline]
-    pub(crate) fn finish<T>(self, result: Result<T>) -> Result<T> {
+    pub fn finish<T>(self, result: Result<T>) -> Result<T> {
         self.record(result.as_ref().err());
         result
     }

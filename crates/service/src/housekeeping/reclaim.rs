@@ -14,14 +14,14 @@ use tokio::time::Instant;
 
 use crate::admission::Deadline;
 use crate::backend::Backend;
-use crate::backup::BackupRuntime;
+use crate::backup::LedgerRegister;
 use crate::error::{Result, ServiceError};
 
 /// The time limit of each request and of each read from the disk.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reclaims chunks until the future is dropped.
-pub(crate) async fn run(backend: &Backend, backups: &BackupRuntime) {
+pub(crate) async fn run(backend: &Backend, backups: &LedgerRegister) {
     let io = Io { backend, backups };
     let options = ReclaimOptions::of(&backend.node);
     Reclaimer::new(options, io.now()).run(&io).await;
@@ -29,7 +29,7 @@ pub(crate) async fn run(backend: &Backend, backups: &BackupRuntime) {
 
 struct Io<'a> {
     backend: &'a Backend,
-    backups: &'a BackupRuntime,
+    backups: &'a LedgerRegister,
 }
 
 impl LargeIo for Io<'_> {

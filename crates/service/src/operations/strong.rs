@@ -16,7 +16,7 @@ use ringwood_strong::model::{
 
 use super::targets;
 use crate::auth::{Extent, Extents, Operation, Role, Scope, Target};
-use crate::backup::BackupRuntime;
+use crate::backup::LedgerRegister;
 use crate::context::RequestContext;
 use crate::data::{
     CollectionPage, CollectionPart, Committed, ElementEdit, ElementRange, LeaseState, LeaseTarget,
@@ -35,7 +35,7 @@ const LEASE_ID_ATTEMPTS: u8 = 8;
 pub struct GuardedStrong<'a> {
     guarded: Guarded<'a, Strong<'a>>,
     namespace: &'a Arc<Namespace>,
-    backups: &'a BackupRuntime,
+    backups: &'a LedgerRegister,
 }
 
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
@@ -43,7 +43,7 @@ impl<'a> GuardedStrong<'a> {
     pub(crate) fn new(
         guarded: Guarded<'a, Strong<'a>>,
         namespace: &'a Arc<Namespace>,
-        backups: &'a BackupRuntime,
+        backups: &'a LedgerRegister,
     ) -> Self {
         Self {
             guarded,

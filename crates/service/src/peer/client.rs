@@ -76,7 +76,7 @@ impl Peers {
     }
 
     /// Returns the id of this node's cluster.
-    pub(crate) const fn cluster(&self) -> Option<ClusterId> {
+    pub const fn cluster(&self) -> Option<ClusterId> {
         self.config.local.identity.cluster
     }
 
@@ -88,7 +88,7 @@ impl Peers {
     }
 
     /// Returns the TLS configuration of peer connections, if they have one.
-    pub(crate) const fn tls(&self) -> Option<&PeerTls> {
+    pub const fn tls(&self) -> Option<&PeerTls> {
         self.config.tls.as_ref()
     }
 

@@ -38,15 +38,15 @@ const REQUEST_RECORDS_MAX: usize = 200_000;
 
 /// The records that a node keeps for operators.
 #[derive(Default)]
-pub(crate) struct Diagnostics {
+pub struct Diagnostics {
     pub(crate) namespaces: NamespaceMetrics,
     pub(crate) history: NodeHistory,
-    pub(crate) events: EventLog,
+    pub events: EventLog,
 }
 
 /// A request for some of those records.
 #[derive(Clone, Debug)]
-pub(crate) enum DiagnosticsRequest {
+pub enum DiagnosticsRequest {
     Stats {
         seconds: u64,
     },
@@ -74,7 +74,7 @@ impl RpcRequest for DiagnosticsRequest {
 
 impl Diagnostics {
     /// Returns the report. A standalone node has no `peers`.
-    pub(crate) async fn answer(
+    pub async fn answer(
         &self,
         request: &DiagnosticsRequest,
         node: &Node,

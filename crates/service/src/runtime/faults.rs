@@ -62,7 +62,7 @@ encoded_variants!(Fault {
 
 impl Fault {
     /// Returns the current faults of `node`. A standalone node has no `peers`. Never blocks.
-    pub(crate) fn find(node: &Node, disk: &DiskMonitor, peers: Option<&Peers>) -> Vec<Self> {
+    pub fn find(node: &Node, disk: &DiskMonitor, peers: Option<&Peers>) -> Vec<Self> {
         let own = [Self::of_disk(disk), Self::of_clock(node, disk)];
         let mut faults: Vec<Self> = own.into_iter().flatten().collect();
         if let Some(peers) = peers {

@@ -54,7 +54,7 @@ pub struct Member {
     commands: mpsc::UnboundedSender<ClusterCommand>,
     peers: Arc<Peers>,
     /// The allow-list of the peer port, for its metric.
-    pub(crate) allow_from: AllowList,
+    pub allow_from: AllowList,
     /// The setting for the planner of merges.
     pub(crate) merge_after: Option<Duration>,
     stopped: watch::Receiver<Option<StopReason>>,
@@ -106,7 +106,7 @@ impl Member {
     }
 
     /// Waits for the next backup request of another node. Returns `None` once the node stops.
-    pub(crate) async fn next_backup_request(&self) -> Option<BackupCall> {
+    pub async fn next_backup_request(&self) -> Option<BackupCall> {
         self.backup_requests.lock().await.recv().await
     }
 

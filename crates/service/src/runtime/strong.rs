@@ -216,10 +216,7 @@ impl StrongRuntime {
     }
 
     /// Like [`inspect`](Self::inspect), but runs the function on every lane.
-    pub(crate) async fn inspect_all<T: Send + 'static>(
-        &self,
-        look: fn(&Strong) -> T,
-    ) -> Option<Vec<T>> {
+    pub async fn inspect_all<T: Send + 'static>(&self, look: fn(&Strong) -> T) -> Option<Vec<T>> {
         let queues = self.lanes().queues.iter();
         gather(queues.map(|queue| ask(queue, look)).collect()).await
     }
@@ -236,7 +233,7 @@ impl StrongRuntime {
     }
 
     /// Describes this node's copies of shards. Returns `None` if they are not open.
-    pub(crate) async fn report(&self) -> Option<ShardsReport> {
+    pub async fn report(&self) -> Option<ShardsReport> {
         Strong::merge_reports(self.inspect_all(Strong::report).await?)
     }
 

@@ -52,7 +52,7 @@ pub(crate) enum DiskCondition {
 }
 
 /// Watches the disk below one engine.
-pub(crate) struct DiskMonitor {
+pub struct DiskMonitor {
     engine: Db,
     /// Has one permit, so that a hung disk blocks only one thread.
     reader: Arc<Semaphore>,
@@ -104,7 +104,7 @@ impl DiskMonitor {
     }
 
     /// Returns the current statistics, or the latest ones if the disk holds them up.
-    pub(crate) async fn statistics(&self) -> Arc<Statistics> {
+    pub async fn statistics(&self) -> Arc<Statistics> {
         if !matches!(self.condition(), DiskCondition::Hung(_)) {
             let _ = timeout(REQUEST_TIMEOUT, self.read()).await;
         }
@@ -112,7 +112,7 @@ impl DiskMonitor {
     }
 
     /// Returns the latest statistics without waiting.
-    pub(crate) fn latest(&self) -> Arc<Statistics> {
+    pub fn latest(&self) -> Arc<Statistics> {
         self.latest.load_full()
     }
 

@@ -24,7 +24,7 @@ const REPETITION_MS: u64 = 60_000;
 const DELETION: &str = "deletion";
 
 /// A statement that holds at the moment.
-pub(crate) struct Fact {
+pub struct Fact {
     event: EventRow,
     /// The fact has changed if this text has. It defaults to the message.
     state: String,
@@ -33,11 +33,11 @@ pub(crate) struct Fact {
 
 /// The facts of one observation, by their kind and subject.
 #[derive(Default)]
-pub(crate) struct Facts(BTreeMap<(&'static str, String), Fact>);
+pub struct Facts(BTreeMap<(&'static str, String), Fact>);
 
 /// The events that this node has observed, newest first.
 #[derive(Default)]
-pub(crate) struct EventLog(Mutex<VecDeque<Recorded>>);
+pub struct EventLog(Mutex<VecDeque<Recorded>>);
 
 /// An event, and the number of times that it has occurred.
 struct Recorded {
@@ -47,7 +47,7 @@ struct Recorded {
 
 impl Facts {
     /// Adds a fact. `subject` identifies it among those of its kind.
-    pub(crate) fn add(
+    pub fn add(
         &mut self,
         kind: &'static str,
         subject: impl ToString,
@@ -65,7 +65,7 @@ impl Facts {
     }
 
     /// Returns the events that lead from `earlier` to these facts.
-    pub(crate) fn changes_since(&self, earlier: &Self) -> Vec<EventRow> {
+    pub fn changes_since(&self, earlier: &Self) -> Vec<EventRow> {
         let ended = earlier
             .0
             .iter()
@@ -86,31 +86,31 @@ impl Facts {
 }
 
 impl Fact {
-    pub(crate) fn about(&mut self, node: &str) -> &mut Self {
+    pub fn about(&mut self, node: &str) -> &mut Self {
         self.event.node = Some(node.to_owned());
         self
     }
 
-    pub(crate) fn warning(&mut self, is_problem: bool) -> &mut Self {
+    pub fn warning(&mut self, is_problem: bool) -> &mut Self {
         self.event.warning = is_problem;
         self
     }
 
     /// Reports the fact again when `state` changes, instead of when the message does.
-    pub(crate) fn state(&mut self, state: impl ToString) -> &mut Self {
+    pub fn state(&mut self, state: impl ToString) -> &mut Self {
         self.state = state.to_string();
         self
     }
 
     /// Reports the end of the fact with `message`.
-    pub(crate) fn ending(&mut self, message: impl Into<String>) -> &mut Self {
+    pub fn ending(&mut self, message: impl Into<String>) -> &mut Self {
         self.ending = Some(message.into());
         self
     }
 }
 
 impl EventLog {
-    pub(crate) fn record(&self, at: UnixMillis, events: Vec<EventRow>) {
+    pub fn record(&self, at: UnixMillis, events: Vec<EventRow>) {
         let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for event in events {
             log.truncate(EVENTS_MAX - 1);
@@ -164,7 +164,7 @@ impl Recorded {
 }
 
 /// Combines the events of several observers, newest first.
-pub(crate) fn merge(reports: Vec<(String, Vec<EventRow>)>) -> Vec<EventRow> {
+pub fn merge(reports: Vec<(String, Vec<EventRow>)>) -> Vec<EventRow> {
     let mut all = Vec::new();
     for (observer, events) in &reports {
         all.extend(events.iter().rev().map(|event| (observer, event)));

@@ -19,14 +19,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringwood_env::UnixMillis;
 
-pub(crate) use message::{HistoryReport, HistoryRequest};
+pub use message::{HistoryReport, HistoryRequest};
 pub(crate) use node_stats::{NodeHistory, Reading};
 pub use sample::RequestCounts;
 pub(crate) use sample::{Counters, Gauges, Sample};
-pub(crate) use series::{Window, latest};
+pub use series::{Window, latest};
 
 /// The length of a slot. It is part of the peer protocol.
-pub(crate) const INTERVAL_MS: u64 = 2000;
+pub const INTERVAL_MS: u64 = 2000;
 /// The number of slots that a node keeps.
 const SLOTS_MAX: u64 = 300;
 /// The time that the history covers, in seconds.
@@ -34,7 +34,7 @@ pub const HISTORY_SECONDS: u64 = SLOTS_MAX * INTERVAL_MS / 1000;
 
 /// The samples of this node, in the order of their slots.
 #[derive(Debug, Default)]
-pub(crate) struct History(Mutex<VecDeque<Sample>>);
+pub struct History(Mutex<VecDeque<Sample>>);
 
 impl History {
     /// Adds a sample, and drops those that are too old. After the clock was set back, it also drops
@@ -47,7 +47,7 @@ impl History {
     }
 
     /// Returns the samples that `request` asks for.
-    pub(crate) fn report(&self, request: HistoryRequest, now: UnixMillis) -> HistoryReport {
+    pub fn report(&self, request: HistoryRequest, now: UnixMillis) -> HistoryReport {
         let first = (now / INTERVAL_MS).saturating_sub(request.slots);
         let samples = self.samples();
         let wanted = samples.iter().filter(|sample| sample.slot >= first);

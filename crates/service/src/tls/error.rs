@@ -151,6 +151,6 @@ pub(super) fn defect(error: &rustls::Error) -> String {
 }
 
 /// Formats a time of a certificate.
-pub(crate) fn date(unix_seconds: u64) -> humantime::Rfc3339Timestamp {
+pub fn date(unix_seconds: u64) -> humantime::Rfc3339Timestamp {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(unix_seconds.min(TIME_MAX)))
 }

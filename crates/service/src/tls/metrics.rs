@@ -7,7 +7,7 @@ use super::peers::PeerTls;
 use crate::telemetry::{Page, label};
 
 /// Appends the metrics of the ports that have TLS.
-pub(crate) fn render(clients: Option<&ClientTls>, peers: Option<&PeerTls>, page: &mut Page) {
+pub fn render(clients: Option<&ClientTls>, peers: Option<&PeerTls>, page: &mut Page) {
     let client_port = clients.map(|tls| ("client", tls.port()));
     let peer_port = peers.map(|tls| ("peer", tls.port()));
     let ports = Vec::from_iter(client_port.into_iter().chain(peer_port));

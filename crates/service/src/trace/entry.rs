@@ -17,7 +17,7 @@ use crate::waits::WaitKind;
 
 /// One request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// The number of earlier entries in the node's slow log.
     pub(crate) serial: u64,
     pub(super) node: NodeId,
@@ -104,7 +104,7 @@ impl Entry {
     }
 
     /// Returns the form for clients, with the names that `node` knows.
-    pub(crate) fn describe(&self, node: &Node) -> RequestTrace {
+    pub fn describe(&self, node: &Node) -> RequestTrace {
         let view = node.view();
         let name = |id| match view.as_ref().and_then(|view| view.node(id)) {
             Some(known) => known.name.clone(),

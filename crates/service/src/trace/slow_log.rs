@@ -34,12 +34,12 @@ struct Entries {
 
 /// Selects entries of a slow log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SlowLogRequest {
+pub struct SlowLogRequest {
     limit: u16,
     namespace: Option<NamespaceId>,
     token: Option<u64>,
     /// Selects the entries of one node. The others report only their slow syncs.
-    pub(crate) node: Option<NodeId>,
+    pub node: Option<NodeId>,
 }
 
 /// One node's part of the cluster's slow log.
@@ -117,7 +117,7 @@ impl SlowLogRequest {
     /// Selects the entries that an authenticated `principal` may see. An administrator or a monitor
     /// sees all requests in its namespaces. Any other token, and any with a prefix, sees its own.
     /// The namespace of a scope takes precedence over `namespace`.
-    pub(crate) fn new(principal: &Principal, namespace: Option<NamespaceId>, limit: usize) -> Self {
+    pub fn new(principal: &Principal, namespace: Option<NamespaceId>, limit: usize) -> Self {
         let scope = match principal {
             Principal::Issued { token, .. } => token.scope.as_ref(),
             _ => None,
@@ -146,7 +146,7 @@ impl SlowLogReport {
     /// Returns the newest `limit` entries of all nodes, with the slow syncs of their replicas.
     ///
     /// The reports were requested at the same moment, which relates their clocks to each other.
-    pub(crate) fn merge(reports: &BTreeMap<NodeId, Self>, limit: usize) -> Vec<Entry> {
+    pub fn merge(reports: &BTreeMap<NodeId, Self>, limit: usize) -> Vec<Entry> {
         let all = reports
             .values()
             .flat_map(|one| one.entries.iter().map(|entry| (one.now, entry)));

@@ -71,8 +71,24 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "ringwood-admin",
+        &[
+            "ringwood-service",
+            "ringwood-api",
+            "ringwood-backup",
+            "ringwood-env",
+            "ringwood-types",
+            "ringwood-lsm",
+            "ringwood-node",
+            "ringwood-strong",
+            "ringwood-protocol",
+            "ringwood-wire",
+        ],
+    ),
+    (
         "ringwood-server",
         &[
+            "ringwood-admin",
             "ringwood-service",
             "ringwood-proto",
             "ringwood-redis",
@@ -87,9 +103,31 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "ringwood-cli-core",
+        &[
+            "ringwood-api",
+            "ringwood-client",
+            "ringwood-lsm",
+            "ringwood-node",
+        ],
+    ),
+    (
+        "ringwood-cli-data",
+        &[
+            "ringwood-api",
+            "ringwood-cli-core",
+            "ringwood-client",
+            "ringwood-node",
+            "ringwood-redis",
+            "ringwood-service",
+        ],
+    ),
+    (
         "ringwood",
         &[
-            "ringwood-redis",
+            "ringwood-cli-data",
+            "ringwood-cli-core",
+            "ringwood-admin",
             "ringwood-client",
             "ringwood-server",
             "ringwood-service",

@@ -6,9 +6,8 @@
 use std::time::Duration;
 
 use ringwood_api::json::{JobReply, LastBackup, ScheduleReply};
-
-use crate::config::units::Span;
-use crate::ui::human;
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::units::Span;
 
 /// The rate that stands for `--rate 0`: the largest integer that every JSON parser reads exactly.
 pub(super) const UNLIMITED: u64 = (1 << 53) - 1;

@@ -10,16 +10,16 @@ use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use ringwood_api::error::Code;
 use ringwood_api::json::{BackupStatus, JobReply};
+use ringwood_cli_core::client::{Call, Client, ClientError, ErrorExt, Reply};
+use ringwood_cli_core::interrupt::Interrupts;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::units::ByteRate;
 use ringwood_client::blocking::Wait as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::describe;
 use super::progress::Progress;
-use crate::client::{Call, Client, ClientError, ErrorExt, Reply};
-use crate::config::units::ByteRate;
-use crate::interrupt::Interrupts;
-use crate::ui::output::{self, Format};
 
 /// The time limit of a request that waits for the target and for the checks of all nodes.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use ringwood_api::json::JobReply;
+use ringwood_cli_core::ui::output::{self, Format};
 
 use super::describe;
-use crate::ui::output::{self, Format};
 
 /// The interval between two progress lines, and the least time between two warnings.
 const SPARSE: Duration = Duration::from_secs(10);

@@ -6,19 +6,19 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
+use ringwood_admin::backup::{Rescued, rescue};
+use ringwood_cli_core::client::ClientError;
+use ringwood_cli_core::outcome::unreadable;
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_lsm::Options;
-use ringwood_service::backup::{Rescued, rescue};
 use serde_json::json;
 
 use super::progress::Progress;
 use super::{describe, job, rows};
-use crate::client::ClientError;
 use crate::config::encryption::{KeyOption, read_option};
 use crate::config::paths;
-use crate::outcome::unreadable;
 use crate::owner_guard::OwnerGuard;
-use crate::ui::human;
-use crate::ui::output::{self, Format};
 
 /// The memory budget of each directory. All are open at once, and each is read only once.
 const MEMORY_BUDGET: usize = 32 << 20;
@@ -72,7 +72,7 @@ impl Rescue {
                 &self.target,
                 backup_keys.as_ref(),
                 self.allow_missing,
-                show,
+                &mut { show },
             ))
             .map_err(|error| ClientError::new(error.code(), error.detail()))?;
         report(&rescued, format)

@@ -4,13 +4,13 @@ use anyhow::Result;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use ringwood_api::json::RestoreBody;
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::ui::confirm;
+use ringwood_cli_core::ui::output::{self, Format};
 
 use super::describe;
 use super::job::{self, Detach, Throttle};
-use crate::client::Client;
-use crate::outcome::{Outcome, UsageError};
-use crate::ui::confirm;
-use crate::ui::output::{self, Format};
 
 /// Restore a backup into the running cluster.
 ///

@@ -1,9 +1,9 @@
 //! Formats the list of backups and the status of the jobs as table rows.
 
 use ringwood_api::json::{BackupRow, BackupStatus};
+use ringwood_cli_core::ui::human;
 
 use super::describe;
-use crate::ui::human;
 
 /// The number of characters of a cluster's tag that the list shows.
 const TAG_LEN: usize = 8;

@@ -3,12 +3,12 @@
 use anyhow::Result;
 use clap::Args;
 use ringwood_api::json::ScheduleBody;
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::units::Seconds;
 
 use super::job::{self, Detach, Status, Throttle};
 use super::{describe, rows};
-use crate::client::Client;
-use crate::config::units::Seconds;
-use crate::ui::output::{self, Format};
 
 /// Set, show or remove the schedule of regular backups.
 ///

@@ -4,11 +4,10 @@ use anyhow::{Result, bail};
 use clap::Args;
 use ringwood_api::error::Code;
 use ringwood_api::json::{HotKeyRow, base64_decode};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_client::blocking::Wait as _;
-
-use crate::client::Client;
-use crate::ui::human;
-use crate::ui::output::{self, Format};
 
 /// Show the keys that receive the most requests, in all namespaces.
 ///

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use ringwood_cli_core::client::{Client, NodeSelection};
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_client::blocking::Wait;
 use serde_json::json;
-
-use crate::client::{Client, NodeSelection};
-use crate::outcome::Outcome;
-use crate::ui::human;
-use crate::ui::output::{self, Format};
 
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 

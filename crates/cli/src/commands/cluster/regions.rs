@@ -6,14 +6,14 @@ use std::{io, thread};
 use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
 use ringwood_api::json::{NodesReply, RegionRow, RegionsReply, SettingsBody};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::ui::obstacles::Obstacles;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::ui::{confirm, human};
 use ringwood_client::blocking::Wait as _;
 
 use super::{POLL_INTERVAL, Wait, rows};
-use crate::client::Client;
-use crate::outcome::{Outcome, UsageError};
-use crate::ui::obstacles::Obstacles;
-use crate::ui::output::{self, Format};
-use crate::ui::{confirm, human};
 
 /// List, add and remove regions.
 #[derive(Subcommand, Debug)]

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use ringwood_api::json::{
     ClusterReply, KeyText, NodeRow, PlanReply, ShardRow, StoredVersion, WhereReply, base64_decode,
 };
-
-use crate::ui::{human, output};
+use ringwood_cli_core::ui::{human, output};
 
 fn titles(titles: &[&str]) -> Vec<String> {
     titles.iter().map(|title| (*title).to_owned()).collect()

@@ -6,15 +6,15 @@ use anyhow::Result;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use ringwood_api::json::SettingsBody;
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::UsageError;
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::units::{ByteRate, Bytes, Span};
 use ringwood_client::blocking::Wait as _;
 use serde_json::{Value, json};
 
 use super::regions::parse_replicas;
-use crate::client::Client;
-use crate::config::units::{ByteRate, Bytes, Span};
-use crate::outcome::UsageError;
-use crate::ui::human;
-use crate::ui::output::{self, Format};
 
 /// Show or change cluster-wide settings.
 ///

@@ -4,10 +4,9 @@ use std::io;
 
 use anyhow::Result;
 use clap::Subcommand;
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_client::blocking::Wait as _;
-
-use crate::client::Client;
-use crate::ui::output::{self, Format};
 
 /// Hold or finish an upgrade of a cluster or a standalone node.
 #[derive(Subcommand, Clone, Copy, Debug)]

@@ -13,13 +13,12 @@ use std::thread;
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use ringwood_admin::backup::without_keys;
 use ringwood_api::error::Code;
 use ringwood_api::json::NodeRow;
+use ringwood_cli_core::client::{Client, ClientError, Result};
 use ringwood_client::blocking::Wait;
-use ringwood_service::backup::without_keys;
 use serde_json::Value;
-
-use crate::client::{Client, ClientError, Result};
 
 /// The files about the whole cluster, and their routes.
 const OF_CLUSTER: &[(&str, &str)] = &[

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use ringwood_api::json::{NodeRow, NodesReply};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::UsageError;
 use ringwood_client::blocking::Wait as _;
 use ringwood_service::peer::{BlockedRoutes, FaultProxy, Wan};
 use serde::{Deserialize, Serialize};
@@ -18,9 +20,7 @@ use tokio::task::JoinHandle;
 use self::regions::Shipping;
 use super::process::{Node, Process};
 use super::{Action, Demo, NODES_MAX, groups};
-use crate::client::Client;
 use crate::config::DefaultMode;
-use crate::outcome::UsageError;
 
 /// Offsets of the proxy port and the peer port from a node's client port.
 const PROXY_OFFSET: u16 = 100;

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use ringwood_cli_core::outcome::UsageError;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -15,7 +16,6 @@ use tokio::time::timeout;
 
 use super::Request;
 use super::cluster::Report;
-use crate::outcome::UsageError;
 
 /// Maximum length of a request or reply, in bytes.
 const LINE_LEN_MAX: u64 = 64 << 10;

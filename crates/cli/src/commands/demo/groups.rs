@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use ringwood_cli_core::outcome::UsageError;
 use ringwood_service::peer::Route;
-
-use crate::outcome::UsageError;
 
 const HELP: &str = "list the nodes on each side, as in \"n1,n2 | n3,n4,n5\", or one direction, as in \"n1 > n2,n3\"";
 

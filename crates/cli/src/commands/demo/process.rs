@@ -8,9 +8,9 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
+use ringwood_cli_core::client::{Client, Probe};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::client::{Client, Probe};
 use crate::config::DefaultMode;
 
 /// How long a node may take to become ready.
@@ -90,7 +90,7 @@ impl Node {
             // Keep Ctrl-C from reaching the node. The demo shuts its nodes down itself.
             .process_group(0);
         // SIGKILL also ends a paused node.
-        crate::os::signal_on_parent_death(&mut command, Signal::KILL);
+        ringwood_cli_core::os::signal_on_parent_death(&mut command, Signal::KILL);
         if let Some(address) = self.resp_listen {
             command.args(["--resp-listen", &address.to_string()]);
         }

@@ -1,9 +1,10 @@
 //! Lays out the node table of a demo cluster.
 
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::terminal::{Line, Style, wrap};
+
 use super::cluster::regions::Shipping;
 use super::cluster::{ProcessState, Report, Row};
-use crate::ui::human;
-use crate::ui::terminal::{Line, Style, wrap};
 
 /// Spaces between two columns.
 const GAP: usize = 3;

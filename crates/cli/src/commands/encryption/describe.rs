@@ -1,8 +1,7 @@
 //! Describes the encryption of a node in words, for the `encryption` commands and for `status`.
 
 use ringwood_api::json::{EncryptionState, RewriteState};
-
-use crate::ui::human;
+use ringwood_cli_core::ui::human;
 
 /// Describes the progress of a rewrite, such as `rewriting: 1.0 GiB of 4.0 GiB, 3 of 12 files`.
 pub(crate) fn rewrite(rewrite: &RewriteState) -> String {

@@ -11,14 +11,14 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
+use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_lsm::EncryptionKey;
 use serde_json::json;
 use zeroize::Zeroizing;
 
 use crate::config::encryption::{unusable, warn_if_exposed};
 use crate::config::key_file::{KeyPath, LEN_MAX};
-use crate::outcome::{Outcome, UsageError};
-use crate::ui::output::{self, Format};
 
 pub(super) fn create(file: &KeyPath, format: Format) -> Result<Outcome> {
     let key = EncryptionKey::generate();

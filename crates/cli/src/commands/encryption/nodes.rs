@@ -8,16 +8,16 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use ringwood_api::error::Code;
 use ringwood_api::json::EncryptionState;
+use ringwood_cli_core::client::{Client, ClientError, ErrorExt, NodeSelection};
+use ringwood_cli_core::interrupt::Interrupts;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_client::blocking::Wait as _;
 use serde::Serialize;
 use serde_json::json;
 
 use super::describe;
-use crate::client::{Client, ClientError, ErrorExt, NodeSelection};
 use crate::commands::backup::progress::Progress;
-use crate::interrupt::Interrupts;
-use crate::outcome::Outcome;
-use crate::ui::output::{self, Format};
 
 const NOT_ENCRYPTED: &str = "the node is not encrypted; restart it with --encryption-key-file";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -6,7 +6,6 @@
 //! It then moves into a session of its own, where signals to that group do not reach it.
 
 use std::ffi::OsString;
-use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
@@ -14,17 +13,17 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{env, fs, io, thread};
 
 use anyhow::{Context, Result, bail};
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::{interrupt, os};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Signal, setsid};
 
 use super::channel::{Channel, Deadlines, Order, POLL_INTERVAL, Report, now};
 use super::tree::Tree;
-use crate::outcome::Outcome;
-use crate::ui::output::{self, Format};
-use crate::{interrupt, os};
 
 /// The name of the process. `killall ringwood` does not match it.
 const NAME: &str = "lock-guard";

@@ -9,10 +9,9 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::Duration;
 
+use ringwood_cli_core::client::Client;
 use ringwood_client::blocking::Wait;
 use ringwood_client::{Consistency, Namespace};
-
-use crate::client::Client;
 
 /// The time between two reads of the key.
 const INTERVAL: Duration = Duration::from_secs(1);

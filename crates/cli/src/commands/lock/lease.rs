@@ -9,11 +9,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ringwood_api::error::Code;
+use ringwood_cli_core::client::{Client, ClientError, ErrorExt};
 use ringwood_client::LeaseId;
 use ringwood_client::blocking::Wait;
 use ringwood_client::request::Lease;
-
-use crate::client::{Client, ClientError, ErrorExt};
 
 /// The number of keep-alives in one TTL.
 const RENEWALS: u32 = 4;

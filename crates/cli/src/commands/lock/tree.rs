@@ -8,14 +8,12 @@
 //! Without the `/proc` of Linux, the only member is the child.
 
 use std::collections::HashSet;
-use std::fs;
-use std::io;
 use std::process::Command;
+use std::{fs, io};
 
+use ringwood_cli_core::os;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, wait};
-
-use crate::os;
 
 /// A child process and its descendants.
 pub(super) struct Tree {

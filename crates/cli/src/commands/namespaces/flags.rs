@@ -2,10 +2,9 @@
 
 use clap::builder::{BoolValueParser, PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
+use ringwood_cli_core::units::{Bytes, Rate, Seconds};
 use ringwood_node::{FieldChange, FieldKind, Policy, PolicyField};
 use serde_json::{Map, Value, json};
-
-use crate::config::units::{Bytes, Rate, Seconds};
 
 /// The order of the flags, and their help. Any other flag follows, with the description of its field.
 #[rustfmt::skip]

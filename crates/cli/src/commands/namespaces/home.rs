@@ -5,14 +5,14 @@ use std::{io, thread};
 use anyhow::{Result, ensure};
 use clap::Args;
 use ringwood_api::json::HomeBody;
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::confirm;
+use ringwood_cli_core::ui::obstacles::Obstacles;
+use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_client::blocking::Wait as _;
 
-use crate::client::Client;
 use crate::commands::cluster::POLL_INTERVAL;
-use crate::outcome::Outcome;
-use crate::ui::confirm;
-use crate::ui::obstacles::Obstacles;
-use crate::ui::output::{self, Format};
 
 /// Arguments of `namespace home`.
 #[derive(Args, Debug)]

@@ -4,14 +4,13 @@ use std::io;
 
 use anyhow::Result;
 use ringwood_api::json::{Policy, SplitReply};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::obstacles::Obstacles;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::ui::{confirm, human};
 use ringwood_client::blocking::Wait as _;
 use serde_json::json;
-
-use crate::client::Client;
-use crate::outcome::Outcome;
-use crate::ui::obstacles::Obstacles;
-use crate::ui::output::{self, Format};
-use crate::ui::{confirm, human};
 
 /// Runs `namespace split`.
 pub(super) fn run(client: &Client, name: &str, format: Format) -> Result<Outcome> {

@@ -6,15 +6,15 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_node::OfflineMember;
 use serde_json::json;
 
 use super::recovery_plan::{PlanOptions, accepts};
 use super::{options, path};
 use crate::config::encryption::KeyOption;
-use crate::outcome::Outcome;
 use crate::owner_guard::OwnerGuard;
-use crate::ui::output::{self, Format};
 
 /// Create a new cluster from the surviving nodes.
 ///

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
+use ringwood_cli_core::outcome::{Outcome, UsageError, unreadable};
+use ringwood_cli_core::ui::confirm;
+use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_node::{OfflineMember, RecoveryPlan};
 use serde_json::json;
 
 use super::path;
-use crate::outcome::{Outcome, UsageError, unreadable};
-use crate::ui::confirm;
-use crate::ui::output::{self, Format};
 
 /// An upper bound on the size of a plan, in bytes. No more is read of a file that is named by mistake.
 const PLAN_LEN_MAX: u64 = 256 << 20;

@@ -1,6 +1,8 @@
 //! The interactive loop of `repl`: line editing, Tab completion and history, built on `rustyline`.
 
 use anyhow::{Context as _, Result};
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::ui::terminal::{self, Line, Style, wrap};
 use rustyline::completion::{Completer, FilenameCompleter, Pair};
 use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
@@ -8,9 +10,6 @@ use rustyline::hint::Hinter;
 use rustyline::history::{DefaultHistory, History as _};
 use rustyline::validate::Validator;
 use rustyline::{CompletionType, Config, Context, Editor, Helper};
-
-use crate::ui::output::{self, Format};
-use crate::ui::terminal::{self, Line, Style, wrap};
 
 use super::complete::{self, Expected};
 use super::history::{self, History};

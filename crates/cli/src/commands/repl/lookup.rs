@@ -3,9 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-
-use crate::client::{Client, Range};
-use crate::ui::output;
+use ringwood_cli_core::client::{Client, Range};
+use ringwood_cli_core::ui::output;
 
 /// Timeouts of one request and of a whole completion.
 const REQUEST: Duration = Duration::from_millis(250);

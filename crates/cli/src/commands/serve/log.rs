@@ -3,12 +3,12 @@
 use std::io;
 
 use anyhow::{Context, Result};
+use ringwood_cli_core::ui::terminal;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
 use crate::config::{Config, LogFormat};
-use crate::ui::terminal;
 
 /// A handle to the process's log.
 pub(super) struct Log(reload::Handle<EnvFilter, Registry>);

@@ -4,11 +4,10 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use ringwood_api::json::{ClusterReply, NodeRow, Progress, RegionRow, ShardsSummary};
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::output::printable;
+use ringwood_cli_core::ui::terminal::{Line, Style};
 use unicode_width::UnicodeWidthStr;
-
-use crate::ui::human;
-use crate::ui::output::printable;
-use crate::ui::terminal::{Line, Style};
 
 use super::items::{LABEL, plural};
 use super::reading::{Reading, is_coordinator};

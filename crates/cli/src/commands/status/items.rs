@@ -2,15 +2,14 @@
 //! backups.
 
 use ringwood_api::json::{BackupStatus, EncryptionState, NodeState};
-
-use crate::commands::backup::describe;
-use crate::commands::encryption;
-use crate::ui::human;
-use crate::ui::terminal::{Line, Style, wrap};
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::terminal::{Line, Style, wrap};
 
 use super::figures::Figures;
 use super::reading::{NAMESPACES_MAX, Reading, quantile};
 use super::warnings;
+use crate::commands::backup::describe;
+use crate::commands::encryption;
 
 /// Width of the label column.
 pub(super) const LABEL: usize = 12;

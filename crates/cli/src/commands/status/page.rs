@@ -1,10 +1,9 @@
 //! Lays out the status page for a given width. These functions do no I/O.
 
 use ringwood_api::json::NodeState;
-
-use crate::config::units::Span;
-use crate::ui::human;
-use crate::ui::terminal::{Line, Style, wrap};
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::terminal::{Line, Style, wrap};
+use ringwood_cli_core::units::Span;
 
 use super::cluster;
 use super::figures::Figures;

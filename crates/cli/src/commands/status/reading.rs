@@ -6,11 +6,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join;
 use ringwood_api::json::{BackupStatus, ClusterReply, NodeReply, NodeRow, NodeState, Progress};
+use ringwood_cli_core::client::{Client, ClientError, Probe};
 use ringwood_client::ErrorKind;
 use ringwood_client::blocking::Wait;
 use serde::Serialize;
-
-use crate::client::{Client, ClientError, Probe};
 
 /// Maximum number of namespaces fetched, which bounds the cost of each refresh.
 pub(super) const NAMESPACES_MAX: usize = 10_000;
@@ -238,7 +237,7 @@ impl Reading {
 
     /// Like [`Self::value`], rounded to an integer.
     pub(super) fn integer(&self, name: &str) -> u64 {
-        crate::ui::human::round(self.value(name))
+        ringwood_cli_core::ui::human::round(self.value(name))
     }
 
     /// Returns the samples of a metric that have the given label value.
@@ -250,7 +249,7 @@ impl Reading {
     /// Returns the samples of a gauge for the given keyspaces, as integers.
     fn of_keyspaces(&self, name: &str, keyspaces: &[&str]) -> impl Iterator<Item = (&str, u64)> {
         let found = (keyspaces.iter()).flat_map(move |one| self.labelled(name, "keyspace", one));
-        found.map(|(labels, value)| (labels, crate::ui::human::round(value)))
+        found.map(|(labels, value)| (labels, ringwood_cli_core::ui::human::round(value)))
     }
 
     /// Sums a gauge over the keyspaces that hold the users' keys.
@@ -287,7 +286,7 @@ impl Reading {
     /// Returns the number of shards whose copy this node cannot read.
     pub(super) fn damaged_shards(&self) -> u64 {
         let counts = samples(&self.metrics, "ringwood_strong_shards_damaged");
-        crate::ui::human::round(counts.map(|(_, count)| count).sum())
+        ringwood_cli_core::ui::human::round(counts.map(|(_, count)| count).sum())
     }
 
     /// Returns the bytes that each consumer uses of the memory budget.
@@ -295,7 +294,10 @@ impl Reading {
         samples(&self.metrics, "ringwood_memory_bytes")
             .filter_map(|(labels, value)| {
                 let name = labels.strip_prefix("consumer=\"")?.strip_suffix('"')?;
-                Some((name.replace('_', " "), crate::ui::human::round(value)))
+                Some((
+                    name.replace('_', " "),
+                    ringwood_cli_core::ui::human::round(value),
+                ))
             })
             .collect()
     }

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ringwood_api::json::{CheckpointState, ClusterReply, NodeReply, NodeRow, NodeState, Progress};
+use ringwood_cli_core::ui::terminal::Style;
 
 use super::reading::Cluster;
 use super::*;
-use crate::ui::terminal::Style;
 
 const NOW_MS: u64 = 1_767_225_600_000;
 

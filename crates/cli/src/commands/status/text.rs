@@ -2,8 +2,8 @@
 
 use std::iter::repeat_n;
 
-use crate::ui::output::sanitize;
-use crate::ui::terminal::{Line, Style, wrap};
+use ringwood_cli_core::ui::output::sanitize;
+use ringwood_cli_core::ui::terminal::{Line, Style, wrap};
 
 /// Lays out `spans` after `head`, in `width` columns. Further lines are indented by the width of
 /// `head`. Control characters are escaped.

@@ -17,8 +17,7 @@ mod tls;
 use std::time::Duration;
 
 use ringwood_api::json::NodeState;
-
-use crate::ui::human;
+use ringwood_cli_core::ui::human;
 
 use super::reading::Reading;
 

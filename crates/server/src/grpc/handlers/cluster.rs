@@ -12,7 +12,7 @@ pub(in crate::grpc) async fn status(
     call: &Call,
     _: pb::GetClusterStatusRequest,
 ) -> Result<pb::GetClusterStatusResponse> {
-    let view = call.app.service.cluster_view();
+    let view = call.app.admin.cluster_view();
     let summary = view.summary(&call.context()).await?;
     let states = summary.nodes.iter().filter(|(_, nodes)| **nodes > 0);
     let nodes = states.map(|(state, &nodes)| pb::NodeCount {
@@ -42,7 +42,7 @@ pub(in crate::grpc) async fn version(
     call: &Call,
     _: pb::GetVersionRequest,
 ) -> Result<pb::GetVersionResponse> {
-    let version = call.app.service.status().node(&call.context())?.version;
+    let version = call.app.admin.status().node(&call.context())?.version;
     Ok(pb::GetVersionResponse { version })
 }
 
@@ -51,7 +51,7 @@ pub(in crate::grpc) async fn sizes(
     request: pb::ListSizesRequest,
 ) -> Result<pb::ListSizesResponse> {
     let (context, cursor) = (call.context(), non_empty(request.cursor.as_str()));
-    let page = call.app.service.status().sizes(&context, cursor).await?;
+    let page = call.app.admin.status().sizes(&context, cursor).await?;
     let sizes = page.sizes.into_iter().map(|row| pb::NamespaceSize {
         namespace: row.namespace,
         keys: row.keys,
@@ -69,7 +69,7 @@ pub(in crate::grpc) async fn compact(
 ) -> Result<pb::CompactResponse> {
     let done = call
         .app
-        .service
+        .admin
         .maintenance()
         .compact(&call.context())
         .await?;
@@ -84,7 +84,7 @@ pub(in crate::grpc) async fn nodes(
     call: &Call,
     _: pb::ListNodesRequest,
 ) -> Result<pb::ListNodesResponse> {
-    let view = call.app.service.cluster_view();
+    let view = call.app.admin.cluster_view();
     let rows = view.nodes(&call.context()).await?.nodes;
     let nodes = rows.into_iter().map(node).collect();
     Ok(pb::ListNodesResponse { nodes })

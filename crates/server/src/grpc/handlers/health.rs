@@ -75,7 +75,7 @@ async fn status(call: &Call, service: &str) -> ServingStatus {
     if !service.is_empty() && !name.is_some_and(|name| SERVICES.contains(&name)) {
         return ServingStatus::ServiceUnknown;
     }
-    match call.app.service.status().readiness(&call.context()).await {
+    match call.app.admin.status().readiness(&call.context()).await {
         Ok(_) => ServingStatus::Serving,
         Err(_) => ServingStatus::NotServing,
     }

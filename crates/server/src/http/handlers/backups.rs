@@ -50,37 +50,37 @@ async fn list(call: &mut Call<'_>) -> Result<FullResponse> {
         let detail = "the request needs the parameter `url`, the backup target";
         Problem::new(Code::ParameterInvalid, detail)
     })?;
-    let backups = call.app.service.backups();
+    let backups = call.app.admin.backups();
     Ok(json::ok(&backups.list(&call.context, &url).await?))
 }
 
 async fn create(call: &mut Call<'_>) -> Result<FullResponse> {
     let body = call.arguments().await?;
-    let backups = call.app.service.backups();
+    let backups = call.app.admin.backups();
     Ok(started(&backups.create(&call.context, &body).await?))
 }
 
 async fn verify(call: &mut Call<'_>) -> Result<FullResponse> {
     let body = call.arguments().await?;
-    let backups = call.app.service.backups();
+    let backups = call.app.admin.backups();
     Ok(started(&backups.verify(&call.context, &body).await?))
 }
 
 async fn prune(call: &mut Call<'_>) -> Result<FullResponse> {
     let body = call.arguments().await?;
-    let backups = call.app.service.backups();
+    let backups = call.app.admin.backups();
     Ok(started(&backups.prune(&call.context, &body).await?))
 }
 
 async fn restore(call: &mut Call<'_>) -> Result<FullResponse> {
     let body = call.arguments().await?;
-    let backups = call.app.service.backups();
+    let backups = call.app.admin.backups();
     Ok(started(&backups.restore(&call.context, &body).await?))
 }
 
 async fn set_schedule(call: &mut Call<'_>) -> Result<FullResponse> {
     let body = call.arguments().await?;
-    let backups = call.app.service.backups();
+    let backups = call.app.admin.backups();
     Ok(json::ok(&backups.set_schedule(&call.context, &body).await?))
 }
 

@@ -104,14 +104,14 @@ actions! {
 
 async fn ring(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
-    let view = call.app.service.cluster_view();
+    let view = call.app.admin.cluster_view();
     Ok(json::ok(&view.ring(&call.context)?))
 }
 
 async fn hot_keys(call: &mut Call<'_>) -> Result<FullResponse> {
     let limit = params::limit_up_to(&mut call.query, HotKeysReport::KEYS_MAX as u64)?;
     call.query.finish()?;
-    let status = call.app.service.status();
+    let status = call.app.admin.status();
     Ok(json::ok(&status.hot_keys(&call.context, limit).await?))
 }
 
@@ -129,8 +129,8 @@ async fn slow_requests(call: &mut Call<'_>) -> Result<FullResponse> {
                 .resolve(context, Operation::NamespaceGet, name)?,
         ),
     };
-    let reply = service
-        .status()
+    let status = call.app.admin.status();
+    let reply = status
         .slow_requests(context, namespace.as_deref(), node.as_deref(), limit)
         .await?;
     Ok(json::ok(&reply))
@@ -138,25 +138,25 @@ async fn slow_requests(call: &mut Call<'_>) -> Result<FullResponse> {
 
 async fn apply(call: &mut Call<'_>) -> Result<FullResponse> {
     let ApplyBody { based_on } = call.arguments().await?;
-    let control = call.app.service.cluster_control();
+    let control = call.app.admin.cluster_control();
     Ok(json::ok(&control.apply(&call.context, based_on).await?))
 }
 
 async fn leave(call: &mut Call<'_>) -> Result<FullResponse> {
     let NodeBody { node, fewer } = call.arguments().await?;
-    let control = call.app.service.cluster_control();
+    let control = call.app.admin.cluster_control();
     Ok(json::ok(&control.leave(&call.context, &node, fewer).await?))
 }
 
 async fn stay(call: &mut Call<'_>) -> Result<FullResponse> {
     let NodeBody { node, .. } = call.arguments().await?;
-    let control = call.app.service.cluster_control();
+    let control = call.app.admin.cluster_control();
     Ok(json::ok(&control.stay(&call.context, &node).await?))
 }
 
 async fn remove(call: &mut Call<'_>) -> Result<FullResponse> {
     let NodeBody { node, fewer } = call.arguments().await?;
-    let control = call.app.service.cluster_control();
+    let control = call.app.admin.cluster_control();
     Ok(json::ok(
         &control.remove(&call.context, &node, fewer).await?,
     ))
@@ -164,7 +164,7 @@ async fn remove(call: &mut Call<'_>) -> Result<FullResponse> {
 
 async fn replace(call: &mut Call<'_>) -> Result<FullResponse> {
     let ReplaceBody { old, new } = call.arguments().await?;
-    let control = call.app.service.cluster_control();
+    let control = call.app.admin.cluster_control();
     Ok(json::ok(&control.replace(&call.context, &old, &new).await?))
 }
 
@@ -173,7 +173,7 @@ async fn remove_region(call: &mut Call<'_>) -> Result<FullResponse> {
     // No region has a name that cannot be decoded.
     let name = percent_decode(call.route.key, false).unwrap_or_default();
     let name = String::from_utf8_lossy(&name);
-    let control = call.app.service.cluster_control();
+    let control = call.app.admin.cluster_control();
     Ok(json::ok(
         &control.remove_region(&call.context, &name).await?,
     ))
@@ -181,7 +181,7 @@ async fn remove_region(call: &mut Call<'_>) -> Result<FullResponse> {
 
 async fn update_settings(call: &mut Call<'_>) -> Result<FullResponse> {
     let changes: SettingsBody = call.arguments().await?;
-    let control = call.app.service.cluster_control();
+    let control = call.app.admin.cluster_control();
     Ok(json::ok(
         &control.update_settings(&call.context, &changes).await?,
     ))
@@ -201,7 +201,7 @@ async fn locate(call: &mut Call<'_>) -> Result<FullResponse> {
     let namespace = call.query.take("namespace")?;
     let with_versions = call.query.take_flag("versions")?;
     call.query.finish()?;
-    let view = call.app.service.cluster_view();
+    let view = call.app.admin.cluster_view();
     Ok(json::ok(
         &view
             .locate(&call.context, namespace.as_deref(), key, with_versions)

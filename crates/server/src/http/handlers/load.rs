@@ -32,7 +32,7 @@ async fn history(call: &mut Call<'_>) -> Result<FullResponse> {
     let node = call.query.take("node")?;
     let seconds = call.query.take_number("seconds", 1, HISTORY_SECONDS)?;
     call.query.finish()?;
-    let status = call.app.service.status();
+    let status = call.app.admin.status();
     let history = status.history(&call.context, node.as_deref(), seconds);
     Ok(json::ok(&history.await?))
 }
@@ -41,7 +41,7 @@ async fn node_stats(call: &mut Call<'_>) -> Result<FullResponse> {
     let node = call.query.take("node")?;
     let seconds = call.query.take_number("seconds", 1, HISTORY_SECONDS)?;
     call.query.finish()?;
-    let status = call.app.service.status();
+    let status = call.app.admin.status();
     let stats = status.node_stats(&call.context, node.as_deref(), seconds);
     Ok(json::ok(&stats.await?))
 }
@@ -50,7 +50,7 @@ async fn events(call: &mut Call<'_>) -> Result<FullResponse> {
     let node = call.query.take("node")?;
     let limit = params::limit_up_to(&mut call.query, EVENTS_MAX as u64)?;
     call.query.finish()?;
-    let status = call.app.service.status();
+    let status = call.app.admin.status();
     let events = status.events(&call.context, node.as_deref(), limit);
     Ok(json::ok(&events.await?))
 }
@@ -58,7 +58,7 @@ async fn events(call: &mut Call<'_>) -> Result<FullResponse> {
 async fn sizes(call: &mut Call<'_>) -> Result<FullResponse> {
     let cursor = call.query.take("cursor")?;
     call.query.finish()?;
-    let status = call.app.service.status();
+    let status = call.app.admin.status();
     Ok(json::ok(
         &status.sizes(&call.context, cursor.as_deref()).await?,
     ))

@@ -61,7 +61,7 @@ async fn live(call: &mut Call<'_>) -> Result<FullResponse> {
 /// The readiness probe: succeeds if clients should send requests to this node.
 async fn ready(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
-    let body = match call.app.service.status().readiness(&call.context).await? {
+    let body = match call.app.admin.status().readiness(&call.context).await? {
         NodeState::DiskFull => {
             "ready, but the disk is full: only reads and deletes work until space is freed\n"
         }
@@ -99,9 +99,9 @@ async fn metrics(call: &mut Call<'_>) -> Result<FullResponse> {
     app.service.redis().render_metrics(&mut page);
     app.allow_from.render(Port::Clients, &mut page);
     process_metrics::render(&mut page);
-    let status = app.service.status();
+    let status = app.admin.status();
     status.render_metrics(&call.context, &mut page).await?;
-    let backups = app.service.backups();
+    let backups = app.admin.backups();
     backups.render_metrics(&call.context, &mut page).await?;
     Ok(text(
         "text/plain; version=0.0.4; charset=utf-8",

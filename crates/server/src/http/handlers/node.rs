@@ -35,12 +35,12 @@ actions! {
 
 async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
-    Ok(json::ok(&call.app.service.status().node(&call.context)?))
+    Ok(json::ok(&call.app.admin.status().node(&call.context)?))
 }
 
 async fn checkpoint(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let CheckpointBody { to } = parse(&call.read_json().await?.bytes)?;
-    let maintenance = call.app.service.maintenance();
+    let maintenance = call.app.admin.maintenance();
     Ok(json::ok(&maintenance.checkpoint(&call.context, to).await?))
 }

@@ -14,7 +14,7 @@
 /// - `function`: an async function that takes the `Call`.
 /// - `strong(function)`: the function also takes the strong namespace in the path. An eventual
 ///   namespace fails with `OTHER_KIND`.
-/// - `forward(group.method)`: returns the result of a service method without arguments as JSON.
+/// - `forward(group.method)`: returns the result of an administrative method without arguments as JSON.
 /// - `command(group.method)`: like `forward`, but the request body must be empty or `{}`.
 macro_rules! actions {
     ($(
@@ -52,7 +52,7 @@ macro_rules! actions {
     (@run $call:ident forward $group:ident.$method:ident) => {
         async move {
             $call.query.finish()?;
-            let reply = $call.app.service.$group().$method(&$call.context).await?;
+            let reply = $call.app.admin.$group().$method(&$call.context).await?;
             Ok($crate::http::response::json::ok(&reply))
         }
     };

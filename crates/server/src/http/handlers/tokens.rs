@@ -28,13 +28,13 @@ actions! {
 
 async fn list(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
-    Ok(json::ok(&call.app.service.tokens().list(&call.context)?))
+    Ok(json::ok(&call.app.admin.tokens().list(&call.context)?))
 }
 
 async fn create(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let body = parse(&call.read_json().await?.bytes)?;
-    let tokens = call.app.service.tokens();
+    let tokens = call.app.admin.tokens();
     let mut response = json::ok(&tokens.create(&call.context, &body).await?);
     *response.status_mut() = StatusCode::CREATED;
     (response.headers_mut()).insert(header::CACHE_CONTROL, NO_STORE);
@@ -46,11 +46,11 @@ async fn revoke(call: &mut Call<'_>) -> Result<FullResponse> {
     // No token has a name that cannot be decoded.
     let name = percent_decode(call.route.key, false).unwrap_or_default();
     let name = String::from_utf8_lossy(&name);
-    let tokens = call.app.service.tokens();
+    let tokens = call.app.admin.tokens();
     Ok(json::ok(&tokens.revoke(&call.context, &name).await?))
 }
 
 async fn whoami(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
-    Ok(json::ok(&call.app.service.tokens().whoami(&call.context)?))
+    Ok(json::ok(&call.app.admin.tokens().whoami(&call.context)?))
 }

@@ -19,6 +19,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{
     Cluster, ClusterInput as Input, ClusterParams, Node, NodeConfig, NodeInfo, StopReason,
@@ -228,7 +229,17 @@ impl Joining {
     ///
     /// # Panics
     /// Outside of a tokio runtime.
-    pub async fn member(
+    pub fn member<'a>(
+        self,
+        node: &'a Node,
+        driver: &'a Arc<ReplicationDriver>,
+    ) -> BoxFuture<'a, Result<Member, JoinError>> {
+        // Without the box, the tasks that serve peers would be compiled in the caller's crate, which
+        // may be unoptimised (decision 152).
+        Box::pin(self.start_member(node, driver))
+    }
+
+    async fn start_member(
         mut self,
         node: &Node,
         driver: &Arc<ReplicationDriver>,

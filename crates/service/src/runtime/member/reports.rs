@@ -76,7 +76,7 @@ impl Member {
     }
 
     /// Asks other nodes for their slow logs, and waits up to two seconds for the answers.
-    pub(crate) async fn slow_logs(
+    pub async fn slow_logs(
         &self,
         nodes: &[NodeId],
         request: SlowLogRequest,
@@ -85,7 +85,7 @@ impl Member {
     }
 
     /// Asks other nodes for their history, and waits up to 500 ms for the answers.
-    pub(crate) async fn histories(
+    pub async fn histories(
         &self,
         nodes: &[NodeId],
         request: HistoryRequest,
@@ -118,10 +118,7 @@ impl Member {
     }
 
     /// Asks other nodes for their faults, and waits up to 500 ms for the answers.
-    pub(crate) async fn faults(
-        &self,
-        nodes: &[NodeId],
-    ) -> Vec<(NodeId, Result<Vec<Fault>, Failure>)> {
+    pub async fn faults(&self, nodes: &[NodeId]) -> Vec<(NodeId, Result<Vec<Fault>, Failure>)> {
         self.ask_each(nodes, FaultsRequest, REPORT_TIMEOUT).await
     }
 

@@ -21,13 +21,13 @@ use crate::telemetry::histogram::LatencyCounts;
 
 /// Asks for the samples of the current slot and of the `slots` before it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct HistoryRequest {
+pub struct HistoryRequest {
     pub(crate) slots: u64,
 }
 
 /// The recent samples of one node, oldest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct HistoryReport {
+pub struct HistoryReport {
     /// The time on the node's clock, from which the receiver learns the skew of the slots.
     pub(crate) now: UnixMillis,
     pub(crate) samples: Vec<Sample>,

@@ -42,14 +42,14 @@ const SERIES: [(&str, Figure); 17] = [
 
 /// Consecutive slots, and the samples that the nodes have for each.
 #[derive(Debug)]
-pub(crate) struct Window {
+pub struct Window {
     first: u64,
     slots: Vec<Vec<Sample>>,
 }
 
 impl Window {
     /// Returns an empty window that covers `seconds`, up to the latest slot that has been sampled.
-    pub(crate) fn new(seconds: u64, now: UnixMillis) -> Self {
+    pub fn new(seconds: u64, now: UnixMillis) -> Self {
         let slots = slots(seconds, now);
         Self {
             first: slots.start,
@@ -58,7 +58,7 @@ impl Window {
     }
 
     /// Returns the request for a node's samples. It allows for a clock that is a slot ahead.
-    pub(crate) fn request(&self) -> HistoryRequest {
+    pub fn request(&self) -> HistoryRequest {
         HistoryRequest {
             slots: self.slots.len() as u64 + 1,
         }
@@ -66,7 +66,7 @@ impl Window {
 
     /// Adds the report of one node, which arrived at `now`. If that node's clock is wrong, its
     /// samples move to the slots of this node's clock.
-    pub(crate) fn add(&mut self, report: HistoryReport, now: UnixMillis) {
+    pub fn add(&mut self, report: HistoryReport, now: UnixMillis) {
         let interval = i128::from(INTERVAL_MS);
         let skew = (i128::from(now) - i128::from(report.now) + interval / 2).div_euclid(interval);
         for sample in report.samples {
@@ -78,12 +78,12 @@ impl Window {
     }
 
     /// Returns the time of the first point.
-    pub(crate) fn start(&self) -> UnixMillis {
+    pub fn start(&self) -> UnixMillis {
         self.first * INTERVAL_MS
     }
 
     /// Returns the points of every series.
-    pub(crate) fn series(&self) -> BTreeMap<String, Vec<Option<f64>>> {
+    pub fn series(&self) -> BTreeMap<String, Vec<Option<f64>>> {
         let points = |figure: Figure| self.slots.iter().map(move |slot| figure(slot).map(rounded));
         let series = SERIES.map(|(name, figure)| (name.to_owned(), points(figure).collect()));
         series.into()
@@ -97,7 +97,7 @@ pub(super) fn slots(seconds: u64, now: UnixMillis) -> Range<u64> {
 }
 
 /// Returns the figures of the latest sample in `report`.
-pub(crate) fn latest(report: &HistoryReport) -> BTreeMap<String, f64> {
+pub fn latest(report: &HistoryReport) -> BTreeMap<String, f64> {
     let last = &report.samples[report.samples.len().saturating_sub(1)..];
     let point =
         |(name, figure): &(&str, Figure)| Some(((*name).to_owned(), rounded(figure(last)?)));

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use ringwood_api::json::{RegionRow, RegionsReply};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::UsageError;
 use ringwood_client::blocking::Wait;
 use ringwood_service::peer::Route;
 use serde::{Deserialize, Serialize};
 
 use super::{Cluster, ProcessState, no_other_node, process_state, ringwood};
-use crate::client::Client;
 use crate::config::check_region;
-use crate::outcome::UsageError;
 
 /// The regions that `--regions` creates.
 pub(in crate::commands::demo) const NAMES: [&str; 2] = ["eu", "us"];

@@ -2,8 +2,7 @@
 //! unfinished upgrades.
 
 use ringwood_api::json::{NodeRow, NodeState};
-
-use crate::ui::human;
+use ringwood_cli_core::ui::human;
 
 use super::super::reading::{Reading, is_coordinator};
 use super::{Warning, regions};
@@ -201,7 +200,7 @@ fn degraded(now: &Reading, member: &NodeRow) -> Option<Warning> {
             format!("{} is reachable, but {trouble}.", member.name),
             format!(
                 "Run `ringwood status --url {}` for details.",
-                crate::client::url_like(&now.url, &member.client_address)
+                ringwood_cli_core::client::url_like(&now.url, &member.client_address)
             ),
         ),
     };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::ui::human;
+use ringwood_cli_core::ui::human;
 
 use super::super::reading::Reading;
 use super::Warning;

@@ -2,8 +2,7 @@
 //! partitions for the nodes, and a node that has not received its share.
 
 use ringwood_api::json::{NodeRow, RegionRow};
-
-use crate::ui::human;
+use ringwood_cli_core::ui::human;
 
 use super::super::reading::{Reading, is_coordinator};
 use super::Warning;

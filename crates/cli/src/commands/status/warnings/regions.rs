@@ -1,8 +1,7 @@
 //! Detects regions that are unreachable or lag behind, and shards that lack a third region.
 
 use ringwood_api::json::RegionRow;
-
-use crate::ui::human;
+use ringwood_cli_core::ui::human;
 
 use super::Warning;
 

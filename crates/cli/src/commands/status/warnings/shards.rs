@@ -1,8 +1,7 @@
 //! Detects shards of strong namespaces that have no leader, cannot be read or are too large.
 
 use ringwood_api::json::{OutgrownNamespace, ShardsSummary};
-
-use crate::ui::{human, output};
+use ringwood_cli_core::ui::{human, output};
 
 use super::Warning;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::commands::status::reading::Reading;
-use crate::ui::human;
+use ringwood_cli_core::ui::human;
 
 use super::Warning;
+use crate::commands::status::reading::Reading;
 
 /// How long before its expiry a certificate is reported. Automatic renewal usually comes earlier.
 const NOTICE: Duration = Duration::from_secs(14 * 86_400);

@@ -1,0 +1,118 @@
+//! Backup and restore as cluster jobs.
+//!
+//! `ringwood_backup` has the format and the logic. This module connects them to object stores,
+//! peers and timers.
+//!
+//! An operation checks its request and records a job in the ledger, a register of the metadata
+//! group. The leader of that group runs the job and assigns its partitions to the workers, one on
+//! each node. A standalone node is its own leader and worker.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | `operations` | Starts, cancels and reports jobs |
+//! | `leader` | Runs the phases of a job, and the schedule |
+//! | `worker`, `assignment` | Runs the tasks of this node, under a lease and a throttle |
+//! | `members` | Sends requests to the workers |
+//! | `namespaces` | Checks, creates and finishes the namespaces of a restore |
+//! | `space` | Checks that the disks can hold a restore beside the current data |
+//! | `target` | URLs, credentials and the object store client |
+//! | `keys` | Reads this node's backup keys, and checks them against a job |
+//! | `report` | Converts results to their API form |
+//! | `rescue` | Makes a backup from the directories of stopped nodes |
+
+mod assignment;
+mod keys;
+mod leader;
+mod members;
+mod namespaces;
+mod operations;
+mod report;
+mod rescue;
+mod space;
+mod target;
+mod worker;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_backup::BackupId;
+use ringwood_backup::ledger::{Job, Ledger, Work};
+use ringwood_backup::marks::Hold;
+use ringwood_env::{Random, SystemRandom, UnixMillis};
+use ringwood_service::admission::Deadline;
+use ringwood_service::auth::Principal;
+use ringwood_service::backup::LedgerRegister;
+use ringwood_service::internals::Backend;
+use ringwood_service::{Caller, Protocol, RequestContext, Result};
+use ringwood_types::NamespaceId;
+use tokio::sync::Notify;
+
+pub use operations::{Backups, DEFAULT_RATE};
+pub use rescue::{Rescued, rescue};
+pub use ringwood_backup::without_keys;
+
+pub(crate) use target::TargetUrl;
+use target::{Target, promptly};
+use worker::Worker;
+
+/// This node's part in the cluster's backup jobs.
+pub(crate) struct BackupRuntime {
+    backend: Arc<Backend>,
+    ledger: Arc<LedgerRegister>,
+    worker: Arc<Worker>,
+    /// Wakes the leader when this node has started a job.
+    job_started: Notify,
+}
+
+impl BackupRuntime {
+    pub(crate) fn new(backend: Arc<Backend>, ledger: Arc<LedgerRegister>) -> Self {
+        Self {
+            worker: Arc::new(Worker::new(Arc::clone(&backend), Arc::clone(&ledger))),
+            job_started: Notify::new(),
+            backend,
+            ledger,
+        }
+    }
+
+    /// Leads jobs and serves the requests of other leaders until the future is dropped.
+    pub(crate) async fn run(&self) {
+        tokio::join!(leader::run(self), self.worker.serve_peers());
+    }
+
+    /// Changes the ledger, and then releases the backups that no restore needs any more.
+    async fn update_and_release<T: Send>(
+        &self,
+        change: impl Fn(&mut Ledger) -> Result<T> + Send,
+    ) -> Result<T> {
+        let change = move |ledger: &mut Ledger| {
+            let earlier = ledger.clone();
+            Ok((change(ledger)?, ledger.holds_ended_since(&earlier)))
+        };
+        let (result, ended) = self.ledger.update(change).await?;
+        for hold in &ended {
+            self.release(hold).await;
+        }
+        Ok(result)
+    }
+
+    async fn release(&self, hold: &Hold) {
+        let release = async {
+            let target = open_target(&self.backend, &TargetUrl::parse(&hold.url)?)?;
+            hold.release(&target).await;
+            Result::<()>::Ok(())
+        };
+        if let Err(error) = promptly(release).await {
+            tracing::warn!(id = %hold.id, %error, "cannot release the backup of a restore; prune it by its id when it is obsolete");
+        }
+    }
+}
+
+/// Opens a target with the backup keys of this node.
+fn open_target(backend: &Backend, url: &TargetUrl) -> Result<Target> {
+    Ok(Target::open(url, &[backend.node.data_dir()])?.with_keys(keys::read(backend)?))
+}
+
+fn new_backup_id(now: UnixMillis) -> BackupId {
+    let [a, b, c, d, ..] = SystemRandom.next_u64().to_le_bytes();
+    BackupId::new(now, u32::from_le_bytes([a, b, c, d]))
+}

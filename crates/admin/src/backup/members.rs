@@ -1,0 +1,163 @@
+//! Sends backup requests to the workers of the cluster, including the one of this node.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ringwood_api::error::Code;
+use ringwood_backup::{BackupId, Report, Request};
+use ringwood_node::Cluster;
+use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::swim::State;
+use ringwood_protocol::topology::{BASELINE_PROTOCOL, Feature};
+use ringwood_service::{Result, ServiceError};
+use ringwood_types::NodeId;
+use tokio::time::{Instant, sleep};
+
+use super::BackupRuntime;
+use super::target::{PROMPT_TIMEOUT, TargetUrl};
+
+/// The time for a probe's request and response, on top of the probe's own limit.
+const PROBE_MARGIN: Duration = Duration::from_secs(2);
+/// How long a healthy node has to confirm its backup key. It exceeds a link's longest backoff.
+const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+const KEY_CHECK_PAUSE: Duration = Duration::from_millis(50);
+
+/// The workers of the cluster.
+#[derive(Clone, Copy)]
+pub(super) struct Members<'a>(pub(super) &'a BackupRuntime);
+
+impl Members<'_> {
+    fn me(self) -> NodeId {
+        self.0.backend.node.identity().node
+    }
+
+    /// Returns this node and the other nodes that are healthy.
+    pub(super) async fn healthy(self) -> Vec<NodeId> {
+        let mut nodes = vec![self.me()];
+        if let Some(member) = self.0.backend.member() {
+            let healthy = |cluster: &Cluster| {
+                let healthy = cluster.members().filter(|one| one.state == State::Healthy);
+                healthy.map(|one| one.node).collect::<Vec<_>>()
+            };
+            let others = member.inspect(healthy).await.unwrap_or_default();
+            nodes.extend(others.into_iter().filter(|&node| node != self.me()));
+        }
+        nodes
+    }
+
+    /// Adds the name of a node to a message from or about it. A standalone node needs no name.
+    pub(super) fn attribute(self, node: NodeId, message: impl std::fmt::Display) -> String {
+        let view = self.0.backend.node.view();
+        match view.as_ref().and_then(|view| view.node(node)) {
+            Some(known) => format!("node {}: {message}", known.name),
+            None => message.to_string(),
+        }
+    }
+
+    pub(super) async fn send(
+        self,
+        to: NodeId,
+        request: Request,
+        within: Duration,
+    ) -> Result<Report, Failure> {
+        match self.0.backend.member().filter(|_| to != self.me()) {
+            Some(member) => {
+                member
+                    .peers()
+                    .call(to, &request, Instant::now() + within)
+                    .await
+            }
+            None => Ok(self.0.worker.handle(request).await),
+        }
+    }
+
+    /// Checks that the other healthy nodes have the backup key with the id `key`. With `None`, checks
+    /// that none has a backup key, so that a plain backup is intended.
+    ///
+    /// A node that does not respond and has the wrong keys fails the job at its first task.
+    pub(super) async fn check_key(self, key: Option<&str>) -> Result<()> {
+        let node = &self.0.backend.node;
+        if key.is_none() && !node.supports(Feature::EncryptedBackups) {
+            return Ok(());
+        }
+        node.require(Feature::EncryptedBackups)?;
+        let others = self.healthy().await.into_iter();
+        let checks = others
+            .filter(|node| *node != self.me())
+            .map(|node| async move { (node, self.ask_about_key(node, key).await) });
+        for (node, report) in join_all(checks).await {
+            if let Ok(Report::Failed { cause, .. }) = report {
+                let detail = self.attribute(node, cause);
+                return Err(ServiceError::new(Code::BackupKeyMismatch, detail));
+            }
+        }
+        Ok(())
+    }
+
+    /// Repeats the request while it fails, because the link to a node that has just restarted may
+    /// still be waiting to reconnect. Such a node is the most likely one to have other keys.
+    async fn ask_about_key(self, node: NodeId, key: Option<&str>) -> Result<Report, Failure> {
+        let deadline = Instant::now() + KEY_CHECK_TIMEOUT;
+        loop {
+            let key = key.map(str::to_owned);
+            let left = deadline.saturating_duration_since(Instant::now());
+            match self.send(node, Request::CheckKey { key }, left).await {
+                Err(_) if Instant::now() + KEY_CHECK_PAUSE < deadline => {
+                    sleep(KEY_CHECK_PAUSE).await;
+                }
+                response => return response,
+            }
+        }
+    }
+
+    /// Checks that the other nodes can use a target, and see the plan of `backup` in it.
+    ///
+    /// A node that does not respond is left out of the job. Before the cluster's first job, however,
+    /// every active member must respond, because a release up to 0.3.0 cannot read the ledger. A
+    /// recorded protocol version proves that no member runs such a release.
+    pub(super) async fn probe(self, url: &TargetUrl, backup: Option<&BackupId>) -> Result<()> {
+        let Some(view) = self.0.backend.node.view() else {
+            return Ok(());
+        };
+        let must_check_all =
+            view.protocol() == BASELINE_PROTOCOL && self.0.ledger.read().await?.revision == 0;
+        let healthy = self.healthy().await;
+        let active = view.nodes().iter().filter(|node| node.state.is_active());
+        let nodes = active.map(|node| node.id);
+        let nodes =
+            nodes.filter(|node| *node != self.me() && (must_check_all || healthy.contains(node)));
+        let probes = nodes.map(|node| async move {
+            let probe = Request::Probe {
+                url: url.to_string(),
+                backup: backup.map(BackupId::to_string),
+            };
+            (
+                node,
+                self.send(node, probe, PROMPT_TIMEOUT + PROBE_MARGIN).await,
+            )
+        });
+        for (node, report) in join_all(probes).await {
+            let (code, cause) = match report {
+                Ok(Report::Failed {
+                    cause,
+                    is_transient: true,
+                }) => (Code::BackupTargetUnavailable, cause),
+                Ok(Report::Failed { cause, .. }) => (Code::BackupTargetRefused, cause),
+                Err(Failure::Refused) => {
+                    let cause = "its version has no cluster backup; upgrade all nodes first";
+                    (Code::UpgradeRequired, cause.to_owned())
+                }
+                Err(failure) if must_check_all => {
+                    let cause = format!(
+                        "{failure}. The first backup job of a cluster must check the version of \
+                         every member; start the node or remove it"
+                    );
+                    (Code::NodeFailed, cause)
+                }
+                Ok(_) | Err(_) => continue,
+            };
+            return Err(ServiceError::new(code, self.attribute(node, cause)));
+        }
+        Ok(())
+    }
+}

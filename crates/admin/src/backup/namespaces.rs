@@ -1,0 +1,322 @@
+//! The namespaces of a restore: their creation, and their final policies.
+//!
+//! A namespace is restored without its quotas and its limit on value size, because its data may
+//! exceed them. They are applied after the last key.
+//!
+//! `plan` checks a request. With `overwrite`, the restore builds hidden namespaces and switches to them
+//! (`staging`). Any other restore writes directly into missing or empty namespaces, so that it can resume.
+
+mod plan;
+mod staging;
+
+use std::sync::Arc;
+
+use ringwood_api::error::Code;
+use ringwood_api::json::SettingsBody;
+use ringwood_backup::ledger::{Job, Phase, Restore, RestoreTarget};
+use ringwood_backup::{ClusterTag, Manifest, NamespaceEntry, Plan};
+use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange};
+use ringwood_protocol::topology::{Boundary, Feature, Generation, Home, NodeRole};
+use ringwood_service::admin::{Namespaces, SCRIPTS_NAMESPACE};
+use ringwood_service::backup::{LedgerRegister, job_context};
+use ringwood_service::internals::{Backend, MassDeletion};
+use ringwood_service::{Result, ServiceError};
+
+use crate::cluster::{ClusterControl, LatestPlan};
+use staging::StagingPhase;
+
+/// The namespaces of one backup, and their counterparts in this cluster.
+pub(super) struct RestoredNamespaces<'a> {
+    backend: &'a Backend,
+    manifest: &'a Manifest,
+    /// Whether the backup has the tag of this cluster.
+    is_own: bool,
+}
+
+impl<'a> RestoredNamespaces<'a> {
+    pub(super) fn new(backend: &'a Backend, plan: &Plan, manifest: &'a Manifest) -> Self {
+        let is_own = plan.cluster == ClusterTag::of(backend.node.identity().ring);
+        Self {
+            backend,
+            manifest,
+            is_own,
+        }
+    }
+
+    /// Runs the phase [`Phase::Prepare`] or [`Phase::Finish`] of `job`, and updates its `restore`.
+    pub(super) async fn run(
+        &self,
+        ledger: &LedgerRegister,
+        job: &Job,
+        restore: &mut Restore,
+    ) -> Result<()> {
+        let staging = StagingPhase {
+            namespaces: self,
+            ledger,
+            job,
+        };
+        match job.phase {
+            Phase::Prepare if restore.staging.is_some() => staging.create(restore).await?,
+            Phase::Prepare => self.prepare(restore).await?,
+            _ => {}
+        }
+        if restore.switch_phase() == Some(job.phase) {
+            staging.switch(restore).await?;
+        }
+        match job.phase {
+            Phase::Finish => self.finish(restore).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Creates the missing namespaces, and records their ids. In a cluster that has no hidden namespaces
+    /// yet, it first drops the namespaces that are replaced.
+    async fn prepare(&self, restore: &mut Restore) -> Result<()> {
+        let admin = Namespaces::new(self.backend);
+        for target in &mut restore.targets {
+            let name = &target.name;
+            let policy = self.initial_policy(target, restore.with_settings)?;
+            // The id tells the replaced namespace from the one that an earlier attempt created.
+            if self
+                .existing(name)?
+                .is_some_and(|one| Some(one.id().get()) == target.replaces)
+            {
+                admin.remove(&job_context(), name).await?;
+            }
+            let generation = target.generation.map_or(Generation::FIRST, Generation::new);
+            match self.existing(name)? {
+                None => {
+                    let home = self.home(target, &policy).await?;
+                    (admin.add(&job_context(), name.clone(), policy, generation, home)).await?;
+                }
+                Some(one) if self.precedes(&one, generation) => {
+                    return Err(created_meanwhile(name));
+                }
+                Some(one) if is_same_kind(one.policy(), &policy) => {
+                    self.apply(&one, policy).await?
+                }
+                Some(_) => return Err(other_kind(name)),
+            }
+            // A resumed restore keeps its ids, so that it fails if a namespace was dropped.
+            let id = self.backend.node.namespace(name)?.id().get();
+            target.id.get_or_insert(id);
+        }
+        for target in &restore.targets {
+            let namespace = self.backend.node.namespace(&target.name)?;
+            self.divide(target, &namespace).await;
+        }
+        if restore.clears.is_some() {
+            self.begin_overwrite(&[DEFAULT_NAMESPACE]).done();
+        }
+        Ok(())
+    }
+
+    fn begin_overwrite(&self, names: &[&str]) -> MassDeletion<'a> {
+        let operation = format!(
+            "Overwrite of {} by the restore of backup {}",
+            names.join(", "),
+            self.manifest.id
+        );
+        MassDeletion::begin(self.backend, &job_context(), operation)
+    }
+
+    /// Gives a range namespace the shards that it had, so that its keys spread from the start. The
+    /// restore does not depend on that, because a large shard also splits later.
+    async fn divide(&self, target: &RestoreTarget, namespace: &Namespace) {
+        let keys = self
+            .entry(target)
+            .into_iter()
+            .flat_map(|one| &one.boundaries);
+        let boundaries = Vec::from_iter(keys.map(|key| Boundary::from(&key[..])));
+        if boundaries.is_empty() || self.backend.member().is_none() {
+            return;
+        }
+        let admin = Namespaces::new(self.backend);
+        if let Err(error) = admin.split_at(&job_context(), namespace, &boundaries).await {
+            tracing::warn!(
+                namespace = target.name, %error,
+                "cannot create all shards of the backup; restoring the namespace into fewer"
+            );
+        }
+    }
+
+    /// Returns the home in the backup if this cluster can provide it, and otherwise `None`, which stands
+    /// for this node's region.
+    async fn home(&self, target: &RestoreTarget, policy: &Policy) -> Result<Option<Home>> {
+        let Some(home) = self.entry(target).and_then(|entry| entry.home.as_deref()) else {
+            return Ok(None);
+        };
+        match Namespaces::new(self.backend).find_home(policy, home).await {
+            Ok(home) => Ok(Some(home)),
+            Err(error) if error.code() == Code::Unavailable => Err(error),
+            Err(error) => {
+                tracing::warn!(
+                    namespace = target.name, home, %error,
+                    "this cluster cannot provide the home in the backup; restoring the namespace with the default home"
+                );
+                Ok(None)
+            }
+        }
+    }
+
+    /// Returns whether a namespace has a shard of an earlier generation than `generation`. Keys that
+    /// were restored into that shard could get revisions that clients have seen before.
+    fn precedes(&self, namespace: &Namespace, generation: Generation) -> bool {
+        self.backend.node.groups().is_some_and(|view| {
+            (view.groups.of(namespace.id())).any(|group| group.generation < generation)
+        })
+    }
+
+    /// Applies the complete policies, and the cluster settings if the restore includes them.
+    async fn finish(&self, restore: &Restore) -> Result<()> {
+        // The switch of an atomic restore has applied the policies.
+        for target in restore.targets.iter().filter(|_| !restore.is_atomic()) {
+            let namespace = self.backend.node.namespace(&target.name)?;
+            self.apply(&namespace, self.policy(target)?).await?;
+        }
+        let settings = self.manifest.settings.clone();
+        let settings =
+            settings.filter(|_| restore.with_settings && self.backend.member().is_some());
+        let (Some(settings), Some(view)) = (settings, self.backend.node.view()) else {
+            return Ok(());
+        };
+        let mut settings: SettingsBody = serde_json::from_value(settings)
+            .map_err(|cause| self.unreadable("the cluster settings", &cause))?;
+        // A smaller cluster keeps its own replication factor.
+        let nodes = view
+            .nodes()
+            .iter()
+            .filter(|node| node.state.is_active() && node.role == NodeRole::Data)
+            .count();
+        settings.replicas = settings
+            .replicas
+            .filter(|&count| usize::from(count) <= nodes);
+        // Several regions each have their own number of replicas.
+        settings.replicas = settings.replicas.filter(|_| !view.regions().is_stretched());
+        // A cluster that is being upgraded would reject this setting.
+        settings.auto_rebalance =
+            (self.manifest.auto_rebalance).filter(|_| view.supports(Feature::AutoRebalance));
+        let no_plan = LatestPlan::default();
+        let control = ClusterControl::new(self.backend, &no_plan);
+        let updated = control.update_settings(&job_context(), &settings).await;
+        updated.map(drop).map_err(|error| {
+            let detail =
+                format!("all keys are restored, but applying the cluster settings failed: {error}");
+            ServiceError::new(error.code(), detail)
+        })
+    }
+
+    /// Sets every field of a policy that can change.
+    async fn apply(&self, namespace: &Namespace, policy: Policy) -> Result<()> {
+        if *namespace.policy() == policy {
+            return Ok(());
+        }
+        let change = PolicyChange {
+            // A restore turns neither of these off.
+            protected: policy.protected.then_some(true),
+            auto_split: policy.auto_split.then_some(true),
+            ..PolicyChange::to(policy)
+        };
+        let admin = Namespaces::new(self.backend);
+        admin
+            .update(&job_context(), namespace.name(), change)
+            .await?;
+        Ok(())
+    }
+
+    fn entry(&self, target: &RestoreTarget) -> Option<&NamespaceEntry> {
+        (self.manifest.namespaces.iter()).find(|one| one.id == target.source)
+    }
+
+    /// Returns the policy under which the keys are written. `is_whole` is set if all namespaces are restored.
+    fn initial_policy(&self, target: &RestoreTarget, is_whole: bool) -> Result<Policy> {
+        let saved = self.policy(target)?;
+        Ok(Policy {
+            tenant: self.tenant(target, saved.tenant, is_whole),
+            protected: false,
+            value_len_max: None,
+            requests_per_second: None,
+            bytes_max: None,
+            ..saved
+        })
+    }
+
+    /// Returns the tenant of a restored namespace, which selects its Redis functions.
+    ///
+    /// Without a tenant, the name selects them. That is safe only if the functions and the namespace come
+    /// from the same cluster.
+    fn tenant(&self, target: &RestoreTarget, saved: Option<u64>, is_whole: bool) -> Option<u64> {
+        let keeps_name = self.entry(target).is_none_or(|one| one.name == target.name);
+        let has_code = self
+            .manifest
+            .namespaces
+            .iter()
+            .any(|one| one.name == SCRIPTS_NAMESPACE);
+        let finds_own_code = saved.is_some() || self.is_own || (is_whole && has_code);
+        match self.backend.node.namespace(&target.name) {
+            Ok(replaced) if !is_whole => replaced.policy().tenant,
+            _ if keeps_name && finds_own_code => saved,
+            _ => Namespaces::new(self.backend).new_tenant(),
+        }
+    }
+
+    /// Returns the policy in the backup, with no more shards than this cluster has partitions.
+    ///
+    /// A copy under another name counts as created by the user, so `FLUSHALL` leaves it alone.
+    fn policy(&self, target: &RestoreTarget) -> Result<Policy> {
+        let entry = self.entry(target);
+        let policy = entry.map(|one| one.policy.clone());
+        let mut policy: Policy =
+            serde_json::from_value(policy.unwrap_or_default()).map_err(|cause| {
+                self.unreadable(&format!("the policy of {:?}", target.name), &cause)
+            })?;
+        let partitions = self.backend.node.identity().ring.partitions().get();
+        // A namespace that has grown starts near its size, so that one shard need not take all keys.
+        if policy.partitioning == ringwood_node::Partitioning::Hash {
+            let limit = u32::try_from(policy.shard_limit()).unwrap_or(u32::MAX);
+            let depth = entry.and_then(|one| one.shards?.min(limit).checked_ilog2());
+            policy.shards = policy.shards.max(depth.map(|depth| 1 << depth));
+        }
+        policy.shards = policy.shards.map(|shards| shards.min(partitions));
+        if entry.is_some_and(|one| one.name != target.name) {
+            policy.created_by = None;
+        }
+        Ok(policy)
+    }
+
+    fn unreadable(&self, subject: &str, cause: &serde_json::Error) -> ServiceError {
+        let Manifest { id, version, .. } = self.manifest;
+        let detail = format!(
+            "cannot read {subject} in backup {id} ({cause}); restore it with Ringwood {version} or later"
+        );
+        ServiceError::new(Code::BackupUnreadable, detail)
+    }
+
+    fn existing(&self, name: &str) -> Result<Option<Arc<Namespace>>> {
+        match self.backend.node.namespace(name) {
+            Err(NodeError::NoSuchNamespace { .. }) => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
+}
+
+/// Returns whether two policies agree in the fields that are fixed at creation.
+fn is_same_kind(one: &Policy, other: &Policy) -> bool {
+    (one.mode, one.conflicts, one.routing) == (other.mode, other.conflicts, other.routing)
+}
+
+fn created_meanwhile(name: &str) -> ServiceError {
+    let detail = format!(
+        "a client created the strong namespace {name:?} after the restore had started, so no keys \
+         were restored; stop that client, and restore again with `--overwrite`"
+    );
+    ServiceError::new(Code::NamespaceNotEmpty, detail)
+}
+
+fn other_kind(name: &str) -> ServiceError {
+    let detail = format!(
+        "namespace {name:?} has another mode, conflict policy or routing than the namespace in \
+         the backup; restore it under another name"
+    );
+    ServiceError::new(Code::OtherKind, detail)
+}

@@ -1,0 +1,194 @@
+//! Converts backups and jobs to the API's JSON and to metrics.
+
+use ringwood_api::error::Code;
+use ringwood_api::json::{
+    BackupNamespace, BackupRow, BackupStatus, JobReply, LastBackup, ScheduleReply,
+};
+use ringwood_backup::catalog::{Entry, Marks, State};
+use ringwood_backup::ledger::{Job, Ledger, Outcome, Restore, Work};
+use ringwood_backup::{ClusterSettings, Error, Manifest, Plan};
+use ringwood_env::UnixMillis;
+use ringwood_protocol::topology::{Feature, Topology};
+use ringwood_service::ServiceError;
+use ringwood_service::telemetry::Page;
+
+use crate::cluster::describe_settings;
+
+pub(super) fn backup(entry: &Entry) -> BackupRow {
+    let plan = entry.plan();
+    let mut row = BackupRow {
+        id: entry.id.to_string(),
+        cluster: plan.map(|plan| plan.cluster.to_string()),
+        key_id: entry.key().map(str::to_owned),
+        started_at: plan.map(|plan| plan.started_at),
+        base: plan.and_then(|plan| plan.base.as_ref().map(ToString::to_string)),
+        ..BackupRow::default()
+    };
+    let state = match &entry.state {
+        State::Incomplete(_) => "incomplete",
+        State::Unreadable(error) => {
+            row.problem = Some(error.to_string());
+            "unreadable"
+        }
+        State::Complete(plan, manifest) => {
+            row.problem = problem(plan, manifest, entry.marks);
+            let namespaces = manifest.namespaces.iter().map(|one| BackupNamespace {
+                name: one.name.clone(),
+                keys: one.keys,
+                bytes: one.bytes,
+            });
+            row.namespaces = namespaces.collect();
+            row.finished_at = Some(manifest.finished_at);
+            (row.uploaded_bytes, row.stored_bytes) =
+                (manifest.uploaded_bytes, manifest.stored_bytes);
+            "complete"
+        }
+    };
+    row.state = state.to_owned();
+    row
+}
+
+/// Describes everything that an operator should know about a complete backup.
+fn problem(plan: &Plan, manifest: &Manifest, marks: Marks) -> Option<String> {
+    let (missing, all) = (plan.missing_partitions, plan.partitions);
+    let names = manifest.origin.half_restored.join(", ");
+    let problems = [
+        marks
+            .is_damaged
+            .then(|| "it has a damaged object".to_owned()),
+        (missing > 0).then(|| format!("it was rescued without {missing} of {all} partitions")),
+        (!names.is_empty())
+            .then(|| format!("it was taken while the restore of {names} was unfinished")),
+        marks
+            .is_held
+            .then(|| "a restore needs it, so only a prune by its id removes it".to_owned()),
+    ];
+    let text = Vec::from_iter(problems.into_iter().flatten()).join("; ");
+    (!text.is_empty()).then_some(text)
+}
+
+pub(super) fn status(ledger: &Ledger, now: UnixMillis) -> BackupStatus {
+    BackupStatus {
+        jobs: ledger.jobs().map(job).collect(),
+        schedule: ledger.schedule.as_ref().map(|schedule| ScheduleReply {
+            url: schedule.url.clone(),
+            every: schedule.every / 1000,
+            keep: schedule.keep,
+            rate: schedule.rate,
+            next_at: schedule.next_at(),
+        }),
+        last_backup: ledger.last_backup().map(|last| LastBackup {
+            id: last.id.to_string(),
+            url: last.url.clone(),
+            started_at: last.started_at,
+            age_seconds: now.saturating_sub(last.started_at) / 1000,
+        }),
+        overdue: ledger.is_overdue(now),
+    }
+}
+
+pub(super) fn job(job: &Job) -> JobReply {
+    let (kind, restore) = match &job.work {
+        Work::Backup { .. } => ("backup", None),
+        Work::Verify { .. } => ("verify", None),
+        Work::Prune(_) => ("prune", None),
+        Work::Restore(restore) => ("restore", Some(restore)),
+    };
+    let (state, error) = match job.ending.as_ref().map(|ending| &ending.outcome) {
+        None => ("running", None),
+        Some(Outcome::Succeeded) => ("succeeded", None),
+        Some(Outcome::Cancelled) => ("cancelled", None),
+        Some(Outcome::Failed(cause)) => ("failed", Some(cause.clone())),
+    };
+    let (progress, is_running) = (&job.progress, job.ending.is_none());
+    let targets = restore.iter().flat_map(|restore| &restore.targets);
+    JobReply {
+        number: job.number,
+        kind: kind.to_owned(),
+        state: state.to_owned(),
+        phase: format!("{:?}", job.phase).to_lowercase(),
+        url: job.url.clone(),
+        backup: job.work.backup().map(ToString::to_string),
+        key_id: job.key.clone(),
+        namespaces: targets.map(|target| target.name.clone()).collect(),
+        scheduled: job.is_scheduled(),
+        resumed: restore.is_some_and(|restore| restore.resumes.is_some()),
+        staged: restore.is_some_and(Restore::is_staged),
+        unfinished: job.unfinished_restore().is_some(),
+        started_at: job.started_at,
+        finished_at: job.ending.as_ref().map(|ending| ending.at),
+        partitions: progress.partitions,
+        partitions_done: progress.partitions_done(),
+        keys: progress.tally.keys,
+        bytes: progress.tally.bytes + progress.bytes_in_flight,
+        uploaded_bytes: progress.tally.uploaded_bytes,
+        bytes_per_second: progress.bytes_per_second,
+        seconds_left: progress.seconds_left().filter(|_| is_running),
+        backups_removed: job.pruned.as_ref().map(|pruned| pruned.backups),
+        objects_deleted: job.pruned.as_ref().map(|pruned| pruned.objects),
+        problem: progress.problem.clone().filter(|_| is_running),
+        error,
+    }
+}
+
+/// Returns the cluster settings as a manifest stores them. It omits the regions, because a backup can
+/// be restored into any cluster.
+pub(super) fn cluster_settings(topology: &Topology) -> ClusterSettings {
+    let is_on = topology.auto_rebalance().is_on();
+    let mut settings = describe_settings(topology);
+    // The sum over several regions would be too many replicas for one.
+    let largest = settings.region_replicas.values().max().copied();
+    settings.replicas = largest.unwrap_or(settings.replicas);
+    let mut json = serde_json::to_value(settings).expect("settings are JSON");
+    if let Some(fields) = json.as_object_mut() {
+        for field in ["auto_rebalance", "region_replicas", "max_lag_seconds"] {
+            fields.remove(field);
+        }
+    }
+    let regions = topology.regions();
+    let groups = topology.groups().iter().filter(|_| regions.are_used());
+    let homes = groups.filter_map(|group| {
+        let home = group.region.name(regions)?;
+        Some((group.id.namespace.get(), home.to_owned()))
+    });
+    let spans = topology.namespaces().filter_map(|one| {
+        let spans = topology.groups().table(one.id)?.spans().iter();
+        Some((one.id.get(), spans.map(|(span, _)| span.clone()).collect()))
+    });
+    ClusterSettings {
+        json,
+        spans: spans.collect(),
+        homes: homes.collect(),
+        auto_rebalance: topology.supports(Feature::AutoRebalance).then_some(is_on),
+    }
+}
+
+pub(super) fn render_metrics(status: &BackupStatus, page: &mut Page) {
+    page.family(
+        "ringwood_backup_age_seconds",
+        "gauge",
+        "Time since the cut of the latest complete backup. There is no sample before the first backup.",
+    );
+    if let Some(last) = &status.last_backup {
+        page.sample("", "", last.age_seconds);
+    }
+    page.single(
+        "ringwood_backup_overdue",
+        "gauge",
+        "1 if the backup schedule has gone for two periods without a complete backup.",
+        u8::from(status.overdue),
+    );
+    let latest = status.jobs.first();
+    page.single(
+        "ringwood_backup_job_running",
+        "gauge",
+        "1 while the cluster runs a backup, a verification, a prune or a restore.",
+        u8::from(latest.is_some_and(|job| job.finished_at.is_none())),
+    );
+    page.single(
+        "ringwood_backup_job_failed",
+        "gauge",
+        "1 if the latest finished backup, verification, prune or restore has failed. Each kind counts separately.",
+        u8::from(status.unresolved_failures().next().is_some()),
+    );
+}

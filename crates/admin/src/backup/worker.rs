@@ -1,0 +1,312 @@
+//! Runs the tasks that a job's leader assigns to this node.
+//!
+//! The first request for a task starts it. Later requests renew its lease and collect its result.
+//! A task whose lease lapses is dropped, wherever it is waiting.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use ringwood_api::error::Code;
+use ringwood_backup::ledger::{Job, Phase, Restore, Work};
+use ringwood_backup::{
+    Error, Manifest, Plan, Report, Request, ShareId, Tally, Task, catalog, clear_partition, marks,
+    restore_partition, upload_partition, verify_partition, verify_restorable,
+};
+use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
+use ringwood_protocol::topology::StagingRefusal;
+use ringwood_service::backup::{LedgerRegister, job_context};
+use ringwood_service::internals::{Backend, spawn};
+use ringwood_service::{Result, ServiceError};
+use ringwood_types::NamespaceId;
+use tokio::time::{sleep, timeout};
+
+use super::assignment::{Assignment, TaskReplicas, Throttle};
+use super::target::{Target, TargetUrl, promptly};
+use super::{keys, open_target};
+
+/// How long a request waits for the end of its task before it reports progress.
+const RESPONSE_DELAY: Duration = Duration::from_secs(1);
+/// How often a new task checks whether this node has applied its job.
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The task of an earlier cut may still run when its partition is assigned again.
+type Assignments = BTreeMap<(Task, ShareId), Arc<Assignment>>;
+
+/// The tasks of this node.
+pub(super) struct Worker {
+    backend: Arc<Backend>,
+    ledger: Arc<LedgerRegister>,
+    assignments: Mutex<Assignments>,
+    session: tokio::sync::Mutex<Option<Arc<Session>>>,
+}
+
+/// The state that the tasks of one phase share.
+struct Session {
+    job: u64,
+    phase: Phase,
+    target: Target,
+    plan: Plan,
+    /// `None` while the backup is being taken.
+    manifest: Option<Manifest>,
+    throttle: Throttle,
+}
+
+impl Worker {
+    pub(super) fn new(backend: Arc<Backend>, ledger: Arc<LedgerRegister>) -> Self {
+        Self {
+            backend,
+            ledger,
+            assignments: Mutex::default(),
+            session: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Serves the requests of other nodes. A standalone node gets none.
+    pub(super) async fn serve_peers(self: &Arc<Self>) {
+        while let Some(member) = self.backend.member()
+            && let Some((request, answer)) = member.next_backup_request().await
+        {
+            let worker = Arc::clone(self);
+            // The leader may have stopped waiting.
+            spawn(async move { answer.send(worker.handle(request).await) });
+        }
+    }
+
+    pub(super) async fn handle(self: &Arc<Self>, request: Request) -> Report {
+        match request {
+            Request::Probe { url, backup } => report(self.probe(&url, backup).await),
+            Request::Work { task } => self.poll(task, ShareId::default()).await,
+            Request::WorkOnShare { task, share } => self.poll(task, share).await,
+            Request::CheckSpace { bytes } => {
+                report(self.check_space(bytes).await.map(|()| Tally::default()))
+            }
+            Request::CheckKey { key } => {
+                report(keys::check(&self.backend, key.as_deref()).map(|()| Tally::default()))
+            }
+        }
+    }
+
+    async fn probe(&self, url: &str, backup: Option<String>) -> Result<Tally> {
+        let target = Target::open(&TargetUrl::parse(url)?, &[self.backend.node.data_dir()])?;
+        match backup.and_then(|id| id.parse().ok()) {
+            Some(id) => match promptly(target.shared_plan(&id)).await {
+                // A damaged or encrypted plan is visible too, and a prune may be about to remove it.
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        Code::BackupUnreadable | Code::BackupKeyMismatch
+                    ) => {}
+                plan => drop(plan?),
+            },
+            None => drop(promptly(catalog::ids(&target)).await?),
+        }
+        Ok(Tally::default())
+    }
+
+    /// Checks that this node can store its share of `bytes`, and then still accept writes for a while.
+    async fn check_space(&self, bytes: u64) -> Result<()> {
+        let (node, view) = (self.backend.node.clone(), self.backend.node.view());
+        let (me, partitions) = (node.identity().node, node.identity().ring.partitions());
+        let hosted = partitions
+            .iter()
+            .filter(|&one| {
+                view.as_ref()
+                    .is_none_or(|view| view.replicas(one).contains(me))
+            })
+            .count() as u64;
+        let (deadline, read) = (job_context().deadline, move || {
+            Ok(node.engine().statistics())
+        });
+        // A busy disk is no reason to fail the restore, and the leader asks again.
+        let Ok(engine) = self.backend.run_blocking(&deadline, read).await else {
+            return Ok(());
+        };
+        // The engine refuses writes at its headroom. Another quarter covers the time until the next check.
+        let reserved = engine.disk_headroom + engine.disk_headroom / 4;
+        let needed = (bytes / u64::from(partitions.get()) * hosted).saturating_add(reserved);
+        let free = engine.disk_available.unwrap_or(u64::MAX);
+        if hosted == 0 || free >= needed {
+            return Ok(());
+        }
+        let detail = format!(
+            "the disk cannot hold both the current and the restored data: {} MiB are free, and at least {} MiB are needed",
+            free >> 20,
+            needed.div_ceil(1 << 20)
+        );
+        Err(ServiceError::new(Code::DiskFull, detail))
+    }
+
+    /// Starts or renews a task, and waits briefly for its result.
+    async fn poll(self: &Arc<Self>, task: Task, share: ShareId) -> Report {
+        let assignment = {
+            let mut assignments = self.assignments();
+            assignments.retain(|_, assignment| !assignment.has_lapsed());
+            let assignment = assignments
+                .entry((task, share))
+                .or_insert_with(|| self.spawn(task, share));
+            assignment.renew();
+            Arc::clone(assignment)
+        };
+        let mut result = assignment.result.subscribe();
+        let _ = timeout(RESPONSE_DELAY, result.wait_for(Option::is_some)).await;
+        let result = result.borrow().clone();
+        if result.is_some() {
+            self.assignments().remove(&(task, share));
+        }
+        result.unwrap_or_else(|| Report::Running {
+            bytes: assignment.bytes(),
+        })
+    }
+
+    fn assignments(&self) -> std::sync::MutexGuard<'_, Assignments> {
+        self.assignments
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn spawn(self: &Arc<Self>, task: Task, share: ShareId) -> Arc<Assignment> {
+        let assignment = Arc::new(Assignment::new());
+        let (worker, shared) = (Arc::clone(self), Arc::clone(&assignment));
+        spawn(async move {
+            let result = tokio::select! {
+                result = worker.work(task, share, &shared) => result,
+                () = shared.lapse() => Err(Error::Revoked.into()),
+            };
+            shared
+                .result
+                .send_replace(Some(result.unwrap_or_else(|error| report(Err(error)))));
+        });
+        assignment
+    }
+
+    async fn work(&self, task: Task, share: ShareId, assignment: &Assignment) -> Result<Report> {
+        let job = timeout(RESPONSE_DELAY * 2, self.applied_job(task, share)).await;
+        let job = job.map_err(|_| {
+            ServiceError::new(Code::Unavailable, "the node has not received the job yet")
+        })??;
+        if u32::from(task.partition.get()) >= job.progress.partitions {
+            return Err(Error::Revoked.into());
+        }
+        let session = self.session(&job).await?;
+        let replicas = TaskReplicas {
+            backend: &self.backend,
+            ledger: &self.ledger,
+            job: &job,
+            share: &job.progress.share(task.partition),
+            assignment: Some(assignment),
+            throttle: &session.throttle,
+        };
+        let (target, partition) = (&session.target, task.partition);
+        let result = match (task.phase, &session.manifest, &job.work) {
+            (Phase::Upload, ..) => {
+                upload_partition(target, &replicas, &session.plan, partition).await
+            }
+            (Phase::Verify, Some(manifest), Work::Restore(restore)) => {
+                let limit = |id| match restore.targets.iter().any(|one| one.source == id) {
+                    true => self.backend.admission.limits.value_len,
+                    false => usize::MAX,
+                };
+                verify_restorable(target, &replicas, manifest, partition, limit).await
+            }
+            (Phase::Verify, Some(manifest), _) => {
+                verify_partition(target, &replicas, manifest, partition).await
+            }
+            (Phase::Clear, ..) => {
+                let namespace = self.backend.node.namespace(DEFAULT_NAMESPACE)?;
+                clear_partition(&replicas, &namespace, partition).await
+            }
+            (Phase::Load, Some(manifest), Work::Restore(restore)) => {
+                let (into, token) = (self.destinations(restore)?, restore.token);
+                restore_partition(target, &replicas, manifest, partition, &into, token).await
+            }
+            _ => Err(Error::Revoked),
+        };
+        if let (Err(error), Some(manifest)) = (&result, &session.manifest) {
+            marks::record_damage(target, manifest, partition, error).await;
+        }
+        match result {
+            Err(error @ Error::CutLost { namespace, .. }) if !share.is_empty() => {
+                Ok(Report::CutLost {
+                    namespace,
+                    cause: error.to_string(),
+                })
+            }
+            result => Ok(Report::Done { tally: result? }),
+        }
+    }
+
+    /// Waits until this node has applied the topology in which the job is in the task's phase, and its
+    /// partition has this share.
+    ///
+    /// INVARIANT backup-1: the node then knows every namespace that existed when the job began, and
+    /// every namespace of the share.
+    async fn applied_job(&self, task: Task, share: ShareId) -> Result<Job> {
+        let (job, epoch) = loop {
+            let known = self.ledger.read().await?;
+            match known.ledger.job_in(task.job, task.phase) {
+                Some(job) if job.progress.share(task.partition).id() == share => {
+                    break (job.clone(), known.epoch);
+                }
+                _ => sleep(APPLY_POLL_INTERVAL).await,
+            }
+        };
+        self.backend.wait_for_epoch(epoch).await;
+        Ok(job)
+    }
+
+    /// Returns the session of a job's phase, and opens it for the first task.
+    async fn session(&self, job: &Job) -> Result<Arc<Session>> {
+        let mut current = self.session.lock().await;
+        if let Some(session) = current
+            .as_ref()
+            .filter(|one| (one.job, one.phase) == (job.number, job.phase))
+        {
+            return Ok(Arc::clone(session));
+        }
+        let url = TargetUrl::parse(&job.url)?;
+        let target = open_target(&self.backend, &url)?;
+        let id = job.work.backup().ok_or(Error::Revoked)?;
+        let plan = target.shared_plan(id).await?;
+        let manifest = match job.phase {
+            Phase::Upload => None,
+            _ => Some(catalog::find(&target, Some(id)).await?.1),
+        };
+        let session = Session {
+            job: job.number,
+            phase: job.phase,
+            target,
+            plan,
+            manifest,
+            throttle: Throttle::new(job.rate),
+        };
+        Ok(Arc::clone(current.insert(Arc::new(session))))
+    }
+
+    /// Returns the namespaces that receive the keys, by their ids in the backup.
+    fn destinations(&self, restore: &Restore) -> Result<BTreeMap<u32, Arc<Namespace>>> {
+        let destinations = restore.targets.iter().map(|target| {
+            let admin = self.backend.node.namespace_admin();
+            let namespace = target.id.and_then(|id| admin.by_id(NamespaceId::new(id)));
+            let namespace = namespace.ok_or_else(|| {
+                let detail = match restore.is_staged() {
+                    true => StagingRefusal::NotStaged.to_string(),
+                    false => format!("namespace {:?} was dropped during the restore", target.name),
+                };
+                ServiceError::new(Code::NamespaceNotFound, detail)
+            })?;
+            Ok((target.source, namespace))
+        });
+        destinations.collect()
+    }
+}
+
+fn report(result: Result<Tally>) -> Report {
+    match result {
+        Ok(tally) => Report::Done { tally },
+        Err(error) => Report::Failed {
+            is_transient: error.code().retryable(),
+            cause: error.to_string(),
+        },
+    }
+}

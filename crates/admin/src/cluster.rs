@@ -1,0 +1,17 @@
+//! Reports on the cluster ([`ClusterView`]), and an operator's changes to it ([`ClusterControl`]).
+
+mod control;
+pub(crate) mod faults;
+mod locate;
+mod plan;
+mod progress;
+pub(crate) mod regions;
+mod repair;
+mod ring;
+pub(crate) mod settings;
+pub(crate) mod view;
+
+pub use control::ClusterControl;
+pub(crate) use plan::LatestPlan;
+pub(crate) use settings::describe as describe_settings;
+pub use view::ClusterView;

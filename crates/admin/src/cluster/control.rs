@@ -1,0 +1,355 @@
+//! Operator changes to the cluster: rebalancing, decommissioning, removal, replacement and settings.
+//!
+//! One operation can consist of several topology commands, which are committed in order. They
+//! are first tried on a copy of the topology, so that an invalid operation is rejected before
+//! anything changes. If the cluster changes in between and rejects a later command, the error has
+//! the outcome `unknown`.
+
+pub(super) mod upgrade;
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use ringwood_api::error::{Code, Outcome};
+use ringwood_api::json::{
+    ChangeReply, PlanReply, RepairReply, SettingsBody, SettingsReply, UpgradeReply,
+};
+use ringwood_protocol::swim::State;
+use ringwood_protocol::topology::{self, Command, CommandId, Refused, Request, Topology};
+use ringwood_service::admin::{ClusterSnapshot, ShardReports, commit, is_departing};
+use ringwood_service::internals::Backend;
+use ringwood_service::{RequestContext, Result, ServiceError};
+use ringwood_types::{Epoch, NodeId};
+
+use super::plan::{self, LatestPlan};
+use super::{repair, settings};
+
+/// The maximum number of independent commands in flight.
+const COMMITS_AT_ONCE: usize = 128;
+
+/// The operations that change the cluster. Nodes are identified by name or id.
+///
+/// On a standalone node, a valid change that would have an effect fails with `NODE_ALONE`. A change
+/// that the metadata group does not commit in time fails with `CLUSTER_UNDECIDED`. The methods list
+/// their other errors.
+#[derive(Clone, Copy)]
+pub struct ClusterControl<'a> {
+    backend: &'a Backend,
+    latest_plan: &'a LatestPlan,
+}
+
+impl<'a> ClusterControl<'a> {
+    pub(crate) fn new(backend: &'a Backend, latest_plan: &'a LatestPlan) -> Self {
+        Self {
+            backend,
+            latest_plan,
+        }
+    }
+
+    /// Keeps the recorded protocol and the stored formats, also on a standalone node.
+    ///
+    /// # Errors
+    /// `UPGRADE_REQUIRED` if the cluster has never recorded a protocol.
+    pub async fn hold_upgrade(self, context: &RequestContext<'_>) -> Result<UpgradeReply> {
+        upgrade::hold(self.backend, context).await
+    }
+
+    /// Lifts the hold and switches on the features of this release, also on a standalone node.
+    ///
+    /// # Errors
+    /// `UPGRADE_REQUIRED` if a member runs an earlier release or does not respond. The hold then stays.
+    pub async fn finish_upgrade(self, context: &RequestContext<'_>) -> Result<UpgradeReply> {
+        upgrade::finish(self.backend, context).await
+    }
+
+    /// Computes the moves that would balance the cluster, without starting them.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology.
+    pub async fn plan(self, context: &RequestContext<'_>) -> Result<PlanReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let plan = plan::compute(self.backend, context, &snapshot).await?;
+        self.latest_plan.set(plan.based_on);
+        Ok(plan::describe(&snapshot, &plan))
+    }
+
+    /// Starts the plan identified by `based_on`, or else the latest plan that this node returned.
+    ///
+    /// # Errors
+    /// `PLAN_MISSING`, or `RING_CHANGED` if the plan is out of date.
+    pub async fn apply(
+        self,
+        context: &RequestContext<'_>,
+        based_on: Option<u64>,
+    ) -> Result<ChangeReply> {
+        let planned = based_on.map_or_else(|| self.latest_plan.get(), Epoch::new);
+        if planned.get() == 0 {
+            let detail = "this node has not produced a plan since it started; run `plan` first";
+            return Err(ServiceError::new(Code::PlanMissing, detail));
+        }
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let now = snapshot.topology.layout();
+        if planned != now {
+            return Err(snapshot.rejection(&Refused::RingChanged { planned, now }));
+        }
+        // Planning is deterministic, so the same ring gives the plan that the operator saw.
+        let plan = plan::compute(self.backend, context, &snapshot).await?;
+        self.execute(context, &snapshot, vec![plan.command()]).await
+    }
+
+    /// Computes a plan and starts it. If the ring changes in between, it plans again.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology.
+    pub async fn rebalance(self, context: &RequestContext<'_>) -> Result<ChangeReply> {
+        loop {
+            let snapshot = ClusterSnapshot::take(self.backend).await?;
+            let plan = plan::compute(self.backend, context, &snapshot).await?;
+            match self.execute(context, &snapshot, vec![plan.command()]).await {
+                Err(error) if error.code() == Code::RingChanged => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Cancels the moves that are not needed for redundancy or for a departing node, and an
+    /// automatic rebalance that has not started.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology.
+    pub async fn cancel(self, context: &RequestContext<'_>) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        self.execute(context, &snapshot, vec![Command::Cancel { from: None }])
+            .await
+    }
+
+    /// Decommissions a running node: its partitions move to other nodes, and then it leaves.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`, `NODE_FAILED` if the node is down, or `TOO_FEW_NODES`.
+    pub async fn leave(
+        self,
+        context: &RequestContext<'_>,
+        node: &str,
+        allow_under_replication: bool,
+    ) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let node = snapshot.find(node)?;
+        if snapshot.state(node) == State::Down {
+            let detail = format!(
+                "{} is down and cannot stream its data to other nodes; use `remove` for a node that is down",
+                node.name
+            );
+            return Err(ServiceError::new(Code::NodeFailed, detail));
+        }
+        let leave = Command::Leave {
+            node: node.id,
+            fewer: allow_under_replication,
+        };
+        self.execute(context, &snapshot, vec![leave]).await
+    }
+
+    /// Cancels the decommissioning of a node and the moves away from it.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`.
+    pub async fn stay(self, context: &RequestContext<'_>, node: &str) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let node = snapshot.find(node)?.id;
+        let commands = vec![Command::Stay { node }, Command::Cancel { from: Some(node) }];
+        self.execute(context, &snapshot, commands).await
+    }
+
+    /// Removes a node that is down. Its partitions are re-replicated from the other replicas.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`, `NODE_LIVES` if the node is not down, `TOO_FEW_NODES` or `LAST_COPY`.
+    pub async fn remove(
+        self,
+        context: &RequestContext<'_>,
+        node: &str,
+        allow_under_replication: bool,
+    ) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let node = snapshot.find(node)?;
+        if snapshot.state(node) == State::Suspicious {
+            let threshold = Duration::from_millis(snapshot.topology.settings().down_threshold_ms);
+            let detail = format!(
+                "{} is not responding but is not down yet; it can be removed after {threshold:?} without a response",
+                node.name
+            );
+            return Err(ServiceError::new(Code::NodeLives, detail));
+        }
+        let remove = Command::Remove {
+            node: node.id,
+            fewer: allow_under_replication,
+        };
+        let commands = departure(&snapshot, node, remove);
+        self.execute(context, &snapshot, commands).await
+    }
+
+    /// Gives the partitions of `old` to `new`, which must have joined already.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`, or a code for the state of either node.
+    pub async fn replace(
+        self,
+        context: &RequestContext<'_>,
+        old: &str,
+        new: &str,
+    ) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let (old, new) = (snapshot.find(old)?, snapshot.find(new)?);
+        let replace = Command::Replace {
+            old: old.id,
+            new: new.id,
+        };
+        let commands = departure(&snapshot, old, replace);
+        self.execute(context, &snapshot, commands).await
+    }
+
+    /// Lets all stuck partitions and shards continue with their remaining data, which may lose
+    /// writes.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology, or a node with a copy of a stuck shard does not
+    /// respond.
+    pub async fn accept_loss(self, context: &RequestContext<'_>) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let stuck = snapshot
+            .partitions()
+            .filter(|(_, partition)| snapshot.topology.is_stuck(partition));
+        let partitions = stuck.map(|(id, _)| id).collect();
+        let shards = ShardReports::collect(self.backend, &snapshot).await;
+        let mut commands = shards.force_stuck()?;
+        commands.push(Command::AcceptLoss { partitions });
+        self.execute(context, &snapshot, commands).await
+    }
+
+    /// Changes cluster-wide settings and returns the new settings.
+    ///
+    /// # Errors
+    /// `SETTINGS_INVALID`, `CHANGED_MEANWHILE` after a concurrent change, or `UPGRADE_REQUIRED` if
+    /// a member does not support a setting.
+    pub async fn update_settings(
+        self,
+        context: &RequestContext<'_>,
+        changes: &SettingsBody,
+    ) -> Result<SettingsReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let commands = settings::commands(&snapshot.topology, changes)?;
+        let after = settings::describe(&dry_run(&snapshot, &commands)?);
+        self.execute(context, &snapshot, commands).await?;
+        Ok(after)
+    }
+
+    /// Removes a region with all its nodes and replicas. Its unshipped writes are lost.
+    ///
+    /// # Errors
+    /// `REGION_NOT_FOUND`, `LAST_COPY`, or `CLUSTER_REFUSED` if it is this node's region, the last
+    /// serving one, or the home of a strong namespace.
+    pub async fn remove_region(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+    ) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let topology = &snapshot.topology;
+        let own = topology.region_of(self.backend.node.identity().node);
+        // During a cut, this also keeps an operator from removing the side that is reachable.
+        if (topology.regions().named(name)).is_some_and(|region| region.id == own) {
+            let detail = format!(
+                "this node is in the region {name}; send the request to a node of a region that stays"
+            );
+            return Err(ServiceError::new(Code::ClusterRefused, detail));
+        }
+        let name = name.to_owned();
+        self.execute(context, &snapshot, vec![Command::RemoveRegion { name }])
+            .await
+    }
+
+    /// Schedules an anti-entropy repair of every replica, without waiting for it to finish.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology.
+    pub async fn repair(self, context: &RequestContext<'_>) -> Result<RepairReply> {
+        repair::start(self.backend, context).await
+    }
+
+    /// Checks `commands` against the snapshot, then commits them in order.
+    async fn execute(
+        self,
+        context: &RequestContext<'_>,
+        snapshot: &ClusterSnapshot,
+        commands: Vec<Command>,
+    ) -> Result<ChangeReply> {
+        // A cluster member commits even a command that has no local effect, because its snapshot
+        // may be stale.
+        let is_unchanged = dry_run(snapshot, &commands)?.epoch() == snapshot.topology.epoch();
+        if is_unchanged && !snapshot.is_clustered {
+            return Ok(change_reply(snapshot, "unchanged"));
+        }
+        let mut epoch = snapshot.topology.epoch();
+        let mut outcome = Outcome::NotApplied;
+        // Forced groups do not depend on each other, and there can be thousands of them.
+        let is_force = |command: &Command| matches!(command, Command::ForceGroup { .. });
+        let steps = commands.chunk_by(|one, next| is_force(one) && is_force(next));
+        for step in steps.flat_map(|step| step.chunks(COMMITS_AT_ONCE)) {
+            let commits = (step.iter().cloned()).map(|one| commit(self.backend, context, one));
+            let results = try_join_all(commits).await?;
+            for applied in results.iter().flatten() {
+                (epoch, outcome) = (epoch.max(applied.epoch), Outcome::Unknown);
+            }
+            if let Some(refused) = results.iter().find_map(|result| result.err()) {
+                return Err(snapshot.rejection(&refused).with_outcome(outcome));
+            }
+        }
+        if epoch == snapshot.topology.epoch() {
+            return Ok(change_reply(snapshot, "unchanged"));
+        }
+        match ClusterSnapshot::take(self.backend).await {
+            Ok(snapshot) => Ok(change_reply(&snapshot, "decided")),
+            Err(error) => Err(error.with_outcome(Outcome::Applied)),
+        }
+    }
+}
+
+/// Returns the commands for the removal or replacement of a node. A node that is down must first
+/// be declared permanently failed.
+fn departure(snapshot: &ClusterSnapshot, node: &topology::Node, command: Command) -> Vec<Command> {
+    if snapshot.state(node) != State::Down {
+        return vec![command];
+    }
+    let mark_failed = Command::MarkPermanentlyFailed {
+        node: node.id,
+        by_operator: true,
+    };
+    let partitions = snapshot.topology.partitions().iter();
+    let mut replicas = partitions.flat_map(topology::Partition::members);
+    // The failure alone removes a leaving node without replicas, so `command` would be refused.
+    match is_departing(node) && replicas.all(|replica| replica.node != node.id) {
+        true => vec![mark_failed],
+        false => vec![mark_failed, command],
+    }
+}
+
+/// Applies `commands` to a copy of the topology. Returns the copy, or the first rejection.
+fn dry_run(snapshot: &ClusterSnapshot, commands: &[Command]) -> Result<Topology> {
+    let mut topology = snapshot.topology.clone();
+    // No node has this id, so no command is dropped as a duplicate.
+    let proposer = NodeId::new(0);
+    for (number, command) in (1..).zip(commands.iter().cloned()) {
+        let id = CommandId { proposer, number };
+        let outcome = topology.apply(&Request { id, command });
+        outcome.map_err(|refused| snapshot.rejection(&refused))?;
+    }
+    Ok(topology)
+}
+
+fn change_reply(snapshot: &ClusterSnapshot, status: &str) -> ChangeReply {
+    ChangeReply {
+        status: status.to_owned(),
+        epoch: snapshot.topology.epoch().get(),
+        moves: snapshot.moving_partitions().count(),
+    }
+}

@@ -1,0 +1,31 @@
+//! The administrative operations of a Ringwood node, independent of any protocol.
+//!
+//! No data request runs this code. It builds on `ringwood-service`, and passes the same gate.
+//! [`Admin`] returns these handles:
+//!
+//! | Handle | Operations |
+//! |---|---|
+//! | [`Tokens`] | Create, list and revoke issued tokens |
+//! | [`ClusterView`] | Report nodes, regions, partitions, shards, moves, settings and the location of a key |
+//! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; remove regions; start a repair; hold and finish an upgrade |
+//! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys, history, events and quotas |
+//! | [`Maintenance`] | Verify and compact this node's store, and take a checkpoint |
+//! | [`Encryption`] | Rotate the master key and the data key of this node |
+//! | [`Backups`](backup::Backups) | Back up and restore the cluster |
+
+mod admin;
+pub mod backup;
+mod cluster;
+mod encryption;
+mod maintenance;
+mod operations;
+mod status;
+mod tokens;
+
+pub use admin::Admin;
+pub use cluster::{ClusterControl, ClusterView};
+pub use encryption::Encryption;
+pub use maintenance::{Maintenance, damage, verify_reply};
+pub use operations::{Guarded, Pending};
+pub use status::Status;
+pub use tokens::Tokens;

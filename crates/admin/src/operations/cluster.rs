@@ -1,0 +1,95 @@
+//! The guarded operations on the cluster: its reports and its changes.
+
+use bytes::Bytes;
+use ringwood_api::json::{
+    ChangeReply, ClusterReply, LeadershipReply, MovesReply, NodesReply, PartitionsReply, PlanReply,
+    RegionsReply, RepairReply, RingReply, SettingsBody, SettingsReply, ShardsReply, UpgradeReply,
+    WhereReply,
+};
+use ringwood_node::DEFAULT_NAMESPACE;
+use ringwood_service::auth::{Operation, Target};
+use ringwood_service::{RequestContext, Result};
+
+use super::{Guarded, Pending};
+use crate::cluster::{ClusterControl, ClusterView};
+
+guarded!(ClusterView {
+    ClusterGet: fn summary() -> ClusterReply, Target::NONE;
+    ClusterNodes: fn nodes() -> NodesReply, Target::NONE;
+    ClusterRegions: fn regions() -> RegionsReply, Target::NONE;
+    ClusterPartitions: fn partitions() -> PartitionsReply, Target::NONE;
+    ClusterShards: fn shards() -> ShardsReply, Target::NONE;
+    ClusterMoves: fn moves() -> MovesReply, Target::NONE;
+    ClusterSettings: fn settings() -> SettingsReply, Target::NONE;
+    ClusterWhere: fn locate(namespace: Option<&'a str>, key: Bytes, with_versions: bool) -> WhereReply,
+        Target::namespace(namespace.unwrap_or(DEFAULT_NAMESPACE)).key(&key);
+});
+
+#[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
+impl<'a> Guarded<'a, ClusterView<'a>> {
+    /// Runs [`ClusterView::ring`]. The table lists only the namespaces in the caller's scope.
+    pub fn ring(self, context: &RequestContext<'_>) -> Result<RingReply> {
+        let (view, pass) = self.enter(context, Operation::ClusterRing, Target::NONE)?;
+        let mut ring = pass.finish(view.ring(context))?;
+        (ring.namespaces).retain(|one| context.principal().sees_namespace(&one.name));
+        Ok(ring)
+    }
+
+    /// Runs [`ClusterView::leadership`], for the namespaces in the caller's scope.
+    pub fn leadership(self, context: &'a RequestContext<'_>) -> Pending<'a, LeadershipReply> {
+        Box::pin(async move {
+            let (view, pass) = self.enter(context, Operation::NodeLeadership, Target::NONE)?;
+            let mut led = view.leadership(context).await;
+            (led.shards).retain(|name, _| context.principal().sees_namespace(name));
+            pass.finish(Ok(led))
+        })
+    }
+}
+
+guarded!(ClusterControl {
+    ClusterPlan: fn plan() -> PlanReply, Target::NONE;
+    ClusterApply: fn apply(based_on: Option<u64>) -> ChangeReply, Target::NONE;
+    ClusterRebalance: fn rebalance() -> ChangeReply, Target::NONE;
+    ClusterCancel: fn cancel() -> ChangeReply, Target::NONE;
+    ClusterLeave: fn leave(node: &'a str, allow_under_replication: bool) -> ChangeReply,
+        Target::subject(node);
+    ClusterStay: fn stay(node: &'a str) -> ChangeReply, Target::subject(node);
+    ClusterRemove: fn remove(node: &'a str, allow_under_replication: bool) -> ChangeReply,
+        Target::subject(node);
+    ClusterRemoveRegion: fn remove_region(name: &'a str) -> ChangeReply, Target::subject(name);
+    ClusterAcceptLoss: fn accept_loss() -> ChangeReply, Target::NONE;
+    ClusterRepair: fn repair() -> RepairReply, Target::NONE;
+    ClusterUpgradeHold: fn hold_upgrade() -> UpgradeReply, Target::NONE;
+    ClusterUpgradeFinish: fn finish_upgrade() -> UpgradeReply, Target::NONE;
+});
+
+#[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
+impl<'a> Guarded<'a, ClusterControl<'a>> {
+    /// Runs [`ClusterControl::replace`]. The audit log gets both nodes.
+    pub fn replace(
+        self,
+        context: &'a RequestContext<'_>,
+        old: &'a str,
+        new: &'a str,
+    ) -> Pending<'a, ChangeReply> {
+        Box::pin(async move {
+            let (control, mut pass) =
+                self.enter(context, Operation::ClusterReplace, Target::subject(old))?;
+            pass.note("replacement", new);
+            pass.finish(control.replace(context, old, new).await)
+        })
+    }
+
+    /// Runs [`ClusterControl::update_settings`]. The audit log gets the changes.
+    pub fn update_settings(
+        self,
+        context: &'a RequestContext<'_>,
+        changes: &'a SettingsBody,
+    ) -> Pending<'a, SettingsReply> {
+        Box::pin(async move {
+            let (control, mut pass) = self.enter(context, Operation::ClusterSet, Target::NONE)?;
+            pass.note("settings", &serde_json::json!(changes).to_string());
+            pass.finish(control.update_settings(context, changes).await)
+        })
+    }
+}

@@ -1,0 +1,80 @@
+//! Collects the slow logs of all nodes.
+
+use std::collections::BTreeMap;
+
+use ringwood_api::json::SlowRequestsReply;
+use ringwood_node::Namespace;
+use ringwood_protocol::quorum::Failure;
+use ringwood_service::admin::ClusterSnapshot;
+use ringwood_service::trace::{SlowLogReport, SlowLogRequest};
+use ringwood_service::{RequestContext, Result};
+use ringwood_wire::Kind;
+
+use super::Status;
+
+/// The number of requests to list if the client gives no limit.
+const DEFAULT_LIMIT: usize = 50;
+
+impl Status<'_> {
+    /// Lists the newest slow requests that the caller may see: `limit` requests, or 50.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`, or `UNAVAILABLE` if this node has no topology.
+    pub async fn slow_requests(
+        self,
+        context: &RequestContext<'_>,
+        namespace: Option<&Namespace>,
+        node: Option<&str>,
+        limit: Option<usize>,
+    ) -> Result<SlowRequestsReply> {
+        let (backend, limit) = (self.backend, limit.unwrap_or(DEFAULT_LIMIT));
+        let mut request =
+            SlowLogRequest::new(context.principal(), namespace.map(Namespace::id), limit);
+        let snapshot = ClusterSnapshot::take(backend).await?;
+        if let Some(name) = node {
+            request.node = Some(snapshot.find(name)?.id);
+        }
+        let (driver, me) = (&backend.replication, backend.node.identity().node);
+        let mut reports =
+            BTreeMap::from([(me, driver.tracer.report(request, &driver.disk_monitor))]);
+        let mut reply = SlowRequestsReply::default();
+        let (mut live, mut answers) = snapshot.peers_to_ask(me);
+        if let Some(member) = backend.member() {
+            let all_support = Kind::SlowLogRequest.is_known_in(snapshot.topology.protocol());
+            let supports = |node, kind| all_support || member.peers().supports(node, kind);
+            // The version of a node is known only once the link to it is open.
+            let mut unknown = live.clone();
+            unknown.retain(|&node| !supports(node, Kind::AskReport));
+            member.reports(&unknown).await;
+            for node in live.extract_if(.., |node| !supports(*node, Kind::SlowLogRequest)) {
+                answers.push((
+                    node,
+                    Err(match supports(node, Kind::AskReport) {
+                        true => Failure::Refused,
+                        false => Failure::Unreachable,
+                    }),
+                ));
+            }
+            answers.extend(member.slow_logs(&live, request).await);
+        }
+        for (node, answer) in answers {
+            match answer {
+                Ok(report) => drop(reports.insert(node, report)),
+                Err(Failure::Refused) => reply.nodes_outdated.push(snapshot.name(node)),
+                Err(_) => reply.nodes_unreachable.push(snapshot.name(node)),
+            }
+        }
+        reply.nodes_outdated.sort();
+        reply.nodes_unreachable.sort();
+        let entries = SlowLogReport::merge(&reports, limit);
+        Ok(SlowRequestsReply {
+            requests: entries
+                .iter()
+                .map(|entry| entry.describe(&backend.node))
+                .collect(),
+            threshold_us: driver.tracer.threshold_us(),
+            nodes_reporting: reports.len(),
+            ..reply
+        })
+    }
+}

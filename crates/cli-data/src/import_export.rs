@@ -1,0 +1,85 @@
+//! The `import` and `export` commands, for directory trees, newline-delimited JSON (NDJSON), CSV and
+//! the RDB files of Redis.
+//!
+//! A transfer survives server restarts by retrying unacknowledged requests. Retries are safe
+//! because they write the same value to the same key. With a journal, a transfer also resumes after
+//! its own process was interrupted.
+//!
+//! `tree_*`, `rdb_*`, `ndjson` and `csv` implement the formats. The last two only convert
+//! records, and leave the transfer to `import` and `export`. `window` sends the records of an import,
+//! `value_field` interprets the value of a JSON item, and `collections` transfers hashes, sets, lists
+//! and sorted sets, and `large` transfers large values. The formats share `journal` (resume
+//! state), `workers` (a thread pool), `pages` (a scan with retries) and `summary` (progress and
+//! totals).
+
+mod collections;
+mod csv;
+mod export;
+mod import;
+mod journal;
+mod large;
+mod ndjson;
+mod pages;
+mod rdb_export;
+mod rdb_import;
+mod summary;
+mod tree_export;
+mod tree_import;
+pub(super) mod value_field;
+mod window;
+mod workers;
+
+use anyhow::Result;
+use clap::Subcommand;
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::Format;
+
+/// Import a directory tree, NDJSON, CSV or RDB.
+#[derive(Subcommand, Debug)]
+pub enum Import {
+    Tree(tree_import::ImportTree),
+    Ndjson(ndjson::ImportNdjson),
+    Csv(csv::ImportCsv),
+    Rdb(rdb_import::ImportRdb),
+}
+
+/// Export keys as a directory tree, NDJSON, CSV or RDB.
+#[derive(Subcommand, Debug)]
+pub enum Export {
+    Tree(tree_export::ExportTree),
+    Ndjson(ndjson::ExportNdjson),
+    Csv(csv::ExportCsv),
+    Rdb(rdb_export::ExportRdb),
+}
+
+impl Import {
+    /// Runs the import to completion.
+    ///
+    /// # Errors
+    /// If the server stays unavailable or rejects the whole import. The journal records all
+    /// acknowledged writes.
+    pub fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        match self {
+            Self::Tree(tree) => tree.run(client, format),
+            Self::Ndjson(ndjson) => ndjson.run(client, format),
+            Self::Csv(csv) => csv.run(client, format),
+            Self::Rdb(rdb) => rdb.run(client, format),
+        }
+    }
+}
+
+impl Export {
+    /// Runs the export to completion.
+    ///
+    /// # Errors
+    /// If the server stays unavailable or the output cannot be written.
+    pub fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        match self {
+            Self::Tree(tree) => tree.run(client, format),
+            Self::Ndjson(ndjson) => ndjson.run(client, format),
+            Self::Csv(csv) => csv.run(client, format),
+            Self::Rdb(rdb) => rdb.run(client, format),
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! Maps the header of a CSV import to columns, and each row to a put.
+//!
+//! Keys and values are stored exactly as their cells spell them. An unknown column is an error unless
+//! the user ignores it by name, because a misspelled expiry column would store the values for ever.
+
+use clap::Args;
+use percent_encoding::percent_decode_str;
+use ringwood_api::json::{Encoding, EntryReply};
+use ringwood_cli_core::text_input::excerpt;
+use serde_json::Value;
+
+use crate::import_export::import::Put;
+use crate::import_export::value_field::{EncodingName, whole_number};
+
+/// The `escape` cell of a row whose cells lose one leading apostrophe in an import.
+pub(super) const APOSTROPHE: &str = "apostrophe";
+/// Like [`APOSTROPHE`], for a row whose content type is also percent-encoded.
+pub(super) const PERCENT: &str = "percent";
+
+/// A column that has a meaning.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Column {
+    Key,
+    Key64,
+    Value,
+    Encoding,
+    ContentType,
+    ExpiresAt,
+    Ttl,
+    Escape,
+}
+
+impl Column {
+    const ALL: [Self; 8] = [
+        Self::Key,
+        Self::Key64,
+        Self::Value,
+        Self::Encoding,
+        Self::ContentType,
+        Self::ExpiresAt,
+        Self::Ttl,
+        Self::Escape,
+    ];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Key64 => "key64",
+            Self::Value => "value",
+            Self::Encoding => "encoding",
+            Self::ContentType => "content_type",
+            Self::ExpiresAt => "expires_at",
+            Self::Ttl => "ttl",
+            Self::Escape => "escape",
+        }
+    }
+}
+
+/// The options that say how the columns are read.
+#[derive(Args, Debug)]
+pub(super) struct ColumnArgs {
+    /// Name of the column that holds the keys.
+    #[arg(long, value_name = "NAME", default_value = "key")]
+    key_column: String,
+    /// Name of the column that holds the values.
+    #[arg(long, value_name = "NAME", default_value = "value")]
+    value_column: String,
+    /// Do not import this column. Can be repeated.
+    #[arg(long, value_name = "NAME")]
+    ignore_column: Vec<String>,
+    /// Encoding of the values that have no `encoding` cell.
+    #[arg(long, value_enum, ignore_case = true, default_value = "utf8")]
+    encoding: EncodingName,
+}
+
+impl ColumnArgs {
+    /// Returns whether a row names a key column and a value column.
+    pub(super) fn is_header(&self, cells: &[String]) -> bool {
+        let has = |column| cells.iter().any(|cell| self.column(cell) == Some(column));
+        (has(Column::Key) || has(Column::Key64)) && has(Column::Value)
+    }
+
+    /// Describes the header for the message that it is missing.
+    pub(super) fn expected_header(&self) -> String {
+        format!(
+            "header with the columns {:?} and {:?}, separated by a comma, semicolon or tab; add a \
+             header, or name the columns with --key-column and --value-column",
+            self.key_column, self.value_column
+        )
+    }
+
+    /// Describes the options that decide which keys and values are stored.
+    pub(super) fn describe(&self) -> String {
+        let encoding = match self.encoding {
+            EncodingName::Base64 => "base64",
+            EncodingName::Utf8 => "utf8",
+        };
+        format!("{:?}, {:?}, {encoding}", self.key_column, self.value_column)
+    }
+
+    fn column(&self, title: &str) -> Option<Column> {
+        let title = normalized(title);
+        // The two columns that the user can rename take precedence over the fixed names.
+        let renamed = [
+            (Column::Key, &*self.key_column),
+            (Column::Value, &*self.value_column),
+        ];
+        let fixed = Column::ALL
+            .into_iter()
+            .filter(|column| !matches!(column, Column::Key | Column::Value))
+            .map(|column| (column, column.name()));
+        let mut names = renamed.into_iter().chain(fixed);
+        let found = names.find(|(_, name)| normalized(name) == title);
+        found.map(|(column, _)| column)
+    }
+
+    fn ignores(&self, title: &str) -> bool {
+        let mut ignored = self.ignore_column.iter();
+        ignored.any(|name| normalized(name) == normalized(title))
+    }
+}
+
+/// Drops the differences between spellings such as `content_type` and `Content Type`.
+fn normalized(title: &str) -> String {
+    let is_filler = |c: char| c.is_whitespace() || matches!(c, '_' | '-' | '"' | '\u{feff}');
+    title.replace(is_filler, "").to_lowercase()
+}
+
+/// The meaning of each cell of a row.
+pub(super) struct Columns {
+    titles: Vec<String>,
+    /// The column at each position, or `None` if it is ignored or has no title.
+    columns: Vec<Option<Column>>,
+    /// Whether the user ignores the cells that have no title.
+    ignores_untitled: bool,
+    encoding: Encoding,
+}
+
+impl Columns {
+    /// Interprets a header.
+    ///
+    /// # Errors
+    /// A description of an unknown or repeated column.
+    pub(super) fn new(titles: Vec<String>, arguments: &ColumnArgs) -> Result<Self, String> {
+        let mut columns = Vec::new();
+        for title in titles.iter().map(|title| title.trim()) {
+            let column = match arguments.column(title) {
+                _ if arguments.ignores(title) => None,
+                None if title.is_empty() => None,
+                None => {
+                    let known = Column::ALL.map(Column::name).join(", ");
+                    return Err(format!(
+                        "unknown column {title:?}; rename it to one of {known}, or pass \
+                         --ignore-column {title:?}"
+                    ));
+                }
+                column if columns.contains(&column) => {
+                    return Err(format!("the column {title:?} occurs twice; remove one"));
+                }
+                column => column,
+            };
+            columns.push(column);
+        }
+        Ok(Self {
+            titles,
+            columns,
+            ignores_untitled: arguments.ignores(""),
+            encoding: arguments.encoding.into(),
+        })
+    }
+
+    /// Converts a row.
+    ///
+    /// # Errors
+    /// A description of the problem with the row.
+    pub(super) fn put(&self, cells: &[String]) -> Result<Put, String> {
+        self.check_shape(cells)?;
+        let raw = |column| {
+            let at = self.columns.iter().position(|&one| one == Some(column))?;
+            cells.get(at).map(String::as_str)
+        };
+        let escape = raw(Column::Escape).map(str::trim);
+        let is_escaped = match escape {
+            None | Some("") => false,
+            Some(APOSTROPHE | PERCENT) => true,
+            Some(other) => {
+                return Err(invalid(
+                    Column::Escape,
+                    other,
+                    "`apostrophe`, `percent` or empty",
+                ));
+            }
+        };
+        let text = |column| {
+            raw(column).map(|cell| match cell.strip_prefix('\'') {
+                Some(rest) if is_escaped => rest,
+                _ => cell,
+            })
+        };
+        let setting = |column| text(column).map(str::trim).filter(|cell| !cell.is_empty());
+        let encoding = setting(Column::Encoding).map(parse_encoding).transpose()?;
+        let entry = EntryReply {
+            key: text(Column::Key)
+                .filter(|key| !key.is_empty())
+                .map(Into::into),
+            key64: setting(Column::Key64).map(Into::into),
+            value: text(Column::Value).map(Into::into),
+            encoding: Some(encoding.unwrap_or(self.encoding)),
+            content_type: setting(Column::ContentType).map(|cell| match escape {
+                Some(PERCENT) => percent_decode_str(cell).decode_utf8_lossy().into_owned(),
+                _ => cell.to_owned(),
+            }),
+            expires_at: setting(Column::ExpiresAt).map(parse_expiry).transpose()?,
+            ..EntryReply::default()
+        };
+        Put::new(entry, setting(Column::Ttl).map(parse_ttl).transpose()?)
+    }
+
+    /// Checks that the row has a cell under every title, and no content elsewhere.
+    fn check_shape(&self, cells: &[String]) -> Result<(), String> {
+        let has_content = |text: &String| !text.trim().is_empty();
+        let width = self
+            .titles
+            .iter()
+            .rposition(has_content)
+            .map_or(0, |at| at + 1);
+        if cells.len() < width {
+            return Err(format!(
+                "the row {} has {} of the header's {width} cells; complete or remove it",
+                excerpt(&cells[0]),
+                cells.len()
+            ));
+        }
+        for (at, cell) in cells
+            .iter()
+            .enumerate()
+            .filter(|(_, cell)| has_content(cell))
+        {
+            let fix = match self.titles.get(at) {
+                Some(title) if has_content(title) || self.ignores_untitled => continue,
+                Some(_) => "name the column, or pass --ignore-column \"\"",
+                None => "put quotes around a value that contains the delimiter",
+            };
+            return Err(format!(
+                "the cell {} has no column name; {fix}",
+                excerpt(cell)
+            ));
+        }
+        let is_title = |(cell, title): (&String, &String)| {
+            cell.trim_start_matches(['\u{feff}', ' ']) == title.trim_start()
+        };
+        if cells.iter().zip(&self.titles).all(is_title) {
+            return Err("the row repeats the header; remove it".to_owned());
+        }
+        Ok(())
+    }
+}
+
+fn parse_encoding(cell: &str) -> Result<Encoding, String> {
+    let name = <EncodingName as clap::ValueEnum>::from_str(cell, true);
+    name.map(Encoding::from)
+        .map_err(|_| invalid(Column::Encoding, cell, "utf8 or base64"))
+}
+
+fn parse_expiry(cell: &str) -> Result<u64, String> {
+    let expected = "milliseconds since 1970 in plain digits";
+    whole_number(cell).ok_or_else(|| invalid(Column::ExpiresAt, cell, expected))
+}
+
+fn parse_ttl(cell: &str) -> Result<Value, String> {
+    if cell.eq_ignore_ascii_case("never") {
+        return Ok("never".into());
+    }
+    let seconds = whole_number(cell).map(Value::from);
+    seconds.ok_or_else(|| invalid(Column::Ttl, cell, "seconds in plain digits, or `never`"))
+}
+
+fn invalid(column: Column, cell: &str, expected: &str) -> String {
+    format!(
+        "`{}` is {}, but must be {expected}",
+        column.name(),
+        excerpt(cell)
+    )
+}

@@ -1,0 +1,329 @@
+//! The `import rdb` command.
+//!
+//! Only the end of an RDB file has a checksum. A file is therefore read twice: once to check it, and
+//! once to store its keys. The keys travel like those of NDJSON, in windows of puts and parts.
+
+use std::convert::Infallible;
+use std::fs::File;
+use std::io::{self, BufReader, IsTerminal, Seek};
+use std::mem;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use clap::Args;
+use ringwood_api::error::Code;
+use ringwood_api::json::{CollectionBody, CollectionType, Element, Encoding, EntryReply};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::retry::{Retry, RetryArgs};
+use ringwood_cli_core::ui::output::{self, Format, printable};
+use ringwood_client::blocking::Wait;
+use ringwood_redis::collection::Shape;
+use ringwood_redis::rdb::{self, Event, Item, Key};
+use ringwood_redis::remote::STRING_PIECE_LEN;
+use ringwood_redis::resp::format_double;
+use ringwood_redis::session::Database;
+use ringwood_service::data::record_to_json;
+use serde_json::json;
+
+use super::collections::Part;
+use super::import::{Put, Writes, now_ms};
+use super::summary::Summary;
+use super::window::Window;
+use crate::transfer::Observed;
+
+/// The [sizes](Item::size) of the items in one part, and in one window.
+const PART_SIZE: usize = 512 << 10;
+const WINDOW_SIZE: usize = 4 << 20;
+
+/// Import a snapshot of Redis 6 or 7, or of Valkey 8 or 9.
+///
+/// Database 0 goes to the namespace `redis`, and database N to `redis-N`. Missing namespaces are
+/// created, and existing keys are replaced.
+#[derive(Args, Debug)]
+pub struct ImportRdb {
+    /// Input file, or `-` for stdin.
+    file: PathBuf,
+    /// Import only this database, into the namespace of --namespace unless that is `default`.
+    #[arg(long, value_name = "NUMBER")]
+    database: Option<u64>,
+    /// Number of concurrent requests.
+    #[arg(long, default_value_t = 32)]
+    concurrency: usize,
+    #[command(flatten)]
+    retry: RetryArgs,
+}
+
+/// The state of the second pass.
+struct Importer<'a> {
+    args: &'a ImportRdb,
+    retry: &'a Retry,
+    /// The client for the namespace of `database`.
+    client: Client,
+    /// The namespace that the user has chosen.
+    chosen: Option<&'a str>,
+    database: Option<u64>,
+    value_len_max: usize,
+    /// Keys that expire before this time are left out.
+    now: u64,
+    expired: u64,
+    /// The elements of the current key that are not in the window yet, and their size.
+    part: Option<(CollectionBody, usize)>,
+    window: Window,
+    window_size: usize,
+    summary: Summary,
+}
+
+impl ImportRdb {
+    /// Checks the file, and then imports it.
+    ///
+    /// # Errors
+    /// If the file is invalid, or the server stays unavailable or rejects the whole import.
+    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        let chosen = client.chosen_namespace();
+        if chosen.is_some() && self.database.is_none() {
+            let error = UsageError::new(
+                "an RDB file can have several databases, but a namespace holds one",
+            );
+            return Err(error
+                .with_help("add --database 0, or omit --namespace")
+                .into());
+        }
+        let summary = Summary::start(format, "items");
+        let about = || format!("nothing was imported from {}", self.file.display());
+        let file = open_checked(&self.file, summary.meter()).with_context(about)?;
+        let retry = Retry::new(&self.retry);
+        let mut importer = Importer {
+            args: &self,
+            retry: &retry,
+            client: client.clone(),
+            chosen,
+            database: None,
+            value_len_max: retry.run(|| client.limits())?.value_len,
+            now: now_ms(),
+            expired: 0,
+            part: None,
+            window: Window::new(self.concurrency),
+            window_size: 0,
+            summary,
+        };
+        let imported = rdb::read_file(BufReader::new(file), |event| importer.handle(event));
+        let imported = imported.and_then(|()| importer.send());
+        let outcome = importer.summary.finish(format, retry.retries());
+        if importer.expired > 0 {
+            output::diagnostic(format_args!("expired keys left out: {}", importer.expired));
+        }
+        if let (Ok(()), Some(number), None) = (&imported, self.database, importer.database) {
+            output::diagnostic(format_args!(
+                "the file has no live key in database {number}"
+            ));
+        }
+        imported.context("the import is incomplete").and(outcome)
+    }
+}
+
+/// Opens and checks the input. A pipe is first copied to a temporary file.
+fn open_checked(path: &Path, meter: impl Fn(usize)) -> Result<File> {
+    let spool = |input: &mut dyn io::Read| -> Result<File> {
+        let mut copy = tempfile::tempfile().context("cannot create a temporary file")?;
+        io::copy(input, &mut copy).context("cannot copy the input to a temporary file")?;
+        Ok(copy)
+    };
+    let mut file = if path == Path::new("-") {
+        ensure!(
+            !io::stdin().is_terminal(),
+            "stdin is a terminal; name a file"
+        );
+        spool(&mut io::stdin())?
+    } else if path.is_file() {
+        File::open(path)?
+    } else {
+        spool(&mut File::open(path)?)?
+    };
+    file.rewind()?;
+    let observed = Observed(&file, |piece: &[u8]| meter(piece.len()));
+    rdb::read_file::<rdb::Error>(BufReader::new(observed), |_| Ok(()))?;
+    file.rewind()?;
+    Ok(file)
+}
+
+impl Importer<'_> {
+    fn handle(&mut self, event: Event<'_>) -> Result<()> {
+        let (only, now) = (self.args.database, self.now);
+        let has_expired = |key: &Key| key.expires_at.is_some_and(|time| time <= now);
+        match event {
+            Event::Item(key, _) | Event::End(key)
+                if only.is_some_and(|only| only != key.database) => {}
+            Event::Item(key, _) if has_expired(key) || key.name.is_empty() => {}
+            Event::End(key) if key.name.is_empty() => {
+                let name = format!("the empty key in database {}", key.database);
+                self.summary
+                    .skip(name, "a key needs at least one byte".to_owned());
+            }
+            Event::Item(key, item) => {
+                self.select(key.database)?;
+                self.add(key, item)?;
+            }
+            Event::End(key) => {
+                self.expired += u64::from(has_expired(key));
+                self.end_part(key)?;
+                (self.part, self.now) = (None, now_ms());
+            }
+            Event::Functions(source) => {
+                let first_line = source
+                    .split(|&byte| byte == b'\n')
+                    .next()
+                    .unwrap_or_default();
+                let why = "is a library of functions; load it with FUNCTION LOAD";
+                self.summary.skip(printable(first_line), why.to_owned());
+            }
+            Event::ModuleData(name) => self.summary.skip(
+                name,
+                "is the data of a module, which Ringwood cannot store".to_owned(),
+            ),
+        }
+        Ok(())
+    }
+
+    /// Directs the following keys to the namespace of `database`, which is created if necessary.
+    fn select(&mut self, database: u64) -> Result<()> {
+        if self.database.replace(database) == Some(database) {
+            return Ok(());
+        }
+        self.send()?;
+        let numbered = Database::parse(database.to_string().as_bytes())?;
+        let name = self.chosen.unwrap_or(numbered.namespace());
+        self.client = self.client.in_namespace(name)?;
+        let body = json!({ "name": name, "policy": { "mode": "strong" } });
+        let is_strong = self.retry.run(|| match self.client.is_strong() {
+            Err(error) if error.is(Code::NamespaceNotFound) => self
+                .client
+                .admin()
+                .create_namespace(&body)
+                .wait()
+                .map(|_| true),
+            found => found,
+        })?;
+        ensure!(
+            is_strong,
+            "namespace {name} is eventual, but Redis data needs a strong one"
+        );
+        Ok(())
+    }
+
+    fn add(&mut self, key: &Key, item: Item) -> Result<()> {
+        let (size, text) = (item.size(), |bytes: &[u8]| STANDARD.encode(bytes));
+        let plain = |value: &[u8]| Element {
+            value: text(value),
+            ..Element::default()
+        };
+        match item {
+            Item::Unsupported(value) => {
+                let name = format!("{} in database {}", printable(&key.name), key.database);
+                self.summary
+                    .skip(name, format!("is {value}, which Ringwood cannot store"));
+                Ok(())
+            }
+            Item::String(value) if value.len() > self.value_len_max => {
+                (value.chunks(STRING_PIECE_LEN)).try_for_each(|piece| {
+                    self.add_element(key, CollectionType::String, plain(piece), piece.len())
+                })
+            }
+            Item::String(value) => {
+                let entry = EntryReply {
+                    value: Some(text(&value)),
+                    expires_at: key.expires_at,
+                    ..EntryReply::of_key(&key.name)
+                };
+                let put = Put::new(entry, None).map_err(anyhow::Error::msg)?;
+                self.queue(Writes::Puts(vec![put]), key.name.len() + size)
+            }
+            Item::Element(shape, one) => {
+                let (kind, element) = match shape {
+                    Shape::Hash => (
+                        CollectionType::Hash,
+                        Element {
+                            field: Some(text(&one.member)),
+                            ..plain(&one.value)
+                        },
+                    ),
+                    Shape::SortedSet => (
+                        CollectionType::Zset,
+                        Element {
+                            score: Some(format_double(one.score)),
+                            ..plain(&one.member)
+                        },
+                    ),
+                    Shape::Set => (CollectionType::Set, plain(&one.member)),
+                    _ => (CollectionType::List, plain(&one.member)),
+                };
+                self.add_element(key, kind, element, size)
+            }
+            Item::Record(record) => {
+                let Ok(element) =
+                    record_to_json(&record, |bytes: &Bytes| Ok::<_, Infallible>(text(bytes)));
+                self.add_element(key, CollectionType::Stream, element, size)
+            }
+        }
+    }
+
+    fn add_element(
+        &mut self,
+        key: &Key,
+        kind: CollectionType,
+        element: Element,
+        size: usize,
+    ) -> Result<()> {
+        let first = CollectionBody {
+            kind,
+            offset: 0,
+            elements: Vec::new(),
+            encoding: Encoding::Base64,
+            expires_at: key.expires_at,
+        };
+        let (body, part_size) = self.part.get_or_insert((first, 0));
+        body.elements.push(element);
+        *part_size += size;
+        if *part_size >= PART_SIZE {
+            self.end_part(key)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Moves the collected elements to the window.
+    fn end_part(&mut self, key: &Key) -> Result<()> {
+        let Some((body, size)) = self.part.take_if(|(body, _)| !body.elements.is_empty()) else {
+            return Ok(());
+        };
+        let next = CollectionBody {
+            offset: body.offset + body.elements.len() as u64,
+            elements: Vec::new(),
+            ..body
+        };
+        self.part = Some((next, 0));
+        self.queue(
+            Writes::Part(Part::new(key.name.to_vec(), body)),
+            key.name.len() + size,
+        )
+    }
+
+    fn queue(&mut self, writes: Writes, size: usize) -> Result<()> {
+        writes.add_to(&mut self.window, &mut self.summary);
+        self.window_size += size;
+        if self.window_size >= WINDOW_SIZE {
+            self.send()
+        } else {
+            Ok(())
+        }
+    }
+
+    fn send(&mut self) -> Result<()> {
+        self.window_size = 0;
+        let window = mem::replace(&mut self.window, Window::new(self.args.concurrency));
+        Ok(window.send(&self.client, self.retry, &mut self.summary)?)
+    }
+}

@@ -1,0 +1,22 @@
+//! The commands that work on keys and on their leases.
+
+mod batch;
+mod delete;
+mod display;
+mod get;
+mod lease;
+mod metadata;
+mod put;
+mod scan;
+mod txn;
+mod watch;
+
+pub use batch::Batch;
+pub use delete::Delete;
+pub use get::Get;
+pub use lease::Lease;
+pub use metadata::{Exists, Expire, TimeToLive};
+pub use put::Put;
+pub use scan::{Count, Keys, Scan};
+pub use txn::Txn;
+pub use watch::Watch;
