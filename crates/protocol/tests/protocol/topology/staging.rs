@@ -177,7 +177,7 @@ fn staging_4_recovery_drops_the_staged_namespaces() {
         let recovered = recovered.unwrap();
         assert_eq!(
             Vec::from_iter(recovered.namespaces().map(|one| &*one.name)),
-            ["default", "data"]
+            ["default", "photos", "data"]
         );
     }
 }
