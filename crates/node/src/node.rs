@@ -226,6 +226,16 @@ impl Node {
         self.shared.store.peer_time().lag(Hlc::at(self.now()))
     }
 
+    /// Returns whether this node's namespace `default` is known to be that of its cluster.
+    ///
+    /// A new member starts with an eventual `default` of its own. A restarted member relies on its
+    /// stored topology, so that it can accept ownerless writes without a metadata quorum.
+    #[must_use]
+    #[inline]
+    pub fn knows_default_namespace(&self) -> bool {
+        self.placement().is_known() || self.shared.intents.has_stored_default()
+    }
+
     /// Looks up a namespace by name. This takes no lock, so call it for each request.
     ///
     /// # Errors

@@ -19,6 +19,7 @@ use ringwood_types::{Epoch, Hlc, PartitionId};
 
 use super::coordinator::IntentTask;
 use crate::node::Node;
+use crate::storage::catalog::DEFAULT_NAMESPACE;
 use crate::storage::hint_store::Marks;
 
 /// The intents that a node holds, and their effect on tombstone GC.
@@ -97,9 +98,15 @@ impl Intents<'_> {
 
     /// Sets the topology that ownerless writes use until the node has a view.
     pub(crate) fn set_stored_topology(self, topology: Option<&Topology>) {
-        let stored = &self.node.shared.intents.stored_view;
+        let shared = &self.node.shared;
+        let stored = &shared.intents.stored_view;
         if stored.load().as_deref().map(View::epoch) != topology.map(Topology::epoch) {
             stored.store(topology.map(View::new).map(Arc::new));
+            let committed = topology.and_then(|one| one.namespace_named(DEFAULT_NAMESPACE));
+            let own = self.node.namespace(DEFAULT_NAMESPACE).ok();
+            let is_same =
+                (committed.zip(own)).is_some_and(|(committed, own)| committed.id == own.id());
+            (shared.intents.has_stored_default).store(is_same, Ordering::Relaxed);
         }
     }
 

@@ -29,6 +29,8 @@ use crate::storage::hint_store::IntentId;
 pub(crate) struct IntentState {
     /// Used only while the node has no view.
     pub(crate) stored_view: ArcSwapOption<View>,
+    /// Whether the catalog has the same namespace `default` as the topology of the stored view.
+    pub(crate) has_stored_default: AtomicBool,
     /// See [`Intents::allow_multi_value`](crate::Intents::allow_multi_value).
     pub(crate) is_lww_only: AtomicBool,
     schedule: Mutex<Schedule>,
@@ -60,6 +62,10 @@ pub(crate) struct Pass {
 }
 
 impl IntentState {
+    pub(crate) fn has_stored_default(&self) -> bool {
+        self.has_stored_default.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn schedule(&self) -> MutexGuard<'_, Schedule> {
         self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -63,7 +63,7 @@ impl<'a> Namespaces<'a> {
     pub fn resolve(self, name: Option<&str>) -> Result<Arc<Namespace>> {
         let name = name.unwrap_or(DEFAULT_NAMESPACE);
         // The `default` of a new member may not be that of its cluster, which can be strong.
-        if name == DEFAULT_NAMESPACE && !self.backend.node.placement().is_known() {
+        if name == DEFAULT_NAMESPACE && !self.backend.node.knows_default_namespace() {
             return Err(NodeError::NoView.into());
         }
         Ok(self.backend.node.in_namespace(name, Arc::clone)?)
