@@ -156,6 +156,11 @@ fn delete_keys(node: &Server, numbers: impl Iterator<Item = usize>) {
 
 /// Returns the entries of a namespace by key, without the fields that a restore changes.
 fn entries(node: &Server, namespace: &str) -> BTreeMap<String, Value> {
+    entries_from(namespace, |path| get(node, path))
+}
+
+/// Like [`entries`]. `get_page` sends the request for each page.
+fn entries_from(namespace: &str, get_page: impl Fn(&str) -> Value) -> BTreeMap<String, Value> {
     fn without_versions(entry: &mut Value) {
         let fields = entry.as_object_mut().unwrap();
         fields.retain(|name, _| !["version", "context", "ttl"].contains(&name.as_str()));
@@ -167,7 +172,7 @@ fn entries(node: &Server, namespace: &str) -> BTreeMap<String, Value> {
     let first_page = format!("/v1/namespaces/{namespace}/kv?encoding=utf8&limit=1000");
     let (mut entries, mut path) = (BTreeMap::new(), first_page.clone());
     loop {
-        let mut page = get(node, &path);
+        let mut page = get_page(&path);
         for entry in page["items"].as_array_mut().unwrap() {
             without_versions(entry);
             let key = entry["key"].as_str().or(entry["key64"].as_str()).unwrap();

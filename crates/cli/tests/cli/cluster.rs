@@ -21,6 +21,14 @@ pub(crate) fn wait_until(description: &str, mut condition: impl FnMut() -> bool)
     wait::until(TIMEOUT, pause, description, || Ok(condition())).unwrap();
 }
 
+/// Repeats a `GET` request until it succeeds. Use it while a node may be starting, a shard may have no
+/// leader, or a partition may lack its quorum.
+#[track_caller]
+pub(crate) fn get_when_available(node: &Server, path: &str) -> Value {
+    let ask = || http::ask(&node.url, path);
+    wait::retry(TIMEOUT, Duration::from_millis(100), ask).unwrap()
+}
+
 /// Starts the nodes `n0`, `n1` and so on. The first founds a cluster, and the others join it.
 pub(crate) fn start_nodes<const N: usize>(
     directory: &Path,

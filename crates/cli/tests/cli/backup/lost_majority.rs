@@ -3,12 +3,11 @@
 use std::fs;
 use std::process::Command;
 
-use ringwood_testkit::http;
 use serde_json::{Value, json};
 
 use super::cluster::{start_cluster, start_cluster_with};
-use super::{Site, batch, entries, get, key, put_keys};
-use crate::cluster::{is_replicated, wait_until};
+use super::{Site, batch, entries_from, get, key, put_keys};
+use crate::cluster::{get_when_available, is_replicated, wait_until};
 use crate::large;
 use crate::support::{Ran, Server, ringwood, run};
 
@@ -34,14 +33,13 @@ fn fill(site: &Site, node: &Server) {
     site.run(node, "namespace split strong");
 }
 
-/// Returns each key with its value or its siblings, once all namespaces can be read.
+/// Returns each key with its value or its siblings.
+///
+/// A page ends before the first key whose partition still lacks its second replica. One successful page
+/// therefore does not show that the next one is available.
 fn contents(node: &Server) -> Vec<Value> {
     let read = |namespace| {
-        let scan = format!("/v1/namespaces/{namespace}/kv?limit=1000");
-        wait_until("the namespace is readable", || {
-            http::ask(&node.url, &scan).is_ok()
-        });
-        let found = entries(node, namespace).into_iter();
+        let found = entries_from(namespace, |path| get_when_available(node, path)).into_iter();
         found.map(move |(key, entry)| json!([namespace, key, entry["value"], entry["values"]]))
     };
     NAMESPACES.into_iter().flat_map(read).collect()
