@@ -4,6 +4,7 @@
 //! logic deterministic.
 
 use std::fmt::Debug;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 /// Milliseconds since the Unix epoch.
@@ -20,8 +21,16 @@ pub trait Clock: Debug + Send + Sync + 'static {
 }
 
 /// The operating system's clock.
+///
+/// A debug build with the feature `faulty` adds the milliseconds in the environment variable
+/// `FAULTY_CLOCK_OFFSET_MS` to the wall time. Tests use that to run a server on another date.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
+
+static TEST_OFFSET_MS: LazyLock<i64> = LazyLock::new(|| {
+    let offset = std::env::var("FAULTY_CLOCK_OFFSET_MS").unwrap_or_default();
+    offset.parse().unwrap_or(0)
+});
 
 impl Clock for SystemClock {
     #[allow(clippy::disallowed_methods)] // the one place that reads the wall clock
@@ -29,7 +38,11 @@ impl Clock for SystemClock {
         let since_epoch = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
             .unwrap_or_default();
-        u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
+        let millis = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
+        if cfg!(all(feature = "faulty", debug_assertions)) {
+            return millis.saturating_add_signed(*TEST_OFFSET_MS);
+        }
+        millis
     }
 
     fn monotonic(&self) -> Duration {

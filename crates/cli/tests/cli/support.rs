@@ -7,9 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 
+use ringwood_env::{Clock, SystemClock, UnixMillis};
 use ringwood_testkit::{Process, log_tail, ports, signal};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::Value;
+
+const CLOCK_OFFSET_FILE: &str = "clock-offset";
 
 /// Builds a `ringwood` command without the `RINGWOOD_*` and `OTEL_*` variables of this process.
 pub(crate) fn ringwood(arguments: &[&str]) -> Command {
@@ -264,8 +267,23 @@ fn log_of(data_dir: &Path) -> PathBuf {
 fn begin(data_dir: &Path, listen: &str, arguments: &[&str]) -> Process {
     let mut command = ringwood(&["dev", "--memory-budget", "64MiB"]);
     command.args(["--set", "storage.log_segment_len=4MiB"]);
+    use_clock_of(data_dir, &mut command);
     command.stderr(File::create(log_of(data_dir)).unwrap());
     Process::node(command.args(arguments), listen, data_dir).unwrap()
+}
+
+/// Sets the clock of the servers that later start on a subdirectory of `directory`. They share one
+/// offset from the system clock, which also applies after a restart.
+pub(crate) fn set_clock(directory: &Path, now: UnixMillis) {
+    let offset = now.cast_signed() - SystemClock.wall().cast_signed();
+    fs::write(directory.join(CLOCK_OFFSET_FILE), offset.to_string()).unwrap();
+}
+
+/// Gives `command` the clock that [`set_clock`] has set for `data_dir`, if there is one.
+pub(crate) fn use_clock_of(data_dir: &Path, command: &mut Command) {
+    if let Ok(offset) = fs::read_to_string(data_dir.with_file_name(CLOCK_OFFSET_FILE)) {
+        command.env("FAULTY_CLOCK_OFFSET_MS", offset);
+    }
 }
 
 pub(crate) fn flip(path: &Path, offset: usize) {

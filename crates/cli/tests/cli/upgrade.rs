@@ -46,15 +46,17 @@ use std::io::{self, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use ringwood_testkit::{http, wait};
 use serde_json::{Value, json};
 
 use super::cluster::{TIMEOUT, free_address, wait_until};
-use super::support::{Server, ringwood, run};
+use super::support::{Server, ringwood, run, set_clock, use_clock_of};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
+/// The time between the last write to a fixture and the start of its nodes, by their clocks.
+const DOWNTIME: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_cluster_of_release_0_2_0_keeps_all_its_data() {
@@ -427,11 +429,17 @@ pub(crate) fn redis_reply(address: &str, command: &str) -> String {
     values.join(" ")
 }
 
+/// Unpacks a fixture, and sets the clock of its nodes to shortly after they stopped. Otherwise the
+/// result of a test would depend on the date, because histories, hints and retired shards expire.
 fn unpack(name: &str, directory: &Path) {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(fixtures.join(name));
     assert_eq!(run(tar.current_dir(directory)).code, 0);
+    let entries = walkdir::WalkDir::new(directory).min_depth(2).into_iter();
+    let times = entries.map(|entry| entry.unwrap().metadata().unwrap().modified().unwrap());
+    let now = times.max().unwrap().duration_since(UNIX_EPOCH).unwrap() + DOWNTIME;
+    set_clock(directory, now.as_millis().try_into().unwrap());
 }
 
 /// Unpacks a fixture, and starts its nodes on new addresses.
@@ -449,7 +457,9 @@ fn start_copy(directory: &Path, peers: &[String], at: usize, flags: &[&str]) -> 
     let (name, peer, join) = (NODES[at], &peers[at], peers.join(","));
     let data = directory.join(name);
     // An unpacked directory is a copy, which serves only once it is known to be up to date.
-    run(ringwood(&["vouch"]).arg(&data)).assert_ok();
+    let mut vouch = ringwood(&["vouch"]);
+    use_clock_of(&data, &mut vouch);
+    run(vouch.arg(&data)).assert_ok();
     let arguments = ["--name", name, "--peer-listen", peer, "--join", &join];
     Server::begin_at(&data, &free_address(), &[&arguments[..], flags].concat())
 }
