@@ -160,15 +160,24 @@ const MAY_USE: &[(&str, &[&str])] = &[
 const ONLY_IN: &[(&str, &[&str], &str)] = &[
     (
         "anyhow",
-        &["ringwood", "ringwood-testkit", "xtask"],
+        &[
+            "ringwood",
+            "ringwood-cli-core",
+            "ringwood-cli-data",
+            "ringwood-testkit",
+            "xtask",
+        ],
         "libraries have typed errors",
     ),
     (
         "tokio",
         &[
             "ringwood-service",
+            "ringwood-admin",
             "ringwood-server",
             "ringwood-client",
+            "ringwood-cli-core",
+            "ringwood-cli-data",
             "ringwood",
         ],
         "only the service layer, the server, the client and the binary are asynchronous",
