@@ -4,8 +4,8 @@
 //! peers and timers.
 //!
 //! An operation checks its request and records a job in the ledger, a register of the metadata
-//! group. The leader of that group runs the job and assigns its partitions to the workers, one on
-//! each node. A standalone node is its own leader and worker.
+//! group ([`ringwood_service::backup`]). The leader of that group runs the job and assigns its
+//! partitions to the workers, one on each node. A standalone node is its own leader and worker.
 //!
 //! | Module | Subject |
 //! |---|---|
@@ -33,18 +33,14 @@ mod target;
 mod worker;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use ringwood_backup::BackupId;
-use ringwood_backup::ledger::{Job, Ledger, Work};
+use ringwood_backup::ledger::Ledger;
 use ringwood_backup::marks::Hold;
 use ringwood_env::{Random, SystemRandom, UnixMillis};
-use ringwood_service::admission::Deadline;
-use ringwood_service::auth::Principal;
+use ringwood_service::Result;
 use ringwood_service::backup::LedgerRegister;
 use ringwood_service::internals::Backend;
-use ringwood_service::{Caller, Protocol, RequestContext, Result};
-use ringwood_types::NamespaceId;
 use tokio::sync::Notify;
 
 pub use operations::{Backups, DEFAULT_RATE};

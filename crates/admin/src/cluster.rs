@@ -13,5 +13,4 @@ pub(crate) mod view;
 
 pub use control::ClusterControl;
 pub(crate) use plan::LatestPlan;
-pub(crate) use settings::describe as describe_settings;
 pub use view::ClusterView;

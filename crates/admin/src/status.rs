@@ -204,7 +204,7 @@ impl<'a> Status<'a> {
         );
         let peer_tls = backend.member().and_then(|member| member.peers().tls());
         ringwood_service::tls::render_metrics(backend.client_tls.get(), peer_tls, page);
-        let engine = backend.replication.disk_monitor.statistics().await;
+        let engine = backend.disk_monitor().statistics().await;
         engine_metrics::render(&backend.node, &engine, page);
         if let Some(member) = backend.member() {
             member.allow_from.render(Port::Peers, page);

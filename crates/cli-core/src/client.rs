@@ -43,6 +43,7 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The number of replicas that must take part in a read or a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[allow(missing_docs, reason = "a doc comment would change `--help`")]
 pub enum Level {
     #[value(alias = "eventual")]
     One,
@@ -82,9 +83,13 @@ pub struct Options {
     pub servers: Vec<String>,
     /// The trusted CAs in PEM format, instead of the system's.
     pub ca_cert: Option<String>,
+    /// The secret of the token that authenticates each request.
     pub token: Option<String>,
+    /// The namespace of data requests.
     pub namespace: String,
+    /// The consistency level of reads and writes.
     pub level: Option<Level>,
+    /// Whether writes use a sloppy quorum.
     pub sloppy: Option<bool>,
     /// Replaces the default wait for a response, and caps the waits that commands choose.
     pub timeout: Option<Duration>,
@@ -102,6 +107,9 @@ pub struct Client {
 
 impl Client {
     /// Creates a client. It connects on first use.
+    ///
+    /// # Errors
+    /// If the SDK rejects an option, such as a URL or the CA certificate.
     pub fn new(options: Options) -> Result<Self> {
         let timeout = options.timeout.unwrap_or(match options.servers.len() {
             1 => REQUEST_TIMEOUT,
@@ -111,6 +119,9 @@ impl Client {
     }
 
     /// Creates a client for the default namespace of one server, without a token.
+    ///
+    /// # Errors
+    /// If `url` is invalid.
     pub fn for_server(url: String, timeout: Duration) -> Result<Self> {
         let options = Options {
             servers: vec![url],
@@ -198,6 +209,9 @@ impl Client {
     }
 
     /// Returns a client for the server at `address`, a `host:port`, with the current server's scheme.
+    ///
+    /// # Errors
+    /// If `address` is invalid.
     pub fn at(&self, address: &str) -> Result<Self> {
         let (scheme, _) = self.base().split_once("://").unwrap_or(("http", ""));
         Self::new(Options {
@@ -207,6 +221,9 @@ impl Client {
     }
 
     /// Asks the server for its `CLUSTER/NODE` ids, without sending the token. A standalone node has none.
+    ///
+    /// # Errors
+    /// If the request fails.
     pub fn identity(&self, timeout: Duration) -> Result<Option<String>> {
         let options = Options {
             token: None,
@@ -243,6 +260,9 @@ impl Client {
     }
 
     /// Returns a client for the namespace `name`.
+    ///
+    /// # Errors
+    /// Those of [`Self::new`].
     pub fn in_namespace(&self, name: &str) -> Result<Self> {
         Self::new(Options {
             namespace: name.to_owned(),
@@ -261,11 +281,17 @@ impl Client {
     }
 
     /// Returns the server's request limits, fetching them on the first call.
+    ///
+    /// # Errors
+    /// If the request fails.
     pub fn limits(&self) -> Result<Limits> {
         self.sdk.limits().wait()
     }
 
     /// Returns the estimated sizes of the namespaces, sorted by name.
+    ///
+    /// # Errors
+    /// If the request fails.
     pub fn sizes(&self) -> Result<Vec<NamespaceSize>> {
         self.sdk.namespace_sizes().wait()
     }
@@ -276,6 +302,9 @@ impl Client {
     }
 
     /// Returns a client whose reads see every acknowledged write, unless the user has chosen a level.
+    ///
+    /// # Errors
+    /// If the policy of the namespace cannot be fetched.
     pub fn reading_quorums(&self) -> Result<Self> {
         let namespace = self.admin().namespace(self.namespace()).wait()?;
         let reads_one = namespace.policy.read_consistency.as_deref() == Some(Level::One.as_str());
@@ -288,6 +317,9 @@ impl Client {
     }
 
     /// Returns whether the selected namespace is strong.
+    ///
+    /// # Errors
+    /// If the policy of the namespace cannot be fetched.
     pub fn is_strong(&self) -> Result<bool> {
         let namespace = self.admin().namespace(self.namespace()).wait()?;
         Ok(namespace.policy.mode == "strong")
@@ -299,6 +331,9 @@ impl Client {
     }
 
     /// Returns the undecoded response of a route, for the debug bundle.
+    ///
+    /// # Errors
+    /// If the request fails.
     pub async fn get_text(&self, path: &str) -> Result<String> {
         let response = match path {
             "/metrics" => return self.admin().probe(Probe::Metrics).await,

@@ -26,6 +26,9 @@ pub enum Caught {
 }
 
 /// Catches `signals`, which [`take_caught`] then reports.
+///
+/// # Errors
+/// If a handler cannot be installed.
 pub fn catch(signals: impl IntoIterator<Item = Signal>) -> io::Result<()> {
     for signal in signals {
         // SAFETY: zeroes are a valid `sigaction` with an empty mask. `record` has the signature
@@ -94,6 +97,9 @@ pub fn signal_on_parent_death(command: &mut Command, signal: Signal) {
 }
 
 /// Returns a copy of a socket that the parent has left open. Children inherit neither of them.
+///
+/// # Errors
+/// If `descriptor` is not open or cannot be duplicated.
 pub fn inherited_socket(descriptor: RawFd) -> io::Result<UnixStream> {
     // SAFETY: `fcntl` rejects a number that is not open, and nothing else owns the new descriptor.
     unsafe {

@@ -85,6 +85,7 @@ pub struct UsageError {
 }
 
 impl UsageError {
+    /// Creates an error without a help text.
     pub fn new(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -110,7 +111,9 @@ impl UsageError {
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Restated {
+    /// The text that replaces the error's own.
     pub message: String,
+    /// The next action for the user.
     pub help: String,
 }
 

@@ -33,6 +33,7 @@ pub struct Retry {
 }
 
 impl Retry {
+    /// Returns the state of retries that end as `--give-up-after` specifies.
     pub fn new(arguments: &RetryArgs) -> Self {
         Self::for_at_most(arguments.give_up_after.into())
     }
@@ -84,6 +85,7 @@ impl Retry {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
+    /// Returns the number of retries so far, on all threads.
     pub fn retries(&self) -> u64 {
         self.retries.load(Ordering::Relaxed)
     }

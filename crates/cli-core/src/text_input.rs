@@ -51,13 +51,19 @@ pub fn read_to_string(path: &Path) -> io::Result<String> {
 /// The reason why the next record of a data file cannot be read.
 #[derive(Debug)]
 pub enum InputError {
-    /// The text is malformed. Lines are counted from 1.
-    Invalid { line: usize, why: String },
+    /// The text is malformed.
+    Invalid {
+        /// The line of the defect, counted from 1.
+        line: usize,
+        /// A description of the defect.
+        why: String,
+    },
     /// The operating system failed to read the file.
     Io(io::Error),
 }
 
 impl InputError {
+    /// Returns the error for malformed text on `line`.
     pub fn at(line: usize, why: impl Into<String>) -> Self {
         let why = why.into();
         Self::Invalid { line, why }

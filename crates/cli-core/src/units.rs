@@ -73,6 +73,7 @@ pub struct Seconds(pub u64);
 
 impl Bytes {
     /// Returns the size as a `usize`, saturating.
+    #[allow(clippy::len_without_is_empty, reason = "a size is not a collection")]
     pub fn len(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }

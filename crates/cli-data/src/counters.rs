@@ -45,6 +45,7 @@ pub enum Counter {
         /// Key of the counter.
         key: String,
         #[command(flatten)]
+        #[allow(missing_docs, reason = "a doc comment would change `--help`")]
         idempotency: IdempotencyArgs,
     },
 }

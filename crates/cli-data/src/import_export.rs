@@ -37,6 +37,7 @@ use ringwood_cli_core::ui::output::Format;
 
 /// Import a directory tree, NDJSON, CSV or RDB.
 #[derive(Subcommand, Debug)]
+#[allow(missing_docs, reason = "a doc comment would change `--help`")]
 pub enum Import {
     Tree(tree_import::ImportTree),
     Ndjson(ndjson::ImportNdjson),
@@ -46,6 +47,7 @@ pub enum Import {
 
 /// Export keys as a directory tree, NDJSON, CSV or RDB.
 #[derive(Subcommand, Debug)]
+#[allow(missing_docs, reason = "a doc comment would change `--help`")]
 pub enum Export {
     Tree(tree_export::ExportTree),
     Ndjson(ndjson::ExportNdjson),

@@ -1,4 +1,4 @@
-//! The server configuration, and the options and units that client commands share with it.
+//! The server configuration, and the options that client commands share with it.
 //!
 //! [`Sources::load`] layers defaults, a TOML file, `RINGWOOD_*` variables and flags into a
 //! [`Loaded`], which remembers the origin of each value. [`Loaded::check`] validates it and builds
@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `schema`, `ranges`, `keys` | The keys: defaults, valid ranges, spellings and types |
 //! | `sources`, `file`, `environment`, `cgroup` | The layers |
-//! | `address`, `audit`, `cluster`, `log_filter`, `network`, `paths`, `token_file`, `units` | Particular values |
+//! | `address`, `audit`, `cluster`, `log_filter`, `network`, `paths`, `token_file` | Particular values |
 //! | `tls`, `tls_flags`, `pem_file`, `secret_file` | Certificates and keys, and their reloading |
 //! | `key_file`, `encryption` | Encryption keys, for the server and the offline commands |
 //! | `error` | The error messages |

@@ -1,7 +1,7 @@
 //! The protocol adapters of a Ringwood node.
 //!
-//! This crate decodes requests, calls [`ringwood_service::Service`] and encodes the results. The
-//! operations themselves are implemented in the service.
+//! This crate decodes requests, calls [`ringwood_service::Service`] or [`ringwood_admin::Admin`], and
+//! encodes the results. Those two crates implement the operations.
 //!
 //! - `net` binds the listener, accepts and limits connections, and shuts down gracefully. Its entry
 //!   point is [`Server`].

@@ -30,10 +30,12 @@ use crate::auth::Principal;
 use crate::context::RequestContext;
 use crate::encryption::{KeyFile, KeyFiles, MasterKeyFile};
 use crate::error::{Result, ServiceError};
-use crate::runtime::{DiskJobError, Member, ReplicationDriver};
+use crate::runtime::{Diagnostics, DiskJobError, Member, ReplicationDriver};
 use crate::task::{erase, restore};
-use crate::telemetry::{DiskCondition, Health};
+use crate::telemetry::history::History;
+use crate::telemetry::{DiskCondition, DiskMonitor, Health};
 use crate::tls::ClientTls;
+use crate::trace::Tracer;
 use crate::waits::{WaitKind, WaitTag};
 
 /// How often to check whether this node has applied a topology.
@@ -41,12 +43,17 @@ const EPOCH_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The node and the runtime that executes its requests.
 pub struct Backend {
+    /// The local node.
     pub node: Node,
+    /// The driver that connects the node to peers, timers and disk threads.
     pub replication: Arc<ReplicationDriver>,
+    /// The limits on requests, and their current use.
     pub admission: Admission,
     pub(crate) value_reads: ValueReads,
     member: OnceLock<Member>,
+    /// The TLS configuration of client connections. Unset without TLS.
     pub client_tls: OnceLock<ClientTls>,
+    /// The effective configuration, as reported to operators.
     pub config: OnceLock<ConfigReply>,
     master_key_file: OnceLock<Arc<MasterKeyFile>>,
     backup_key_file: OnceLock<Arc<dyn KeyFile>>,
@@ -100,14 +107,17 @@ impl Backend {
         }
     }
 
+    /// Returns the file with the master keys, if one is configured.
     pub fn master_key_file(&self) -> Option<&Arc<MasterKeyFile>> {
         self.master_key_file.get()
     }
 
+    /// Returns the file with the backup keys, if one is configured.
     pub fn backup_key_file(&self) -> Option<&dyn KeyFile> {
         self.backup_key_file.get().map(Arc::as_ref)
     }
 
+    /// Returns the time at which the service started.
     pub fn started_at(&self) -> UnixMillis {
         self.health.started_at()
     }
@@ -185,9 +195,30 @@ impl Backend {
         Ok(reply?)
     }
 
+    /// Returns the scheduler of requests and background jobs.
     #[inline]
     pub fn scheduler(&self) -> &Scheduler {
         &self.replication.scheduler
+    }
+
+    /// Returns the recent load of this node.
+    pub fn history(&self) -> &History {
+        &self.replication.history
+    }
+
+    /// Returns the recent work and the events of this node.
+    pub fn diagnostics(&self) -> &Diagnostics {
+        &self.replication.diagnostics
+    }
+
+    /// Returns the monitor of this node's disk.
+    pub fn disk_monitor(&self) -> &DiskMonitor {
+        &self.replication.disk_monitor
+    }
+
+    /// Returns the tracer, which has the slow log.
+    pub fn tracer(&self) -> &Tracer {
+        &self.replication.tracer
     }
 
     /// Returns the owner of the resources of a request that names `namespace`. A token with a scope
@@ -251,6 +282,9 @@ impl Backend {
 
     /// Completes a request of a background job when the scheduler lets it start. The timeout
     /// counts from then.
+    ///
+    /// # Errors
+    /// If the request fails or times out. [`ServiceError::outcome`] shows whether a write took effect.
     pub async fn complete_in_background(
         &self,
         step: Execution,
@@ -266,6 +300,9 @@ impl Backend {
     }
 
     /// Like [`Self::complete_in_background`], for a strong namespace.
+    ///
+    /// # Errors
+    /// If the request fails or times out. A write that has timed out may still take effect.
     pub async fn strong_in_background(
         &self,
         namespace: &Namespace,

@@ -46,6 +46,7 @@ pub struct LedgerRegister {
 
 /// The ledger as this node knows it.
 pub struct Known {
+    /// The jobs and their schedule.
     pub ledger: Arc<Ledger>,
     /// 0 if the metadata group has never stored the ledger, or the node is standalone.
     pub revision: u64,
@@ -92,6 +93,9 @@ impl LedgerRegister {
     }
 
     /// Returns the latest ledger that this node has applied.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology. Also fails if the ledger cannot be read or decoded.
     pub async fn read(&self) -> Result<Known> {
         let cached = self.cached().clone();
         let cached_revision = cached.as_ref().map(|(revision, _)| *revision);
@@ -126,6 +130,10 @@ impl LedgerRegister {
 
     /// Applies `change` to the ledger atomically. It runs again if another node changes the ledger
     /// first, and nothing is stored if it fails.
+    ///
+    /// # Errors
+    /// Those of `change` and of [`Self::read`], or a failure to store the ledger. In the last case,
+    /// [`ServiceError::outcome`] shows whether the change may still take effect.
     pub async fn update<T: Send>(
         &self,
         mut change: impl FnMut(&mut Ledger) -> Result<T> + Send,
@@ -135,6 +143,9 @@ impl LedgerRegister {
     }
 
     /// Like [`Self::update`], and applies the request that `change` returns in the same commit.
+    ///
+    /// # Errors
+    /// Those of [`Self::update`], or the refusal of the request.
     pub async fn update_and_stage<T: Send>(
         &self,
         mut change: impl FnMut(&mut Ledger) -> Result<(T, Option<StagingRequest>)> + Send,

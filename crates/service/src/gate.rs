@@ -4,7 +4,8 @@
 //! to the handle inside takes an [`Operation`], and therefore a permission. `Guarded::enter` also
 //! returns a `Pass`, which records the outcome in the audit log. A pass that is dropped, as when
 //! the client disconnects, records an unknown outcome. [`Keys`](crate::operations::Keys) chooses among
-//! several handles, so it takes its passes from the gate itself.
+//! several handles, so it takes its passes from the gate itself. `ringwood-admin` has its own
+//! `Guarded`, which uses the same gate.
 //!
 //! An allowed operation takes no lock here, and allocates only for the audit log.
 //!
@@ -110,6 +111,7 @@ impl Gate {
         let _ = self.audit_log.set(log);
     }
 
+    /// Returns the tokens that this node accepts.
     pub fn authenticator(&self) -> &Authenticator {
         &self.authenticator
     }
@@ -128,6 +130,9 @@ impl Gate {
     }
 
     /// Authorizes `operation`, and starts its line of the audit log.
+    ///
+    /// # Errors
+    /// Those of [`Self::authorize`]. `AUDIT_LOG_UNAVAILABLE` if the operation must be logged and cannot be.
     #[inline]
     pub fn enter<'t>(
         &self,
@@ -140,6 +145,9 @@ impl Gate {
     }
 
     /// Checks the token and its rights, and logs a refusal.
+    ///
+    /// # Errors
+    /// `UNAUTHORIZED` or `FORBIDDEN` if the caller may not run the operation.
     #[inline]
     pub fn authorize<'t>(
         &self,

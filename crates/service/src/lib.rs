@@ -1,4 +1,4 @@
-//! The protocol-neutral service layer: one implementation of each operation of a Ringwood node.
+//! The protocol-neutral service layer: one implementation of each operation on data and namespaces.
 //!
 //! A protocol adapter, such as the HTTP server, only decodes requests and encodes responses. For
 //! each request it does the following:
@@ -12,11 +12,11 @@
 //!
 //! | Module | Subject |
 //! |---|---|
-//! | [`operations`] | The public face of every operation: its target, and what a tenant may see of its result |
+//! | [`operations`] | The public face of each operation: its target, and what a tenant may see of its result |
 //! | [`data`] | Get, put, delete, scan, batch, counters and sets; transactions, watches, leases and locks |
 //! | [`admin`] | Namespaces, and the snapshot and the commit with which the cluster is changed |
 //! | [`backup`] | The ledger of backup jobs |
-//! | [`internals`] | The access of `ringwood-admin`, which has the other administrative operations |
+//! | [`internals`] | The state on which `ringwood-admin` builds the other administrative operations |
 //! | [`auth`] | Tokens, principals and permissions |
 //! | [`audit`] | The audit log and its verification |
 //! | [`network`] | Allow-lists of addresses, and trusted proxies |

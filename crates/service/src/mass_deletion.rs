@@ -48,7 +48,7 @@ impl<'a> MassDeletion<'a> {
         result
     }
 
-    /// Like [`Self::finish`], for an operation that can succeed without a mass deletion.
+    /// Reports the outcome in `result`. A success counts as a deletion only if `has_deleted` is true.
     pub fn finish_if<T>(mut self, result: &Result<T>, has_deleted: impl FnOnce(&T) -> bool) {
         self.outcome = match result.as_ref().map(has_deleted) {
             Ok(true) => Outcome::Applied,

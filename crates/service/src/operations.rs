@@ -9,7 +9,8 @@
 //! whatever lies outside the caller's scope.
 //!
 //! To add an operation, add its row to the table in `auth::operation`, a method here, and its case
-//! to the access matrix in the server's tests.
+//! to the access matrix in the server's tests. Operations on the cluster, the node, tokens and
+//! backups have their methods in `ringwood-admin`.
 
 /// Defines methods that pass the gate and then call the handle's method of the same name. A row has
 /// the operation, the signature without the context, and the target.

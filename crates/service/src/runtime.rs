@@ -23,6 +23,7 @@ mod redis_listener;
 mod replication;
 mod strong;
 
+pub(crate) use diagnostics::Diagnostics;
 pub use diagnostics::DiagnosticsRequest;
 pub use disk_threads::{DiskJobError, DiskThreads};
 pub use faults::Fault;

@@ -57,11 +57,19 @@ impl<T: Any> Future for Task<T> {
 /// Like [`JoinSet`]: dropping it aborts its tasks.
 pub struct TaskSet<T>(JoinSet<Erased>, PhantomData<fn() -> T>);
 
+impl<T: Any + Send> Default for TaskSet<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl<T: Any + Send> TaskSet<T> {
+    /// Returns an empty set.
     pub fn new() -> Self {
         Self(JoinSet::new(), PhantomData)
     }
 
+    /// Starts `future` as a task of this set.
     pub fn spawn(&mut self, future: impl Future<Output = T> + Send + 'static) {
         spawn_erased_in(&mut self.0, future.map(erase).boxed());
     }
@@ -74,6 +82,7 @@ impl<T: Any + Send> TaskSet<T> {
         Some(self.0.join_next().await?.map(restore))
     }
 
+    /// Waits for all tasks, and returns their results in the order of completion.
     pub async fn join_all(self) -> Vec<T> {
         self.0.join_all().await.into_iter().map(restore).collect()
     }

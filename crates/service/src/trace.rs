@@ -42,8 +42,7 @@ use slow_log::SlowLog;
 pub use collector::{OtlpEndpoint, OtlpOptions};
 pub use context::Sampler;
 pub(crate) use entry::Entry;
-pub use slow_log::SlowLogReport;
-pub use slow_log::SlowLogRequest;
+pub use slow_log::{SlowLogReport, SlowLogRequest};
 
 /// Waits are recorded from this fraction of the threshold, because several can add up to it.
 const FLOOR_DIVISOR: u32 = 4;
@@ -238,6 +237,7 @@ impl Tracer {
         }
     }
 
+    /// Returns the duration from which a request is slow, in microseconds.
     pub fn threshold_us(&self) -> u64 {
         micros(self.settings().config.slow_threshold)
     }

@@ -1,18 +1,16 @@
 //! Converts backups and jobs to the API's JSON and to metrics.
 
-use ringwood_api::error::Code;
 use ringwood_api::json::{
     BackupNamespace, BackupRow, BackupStatus, JobReply, LastBackup, ScheduleReply,
 };
 use ringwood_backup::catalog::{Entry, Marks, State};
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Restore, Work};
-use ringwood_backup::{ClusterSettings, Error, Manifest, Plan};
+use ringwood_backup::{ClusterSettings, Manifest, Plan};
 use ringwood_env::UnixMillis;
 use ringwood_protocol::topology::{Feature, Topology};
-use ringwood_service::ServiceError;
 use ringwood_service::telemetry::Page;
 
-use crate::cluster::describe_settings;
+use crate::cluster::settings;
 
 pub(super) fn backup(entry: &Entry) -> BackupRow {
     let plan = entry.plan();
@@ -135,7 +133,7 @@ pub(super) fn job(job: &Job) -> JobReply {
 /// be restored into any cluster.
 pub(super) fn cluster_settings(topology: &Topology) -> ClusterSettings {
     let is_on = topology.auto_rebalance().is_on();
-    let mut settings = describe_settings(topology);
+    let mut settings = settings::describe(topology);
     // The sum over several regions would be too many replicas for one.
     let largest = settings.region_replicas.values().max().copied();
     settings.replicas = largest.unwrap_or(settings.replicas);

@@ -14,7 +14,7 @@ use ringwood_types::NodeId;
 pub(super) async fn collect(backend: &Backend, snapshot: &ClusterSnapshot) -> Vec<FaultRow> {
     let (me, member) = (backend.node.identity().node, backend.member());
     let peers = member.map(|member| &**member.peers());
-    let own = Fault::find(&backend.node, &backend.replication.disk_monitor, peers);
+    let own = Fault::find(&backend.node, backend.disk_monitor(), peers);
     let mut reports = vec![(me, Ok(own))];
     if let Some(member) = member
         && snapshot.topology.protocol() >= Feature::PartialFailures.protocol()
@@ -47,7 +47,7 @@ fn without_repeats(mut rows: Vec<FaultRow>) -> Vec<FaultRow> {
     rows
 }
 
-pub fn describe(snapshot: &ClusterSnapshot, reporter: NodeId, fault: Fault) -> FaultRow {
+pub(crate) fn describe(snapshot: &ClusterSnapshot, reporter: NodeId, fault: Fault) -> FaultRow {
     let (mut node, mut other_end) = (snapshot.name(reporter), None);
     let (kind, message) = match fault {
         Fault::DiskHung { millis } => (

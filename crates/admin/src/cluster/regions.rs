@@ -95,7 +95,7 @@ fn count_incomplete(topology: &Topology, region: &Region) -> usize {
 }
 
 /// Renders this node's view of each region, and its own queue for it.
-pub fn render_metrics(node: &Node, snapshot: &ClusterSnapshot, page: &mut Page) {
+pub(crate) fn render_metrics(node: &Node, snapshot: &ClusterSnapshot, page: &mut Page) {
     let topology = &snapshot.topology;
     page.family(
         "ringwood_region_nodes_reachable",

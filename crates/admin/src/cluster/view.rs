@@ -162,7 +162,7 @@ impl<'a> ClusterView<'a> {
 /// Builds the summary from a `backlog` that covers `nodes_reporting` nodes. The unavailable
 /// partitions, the shards, the faults, the blocked work, the regions and the members that block an
 /// upgrade need the nodes' reports, and are left empty.
-pub fn summarize(
+pub(crate) fn summarize(
     snapshot: &ClusterSnapshot,
     backlog: RepairBacklog,
     nodes_reporting: usize,

@@ -92,8 +92,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
     let json = match peers {
         _ if node == backend.node.identity().node => {
             backend
-                .replication
-                .diagnostics
+                .diagnostics()
                 .answer(request, &backend.node, peers, &backend.replication.disk)
                 .await
         }

@@ -67,10 +67,7 @@ async fn ask(
     for node in nodes {
         match snapshot.state(node) {
             _ if node.id == backend.node.identity().node => {
-                answers.push((
-                    node.id,
-                    Ok(backend.replication.history.report(request, now)),
-                ));
+                answers.push((node.id, Ok(backend.history().report(request, now))));
             }
             State::Removed => {}
             state if state < State::Down => live.push(node.id),

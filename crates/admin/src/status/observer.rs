@@ -47,7 +47,7 @@ where
         {
             (latest, copied, has_changed) = (Some(snapshot), current, true);
         }
-        let total = backend.replication.disk_monitor.latest().stalls;
+        let total = backend.disk_monitor().latest().stalls;
         since_stall = if total > stalls {
             0
         } else {
@@ -82,8 +82,7 @@ where
                 if let (Some(earlier), Some(facts)) = (&*known, &facts) {
                     let events = facts.changes_since(earlier);
                     backend
-                        .replication
-                        .diagnostics
+                        .diagnostics()
                         .events
                         .record(SystemClock.wall(), events);
                 }
@@ -109,7 +108,7 @@ async fn fingerprint(backend: &Backend, hasher: RandomState) -> Option<u64> {
 }
 
 fn of_node(backend: &Backend, snapshot: &ClusterSnapshot, name: &str, is_stalling: bool) -> Facts {
-    let (mut facts, disk) = (Facts::default(), &backend.replication.disk_monitor);
+    let (mut facts, disk) = (Facts::default(), backend.disk_monitor());
     let started = format!("{name} started with version {}", env!("CARGO_PKG_VERSION"));
     facts.add("node", "start", started).about(name);
     let peers = backend.member().map(|member| &**member.peers());

@@ -34,9 +34,9 @@ impl Status<'_> {
         if let Some(name) = node {
             request.node = Some(snapshot.find(name)?.id);
         }
-        let (driver, me) = (&backend.replication, backend.node.identity().node);
+        let me = backend.node.identity().node;
         let mut reports =
-            BTreeMap::from([(me, driver.tracer.report(request, &driver.disk_monitor))]);
+            BTreeMap::from([(me, backend.tracer().report(request, backend.disk_monitor()))]);
         let mut reply = SlowRequestsReply::default();
         let (mut live, mut answers) = snapshot.peers_to_ask(me);
         if let Some(member) = backend.member() {
@@ -72,7 +72,7 @@ impl Status<'_> {
                 .iter()
                 .map(|entry| entry.describe(&backend.node))
                 .collect(),
-            threshold_us: driver.tracer.threshold_us(),
+            threshold_us: backend.tracer().threshold_us(),
             nodes_reporting: reports.len(),
             ..reply
         })

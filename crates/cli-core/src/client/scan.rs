@@ -22,6 +22,9 @@ pub fn grown(page: usize) -> usize {
 impl Client {
     /// Reads one page of a range, from its start or from `cursor`. The page size is capped at the
     /// server's limit.
+    ///
+    /// # Errors
+    /// If a request fails.
     pub fn page(&self, range: &Range, cursor: Option<&str>) -> Result<PageReply> {
         let mut range = range.clone();
         range.page = range.page.min(self.limits()?.page_items);
@@ -31,6 +34,9 @@ impl Client {
     }
 
     /// Reads up to `limit` elements of a collection, from the present state or from `snapshot`.
+    ///
+    /// # Errors
+    /// If a request fails.
     pub fn elements(
         &self,
         key: &[u8],
@@ -45,6 +51,9 @@ impl Client {
 
     /// Lists namespaces with their policies, sorted by name. Stops after the page that reaches
     /// `wanted` entries.
+    ///
+    /// # Errors
+    /// If a request fails.
     pub fn namespaces(&self, wanted: usize) -> Result<Vec<Reply<NamespaceReply>>> {
         // A `NamespaceList` whose entries keep their unknown fields.
         #[derive(Deserialize)]

@@ -17,6 +17,9 @@ pub struct NodeSelection {
 
 impl NodeSelection {
     /// Returns the name of each selected node, and a client for it.
+    ///
+    /// # Errors
+    /// If the members cannot be listed, or one has an invalid address.
     pub fn select(self, client: &Client) -> Result<Vec<(String, Client)>> {
         if !self.all_nodes {
             let named = client.each().map(|one| (one.base().to_owned(), one));

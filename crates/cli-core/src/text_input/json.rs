@@ -13,6 +13,7 @@ use super::{InputError, excerpt, newlines};
 /// The text of one JSON object.
 #[derive(Debug)]
 pub struct JsonObject {
+    /// The JSON text, including its braces.
     pub text: String,
     /// The line on which the object starts.
     pub line: usize,
@@ -20,6 +21,7 @@ pub struct JsonObject {
 
 /// A field of a [`JsonObject`].
 pub struct Field<'a> {
+    /// The name, with its escapes decoded.
     pub name: String,
     /// The JSON text of the value, exactly as it was written.
     pub text: &'a str,
@@ -52,6 +54,10 @@ impl<R: BufRead> JsonObjects<R> {
     }
 
     /// Returns the next object, or `None` at the end of the input.
+    ///
+    /// # Errors
+    /// If the input cannot be read, is not a sequence of objects, or has an object that is too long.
+    #[allow(clippy::should_implement_trait, reason = "callers use `?` on it")]
     pub fn next(&mut self) -> Result<Option<JsonObject>, InputError> {
         loop {
             let rest = self.input.fill_buf()?;
@@ -123,6 +129,9 @@ impl<R: BufRead> JsonObjects<R> {
 
 impl JsonObject {
     /// Deserializes the object. An error names the line in the file.
+    ///
+    /// # Errors
+    /// If the text is not valid JSON for a `T`.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T, InputError> {
         serde_json::from_str(&self.text).map_err(|error| {
             let line = self.line + error.line().saturating_sub(1);
@@ -154,6 +163,9 @@ impl JsonObject {
     }
 
     /// Checks the syntax of the object, and returns its fields in order.
+    ///
+    /// # Errors
+    /// If the text is not valid JSON.
     pub fn fields(&self) -> Result<Vec<Field<'_>>, InputError> {
         self.parse::<IgnoredAny>()?;
         let (mut fields, mut line) = (Vec::new(), self.line);

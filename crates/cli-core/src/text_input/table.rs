@@ -22,6 +22,7 @@ const HEAD_LEN: u64 = 64 << 10;
 /// One row of a table.
 #[derive(Debug)]
 pub struct Row {
+    /// The cells, from left to right.
     pub cells: Vec<String>,
     /// The line on which the row starts.
     pub line: usize,
@@ -76,6 +77,10 @@ impl<R: BufRead> Table<R> {
     }
 
     /// Returns the next row that has any content, or `None` at the end of the input.
+    ///
+    /// # Errors
+    /// If the input cannot be read, or the row is malformed or too long.
+    #[allow(clippy::should_implement_trait, reason = "callers use `?` on it")]
     pub fn next(&mut self) -> Result<Option<Row>, InputError> {
         loop {
             let (mut record, start) = (StringRecord::new(), self.reader.position().byte());

@@ -18,6 +18,7 @@ pub struct Obstacles {
 }
 
 impl Obstacles {
+    /// Starts a wait that has no obstacles yet.
     pub fn new(format: Format) -> Self {
         Self {
             format,

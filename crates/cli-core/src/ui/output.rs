@@ -40,6 +40,9 @@ pub fn is_quiet() -> bool {
 }
 
 /// Prints a value as one line of JSON.
+///
+/// # Errors
+/// If the value cannot be serialized or written.
 pub fn json(out: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
     let mut serializer = serde_json::Serializer::with_formatter(&mut *out, SafeFormatter);
     value.serialize(&mut serializer)?;
@@ -67,6 +70,9 @@ impl Formatter for SafeFormatter {
 }
 
 /// Prints a result as JSON, or as the table that `rows` builds from it.
+///
+/// # Errors
+/// If the value cannot be serialized or written.
 pub fn show<T: Serialize>(
     format: Format,
     value: &T,
@@ -79,6 +85,9 @@ pub fn show<T: Serialize>(
 }
 
 /// Prints text to stdout and flushes it.
+///
+/// # Errors
+/// If stdout cannot be written.
 pub fn text(text: impl Display) -> io::Result<()> {
     let mut out = io::stdout().lock();
     write!(out, "{text}")?;
@@ -252,6 +261,9 @@ pub fn printable(bytes: &[u8]) -> String {
 
 /// Ends a command whose exit code 4 tells a script to try again later. An error that would share
 /// that code, such as a namespace of the wrong mode, gets the code 1 instead.
+///
+/// # Errors
+/// Returns `error` unchanged if its exit code is not 4.
 pub fn fail_without_code_4(error: anyhow::Error, format: Format) -> anyhow::Result<Outcome> {
     let outcome = error.downcast_ref().map(ClientError::exit_code);
     if outcome != Some(Outcome::Precondition) {

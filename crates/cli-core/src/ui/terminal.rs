@@ -39,13 +39,18 @@ pub fn has_colours(stream: &impl IsTerminal) -> bool {
 /// The style of a span of text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Style {
+    /// The terminal's default style.
     #[default]
     Plain,
     /// For secondary text, such as headings and footers.
     Dim,
+    /// For emphasis.
     Bold,
+    /// For a healthy state.
     Good,
+    /// For a state that needs attention.
     Warning,
+    /// For a failure.
     Bad,
 }
 
@@ -67,6 +72,7 @@ impl Style {
 pub struct Line(Vec<(Style, String)>);
 
 impl Line {
+    /// Returns an empty line.
     pub fn new() -> Self {
         Self::default()
     }
@@ -190,6 +196,9 @@ pub fn wrap(text: &str, width: usize) -> Vec<String> {
 }
 
 /// Prints lines and flushes the output.
+///
+/// # Errors
+/// If `out` cannot be written.
 pub fn print(out: &mut impl Write, lines: &[Line], colours: bool) -> io::Result<()> {
     for line in lines {
         writeln!(out, "{}", line.render(colours))?;
@@ -202,6 +211,9 @@ pub struct Screen(());
 
 impl Screen {
     /// Switches to the alternate screen and hides the cursor.
+    ///
+    /// # Errors
+    /// If stdout cannot be written.
     pub fn open() -> io::Result<Self> {
         let mut out = io::stdout().lock();
         out.write_all(b"\x1b[?1049h\x1b[?25l")?;
@@ -210,6 +222,9 @@ impl Screen {
     }
 
     /// Redraws the screen with the lines that fit. A single write avoids flicker.
+    ///
+    /// # Errors
+    /// If stdout cannot be written.
     pub fn draw(&self, lines: &[Line], colours: bool) -> io::Result<()> {
         let (width, height) = size().unwrap_or((WIDTH, usize::MAX));
         let mut drawn = "\x1b[H".to_owned();

@@ -118,7 +118,7 @@ pub(super) struct Extent {
 
 /// One value to import.
 #[derive(Debug)]
-pub struct Put {
+pub(super) struct Put {
     key: Vec<u8>,
     value_len: usize,
     entry: EntryReply,

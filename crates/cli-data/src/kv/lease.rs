@@ -38,6 +38,7 @@ pub enum Lease {
     /// Renew a lease until interrupted. Fails as soon as the lease may have ended.
     KeepAlive {
         #[command(flatten)]
+        #[allow(missing_docs, reason = "a doc comment would change `--help`")]
         lease: Selected,
         /// Renew the lease once and exit.
         #[arg(long)]
@@ -56,6 +57,9 @@ pub struct Selected {
 
 impl Lease {
     /// Runs the subcommand.
+    ///
+    /// # Errors
+    /// If a request fails, or the output cannot be written.
     pub fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let namespace = client.data_without_options();
         let handle = |Selected { id }| namespace.lease(LeaseId::new(id));

@@ -26,6 +26,9 @@ pub struct Exists {
 
 impl Exists {
     /// Prints `true` or `false`.
+    ///
+    /// # Errors
+    /// If a request fails, or the output cannot be written.
     pub fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let exists = client.data().exists(&self.key).wait()?;
         match format {
@@ -93,6 +96,9 @@ pub struct Expire {
 
 impl Expire {
     /// Changes the time to live and waits for the acknowledgement.
+    ///
+    /// # Errors
+    /// If a request fails, or the output cannot be written.
     pub fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let ttl = match self.ttl {
             Ttl::Never => None,

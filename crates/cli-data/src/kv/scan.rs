@@ -122,6 +122,9 @@ impl Scan {
 
 impl Keys {
     /// Prints the keys as [`Scan::run`] does.
+    ///
+    /// # Errors
+    /// Those of [`Scan::run`].
     pub fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let scan = Scan {
             keys: self,

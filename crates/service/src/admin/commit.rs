@@ -58,7 +58,7 @@ pub async fn commit(
     Ok(outcome)
 }
 
-/// Waits until all healthy nodes have applied `epoch`, or for [`PROPAGATION_TIMEOUT`]. Returns the
+/// Waits until all healthy nodes have applied `epoch`, for at most one second. Returns the
 /// nodes that have confirmed it.
 pub async fn wait_for_peers(backend: &Backend, epoch: Epoch) -> BTreeSet<NodeId> {
     wait_until_applied(backend, &|_| Some(epoch)).await

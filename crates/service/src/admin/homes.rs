@@ -54,6 +54,10 @@ impl Namespaces<'_> {
     }
 
     /// Returns the home with the name `region`, if a namespace with `policy` can have it.
+    ///
+    /// # Errors
+    /// If the policy is not strong, the node is standalone, the cluster does not support regions yet,
+    /// or `region` is unknown or cannot be a home. Also those of [`ClusterSnapshot::take`].
     pub async fn find_home(self, policy: &Policy, region: &str) -> Result<Home> {
         if !policy.is_strong() {
             return Err(Refused::from(HomeRefusal::NotStrong).into());

@@ -51,6 +51,7 @@ pub(crate) struct DataType {
 }
 
 impl<'a> Namespaces<'a> {
+    /// Returns a handle that does not pass the gate.
     pub fn new(backend: &'a Backend) -> Self {
         Self { backend }
     }
@@ -308,6 +309,10 @@ impl<'a> Namespaces<'a> {
 
     /// Creates a namespace whose shards, if it is strong, have at least the generation `generation`.
     /// Their default home is this node's region.
+    ///
+    /// # Errors
+    /// If the name or the policy is refused, or the change is not confirmed in time. An unconfirmed
+    /// change may still take effect.
     pub async fn add(
         self,
         context: &RequestContext<'_>,

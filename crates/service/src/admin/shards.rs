@@ -44,10 +44,12 @@ impl<'a> ShardReports<'a> {
         }
     }
 
+    /// Returns each group together with the reports on it.
     pub fn surveys(&self) -> Vec<GroupSurvey<'_>> {
         GroupSurvey::all(&self.snapshot.topology, &self.reports)
     }
 
+    /// Returns the totals over all shards, and the namespaces that are near their limits.
     pub fn summary(&self) -> ShardsSummary {
         let mut summary = ShardsSummary::default();
         let (topology, mut largest) = (&self.snapshot.topology, BTreeMap::new());
@@ -102,6 +104,7 @@ impl<'a> ShardReports<'a> {
         })
     }
 
+    /// Returns one row for each shard, sorted by namespace.
     pub fn list(&self) -> ShardsReply {
         let namespaces = self.snapshot.topology.namespaces();
         let names: BTreeMap<_, _> = namespaces.map(|one| (one.id, &one.name)).collect();

@@ -25,6 +25,7 @@ type Answers<T> = Vec<(NodeId, Result<T, Failure>)>;
 
 /// The cluster as this node saw it at one moment.
 pub struct ClusterSnapshot {
+    /// The latest topology that this node has applied.
     pub topology: Topology,
     /// The leader of the metadata Raft group, if this node knows one.
     pub leader: Option<NodeId>,
@@ -200,6 +201,7 @@ impl ClusterSnapshot {
         })
     }
 
+    /// Returns all partitions with their ids.
     pub fn partitions(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
         let ids = self.topology.ring().partitions().iter();
         ids.zip(self.topology.partitions())

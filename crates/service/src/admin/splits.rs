@@ -83,6 +83,10 @@ impl<'a> Namespaces<'a> {
 
     /// Divides the empty shards of a range namespace at the ascending `boundaries`, as far as the limits
     /// on shards allow, and waits for that. The call can be repeated.
+    ///
+    /// # Errors
+    /// If the namespace cannot be split or a split is not committed. `UNAVAILABLE` if the splits stop
+    /// making progress. Completed splits remain.
     pub async fn split_at(
         self,
         context: &RequestContext<'_>,

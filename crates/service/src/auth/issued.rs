@@ -28,6 +28,9 @@ pub struct Secret(String);
 
 impl Secret {
     /// Draws a secret from the operating system's random number generator.
+    ///
+    /// # Errors
+    /// `INTERNAL` if the operating system provides no random numbers.
     pub fn generate() -> Result<Self> {
         let mut random = [0; RANDOM_LEN];
         SystemRandom::new().fill(&mut random).map_err(|_| {
@@ -41,6 +44,7 @@ impl Secret {
         Ok(Self(text))
     }
 
+    /// Returns the hash that is stored in place of the secret.
     pub fn hash(&self) -> TokenHash {
         hash_token(self.0.as_bytes())
     }

@@ -18,7 +18,9 @@ use crate::error::{Result, ServiceError};
 /// for the audit log, so building a target costs nothing.
 #[derive(Clone)]
 pub struct Target<'a, E = Empty<Extent<'a>>> {
+    /// The name of the namespace, if the operation uses one.
     pub namespace: Option<&'a str>,
+    /// The parts of that namespace that the operation uses.
     pub extents: E,
     /// The name of another object, such as a node or a token. Only the audit log uses it.
     pub subject: Option<&'a str>,
@@ -40,6 +42,7 @@ impl<'a> Target<'a> {
         command: None,
     };
 
+    /// Returns the target of an operation on the namespace `name`.
     pub fn namespace(name: &'a str) -> Self {
         Self {
             namespace: Some(name),
@@ -47,6 +50,7 @@ impl<'a> Target<'a> {
         }
     }
 
+    /// Returns the target of an operation on another object, such as a node or a token.
     pub fn subject(name: &'a str) -> Self {
         Self {
             subject: Some(name),

@@ -42,11 +42,13 @@ pub struct ScopeKey([u8; 16]);
 /// A part of a namespace that an operation uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent<'a> {
+    /// One key.
     Key(&'a [u8]),
     /// The keys that start with these bytes.
     Prefix(&'a [u8]),
     /// The keys from the first bound up to, but not including, the second.
     Range(&'a [u8], Option<&'a [u8]>),
+    /// One lease.
     Lease(LeaseId),
 }
 

@@ -48,6 +48,7 @@ pub(crate) enum StartedGet {
 }
 
 impl<'a> Kv<'a> {
+    /// Returns a handle that does not pass the gate.
     pub fn new(backend: &'a Backend) -> Self {
         Self { backend }
     }

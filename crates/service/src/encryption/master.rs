@@ -48,6 +48,9 @@ impl MasterKeyFile {
 
     /// Switches to the first key of the file, even if the file lacks the key in use. This blocks on
     /// the disk.
+    ///
+    /// # Errors
+    /// `KEY_FILE_INVALID` if the file cannot be read, or the engine's error if the switch fails.
     pub fn rotate(&self, db: &Db) -> Result<()> {
         let _checking = lock(&self.checking);
         let keys = self.file.read_durably();

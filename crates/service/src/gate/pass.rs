@@ -42,6 +42,9 @@ impl Pass {
     }
 
     /// Records `result` and returns it.
+    ///
+    /// # Errors
+    /// The error in `result`.
     #[inline]
     pub fn finish<T>(self, result: Result<T>) -> Result<T> {
         self.record(result.as_ref().err());

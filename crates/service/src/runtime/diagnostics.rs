@@ -47,15 +47,23 @@ pub struct Diagnostics {
 /// A request for some of those records.
 #[derive(Clone, Debug)]
 pub enum DiagnosticsRequest {
+    /// Asks for the recent statistics of the node, and probes its peers.
     Stats {
+        /// The length of the period to report.
         seconds: u64,
     },
+    /// Asks for the newest events.
     Events {
+        /// The maximum number of events.
         limit: u64,
+        /// Selects the events about the node with this name.
         node: Option<String>,
     },
+    /// Asks for samples of the sizes of namespaces.
     Sizes {
+        /// The names of the namespaces.
         namespaces: Vec<String>,
+        /// The partitions to sample.
         partitions: Vec<PartitionId>,
     },
 }

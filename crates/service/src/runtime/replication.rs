@@ -82,15 +82,15 @@ pub struct ReplicationDriver {
     /// The threads for requests that block on disk I/O.
     pub disk: DiskThreads,
     /// The recent load of the node, which other nodes ask for too.
-    pub history: History,
+    pub(crate) history: History,
     /// The address and the cursors of the Redis listener, which other nodes ask for too.
     pub(crate) redis: RedisListener,
     /// The recent work and the events of the node, which other nodes ask for too.
-    pub diagnostics: Diagnostics,
+    pub(crate) diagnostics: Diagnostics,
     /// The condition of the disk, which other nodes ask for too.
-    pub disk_monitor: DiskMonitor,
+    pub(crate) disk_monitor: DiskMonitor,
     /// The slow log, which other nodes ask for too.
-    pub tracer: Tracer,
+    pub(crate) tracer: Tracer,
     /// The memory budget of coordinators that continue after their response.
     background: Budget,
     /// The memory that the long send queues of all peer links share, in bytes.

@@ -8,7 +8,7 @@ use ringwood_lsm::Statistics;
 
 use super::page::{Page, ratio};
 
-pub fn render(engine: &Statistics, page: &mut Page) {
+pub(super) fn render(engine: &Statistics, page: &mut Page) {
     let used = used(engine);
     page.single(
         "ringwood_disk_used_bytes",

@@ -8,7 +8,7 @@ use ringwood_node::Node;
 use super::page::Page;
 
 /// Writes each metric in seconds, and under its deprecated name in milliseconds.
-pub fn render(node: &Node, engine: &Statistics, page: &mut Page) {
+pub(super) fn render(node: &Node, engine: &Statistics, page: &mut Page) {
     for (name, deprecated, help, time) in [
         (
             "ringwood_clock_silence_seconds",

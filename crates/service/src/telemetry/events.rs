@@ -86,11 +86,13 @@ impl Facts {
 }
 
 impl Fact {
+    /// Names the node that the fact concerns.
     pub fn about(&mut self, node: &str) -> &mut Self {
         self.event.node = Some(node.to_owned());
         self
     }
 
+    /// Marks the event as a warning if `is_problem` is true.
     pub fn warning(&mut self, is_problem: bool) -> &mut Self {
         self.event.warning = is_problem;
         self
@@ -110,6 +112,7 @@ impl Fact {
 }
 
 impl EventLog {
+    /// Adds events that occurred at `at`. A full log drops its oldest events.
     pub fn record(&self, at: UnixMillis, events: Vec<EventRow>) {
         let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for event in events {

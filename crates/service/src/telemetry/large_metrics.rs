@@ -4,7 +4,7 @@ use ringwood_node::Node;
 
 use super::page::Page;
 
-pub fn render(node: &Node, page: &mut Page) {
+pub(super) fn render(node: &Node, page: &mut Page) {
     let large = node.large_statistics();
     for (name, kind, help, value) in [
         (
