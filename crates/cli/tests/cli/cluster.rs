@@ -53,6 +53,14 @@ pub(crate) fn is_replicated(node: &Server) -> bool {
     now["partitions_under_replicated"] == 0 && now["moves"] == 0
 }
 
+/// Whether the metadata group and every shard have three voters, and so survive the loss of one.
+/// [`is_replicated`] covers only the partitions.
+pub(crate) fn has_three_voters(node: &Server) -> bool {
+    let listed = get_when_available(node, "/v1/cluster/shards");
+    let is_complete = |shard: &Value| shard["state"] == "ready" && shard["voters"][2].is_string();
+    listed["shards"].as_array().unwrap().iter().all(is_complete) && those(node, "votes").len() == 3
+}
+
 /// Starts a node that joins through `join`, and returns it with its peer address.
 fn start(directory: &Path, name: &str, join: Option<&str>) -> (Server, String) {
     let peers = free_address();

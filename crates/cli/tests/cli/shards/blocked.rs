@@ -6,7 +6,7 @@ use std::path::Path;
 use ringwood_testkit::Process;
 
 use super::leases::grant;
-use crate::cluster::{free_address, is_replicated, start_nodes, wait_until};
+use crate::cluster::{free_address, has_three_voters, is_replicated, start_nodes, wait_until};
 use crate::support::{Server, must};
 
 /// Waits until the status page of `node` has all `phrases`, wherever its lines break.
@@ -94,6 +94,7 @@ fn split_move_and_election_name_the_node_that_they_wait_for() {
         must(&n0, &format!("-n s put {key} {}", "v".repeat(800)));
     }
     wait_until("all nodes have their replicas", || is_replicated(&n0));
+    wait_until("all nodes vote", || has_three_voters(&n0));
     n2.kill();
     let lower_size = ["namespace", "set", "s", "--split-bytes", "1KiB"];
     wait_until("the policy is changed", || n0.run(&lower_size).code == 0);
