@@ -48,10 +48,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
-use ringwood_testkit::{http, wait};
+use ringwood_testkit::http;
 use serde_json::{Value, json};
 
-use super::cluster::{TIMEOUT, free_address, wait_until};
+use super::cluster::{TIMEOUT, free_address, get_when_available, wait_until};
 use super::support::{Server, ringwood, run, set_clock, use_clock_of};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -345,13 +345,8 @@ fn a_cluster_of_release_0_14_0_keeps_its_streams_long_strings_scripts_and_polici
 fn a_cluster_of_release_0_15_0_keeps_its_split_shards_and_splits_them_again() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = start_fixture("splits-0.15.0.tar.gz", directory.path());
-    let read = |node: &Server, path: &str| {
-        let path = format!("/v1/namespaces/{path}");
-        wait::retry(TIMEOUT, Duration::from_millis(100), || {
-            http::ask(&node.url, &path)
-        })
-        .unwrap()
-    };
+    let read =
+        |node: &Server, path: &str| get_when_available(node, &format!("/v1/namespaces/{path}"));
     let balances = |node: &Server, name: &str, query: &str| {
         let page = read(
             node,
@@ -407,10 +402,7 @@ fn a_cluster_of_release_0_16_0_keeps_its_merged_shards() {
     for node in &nodes {
         for query in ["read=follower", cursor.as_str()] {
             let path = format!("/v1/namespaces/range/kv?encoding=utf8&{query}");
-            let page = wait::retry(TIMEOUT, Duration::from_millis(100), || {
-                http::ask(&node.url, &path)
-            })
-            .unwrap();
+            let page = get_when_available(node, &path);
             let items = page["items"].as_array().unwrap().iter();
             let found = Vec::from_iter(items.map(|item| json!([item["key"], item["value"]])));
             assert_eq!(found, [json!(["b", "new"]), json!(["d", "old"])]);

@@ -7,14 +7,12 @@
 
 use std::fs;
 use std::net::TcpStream;
-use std::time::Duration;
 
-use ringwood_testkit::{http, wait};
 use serde_json::Value;
 
 use super::{NODES, redis_reply, serves, start_copy, unpack};
-use crate::cluster::{TIMEOUT, free_address, wait_until};
-use crate::support::Server;
+use crate::cluster::{free_address, get_when_available, wait_until};
+use crate::support::{Server, must};
 
 #[test]
 fn a_cluster_of_release_0_17_0_keeps_its_restores_tenants_leases_and_hold() {
@@ -63,6 +61,11 @@ fn check_leases(node: &Server) {
             "{key}: {lease}"
         );
     }
+    // A watch continues from the ended scan.
+    let cursor = value(node, "default", "cursor");
+    must(node, "put -n leases after scan");
+    let watch = format!("watch -n leases after --limit 1 --cursor={cursor}");
+    must(node, &watch).assert_stdout("scan");
 }
 
 fn check_restores(node: &Server) {
@@ -92,6 +95,5 @@ fn value(node: &Server, namespace: &str, key: &str) -> String {
 
 /// Repeats a request until it succeeds, because the node may be starting or a shard may have no leader.
 fn read(node: &Server, path: &str) -> Value {
-    let ask = || http::ask(&node.url, &format!("/v1/{path}"));
-    wait::retry(TIMEOUT, Duration::from_millis(100), ask).unwrap()
+    get_when_available(node, &format!("/v1/{path}"))
 }
