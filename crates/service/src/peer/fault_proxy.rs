@@ -24,6 +24,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use ringwood_wire::frame::Decoder;
 use ringwood_wire::handshake::{self, Message, PAYLOAD_LEN_MAX};
 use ringwood_wire::{Kind, Versions};
@@ -143,7 +144,12 @@ impl FaultProxy {
     }
 
     /// Forwards connections. Dropping the future closes all of them.
-    pub async fn serve(self) {
+    pub fn serve(self) -> BoxFuture<'static, ()> {
+        // The box keeps this code out of the unoptimised binary crate (decision 152).
+        Box::pin(self.accept())
+    }
+
+    async fn accept(self) {
         let mut connections = TaskSet::new();
         loop {
             tokio::select! {
