@@ -34,3 +34,9 @@ def test_failed_start_shows_the_output(request, monkeypatch, tmp_path):
     monkeypatch.setattr(request.config.option, "ringwood_binary", program)
     with pytest.raises(pytest.fail.Exception, match="the disk is full"):
         request.getfixturevalue("ringwood_server")
+
+
+def test_missing_program_is_named(request, monkeypatch, tmp_path):
+    monkeypatch.setattr(request.config.option, "ringwood_binary", tmp_path / "missing")
+    with pytest.raises(pytest.fail.Exception, match="missing is not an executable file"):
+        request.getfixturevalue("ringwood_server")

@@ -60,7 +60,10 @@ def ringwood_client(ringwood_server: Server) -> Iterator[Client]:
 
 def _find_binary(config: pytest.Config) -> Path:
     if given := config.getoption("ringwood_binary"):
-        return Path(config.invocation_params.dir, given)
+        path = Path(config.invocation_params.dir, given)
+        if shutil.which(path) is None:
+            pytest.fail(f"--ringwood-binary: {path} is not an executable file", pytrace=False)
+        return path
     # The programs of a virtual environment are on the PATH only while it is activated.
     found = shutil.which("ringwood", path=sysconfig.get_path("scripts")) or shutil.which("ringwood")
     if found is None:

@@ -35,7 +35,8 @@ impl Upgrade {
             (Format::Json, _) => output::json(&mut io::stdout(), &reply)?,
             (Format::Table, Self::Hold) => output::text(format_args!(
                 "upgrades are held at release {release} (peer protocol {protocol}) until \
-                 `ringwood cluster upgrade finish`\n"
+                 `ringwood cluster upgrade finish`\n\
+                 the hold keeps the way back to release {release}, but not to an earlier one\n"
             ))?,
             (Format::Table, Self::Finish) => output::text(format_args!(
                 "the upgrade to release {release} (peer protocol {protocol}) is finished\n"

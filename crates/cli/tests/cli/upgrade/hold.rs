@@ -34,7 +34,9 @@ fn flag_holds_an_existing_standalone_node() {
     assert_held_and_finish(&node, 14);
 
     // The command holds the next upgrade, and takes no feature away.
-    must(&node, "cluster upgrade hold").assert_stdout("held at release");
+    let held = must(&node, "cluster upgrade hold");
+    held.assert_stdout("held at release");
+    held.assert_stdout("but not to an earlier one");
     node.kill();
     node.restart();
     assert!(state(&node).0);

@@ -248,7 +248,8 @@ fn upgrade_held(now: &Reading) -> Option<Warning> {
     cluster.upgrade_held.then(|| Warning {
         severe: false,
         message: format!(
-            "Upgrades are held at peer protocol {}, so the features of later protocols stay off.",
+            "Upgrades are held at peer protocol {}, so the features of later protocols stay off. \
+             The hold does not keep the way back to an earlier protocol.",
             cluster.peer_protocol
         ),
         action: "Once every node runs the new release and you no longer need to roll back, run \
