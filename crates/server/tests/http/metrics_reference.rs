@@ -60,7 +60,7 @@ type Families = BTreeMap<String, Family>;
 async fn reference_page_lists_every_metric() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut names = BTreeSet::new();
-    for name in ["server", "service"] {
+    for name in ["admin", "server", "service"] {
         collect_metric_names(&crates.join(name).join("src"), &mut names);
     }
     let standalone = Running::with(TestCa::new().server(Mode::Optional)).await;
