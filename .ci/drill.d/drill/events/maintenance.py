@@ -3,6 +3,7 @@
 import secrets
 import shutil
 import ssl
+import time
 from pathlib import Path
 
 from drill.apps.base import Application
@@ -96,6 +97,9 @@ def roll(stage: Stage, nodes: list[Node], release: Path) -> None:
     stage.cluster.release = release
     for node in stage.random.sample(nodes, len(nodes)):
         node.stop(stage.options.limit)
+        if release != stage.options.binary:
+            # If release 0.16.0 starts sooner, it expires keys early.
+            time.sleep(5)
         stage.cluster.start(node)
         stage.cluster.await_settled()
 

@@ -36,6 +36,8 @@ use systemd::Systemd;
 const FOREIGN_SHOWN: usize = 5;
 /// How long shutdown waits for tasks whose clients were disconnected.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How far in advance the engine records its time. A larger lead means that the clock was set back.
+const CLOCK_LEAD_MAX: Duration = Duration::from_secs(5);
 
 /// Run one node for local development.
 ///
@@ -326,10 +328,21 @@ async fn open(
     let node = spawn_blocking(move || Node::open(config)).await?;
     let node =
         node.with_context(|| format!("cannot open the data directory {}", data_dir.display()))?;
+    wait_for_clock(&node).await;
     if let Some(joining) = &mut joining {
         joining.record_start(&node).await?;
     }
     Ok(Some((node, joining)))
+}
+
+/// Waits until the system clock has reached the store's time, so that no key expires early. The
+/// engine records its time in advance while keys expire, and a quick restart continues from there.
+async fn wait_for_clock(node: &Node) {
+    let lead = Duration::from_millis(node.engine().statistics().clock_behind_ms);
+    if !lead.is_zero() && lead <= CLOCK_LEAD_MAX {
+        tracing::info!(?lead, "waiting for the clock, so that no key expires early");
+        tokio::time::sleep(lead).await;
+    }
 }
 
 /// Warns if the store or cluster already had an eventual `default`. This is not an error, because a

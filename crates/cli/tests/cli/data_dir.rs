@@ -7,10 +7,10 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::cluster::{free_address, wait_until};
-use crate::support::{Server, ringwood, run, wait_for};
+use crate::support::{Server, must, ringwood, run, wait_for};
 
 #[test]
 fn fresh_volume_serves_as_a_data_directory_and_as_a_checkpoint_target() {
@@ -115,6 +115,25 @@ fn shutdown_does_not_wait_for_throttled_background_work() {
     let server = Server::start(&data);
     let last = server.run(&["scan", "--keys-only"]);
     assert_eq!(last.out.lines().count(), 12, "{last:?}");
+}
+
+#[test]
+fn quick_restart_does_not_shorten_a_ttl() {
+    let (_directory, mut server) = Server::temporary();
+    let begun = SystemTime::now();
+    must(&server, "put long value --ttl 1h");
+    // An expiry makes the engine record its time in advance.
+    must(&server, "put short value --ttl 1s");
+    wait_until("the key has expired", || {
+        server.run(&["get", "short"]).code != 0
+    });
+    server.kill();
+    server.restart();
+    let left = must(&server, "-o json ttl long").json()["ttl"]
+        .as_u64()
+        .unwrap();
+    let passed = begun.elapsed().unwrap().as_secs() + 1;
+    assert!(left + passed >= 3600, "{left} s left after {passed} s");
 }
 
 #[test]
