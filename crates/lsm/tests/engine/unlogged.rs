@@ -45,7 +45,7 @@ pub fn run(seed: u64) -> usize {
         memtable_len: Some(*random.pick(&[2 << 10, 16 << 10, 1 << 20])),
         log_len_max: Some(64 << 10),
         random: Arc::new(random.fork()),
-        ..random.pick(&[plain_options, encrypted_options])(&disk)
+        ..random.pick(&[plain_options, encrypted_options][..])(&disk)
     };
     let (mut model, mut losses) = (Model::default(), 0);
     model.states.insert(0, Rows::new());
