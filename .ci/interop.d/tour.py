@@ -68,6 +68,9 @@ def run(line: str, output: str | None, servers: ExitStack) -> None:
     elif variable := re.fullmatch(r"export (\w+)=(\S+)", command):
         os.environ[variable[1]] = variable[2]
     else:
+        if command.startswith("ringwood bench") and "QEMU_LD_PREFIX" in os.environ:
+            # An emulator needs many minutes to load the default number of records.
+            line = f"{command} --records 500"
         result = subprocess.run(line, shell=True, capture_output=True, text=True, timeout=TIMEOUT)
         failure = re.search(r"fails with (\w+) and exit code (\d)", line)
         assert result.returncode == (int(failure[2]) if failure else 0), result
