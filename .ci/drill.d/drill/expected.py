@@ -35,16 +35,6 @@ FAILURES = [
         "Eviction ignores reads, so it removes keys that are in use.",
     ),
     ExpectedFailure(
-        ("cut-off-node",),
-        REDIS,
-        "A node that is cut off from its peers stays ready, and keeps its Redis clients.",
-    ),
-    ExpectedFailure(
-        ("lost-quorum",),
-        ("celery", "rq"),
-        "Without a quorum, commands fail with `TRYAGAIN`, which ends the workers of Celery and RQ.",
-    ),
-    ExpectedFailure(
         ("damaged-disk",),
         (STATUS, *REDIS, "gunicorn", "transfers", "election", "timeline"),
         "A shard's leader with a damaged table keeps leading, and `status` may not report it.",

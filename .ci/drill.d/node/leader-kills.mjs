@@ -14,7 +14,7 @@ const PRODUCERS_PER_NODE = 4;
 const PATIENCE_MS = 120_000;
 /** One job can be interrupted by several kills, and BullMQ's default would then give it up. */
 const WORKER = { concurrency: 8, maxStalledCount: 100, lockDuration: 10_000, stalledInterval: 5000 };
-const TEMPORARY = /TRYAGAIN|UNCONFIRMED|ECONN|EPIPE|Connection is closed|max retries/;
+const TEMPORARY = /LOADING|TRYAGAIN|UNCONFIRMED|ECONN|EPIPE|Connection is closed|max retries/;
 
 const [jobs, processed] = [new Set(), new Set()];
 const [entries, received] = [new Map(), new Map()];

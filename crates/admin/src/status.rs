@@ -57,6 +57,7 @@ impl<'a> Status<'a> {
             state_since,
             failure: node.engine().failure().map(|failure| failure.to_string()),
             started_at: self.backend.started_at(),
+            resp_port: self.backend.resp_address().map(|address| address.port()),
             limits: LimitsReply {
                 page_items: node.page_entries_max(),
                 batch_items: node.batch_items_max(),
@@ -80,14 +81,22 @@ impl<'a> Status<'a> {
     /// free its disk.
     ///
     /// # Errors
-    /// `STORE_FAILED` after a disk failure. `UNAVAILABLE` while the node is starting or stopping,
-    /// and while its disk hangs.
+    /// `STORE_FAILED` after a disk failure. `UNAVAILABLE` while the node is starting, leaving or
+    /// stopping, while its disk hangs, and while its Redis listener is cut off.
     pub async fn readiness(self, _context: &RequestContext<'_>) -> Result<NodeState> {
         match self.backend.state().0 {
             NodeState::Ready | NodeState::DiskFull
                 if self.backend.is_driver_blocked.load(Relaxed) =>
             {
                 let detail = "the strong namespaces of this node do not respond; check its disk";
+                Err(ServiceError::new(Code::Unavailable, detail))
+            }
+            NodeState::Ready | NodeState::DiskFull if self.backend.is_cut_off.load(Relaxed) => {
+                let detail = "this node reaches no quorum; check the other nodes and the network";
+                Err(ServiceError::new(Code::Unavailable, detail))
+            }
+            NodeState::Ready | NodeState::DiskFull if self.backend.is_leaving() => {
+                let detail = "this node is leaving the cluster; use another node";
                 Err(ServiceError::new(Code::Unavailable, detail))
             }
             state @ (NodeState::Ready | NodeState::DiskFull) => Ok(state),

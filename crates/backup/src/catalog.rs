@@ -284,6 +284,7 @@ pub async fn commit_with_origin(
         stored_bytes: 0,
         collections: BTreeSet::new(),
         extended_kinds: BTreeSet::new(),
+        annotated_heads: BTreeSet::new(),
         largest_values: BTreeMap::new(),
         origin,
     };
@@ -378,6 +379,7 @@ fn add_part(manifest: &mut Manifest, index: &PartIndex) {
     manifest.uploaded_bytes += index.stored_len;
     manifest.collections.extend(&index.collections);
     manifest.extended_kinds.extend(&index.extended_kinds);
+    manifest.annotated_heads.extend(&index.annotated_heads);
     for (name, len) in index.objects() {
         manifest.stored_bytes += len;
         if layout::owner(name).as_ref() == Some(&manifest.id) {

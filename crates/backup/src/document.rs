@@ -4,7 +4,7 @@
 //! ```text
 //! formats 1 and 2   CHECKSUM " ringwood-backup " FORMAT "\n" JSON
 //! format 3          CHECKSUM " ringwood-backup 3\n" KEY-ID "\n" sealed JSON
-//! formats 4 and 5   CHECKSUM " ringwood-backup " FORMAT "\n" [KEY-ID] "\n" JSON, sealed if there is a key
+//! formats 4 to 6    CHECKSUM " ringwood-backup " FORMAT "\n" [KEY-ID] "\n" JSON, sealed if there is a key
 //! ```
 //! `CHECKSUM` is the XXH3-128 of all bytes after it, as 32 hexadecimal digits. Every format keeps
 //! this first line, so a reader can tell a corrupt document from a newer one, and from one whose
@@ -19,8 +19,10 @@ use crate::error::{Error, Result};
 use crate::layout::{self, checksum};
 
 /// The newest version of the backup format that this build reads. Only a document that refers to
-/// streams or later kinds of collections has it.
-pub const FORMAT: u32 = 5;
+/// annotated heads has it.
+pub const FORMAT: u32 = 6;
+/// The format of any other document that refers to streams or later kinds of collections.
+const EXTENDED_KINDS_FORMAT: u32 = 5;
 /// The format of any other document that refers to large values.
 const LARGE_VALUES_FORMAT: u32 = 4;
 /// The format of any other encrypted document.
@@ -46,6 +48,11 @@ pub(crate) trait Document: Serialize {
         false
     }
 
+    /// Returns whether the document refers to hashes or sets with annotated heads.
+    fn has_annotated_heads(&self) -> bool {
+        false
+    }
+
     /// Returns whether the document refers to large values.
     fn has_large_values(&self) -> bool {
         false
@@ -54,16 +61,12 @@ pub(crate) trait Document: Serialize {
 
 /// Returns the content of the object with this [stem](layout::stem).
 pub(crate) fn encode(document: &impl Document, cipher: Cipher<'_>, stem: &str) -> Bytes {
+    let with_key_line =
+        |format: u32| format!("{MAGIC}{format}\n{}\n", cipher.key_id().unwrap_or_default());
     let head = match (cipher.key_id(), document.has_collections()) {
-        (key, _) if document.has_extended_kinds() => {
-            format!("{MAGIC}{FORMAT}\n{}\n", key.unwrap_or_default())
-        }
-        (key, _) if document.has_large_values() => {
-            format!(
-                "{MAGIC}{LARGE_VALUES_FORMAT}\n{}\n",
-                key.unwrap_or_default()
-            )
-        }
+        _ if document.has_annotated_heads() => with_key_line(FORMAT),
+        _ if document.has_extended_kinds() => with_key_line(EXTENDED_KINDS_FORMAT),
+        _ if document.has_large_values() => with_key_line(LARGE_VALUES_FORMAT),
         (Some(key), _) => format!("{MAGIC}{ENCRYPTED_FORMAT}\n{key}\n"),
         (None, true) => format!("{MAGIC}{COLLECTIONS_FORMAT}\n"),
         (None, false) => format!("{MAGIC}{FIRST_FORMAT}\n"),
@@ -159,8 +162,8 @@ mod tests {
 
     #[test]
     fn newer_format_is_not_reported_as_corruption() {
-        let checked = b" ringwood-backup 6\n\xff\x00";
+        let checked = b" ringwood-backup 7\n\xff\x00";
         let error = decode(&[checksum(checked).as_bytes(), checked].concat()).unwrap_err();
-        assert!(matches!(error, Error::NewerFormat { found: 6, .. }));
+        assert!(matches!(error, Error::NewerFormat { found: 7, .. }));
     }
 }

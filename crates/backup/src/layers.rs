@@ -29,6 +29,7 @@ pub(crate) fn reusable(mut base: PartIndex) -> PartIndex {
         layers: base.layers,
         collections: base.collections,
         extended_kinds: base.extended_kinds,
+        annotated_heads: base.annotated_heads,
         ..PartIndex::default()
     }
 }

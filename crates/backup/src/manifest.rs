@@ -105,6 +105,9 @@ pub struct Manifest {
     /// Those of them that may contain streams, or later kinds of collections.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub extended_kinds: BTreeSet<u32>,
+    /// Those of them that may contain hashes or sets with annotated heads.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub annotated_heads: BTreeSet<u32>,
     /// The size in bytes of the largest value of each namespace that has large values, by its id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub largest_values: BTreeMap<u32, u64>,
@@ -132,6 +135,10 @@ pub struct Origin {
 impl Document for Manifest {
     fn has_large_values(&self) -> bool {
         !self.largest_values.is_empty()
+    }
+
+    fn has_annotated_heads(&self) -> bool {
+        !self.annotated_heads.is_empty()
     }
 
     fn has_extended_kinds(&self) -> bool {
@@ -241,6 +248,9 @@ pub(crate) struct PartIndex {
     /// Those of them that may contain streams, or later kinds of collections.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) extended_kinds: BTreeSet<u32>,
+    /// Those of them that may contain hashes or sets with annotated heads.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) annotated_heads: BTreeSet<u32>,
     /// The live large values, by the upload id in their manifests.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) large: BTreeMap<String, LargeValue>,
@@ -252,6 +262,10 @@ pub(crate) struct PartIndex {
 impl Document for PartIndex {
     fn has_large_values(&self) -> bool {
         !self.large.is_empty()
+    }
+
+    fn has_annotated_heads(&self) -> bool {
+        !self.annotated_heads.is_empty()
     }
 
     fn has_extended_kinds(&self) -> bool {

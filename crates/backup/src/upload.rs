@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_node::Namespace;
-use ringwood_redis::collection::Shape;
+use ringwood_redis::collection::{Shape, is_annotated};
 use ringwood_strong::model::{Item, ShardId};
 use ringwood_types::PartitionId;
 
@@ -203,6 +203,9 @@ impl<S: Store> Upload<'_, S> {
                     self.index.collections.insert(namespace.id().get());
                     if collection.kind >= Shape::Stream.kind() {
                         self.index.extended_kinds.insert(namespace.id().get());
+                    }
+                    if is_annotated(collection.kind, &item.record.value) {
+                        self.index.annotated_heads.insert(namespace.id().get());
                     }
                     if collection.elements_len > 0 {
                         self.add_rows(source, namespace, &page.cut, item).await?;

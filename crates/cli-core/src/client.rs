@@ -275,6 +275,11 @@ impl Client {
         self.sdk.current_address()
     }
 
+    /// Returns the global options, for a connection that does not go through the SDK.
+    pub const fn options(&self) -> &Options {
+        &self.options
+    }
+
     /// Returns the URLs of all servers.
     pub fn bases(&self) -> &[String] {
         &self.options.servers

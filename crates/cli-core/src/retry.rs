@@ -90,8 +90,9 @@ impl Retry {
         self.retries.load(Ordering::Relaxed)
     }
 
-    /// The time before a call `began` does not count, because the command may have waited for a pipe.
-    fn is_over(&self, began: Instant) -> bool {
+    /// Returns whether the retries must end. The time before a call `began` does not count, because the
+    /// command may have waited for a pipe.
+    pub fn is_over(&self, began: Instant) -> bool {
         let last = *self.last_progress.lock().expect("the lock is not poisoned");
         self.stopped.load(Ordering::Relaxed) || last.max(began).elapsed() >= self.give_up_after
     }

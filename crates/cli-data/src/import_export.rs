@@ -1,17 +1,19 @@
 //! The `import` and `export` commands, for directory trees, newline-delimited JSON (NDJSON), CSV and
-//! the RDB files of Redis.
+//! the data of Redis: its RDB files, its append-only files and its replication stream.
 //!
 //! A transfer survives server restarts by retrying unacknowledged requests. Retries are safe
 //! because they write the same value to the same key. With a journal, a transfer also resumes after
 //! its own process was interrupted.
 //!
-//! `tree_*`, `rdb_*`, `ndjson` and `csv` implement the formats. The last two only convert
+//! `tree_*`, `rdb_*`, `aof_import`, `redis_import`, `ndjson` and `csv` implement the formats.
+//! The last two only convert
 //! records, and leave the transfer to `import` and `export`. `window` sends the records of an import,
 //! `value_field` interprets the value of a JSON item, and `collections` transfers hashes, sets, lists
 //! and sorted sets, and `large` transfers large values. The formats share `journal` (resume
 //! state), `workers` (a thread pool), `pages` (a scan with retries) and `summary` (progress and
 //! totals).
 
+mod aof_import;
 mod collections;
 mod csv;
 mod export;
@@ -22,6 +24,8 @@ mod ndjson;
 mod pages;
 mod rdb_export;
 mod rdb_import;
+mod redis_connection;
+mod redis_import;
 mod summary;
 mod tree_export;
 mod tree_import;
@@ -35,7 +39,7 @@ use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::output::Format;
 
-/// Import a directory tree, NDJSON, CSV or RDB.
+/// Import a directory tree, NDJSON, CSV, or the data of Redis.
 #[derive(Subcommand, Debug)]
 #[allow(missing_docs, reason = "a doc comment would change `--help`")]
 pub enum Import {
@@ -43,6 +47,8 @@ pub enum Import {
     Ndjson(ndjson::ImportNdjson),
     Csv(csv::ImportCsv),
     Rdb(rdb_import::ImportRdb),
+    Aof(aof_import::ImportAof),
+    Redis(redis_import::ImportRedis),
 }
 
 /// Export keys as a directory tree, NDJSON, CSV or RDB.
@@ -67,6 +73,8 @@ impl Import {
             Self::Ndjson(ndjson) => ndjson.run(client, format),
             Self::Csv(csv) => csv.run(client, format),
             Self::Rdb(rdb) => rdb.run(client, format),
+            Self::Aof(aof) => aof.run(client, format),
+            Self::Redis(redis) => redis.run(client, format),
         }
     }
 }

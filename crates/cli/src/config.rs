@@ -50,7 +50,7 @@ use ringwood_api::json::{ConfigReply, ConfigRow};
 use ringwood_cli_core::units::Bytes;
 use ringwood_lsm::{self as lsm, Compression};
 use ringwood_node::{NodeConfig, OpenError};
-use ringwood_server::{BindError, ExposedPort, Server, ServerConfig};
+use ringwood_server::{BindError, ExposedPort, RespOptions, Server, ServerConfig};
 use ringwood_service::audit::AuditConfig;
 use ringwood_service::network::Port;
 use ringwood_service::runtime::MemberConfig;
@@ -340,6 +340,41 @@ impl Loaded {
             .collect()
     }
 
+    fn resp_options(&self) -> Result<RespOptions, ConfigError> {
+        let raw = &self.raw.resp;
+        let advertise =
+            raw.advertise
+                .0
+                .as_deref()
+                .map(|text| match Address::parse(text, RESP_PORT)? {
+                    Address::Ip(one) if one.port() != 0 && !one.ip().is_unspecified() => {
+                        Ok((one.ip().to_string(), one.port()))
+                    }
+                    Address::Name(host, port @ 1..) => Ok((host.to_owned(), port)),
+                    _ => Err(format!("clients cannot connect to {text:?}")),
+                });
+        if raw
+            .sentinel_names
+            .0
+            .iter()
+            .any(|name| name.contains(char::is_whitespace))
+        {
+            return Err(self.invalid(
+                "resp.sentinel_names",
+                "a name cannot contain a space".to_owned(),
+            ));
+        }
+        Ok(RespOptions {
+            advertise: advertise
+                .transpose()
+                .map_err(|why: String| self.invalid("resp.advertise", why))?,
+            sentinel_names: raw.sentinel_names.0.clone(),
+            cluster_mode: raw.cluster_mode,
+            spread_slots: raw.spread_slots,
+            shed_clients: raw.shed_clients,
+        })
+    }
+
     fn check_distinct_ports(&self, config: &Config) -> Result<(), ConfigError> {
         let (http, resp) = (Some(config.server.listen), config.server.resp_listen);
         let peers = config.member.as_ref().map(|member| member.listen);
@@ -405,6 +440,7 @@ impl Loaded {
         let mut server = ServerConfig {
             listen: self.listen_address("listen", &self.raw.listen, CLIENT_PORT)?,
             resp_listen: resp_listen.transpose()?,
+            resp: self.resp_options()?,
             tokens: tokens.map_err(|why| self.invalid("http.token_file", why))?,
             insecure: self.raw.insecure,
             allowed_hosts: self.raw.http.allowed_hosts.0.clone(),

@@ -12,12 +12,22 @@
 //! | Sorted set, by member | Hash of the member (4 bytes), member | Score (8 bytes) |
 //! | Sorted set, by score | Score (8 bytes), member | Empty |
 //!
-//! The hash of a member serves as the cursor of a scan. A head is a format byte, the number of the
-//! next new row as a varint, and the roots. `docs/internals/collections.md` has the details.
+//! The hash of a member serves as the cursor of a scan. `docs/internals/collections.md` has the details.
+//!
+//! ```text
+//! head            1 | next new row (varint) | roots
+//! annotated head  2 | lifetime | order | next new row (varint) | roots
+//! ```
+//!
+//! A hash or set has an annotated head while it keeps the `order` of its members, or has a second tree
+//! for the `expiry` of its fields. `lifetime` ends a hash together with its last field.
 
 mod build;
+mod expiry;
 mod leaf;
+pub(crate) mod lifetime;
 mod node;
+mod order;
 mod rows;
 pub mod stream;
 mod tree;
@@ -31,13 +41,18 @@ use bytes::Bytes;
 use ringwood_strong::model::Kind;
 use ringwood_wire::{Reader, Writer};
 
+use self::expiry::Expired;
 use self::node::{Entry, LEN_MAX, Node, Value};
+use self::order::Order;
 use self::rows::Pages;
 pub use self::rows::{Damaged, Rows};
 use self::tree::Tree;
 
 /// The format of a head and its rows.
 const FORMAT: u8 = 1;
+const ANNOTATED_FORMAT: u8 = 2;
+/// The latest expiry time of a field. A score holds all times up to it exactly.
+const FIELD_TIME_MAX: u64 = 1 << 53;
 
 const HASH_LEN: usize = 4;
 const SCORE_LEN: usize = 8;
@@ -65,7 +80,8 @@ pub struct Element {
     pub member: Bytes,
     /// The value of a field. Empty in the other types.
     pub value: Bytes,
-    /// The score of a member of a sorted set, which is never NaN. Zero in the other types.
+    /// The score of a member of a sorted set, which is never NaN, or the [expiry
+    /// time](Self::expires_at) of a field. Zero in the other types.
     pub score: f64,
 }
 
@@ -76,8 +92,25 @@ pub struct Collection<R> {
     pages: Pages<R>,
     /// The elements of a list by index, or of any other type by the hash of the member.
     members: Tree,
-    /// The members of a sorted set by score, or the entries of a stream. Empty in the other types.
+    /// The members of a sorted set by score, the entries of a stream, or the expiry times in a hash.
     scores: Tree,
+    order: Order,
+    expired: Expired,
+}
+
+/// Returns whether the `head` of a key with `kind` has the format that releases before 0.17.0 cannot read.
+#[must_use]
+pub fn is_annotated(kind: Kind, head: &[u8]) -> bool {
+    matches!(Shape::of(kind), Some(Shape::Hash | Shape::Set))
+        && head.first() == Some(&ANNOTATED_FORMAT)
+}
+
+/// Returns whether the `head` of a key with `kind` is that of a hash in which some field expires.
+#[must_use]
+pub fn has_expiring_fields(kind: Kind, head: &Bytes) -> bool {
+    kind == Shape::Hash.kind()
+        && Collection::open(Shape::Hash, head, rows::NoRows)
+            .is_ok_and(|hash| hash.has_expiring_fields())
 }
 
 impl Shape {
@@ -140,6 +173,26 @@ impl Element {
             ..Self::new(member)
         }
     }
+
+    /// Sets or removes the expiry of a field, as a Unix time in milliseconds.
+    #[must_use]
+    pub fn expiring(self, time: Option<u64>) -> Self {
+        let score = time.map_or(0.0, |time| time.clamp(1, FIELD_TIME_MAX) as f64);
+        Self { score, ..self }
+    }
+
+    /// Returns the expiry of a field, as a Unix time in milliseconds.
+    #[must_use]
+    #[allow(clippy::cast_possible_truncation, reason = "the time is an integer")]
+    pub fn expires_at(&self) -> Option<u64> {
+        (self.score >= 1.0).then_some(self.score as u64)
+    }
+
+    /// Returns whether a field has expired at the time `now`.
+    #[must_use]
+    pub fn has_expired(&self, now: u64) -> bool {
+        self.expires_at().is_some_and(|time| time <= now)
+    }
 }
 
 impl<R: Rows> Collection<R> {
@@ -150,6 +203,8 @@ impl<R: Rows> Collection<R> {
             pages: Pages { rows, next_row: 0 },
             members: Tree { root: Node::EMPTY },
             scores: Tree { root: Node::EMPTY },
+            order: Order::Hashed,
+            expired: Expired::NONE,
         }
     }
 
@@ -161,13 +216,19 @@ impl<R: Rows> Collection<R> {
         let mut opened = Self::new(shape, rows);
         let mut from = Reader(head);
         let mut read = || {
-            from.u8().filter(|&format| format == FORMAT)?;
+            let is_annotated = is_annotated(shape.kind(), head);
+            from.u8()
+                .filter(|&format| format == FORMAT || is_annotated)?;
+            if is_annotated {
+                lifetime::skip(&mut from)?;
+                opened.order = Order::decode(head, &mut from)?;
+            }
             opened.pages.next_row = from.varint().filter(|&row| row < 1 << 62)?;
             opened.members.root = Node::decode(head, &mut from)?;
             if shape == Shape::SortedSet {
                 let root = Node::decode(head, &mut from);
                 opened.scores.root = root.filter(|root| root.len() == opened.len())?;
-            } else if shape == Shape::Stream && !from.is_empty() {
+            } else if (shape == Shape::Stream || is_annotated) && !from.is_empty() {
                 opened.scores.root = Node::decode(head, &mut from)?;
             }
             (from.is_empty() && opened.len() <= LEN_MAX).then_some(())
@@ -185,7 +246,14 @@ impl<R: Rows> Collection<R> {
             return Ok(None);
         }
         let mut head = Writer::new();
-        head.u8(FORMAT);
+        self.reclaim(expiry::RECLAIMED_PER_SAVE)?;
+        if self.is_ordered() || self.has_expiring_fields() {
+            head.u8(ANNOTATED_FORMAT);
+            lifetime::encode(self.last_expiry()?, &mut head);
+            self.order.encode(&mut head);
+        } else {
+            head.u8(FORMAT);
+        }
         head.varint(self.pages.next_row);
         for tree in [&mut self.members, &mut self.scores] {
             if tree.root.len() > 0 {
@@ -208,7 +276,7 @@ impl<R: Rows> Collection<R> {
 
     /// Returns the number of elements.
     pub fn len(&self) -> u64 {
-        self.members.root.len()
+        self.members.root.len().saturating_sub(self.expired.count)
     }
 
     /// Returns whether there is no element.
@@ -225,9 +293,13 @@ impl<R: Rows> Collection<R> {
         if self.shape == Shape::List {
             return self.put_at(self.len(), element.member, false).and(Ok(true));
         }
+        if self.shape == Shape::Hash {
+            self.prepare_field(&element)?;
+        }
         let key = member_key(&element.member);
         let (rank, old) = self.members.find(&mut self.pages, &key)?;
         let old = old.map(|entry| entry.value);
+        self.order_addition(&element, old.is_none().then_some(rank))?;
         let value = match self.shape {
             Shape::Set if old.is_some() => return Ok(false),
             Shape::SortedSet => {
@@ -270,6 +342,9 @@ impl<R: Rows> Collection<R> {
         reverse: bool,
         mut visitor: impl FnMut(Element) -> Result<ControlFlow<()>, R::Error>,
     ) -> Result<(), R::Error> {
+        if self.has_expiring_fields() {
+            return self.visit_fields(ranks, reverse, &mut visitor);
+        }
         let (shape, pages) = (self.shape, &mut self.pages);
         match shape {
             Shape::SortedSet => self.scores.visit(pages, ranks, reverse, &mut |_, entry| {
@@ -285,11 +360,23 @@ impl<R: Rows> Collection<R> {
     /// Returns the element with `member`. Not for lists.
     pub(crate) fn get(&mut self, member: &[u8]) -> Result<Option<Element>, R::Error> {
         let (_, entry) = self.members.find(&mut self.pages, &member_key(member))?;
-        (entry.map(|entry| element(self.shape, &mut self.pages, &entry))).transpose()
+        let Some(entry) = entry else { return Ok(None) };
+        let found = element(self.shape, &mut self.pages, &entry)?;
+        self.if_live(found)
     }
 
     /// Removes the element with `member`, and returns whether it existed. Not for lists.
     pub(crate) fn remove(&mut self, member: &[u8]) -> Result<bool, R::Error> {
+        let time = self.expiry_of(member)?;
+        if self.expired.covers(time) {
+            return Ok(false);
+        }
+        self.change_expiry(member, time, None)?;
+        self.remove_member(member)
+    }
+
+    /// Like [`remove`](Self::remove), but ignores the expiry of a field.
+    fn remove_member(&mut self, member: &[u8]) -> Result<bool, R::Error> {
         let (rank, Some(entry)) = self.members.find(&mut self.pages, &member_key(member))? else {
             return Ok(false);
         };
@@ -297,6 +384,7 @@ impl<R: Rows> Collection<R> {
             self.remove_score(&entry.value, member)?;
         }
         self.members.remove(&mut self.pages, rank..rank + 1)?;
+        self.order.remove(rank);
         Ok(true)
     }
 
@@ -351,6 +439,12 @@ impl<R: Rows> Collection<R> {
             elements.push(element(shape, pages, entry)?);
             Ok(ControlFlow::Continue(()))
         })?;
+        if self.has_expiring_fields() {
+            let live = elements
+                .into_iter()
+                .filter_map(|one| self.if_live(one).transpose());
+            elements = live.collect::<Result<_, _>>()?;
+        }
         Ok((next, elements))
     }
 

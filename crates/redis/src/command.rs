@@ -152,7 +152,9 @@ fn unknown(args: &[Bytes]) -> ErrorReply {
 fn unsupported(spec: &Spec) -> ErrorReply {
     let name = spec.name.to_uppercase();
     ErrorReply::new(match spec.group {
-        Group::Generic | Group::Server => format!("ERR Ringwood does not support {name}"),
+        Group::Generic | Group::Server | Group::Cluster => {
+            format!("ERR Ringwood does not support {name}")
+        }
         group => format!(
             "ERR Ringwood does not support {}, so {name} is not available",
             group.title()

@@ -3,8 +3,10 @@
 mod chunks;
 pub mod collection;
 pub mod command;
+pub mod discovery;
 pub mod interpreter;
 mod lua;
+pub mod migration;
 pub mod program;
 pub mod pubsub;
 pub mod rdb;

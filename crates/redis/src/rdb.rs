@@ -6,9 +6,10 @@
 //! payload  type | value | version u16 | CRC-64
 //! ```
 //!
-//! The reader covers Redis 6 and 7 (versions 9 to 12) and Valkey 8 and 9 (11 and 80). It passes a value
+//! The reader covers Redis 6 to 8 (versions 9 to 14) and Valkey 8 and 9 (11 and 80). It passes a value
 //! on as a sequence of [`Item`]s, so a collection can be larger than memory. It never allocates by a
-//! length that the input only claims. The writer uses the plain encodings of version 11.
+//! length that the input only claims. The writer uses the plain encodings of version 11, except
+//! where the [`Dialect`]s have none in common.
 
 mod encode;
 mod file;
@@ -22,16 +23,19 @@ mod value;
 
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm::Crc64Redis;
+use ringwood_strong::model::Kind;
 
-pub use self::encode::Encoder;
+pub use self::encode::{Dialect, Encoder};
+pub(crate) use self::file::read_preamble;
 pub use self::file::{Event, FileWriter, Key, read_file};
-pub(crate) use self::functions::{dump_functions, restore_functions};
+pub(crate) use self::functions::dump_functions;
+pub use self::functions::restore_functions;
 use self::input::Input;
 use crate::collection::stream::Record;
 use crate::collection::{Element, Shape};
 
 /// The newest version of Redis that the reader knows.
-const REDIS_VERSION_MAX: u16 = 12;
+const REDIS_VERSION_MAX: u16 = 14;
 /// The version of Valkey 9, whose newer types differ from those of Redis.
 const VALKEY_VERSION: u16 = 80;
 /// The limit on the decompressed strings of one payload, in bytes.
@@ -46,7 +50,7 @@ pub enum Item {
     Element(Shape, Element),
     /// A record of a stream.
     Record(Record),
-    /// Describes a value that Ringwood cannot store, as in "a hash whose fields expire".
+    /// Describes a value that Ringwood cannot store, as in "an array".
     Unsupported(String),
 }
 
@@ -57,11 +61,11 @@ pub enum Error {
     #[error(transparent)]
     Io(#[from] std::io::Error),
     /// The input does not have the header of a file.
-    #[error("this is not an RDB file; decompress it if it is compressed")]
+    #[error("this is not an RDB file; decompress it unless it is compressed with gzip")]
     NotRdb,
     /// The format has this unknown version.
     #[error(
-        "RDB version {0} is not supported; Ringwood reads those of Redis 6 and 7, and of Valkey 8 and 9"
+        "RDB version {0} is not supported; Ringwood reads those of Redis 6 to 8.8, and of Valkey 8 and 9"
     )]
     Version(u16),
     /// The input ends too early.
@@ -82,6 +86,16 @@ pub enum Error {
 }
 
 impl Item {
+    /// Converts an element of a [`Part`](crate::remote::Part) with `kind`. Returns `None` if it is malformed.
+    #[must_use]
+    pub fn of_part(kind: Kind, element: Element) -> Option<Self> {
+        match Shape::of(kind) {
+            None => Some(Self::String(element.member)),
+            Some(Shape::Stream) => Record::from_element(&element).map(Self::Record),
+            Some(shape) => Some(Self::Element(shape, element)),
+        }
+    }
+
     /// Returns the approximate memory of the item, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
@@ -108,10 +122,19 @@ impl Item {
 /// If the payload is invalid, or `sink` fails.
 pub fn read_payload<E: From<Error>>(
     payload: &[u8],
+    sink: impl FnMut(Item) -> Result<(), E>,
+) -> Result<(), E> {
+    read_payload_within(payload, PAYLOAD_LEN_MAX, sink)
+}
+
+/// Like [`read_payload`], for compressed strings that expand to at most `len_max` bytes.
+pub(crate) fn read_payload_within<E: From<Error>>(
+    payload: &[u8],
+    len_max: u64,
     mut sink: impl FnMut(Item) -> Result<(), E>,
 ) -> Result<(), E> {
     let (mut body, version) = open_payload(payload)?;
-    let mut input = Input::new(&mut body, PAYLOAD_LEN_MAX);
+    let mut input = Input::new(&mut body, len_max);
     let [code] = input.array()?;
     value::read(&mut input, code, version, &mut sink)?;
     Ok(input.finish()?)

@@ -5,7 +5,7 @@
 //! [`Protocol`] version. [`Output`] holds the encoded replies until they are sent.
 
 mod double;
-mod inline;
+pub(crate) mod inline;
 mod output;
 mod reply;
 mod request;

@@ -28,7 +28,7 @@ use crate::resp::{ErrorReply, Protocol, Reply};
 pub use client::{ClientInfo, Interrupt};
 pub use database::Database;
 pub use info::{DatabaseSize, info, info_lists_databases};
-pub use server::ServerFacts;
+pub use server::{CommandStats, ServerFacts};
 use transaction::Queue;
 
 /// The error for a client without a valid token.
@@ -49,6 +49,11 @@ pub trait Host {
     fn all_clients(&self) -> Vec<ClientInfo>;
     /// Interrupts the connection `id`, if the client may. Returns whether that had an effect.
     fn interrupt(&self, id: u64, interrupt: Interrupt) -> bool;
+    /// Returns whether the server presents itself as a node of a Redis Cluster.
+    fn is_cluster(&self) -> bool {
+        false
+    }
+
     /// Returns the figures for `INFO` and `CONFIG GET`.
     fn facts(&self) -> ServerFacts;
 }
@@ -77,6 +82,8 @@ pub struct Session {
     /// The commands since `MULTI`.
     queue: Option<Queue>,
     queue_len_max: usize,
+    /// Whether the client has declared that it wants no commands after a snapshot.
+    wants_only_snapshot: bool,
 }
 
 impl Session {
@@ -87,6 +94,7 @@ impl Session {
             client,
             token: None,
             queue: None,
+            wants_only_snapshot: false,
             queue_len_max,
         }
     }
@@ -142,6 +150,20 @@ impl Session {
                 && !(command.spec().blocks() && command.blocking().is_some())
         };
         self.queue.is_none() && !self.is_listening() && request.as_ref().is_ok_and(is_plain)
+    }
+
+    /// Notes that the next request or batch starts. Returns whether it must consist of one command,
+    /// because `CLIENT REPLY SKIP` applies to it.
+    #[inline]
+    pub fn begin_batch(&mut self) -> bool {
+        self.client.replies.advance()
+    }
+
+    /// Returns whether `CLIENT REPLY` suppresses the replies of the running commands.
+    #[inline]
+    #[must_use]
+    pub fn is_muted(&self) -> bool {
+        self.client.replies != client::Replies::On
     }
 
     /// Handles one request.
@@ -215,6 +237,8 @@ impl Session {
             (Id::Ping | Id::Echo, [text]) => copy(text),
             (Id::Ping, _) => Err(command.spec().arity_error()),
             (Id::Unwatch | Id::ReadOnly | Id::ReadWrite, _) => Ok(Reply::OK),
+            (Id::ReplConf, args) => server::replica_options(args, &mut self.wants_only_snapshot),
+            (Id::Sync, _) if !self.wants_only_snapshot => Err(server::NO_REPLICAS),
             (Id::Role, _) => Ok(server::role()),
             (Id::Wait, args) => server::wait(args, host.now(), &host.facts()),
             (Id::Time, _) => Ok(server::time(host.now())),
@@ -264,6 +288,6 @@ fn help(container: &str, known: &[&str]) -> Reply {
 }
 
 /// Returns a map whose keys are constant.
-fn map<const N: usize>(entries: [(&'static str, Reply); N]) -> Reply {
+pub(crate) fn map<const N: usize>(entries: [(&'static str, Reply); N]) -> Reply {
     Reply::Map(entries.map(|(key, value)| (Reply::bulk(key), value)).into())
 }

@@ -5,6 +5,7 @@
 //! a disk thread, waits for a write to become durable, or passes a coordinator to a lane.
 
 use std::future::{Future, poll_fn};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use ringwood_node::{
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::scheduling::Work;
+use ringwood_protocol::topology;
 use ringwood_strong::{client, model};
 use ringwood_types::{Epoch, NamespaceId};
 use tokio::sync::watch;
@@ -60,6 +62,8 @@ pub struct Backend {
     health: Health,
     /// Whether the driver of strong namespaces has left its latest probe unanswered.
     pub is_driver_blocked: AtomicBool,
+    /// Whether the Redis listener sends its clients away, because this node reaches no quorum.
+    pub is_cut_off: AtomicBool,
     /// The number of keys that this node has evicted from caches.
     pub(crate) evicted_keys: AtomicU64,
     stage: watch::Receiver<Stage>,
@@ -84,6 +88,7 @@ impl Backend {
             backup_key_file: OnceLock::new(),
             health: Health::new(started_at),
             is_driver_blocked: AtomicBool::new(false),
+            is_cut_off: AtomicBool::new(false),
             node,
             stage,
         }
@@ -139,6 +144,21 @@ impl Backend {
             NodeState::Ready
         };
         (state, self.health.since(state, self.node.now()))
+    }
+
+    /// Returns whether this node is handing over its data in order to leave the cluster.
+    pub fn is_leaving(&self) -> bool {
+        let me = self.node.identity().node;
+        self.node.view().is_some_and(|view| {
+            view.nodes()
+                .iter()
+                .any(|one| one.id == me && one.state == topology::NodeState::Leaving)
+        })
+    }
+
+    /// Returns the address to which the Redis listener is bound, if it is on.
+    pub fn resp_address(&self) -> Option<SocketAddr> {
+        self.replication.redis.address.get().copied()
     }
 
     /// Waits until this node has applied the topology of `epoch`, including its namespaces. `None`

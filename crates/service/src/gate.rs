@@ -232,6 +232,7 @@ impl Gate {
             Some(Op::BackupCancel) => "backup job",
             Some(Op::BackupUnschedule) => "backup schedule",
             Some(Op::RedisSlowLogReset) => "slow log",
+            Some(Op::RedisMonitor) => "commands",
             Some(Op::TokenList) => "tokens",
             _ => return Some(entry),
         };

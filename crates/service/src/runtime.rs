@@ -29,6 +29,6 @@ pub use disk_threads::{DiskJobError, DiskThreads};
 pub use faults::Fault;
 pub use member::{JoinError, Joining, Member, MemberConfig};
 pub(crate) use pubsub::{Hub, Mailbox};
-pub(crate) use redis_listener::{RedisListener, RedisRequest};
+pub(crate) use redis_listener::{RedisListener, RedisRequest, RosterRequest};
 pub use replication::ReplicationDriver;
 pub use strong::StrongRuntime;

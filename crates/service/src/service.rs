@@ -124,6 +124,7 @@ impl Service {
                 housekeeping::run(&self.backend),
                 housekeeping::reclaim::run(&self.backend, &self.backups),
                 self.redis().announce_expiries(),
+                self.redis().follow_peers(),
             );
         })
     }

@@ -113,6 +113,11 @@ pub trait Store {
         false
     }
 
+    /// See [`Program::annotates_heads`](crate::model::Program::annotates_heads).
+    fn annotates_heads(&self) -> bool {
+        true
+    }
+
     /// Returns whether `key` may become a chunked string. That would drop a lease or a media type.
     fn may_chunk(&mut self, _key: &Bytes) -> Result<bool, Halt> {
         Ok(false)

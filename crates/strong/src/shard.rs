@@ -64,6 +64,7 @@ mod turn;
 mod view;
 
 pub(crate) use direct::DirectReader;
+pub use expiry::expired_keys;
 pub use interface::{Barrier, Context, Output, StateStore};
 pub use job::{Job, JobResult};
 pub use request::{RequestId, ShardRequest, ShardResponse};

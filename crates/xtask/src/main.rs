@@ -102,6 +102,8 @@ enum Chore {
     RedisTest(redis_test::Arguments),
     /// Move a million keys from Valkey into Ringwood and back, through RDB files.
     RdbTest(redis_test::round_trip::Arguments),
+    /// Move a million keys from a Valkey under writes, with the importer killed once.
+    MoveTest(redis_test::round_trip::Arguments),
     /// Move a shard ten times the memory budget, time failovers, and measure 1,024 idle shards.
     ShardTest(system::shard_test::Arguments),
     /// Upgrade a cluster of the previous release to this build, one node at a time, under load.
@@ -174,6 +176,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::RegionTest(arguments) => system::region_test::run(&root(), &arguments),
         Chore::RegionBench(arguments) => system::region_test::bench::run(&root(), &arguments),
         Chore::RedisTest(arguments) => redis_test::run(&root(), &arguments),
+        Chore::MoveTest(arguments) => redis_test::live_move::run(&root(), &arguments),
         Chore::RdbTest(arguments) => redis_test::round_trip::run(&root(), &arguments),
         Chore::ShardTest(arguments) => system::shard_test::run(&root(), &arguments),
         Chore::TreeTest(arguments) => system::tree_test::run(&root(), &arguments),

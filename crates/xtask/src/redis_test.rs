@@ -10,6 +10,8 @@ mod compare;
 mod differences;
 mod everyday;
 mod generate;
+mod habits;
+pub(crate) mod live_move;
 mod pubsub;
 pub(crate) mod round_trip;
 mod scripts;
@@ -159,6 +161,9 @@ impl Comparison {
         let (ours, theirs) = (self.ours.server_address()?, self.theirs.server_address()?);
         let played = pubsub::check(ours, theirs, &mut self.differences);
         self.differences.add_failure("pub/sub", played);
+        let played = habits::check(&mut self.ours, &mut self.theirs);
+        self.differences
+            .add_failure("order, replies and statistics", played);
         scripts::check(&mut self.ours, &mut self.theirs, &mut self.differences)?;
         self.reset_after(0)
     }
@@ -263,6 +268,7 @@ fn start_reference(binary: &Path, directory: &Path) -> Result<(Process, Connecti
     let address = ports::free_address()?;
     let mut command = Command::new(binary);
     command.args(["--bind", "127.0.0.1", "--port", &address.port().to_string()]);
+    command.args(["--repl-diskless-sync-delay", "0"]);
     command.args(["--save", "", "--dir"]).arg(directory);
     // `SORT ALPHA` follows the locale.
     command.env("LC_ALL", "C").stdout(Stdio::null());

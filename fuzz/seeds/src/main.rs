@@ -72,11 +72,32 @@ fn main() -> Result<()> {
     texts(&corpus, "http_body", BODIES)?;
     texts(&corpus, "http_connection", CONVERSATIONS)?;
     texts(&corpus, "resp_requests", RESP_REQUESTS)?;
-    for name in ["redis-6.2", "redis-7.4-extras", "valkey-9.1"] {
+    for name in [
+        "redis-6.2",
+        "redis-7.4-extras",
+        "redis-8.8-extras",
+        "valkey-9.1",
+    ] {
         let root = env!("CARGO_MANIFEST_DIR");
         let path = format!("{root}/../../crates/redis/tests/fixtures/{name}.rdb");
-        seed(&corpus, "rdb_file", name, &fs::read(path)?)?;
+        let file = fs::read(path)?;
+        seed(&corpus, "rdb_file", name, &file)?;
+        let log = b"*2\r\n$6\r\nselect\r\n$1\r\n0\r\n*3\r\n$4\r\nmove\r\n$4\r\ntext\r\n$1\r\n1\r\n";
+        let start = format!("+FULLRESYNC id 0\r\n${}\r\n", file.len());
+        seed(&corpus, "aof_file", name, &[&file[..], log].concat())?;
+        seed(
+            &corpus,
+            "replication_stream",
+            name,
+            &[start.as_bytes(), &file, log].concat(),
+        )?;
     }
+    seed(
+        &corpus,
+        "aof_file",
+        "manifest",
+        b"file a seq 1 type b\nfile b seq 1 type i\n",
+    )?;
     small_values(&corpus)?;
     peers(&corpus)?;
     topology(&corpus)?;

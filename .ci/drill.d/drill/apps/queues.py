@@ -160,7 +160,10 @@ class Rq(Queue):
         """
         causes = re.findall(r"^[\w.]+Error: .*|Redis connection timeout", worker.output(), re.M)
         cause = causes[-1] if causes else worker.describe_exit()
-        is_disconnected = re.search("ConnectionError|TimeoutError|connection timeout", cause)
+        # In redis-py, `BusyLoadingError` is a kind of `ConnectionError`.
+        is_disconnected = re.search(
+            "(Connection|BusyLoading|Timeout)Error|connection timeout", cause
+        )
         has_outage = self.cluster.outages > self._outages
         require(is_disconnected and has_outage, f"the worker has exited: {cause}")
         log.warning("restarting the worker of RQ after: %s", cause)

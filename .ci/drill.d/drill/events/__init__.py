@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 
-from drill.events import data, failovers, faults, growth, libraries, maintenance, region
+from drill.events import data, discovery, failovers, faults, growth, libraries, maintenance, region
 from drill.options import Options
 from drill.stage import Stage
 
@@ -62,6 +62,8 @@ EXTRAS = [
     Event(libraries.library_features),
     Event(failovers.subscriber_failover),
     Event(failovers.leader_kills),
+    Event(discovery.sentinel_clients),
+    Event(discovery.cluster_clients),
 ]
 EVENTS = {event.name: event for event in [*UPGRADES, *SHUFFLED, LAST, *EXTRAS]}
 SHORT = ["library-features", "subscriber-failover", "restore", "lost-region"]

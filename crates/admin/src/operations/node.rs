@@ -49,6 +49,7 @@ impl<'a> Guarded<'a, Status<'a>> {
                 state_since: node.state_since,
                 started_at: node.started_at,
                 limits: node.limits,
+                resp_port: node.resp_port,
                 ..NodeReply::default()
             },
         }))

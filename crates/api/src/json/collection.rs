@@ -57,6 +57,10 @@ pub struct Element {
     /// In a sorted set: the score as text, such as `1.5` or `-inf`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub score: Option<String>,
+    /// In a hash: the time at which the field expires, in milliseconds since the Unix epoch. An expired
+    /// field is listed until a write reclaims it, so that positions change only with the revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<u64>,
     /// In a stream: the other properties of the record.
     #[serde(
         default,

@@ -29,6 +29,9 @@ pub struct NodeReply {
     pub started_at: u64,
     /// The limits on requests.
     pub limits: LimitsReply,
+    /// The port of the Redis listener, if it is on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resp_port: Option<u16>,
     /// The progress of the running checkpoint, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointState>,

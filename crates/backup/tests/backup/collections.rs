@@ -1,4 +1,4 @@
-//! Backups of collections: their rows in incremental layers, their restore, and backup formats 2 and 5.
+//! Backups of collections: their rows in incremental layers, their restore, and backup formats 2, 5 and 6.
 
 use bytes::Bytes;
 use ringwood_backup::{BackupId, catalog};
@@ -17,7 +17,7 @@ const READS: [&str; 8] = [
     "HGETALL hash",
     "PEXPIRETIME hash",
     "LRANGE list 0 -1",
-    "SMEMBERS set",
+    "SORT_RO set",
     "ZRANGE zset 0 -1 WITHSCORES",
     "ZSCORE zset 7",
     "GET replaced",
@@ -110,9 +110,10 @@ fn has_format(store: &Memory, id: &BackupId, format: u32) -> bool {
 fn all_types_restore_from_a_new_backup_and_from_the_fixture_of_format_2() {
     let current = Memory::default();
     let source = history(&current);
-    for store in [&current, &fixture(2, &current)] {
+    // The fixture predates annotated heads, so its set is not in numeric order.
+    for (store, format) in [(&current, 6), (&fixture(2, &current), 2)] {
         let (plan, manifest) = run(catalog::find(store, None)).unwrap();
-        assert!(plan.base.is_some() && has_format(store, &plan.id, 2));
+        assert!(plan.base.is_some() && has_format(store, &plan.id, format));
         let database = manifest.namespaces.iter().find(|one| one.name == "redis");
         assert_eq!(database.unwrap().keys, 5);
         assert_eq!(database.unwrap().policy["created_by"], "redis");
@@ -228,8 +229,39 @@ fn backup_has_format_2_only_while_one_of_its_layers_has_a_collection() {
     redis(&source, &format!("SET text {}", "x".repeat(1000)));
     let back_up = || run(source.back_up(&store)).unwrap().id;
     assert!(has_format(&store, &back_up(), 1));
-    redis(&source, "SADD set a");
+    redis(&source, "RPUSH list a");
     assert!(has_format(&store, &back_up(), 2));
-    redis(&source, "DEL set");
+    redis(&source, "DEL list");
     assert!(has_format(&store, &back_up(), 2));
+}
+
+#[test]
+fn fixture_of_format_6_restores_the_order_of_members_and_the_expiry_of_fields() {
+    let (source, current) = (node_with_database(), Memory::default());
+    for command in [
+        "SADD numbers 10 9 -1",
+        "SADD words b c a",
+        "HSETEX hash PXAT 4000000000000 FIELDS 3 b 1 c 2 a 3",
+        "PEXPIREAT hash 5000000000000",
+    ] {
+        redis(&source, command);
+    }
+    run(source.back_up(&current)).unwrap();
+    for store in [&current, &fixture(6, &current)] {
+        let (id, copy) = (
+            run(catalog::find(store, None)).unwrap().0.id,
+            Single::new(2),
+        );
+        assert!(has_format(store, &id, 6));
+        copy.restore(store, &id).unwrap();
+        for read in [
+            "SMEMBERS numbers",
+            "SMEMBERS words",
+            "HGETALL hash",
+            "HPEXPIRETIME hash FIELDS 1 a",
+            "PEXPIRETIME hash",
+        ] {
+            assert_eq!(redis(&copy, read), redis(&source, read), "{read}");
+        }
+    }
 }

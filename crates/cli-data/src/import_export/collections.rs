@@ -87,6 +87,15 @@ impl Part {
                     let kind = piece.kind;
                     return Ok(Err(format!("this {kind} needs a strong namespace")));
                 }
+                // An older server rejects `expires_at` in an element as unknown.
+                Err(error)
+                    if (error.is(Code::JsonInvalid) || error.is(Code::UpgradeRequired))
+                        && piece.elements.iter().any(|one| one.expires_at.is_some()) =>
+                {
+                    return Ok(Err(
+                        "a TTL on a hash field needs Ringwood 0.17.0 on all nodes".to_owned(),
+                    ));
+                }
                 Err(error) if REJECTIONS.iter().any(|&code| error.is(code)) => {
                     let (kind, position) = (piece.kind, self.body.offset + start as u64);
                     return Ok(Err(format!(

@@ -69,6 +69,21 @@ impl Writes {
         }
     }
 
+    /// Like [`add_to`](Self::add_to), but passes expiry times on unchanged, even if they have passed.
+    pub(super) fn add_exactly_to(self, window: &mut Window, summary: &mut Summary) {
+        match self {
+            Self::Part(part) => window.push_part(part),
+            Self::Puts(puts) if puts.iter().all(|put| put.entry.expires_at.is_some()) => {
+                for put in puts {
+                    let mut item = json!(put.entry);
+                    item["op"] = "put".into();
+                    window.push(&put.key, item, put.value_len);
+                }
+            }
+            other => other.add_to(window, summary),
+        }
+    }
+
     /// Adds the writes to `window`, and skips those that have expired.
     pub(super) fn add_to(self, window: &mut Window, summary: &mut Summary) {
         match self {

@@ -8,15 +8,15 @@ use std::thread;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use ringwood_api::json::{self, CollectionType, Encoding, EntryReply, base64_decode};
 use ringwood_cli_core::client::{Client, Range};
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::part_file::PartFile;
 use ringwood_cli_core::retry::{Retry, RetryArgs};
-use ringwood_cli_core::ui::output::{Format, printable};
+use ringwood_cli_core::ui::output::{self, Format, printable};
 use ringwood_redis::collection::{Element, Shape};
-use ringwood_redis::rdb::{Encoder, FileWriter, Item, Key};
+use ringwood_redis::rdb::{Dialect, Encoder, FileWriter, Item, Key};
 use ringwood_redis::session::Database;
 use ringwood_service::data::record_from_json;
 
@@ -32,6 +32,9 @@ const READERS: usize = 8;
 const STRING_LEN_MAX: u64 = 512 << 20;
 const INVALID: &str = "the server sent an invalid item";
 
+/// The value of a key, and its expiry time.
+type Value = (Encoder, Option<u64>);
+
 /// Export a snapshot for Redis 7.2 or later, or for Valkey.
 ///
 /// The file has all numbered databases, unless --namespace or --as-database selects one namespace.
@@ -42,18 +45,48 @@ pub struct ExportRdb {
     /// Write the selected namespace as this database. Needed for the namespace `default`.
     #[arg(long, value_name = "NUMBER")]
     as_database: Option<u16>,
+    /// The server that will load the file. It matters only for TTLs on hash fields and for rare streams.
+    #[arg(long = "for", value_name = "SERVER", default_value = "valkey")]
+    server: Server,
+    /// Use the newer version of RDB that TTLs on hash fields need. Only an export to a pipe needs this.
+    #[arg(long)]
+    field_ttls: bool,
     #[command(flatten)]
     snapshot: SnapshotArgs,
     #[command(flatten)]
     retry: RetryArgs,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Server {
+    Valkey,
+    Redis,
+    #[value(name = "redis-7")]
+    Redis7,
+}
+
+/// Ends an export whose header turns out to have too low a version.
+#[derive(Debug, thiserror::Error)]
+#[error("a hash has fields that expire; export to a file, or add --field-ttls")]
+struct NeedsFieldTtls;
+
 impl ExportRdb {
     /// Writes the file. An existing one is replaced only after a complete export.
     ///
     /// # Errors
     /// If the server stays unavailable or the file cannot be written.
-    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+    pub(crate) fn run(mut self, client: &Client, format: Format) -> Result<Outcome> {
+        let is_pipe = self.file == Path::new("-") || (self.file.exists() && !self.file.is_file());
+        match self.export(client, format) {
+            Err(error) if error.is::<NeedsFieldTtls>() && !is_pipe => {
+                self.field_ttls = true;
+                self.export(client, format)
+            }
+            ended => ended,
+        }
+    }
+
+    fn export(&self, client: &Client, format: Format) -> Result<Outcome> {
         let (retry, is_stdout) = (Retry::new(&self.retry), self.file == Path::new("-"));
         let databases = match (self.as_database, client.chosen_namespace()) {
             (None, None) => list_databases(client, &retry)?,
@@ -76,7 +109,16 @@ impl ExportRdb {
             replacement = Some(part);
             Box::new(file)
         };
-        let mut writer = FileWriter::new(BufWriter::new(out))?;
+        let (dialect, readers) = match self.server {
+            Server::Valkey => (Dialect::Valkey, "Valkey 9.1"),
+            Server::Redis => (Dialect::Redis, "Redis 8.8"),
+            Server::Redis7 => (Dialect::Redis7, "Redis 7.4"),
+        };
+        let mut writer = match self.field_ttls {
+            true => FileWriter::with_expiring_fields(BufWriter::new(out), dialect)?,
+            false => FileWriter::new(BufWriter::new(out))?,
+        };
+        let mut is_portable = true;
         let mut summary = Summary::start(format, "items");
         for (database, name) in databases {
             let client = retry.run(|| client.in_namespace(&name)?.reading_quorums())?;
@@ -87,16 +129,18 @@ impl ExportRdb {
             };
             let mut pages = Pages::new(&client, &retry, range, None);
             while let Some(entries) = pages.next()? {
-                read_page(&pages, &entries, |entry, value| {
-                    let name = entry.key_bytes().context(INVALID)?.into();
-                    let key = Key {
-                        database,
-                        name,
-                        expires_at: entry.expires_at,
-                    };
+                read_page(&pages, &entries, dialect, |entry, value| {
+                    let name: Bytes = entry.key_bytes().context(INVALID)?.into();
                     if let Some(why) = obstacle(entry) {
-                        summary.skip(printable(&key.name), why);
-                    } else if let Some(value) = value {
+                        summary.skip(printable(&name), why);
+                    } else if let Some((mut value, expires_at)) = value {
+                        ensure!(writer.accepts(&value), NeedsFieldTtls);
+                        is_portable &= value.is_portable();
+                        let key = Key {
+                            database,
+                            name,
+                            expires_at,
+                        };
                         summary.add(writer.write(&key, value).with_context(about)? as u64);
                     }
                     Ok(())
@@ -105,6 +149,12 @@ impl ExportRdb {
         }
         writer.finish().with_context(about)?;
         replacement.map_or(Ok(()), PartFile::finish)?;
+        if !is_portable {
+            output::warn(
+                format,
+                &format!("some values are encoded for {readers}; see --for"),
+            );
+        }
         summary.finish(
             if is_stdout { Format::Table } else { format },
             retry.retries(),
@@ -144,21 +194,24 @@ fn obstacle(entry: &EntryReply) -> Option<String> {
 fn read_page(
     pages: &Pages<'_>,
     entries: &[EntryReply],
-    mut write: impl FnMut(&EntryReply, Option<Encoder>) -> Result<()>,
+    dialect: Dialect,
+    mut write: impl FnMut(&EntryReply, Option<Value>) -> Result<()>,
 ) -> Result<()> {
     thread::scope(|scope| {
         let start = |first: usize| {
             let (sender, receiver) = mpsc::sync_channel(0);
             let collections = entries.iter().filter(|entry| entry.collection.is_some());
             let mut own = collections.skip(first).step_by(READERS);
-            scope.spawn(move || own.all(|entry| sender.send(read_value(pages, entry)).is_ok()));
+            scope.spawn(move || {
+                own.all(|entry| sender.send(read_value(pages, entry, dialect)).is_ok())
+            });
             receiver
         };
         let (readers, mut next) = (Vec::from_iter((0..READERS).map(start)), 0);
         for entry in entries {
             let value = match entry.collection {
                 Some(_) => readers[next % READERS].recv()?,
-                None => read_value(pages, entry),
+                None => read_value(pages, entry, dialect),
             };
             next += usize::from(entry.collection.is_some());
             write(entry, value?)?;
@@ -168,16 +221,22 @@ fn read_page(
 }
 
 /// Returns `None` if the key has been deleted since the scan, or has an [obstacle].
-fn read_value(pages: &Pages<'_>, entry: &EntryReply) -> Result<Option<Encoder>> {
+fn read_value(pages: &Pages<'_>, entry: &EntryReply, dialect: Dialect) -> Result<Option<Value>> {
     if obstacle(entry).is_some() {
         return Ok(None);
     }
-    let mut value = None::<Encoder>;
-    let mut push = |item| value.get_or_insert_default().push(item);
+    let (mut value, mut expires_at) = (None::<Encoder>, entry.expires_at);
+    let mut push = |item| {
+        value
+            .get_or_insert_with(|| Encoder::new(dialect))
+            .push(item)
+    };
     if entry.collection.is_some() {
         let key = entry.key_bytes().context(INVALID)?;
         let mut parts = Parts::new(pages, &key);
         while let Some(part) = parts.next()? {
+            // A scan shows the time at which the last field of a hash expires.
+            expires_at = part.expires_at();
             for element in part.body.elements {
                 push(to_item(part.body.kind, part.body.encoding, element)?);
             }
@@ -189,7 +248,7 @@ fn read_value(pages: &Pages<'_>, entry: &EntryReply) -> Result<Option<Encoder>> 
             push(Item::String(piece));
         }
     }
-    Ok(value)
+    Ok(value.map(|value| (value, expires_at)))
 }
 
 fn to_item(kind: CollectionType, encoding: Encoding, element: json::Element) -> Result<Item> {
@@ -204,7 +263,10 @@ fn to_item(kind: CollectionType, encoding: Encoding, element: json::Element) -> 
         CollectionType::Set => Item::Element(Shape::Set, Element::new(bytes(element.value)?)),
         CollectionType::Hash => {
             let field = bytes(element.field.context(INVALID)?)?;
-            Item::Element(Shape::Hash, Element::field(field, bytes(element.value)?))
+            Item::Element(
+                Shape::Hash,
+                Element::field(field, bytes(element.value)?).expiring(element.expires_at),
+            )
         }
         CollectionType::Zset => {
             let score = element.score.context(INVALID)?.parse()?;

@@ -1,11 +1,11 @@
-//! The `import rdb` command.
+//! The `import rdb` command, and the [`Importer`] that the other imports of Redis data share.
 //!
 //! Only the end of an RDB file has a checksum. A file is therefore read twice: once to check it, and
 //! once to store its keys. The keys travel like those of NDJSON, in windows of puts and parts.
 
 use std::convert::Infallible;
 use std::fs::File;
-use std::io::{self, BufReader, IsTerminal, Seek};
+use std::io::{self, BufRead, BufReader, IsTerminal, Seek};
 use std::mem;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
+use flate2::bufread::MultiGzDecoder;
 use ringwood_api::error::Code;
 use ringwood_api::json::{CollectionBody, CollectionType, Element, Encoding, EntryReply};
 use ringwood_cli_core::client::Client;
@@ -31,6 +32,7 @@ use serde_json::json;
 
 use super::collections::Part;
 use super::import::{Put, Writes, now_ms};
+use super::redis_connection::{Connection, Endpoint};
 use super::summary::Summary;
 use super::window::Window;
 use crate::transfer::Observed;
@@ -39,28 +41,40 @@ use crate::transfer::Observed;
 const PART_SIZE: usize = 512 << 10;
 const WINDOW_SIZE: usize = 4 << 20;
 
-/// Import a snapshot of Redis 6 or 7, or of Valkey 8 or 9.
+/// Import a snapshot of Redis 6 to 8, or of Valkey 8 or 9.
 ///
 /// Database 0 goes to the namespace `redis`, and database N to `redis-N`. Missing namespaces are
 /// created, and existing keys are replaced.
 #[derive(Args, Debug)]
 pub struct ImportRdb {
-    /// Input file, or `-` for stdin.
+    /// Input file, or `-` for stdin. It may be compressed with gzip.
     file: PathBuf,
+    #[command(flatten)]
+    options: DatabaseArgs,
+}
+
+/// The options of all imports of Redis data.
+#[derive(Args, Debug)]
+pub(super) struct DatabaseArgs {
     /// Import only this database, into the namespace of --namespace unless that is `default`.
     #[arg(long, value_name = "NUMBER")]
-    database: Option<u64>,
+    pub(super) database: Option<u64>,
     /// Number of concurrent requests.
     #[arg(long, default_value_t = 32)]
     concurrency: usize,
     #[command(flatten)]
-    retry: RetryArgs,
+    pub(super) retry: RetryArgs,
 }
 
-/// The state of the second pass.
-struct Importer<'a> {
-    args: &'a ImportRdb,
-    retry: &'a Retry,
+/// Stores the keys in the events of an RDB file.
+pub(super) struct Importer<'a> {
+    args: &'a DatabaseArgs,
+    retry: Retry,
+    format: Format,
+    /// Whether expiry times are sent as such, which needs release 0.17.0, instead of as TTLs.
+    pub(super) has_exact_times: bool,
+    /// The sources of the libraries of functions that are not loaded yet.
+    libraries: Vec<Bytes>,
     /// The client for the namespace of `database`.
     client: Client,
     /// The namespace that the user has chosen.
@@ -74,7 +88,7 @@ struct Importer<'a> {
     part: Option<(CollectionBody, usize)>,
     window: Window,
     window_size: usize,
-    summary: Summary,
+    pub(super) summary: Summary,
 }
 
 impl ImportRdb {
@@ -83,56 +97,51 @@ impl ImportRdb {
     /// # Errors
     /// If the file is invalid, or the server stays unavailable or rejects the whole import.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let chosen = client.chosen_namespace();
-        if chosen.is_some() && self.database.is_none() {
-            let error = UsageError::new(
-                "an RDB file can have several databases, but a namespace holds one",
-            );
-            return Err(error
-                .with_help("add --database 0, or omit --namespace")
-                .into());
-        }
-        let summary = Summary::start(format, "items");
+        let mut importer = Importer::new(client, &self.options, format)?;
         let about = || format!("nothing was imported from {}", self.file.display());
-        let file = open_checked(&self.file, summary.meter()).with_context(about)?;
-        let retry = Retry::new(&self.retry);
-        let mut importer = Importer {
-            args: &self,
-            retry: &retry,
-            client: client.clone(),
-            chosen,
-            database: None,
-            value_len_max: retry.run(|| client.limits())?.value_len,
-            now: now_ms(),
-            expired: 0,
-            part: None,
-            window: Window::new(self.concurrency),
-            window_size: 0,
-            summary,
-        };
-        let imported = rdb::read_file(BufReader::new(file), |event| importer.handle(event));
-        let imported = imported.and_then(|()| importer.send());
-        let outcome = importer.summary.finish(format, retry.retries());
-        if importer.expired > 0 {
-            output::diagnostic(format_args!("expired keys left out: {}", importer.expired));
+        let file = open(&self.file).with_context(about)?;
+        let (meter, mut is_base) = (importer.summary.meter(), false);
+        let observed = Observed(decompressed(&file)?, |piece: &[u8]| meter(piece.len()));
+        let checked = rdb::read_file::<rdb::Error>(BufReader::new(observed), |event| {
+            is_base |=
+                matches!(event, Event::Property(name, value) if name == "aof-base" && value == "1");
+            Ok(())
+        });
+        checked.with_context(about)?;
+        if is_base {
+            let warning = "this is the base of an append-only directory, and lacks all later \
+                           changes; run `ringwood import aof DIRECTORY` to import them too";
+            output::warn(format, warning);
         }
-        if let (Ok(()), Some(number), None) = (&imported, self.database, importer.database) {
-            output::diagnostic(format_args!(
-                "the file has no live key in database {number}"
-            ));
-        }
-        imported.context("the import is incomplete").and(outcome)
+        let imported = rdb::read_file(BufReader::new(decompressed(&file)?), |event| {
+            importer.handle(event)
+        });
+        importer.finish(imported)
     }
 }
 
-/// Opens and checks the input. A pipe is first copied to a temporary file.
-fn open_checked(path: &Path, meter: impl Fn(usize)) -> Result<File> {
+/// Reads `file` from its start, and decompresses it if it has the format of gzip.
+pub(super) fn decompressed(mut file: &File) -> io::Result<Box<dyn io::Read + '_>> {
+    file.rewind()?;
+    let mut input = BufReader::new(file);
+    Ok(match input.fill_buf()? {
+        [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(input)),
+        _ => Box::new(input),
+    })
+}
+
+/// Opens the input. A pipe is first copied to a temporary file.
+fn open(path: &Path) -> Result<File> {
+    ensure!(
+        !path.is_dir(),
+        "this is a directory; for append-only files, use `ringwood import aof`"
+    );
     let spool = |input: &mut dyn io::Read| -> Result<File> {
         let mut copy = tempfile::tempfile().context("cannot create a temporary file")?;
         io::copy(input, &mut copy).context("cannot copy the input to a temporary file")?;
         Ok(copy)
     };
-    let mut file = if path == Path::new("-") {
+    Ok(if path == Path::new("-") {
         ensure!(
             !io::stdin().is_terminal(),
             "stdin is a terminal; name a file"
@@ -142,16 +151,80 @@ fn open_checked(path: &Path, meter: impl Fn(usize)) -> Result<File> {
         File::open(path)?
     } else {
         spool(&mut File::open(path)?)?
-    };
-    file.rewind()?;
-    let observed = Observed(&file, |piece: &[u8]| meter(piece.len()));
-    rdb::read_file::<rdb::Error>(BufReader::new(observed), |_| Ok(()))?;
-    file.rewind()?;
-    Ok(file)
+    })
 }
 
-impl Importer<'_> {
-    fn handle(&mut self, event: Event<'_>) -> Result<()> {
+impl<'a> Importer<'a> {
+    pub(super) fn new(client: &'a Client, args: &'a DatabaseArgs, format: Format) -> Result<Self> {
+        let chosen = client.chosen_namespace();
+        if chosen.is_some() && args.database.is_none() {
+            let error =
+                UsageError::new("Redis can have several databases, but a namespace holds one");
+            return Err(error
+                .with_help("add --database 0, or omit --namespace")
+                .into());
+        }
+        Ok(Self {
+            args,
+            retry: Retry::new(&args.retry),
+            format,
+            has_exact_times: false,
+            libraries: Vec::new(),
+            client: client.clone(),
+            chosen,
+            database: None,
+            value_len_max: 0,
+            now: now_ms(),
+            expired: 0,
+            part: None,
+            window: Window::new(args.concurrency),
+            window_size: 0,
+            summary: Summary::start(format, "items"),
+        })
+    }
+
+    /// Stores the remaining data if all events were `handled`, and prints the totals.
+    pub(super) fn finish(mut self, handled: Result<()>) -> Result<Outcome> {
+        let imported = handled.and_then(|()| self.send());
+        if imported.is_ok() {
+            let client = self.client.clone();
+            self.load_libraries(|| Endpoint::of_ringwood(&client, None)?.connect());
+        }
+        let outcome = self.summary.finish(self.format, self.retry.retries());
+        if self.expired > 0 {
+            output::diagnostic(format_args!("expired keys left out: {}", self.expired));
+        }
+        if let (Ok(()), Some(number), None) = (&imported, self.args.database, self.database) {
+            output::diagnostic(format_args!(
+                "the file has no live key in database {number}"
+            ));
+        }
+        imported.context("the import is incomplete").and(outcome)
+    }
+
+    /// Loads the libraries of functions through a Redis listener, and lists those that fail as skipped.
+    pub(super) fn load_libraries(&mut self, connect: impl Fn() -> Result<Connection>) {
+        for source in mem::take(&mut self.libraries) {
+            let loaded = connect().and_then(|mut listener| {
+                if let Some(name) = self.chosen.filter(|_| self.database.is_some()) {
+                    listener.call(&["select", name])?;
+                }
+                listener.call(&[&b"function"[..], b"load", b"replace", &source])
+            });
+            if let Err(error) = loaded {
+                let first_line = source
+                    .split(|&byte| byte == b'\n')
+                    .next()
+                    .unwrap_or_default();
+                self.summary.skip(
+                    printable(first_line),
+                    format!("FUNCTION LOAD failed: {error:#}"),
+                );
+            }
+        }
+    }
+
+    pub(super) fn handle(&mut self, event: Event<'_>) -> Result<()> {
         let (only, now) = (self.args.database, self.now);
         let has_expired = |key: &Key| key.expires_at.is_some_and(|time| time <= now);
         match event {
@@ -163,6 +236,7 @@ impl Importer<'_> {
                 self.summary
                     .skip(name, "a key needs at least one byte".to_owned());
             }
+            Event::Item(_, Item::Element(Shape::Hash, field)) if field.has_expired(now) => {}
             Event::Item(key, item) => {
                 self.select(key.database)?;
                 self.add(key, item)?;
@@ -172,14 +246,8 @@ impl Importer<'_> {
                 self.end_part(key)?;
                 (self.part, self.now) = (None, now_ms());
             }
-            Event::Functions(source) => {
-                let first_line = source
-                    .split(|&byte| byte == b'\n')
-                    .next()
-                    .unwrap_or_default();
-                let why = "is a library of functions; load it with FUNCTION LOAD";
-                self.summary.skip(printable(first_line), why.to_owned());
-            }
+            Event::Functions(source) => self.libraries.push(source),
+            Event::Property(..) => {}
             Event::ModuleData(name) => self.summary.skip(
                 name,
                 "is the data of a module, which Ringwood cannot store".to_owned(),
@@ -189,7 +257,7 @@ impl Importer<'_> {
     }
 
     /// Directs the following keys to the namespace of `database`, which is created if necessary.
-    fn select(&mut self, database: u64) -> Result<()> {
+    pub(super) fn select(&mut self, database: u64) -> Result<()> {
         if self.database.replace(database) == Some(database) {
             return Ok(());
         }
@@ -197,7 +265,9 @@ impl Importer<'_> {
         let numbered = Database::parse(database.to_string().as_bytes())?;
         let name = self.chosen.unwrap_or(numbered.namespace());
         self.client = self.client.in_namespace(name)?;
-        let body = json!({ "name": name, "policy": { "mode": "strong" } });
+        let policy = json!({ "mode": "strong", "created_by": "redis", "routing": "braces" });
+        let body = json!({ "name": name, "policy": policy });
+        self.value_len_max = self.retry.run(|| self.client.limits())?.value_len;
         let is_strong = self.retry.run(|| match self.client.is_strong() {
             Err(error) if error.is(Code::NamespaceNotFound) => self
                 .client
@@ -247,6 +317,7 @@ impl Importer<'_> {
                         CollectionType::Hash,
                         Element {
                             field: Some(text(&one.member)),
+                            expires_at: one.expires_at(),
                             ..plain(&one.value)
                         },
                     ),
@@ -312,7 +383,10 @@ impl Importer<'_> {
     }
 
     fn queue(&mut self, writes: Writes, size: usize) -> Result<()> {
-        writes.add_to(&mut self.window, &mut self.summary);
+        match self.has_exact_times {
+            true => writes.add_exactly_to(&mut self.window, &mut self.summary),
+            false => writes.add_to(&mut self.window, &mut self.summary),
+        }
         self.window_size += size;
         if self.window_size >= WINDOW_SIZE {
             self.send()
@@ -321,9 +395,9 @@ impl Importer<'_> {
         }
     }
 
-    fn send(&mut self) -> Result<()> {
+    pub(super) fn send(&mut self) -> Result<()> {
         self.window_size = 0;
         let window = mem::replace(&mut self.window, Window::new(self.args.concurrency));
-        Ok(window.send(&self.client, self.retry, &mut self.summary)?)
+        Ok(window.send(&self.client, &self.retry, &mut self.summary)?)
     }
 }

@@ -1,5 +1,6 @@
 //! The progress display and final totals of an import or export.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
@@ -102,6 +103,19 @@ impl Summary {
         if self.skipped_names.len() < NAMED_MAX {
             self.skipped_names.push(Skipped { name, why });
         }
+    }
+
+    /// Removes the progress display, for a command that prints its own lines from now on.
+    pub(crate) fn hide_progress(&self) {
+        self.progress.finish_and_clear();
+    }
+
+    /// Counts an item that was skipped repeatedly only once.
+    pub(crate) fn merge_skipped(&mut self) {
+        let (mut seen, before) = (BTreeSet::new(), self.skipped_names.len());
+        self.skipped_names
+            .retain(|one| seen.insert(one.name.clone()));
+        self.skipped -= (before - self.skipped_names.len()) as u64;
     }
 
     pub(crate) fn verify(&mut self) {

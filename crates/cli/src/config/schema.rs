@@ -46,6 +46,8 @@ pub(crate) struct Raw {
     #[serde(deserialize_with = "object")]
     pub(super) http: RawHttp,
     #[serde(deserialize_with = "object")]
+    pub(super) resp: RawResp,
+    #[serde(deserialize_with = "object")]
     pub(super) tls: RawTls,
     #[serde(deserialize_with = "object")]
     pub(super) storage: RawStorage,
@@ -257,6 +259,24 @@ pub(crate) struct RawLog {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+pub(crate) struct RawResp {
+    /// Address (`host:port`) that `SENTINEL` and `CLUSTER` announce for this node, if it differs from
+    /// `resp_listen`.
+    pub(super) advertise: OptionalText,
+    /// Names under which Sentinel lists the primary and announces its changes.
+    pub(super) sentinel_names: Names,
+    /// Presents the nodes as a Redis Cluster, for clients in cluster mode.
+    pub(super) cluster_mode: bool,
+    /// In cluster mode, divides the slots among all nodes. A client that sends `SCAN` or `DBSIZE` to every
+    /// primary then sees each key once per node.
+    pub(super) spread_slots: bool,
+    /// During an outage, replies with `LOADING`. A node without a quorum also closes its Redis
+    /// connections and fails `/readyz`. If off, the node only replies with `TRYAGAIN`.
+    pub(super) shed_clients: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
 pub(crate) struct RawTracing {
     /// Duration from which a data request enters the slow log. 0 logs all of them.
     pub(super) slow_threshold: Span,
@@ -370,6 +390,7 @@ impl Default for Raw {
             grace: Span(10_000),
             cluster: RawCluster::default(),
             http: RawHttp::default(),
+            resp: RawResp::default(),
             tls: RawTls::default(),
             storage: RawStorage::default(),
             limits: RawLimits::default(),
@@ -447,6 +468,19 @@ impl Default for RawLimits {
             http2_bytes: Bytes(2 << 30),
             request_timeout: Span(10_000),
             idle_timeout: Span(300_000),
+        }
+    }
+}
+
+impl Default for RawResp {
+    fn default() -> Self {
+        let defaults = ringwood_server::RespOptions::default();
+        Self {
+            advertise: OptionalText::default(),
+            sentinel_names: Names(defaults.sentinel_names),
+            cluster_mode: defaults.cluster_mode,
+            spread_slots: defaults.spread_slots,
+            shed_clients: defaults.shed_clients,
         }
     }
 }

@@ -374,3 +374,43 @@ fn decommissioned_node_closes_redis_connections_without_an_error() {
         assert!(!replies.contains('-'), "{replies}");
     }
 }
+
+#[test]
+fn starting_node_answers_an_issued_token_with_loading_and_closes_the_connection() {
+    let directory = tempfile::tempdir().unwrap();
+    let tokens = secret(directory.path(), "tokens", TOKEN);
+    let (peers, other, redis) = (free_address(), free_address(), free_address());
+    let start = |name: &str, flags: &[&str]| {
+        let own = [
+            "--name",
+            name,
+            "--partitions=4",
+            "--token-file",
+            tokens.to_str().unwrap(),
+        ];
+        Server::start_with(&directory.path().join(name), &[&own, flags].concat())
+    };
+    let mut voter = start("n1", &["--peer-listen", &peers]);
+    let mut node = start(
+        "n2",
+        &[
+            "--peer-listen",
+            &other,
+            "--join",
+            &peers,
+            "--resp-listen",
+            &redis,
+        ],
+    );
+    voter.kill();
+    node.kill();
+    node.begin_restart();
+    wait_until("the listener is open", || {
+        TcpStream::connect(&redis).is_ok()
+    });
+    let mut client = TcpStream::connect(&redis).unwrap();
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
+    write!(client, "AUTH rwt_{:048}\r\n", 0).unwrap();
+    let reply = std::io::read_to_string(client).unwrap();
+    assert!(reply.starts_with("-LOADING"), "{reply}");
+}

@@ -335,7 +335,7 @@ fn a_cluster_of_release_0_14_0_keeps_its_streams_long_strings_scripts_and_polici
         let mut reply = String::new();
         wait_until("the shard has a leader", || {
             reply = redis_reply(&listeners[2], command);
-            !reply.starts_with("-TRYAGAIN")
+            !reply.starts_with("-TRYAGAIN") && !reply.starts_with("-LOADING")
         });
         assert_eq!(reply, expected, "{command}");
     }
@@ -414,7 +414,10 @@ fn a_cluster_of_release_0_16_0_keeps_its_merged_shards() {
 pub(crate) fn redis_reply(address: &str, command: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    write!(stream, "{command}\r\nQUIT\r\n").unwrap();
+    // One write, because a node that sheds its clients answers only the commands that have arrived.
+    stream
+        .write_all(format!("{command}\r\nQUIT\r\n").as_bytes())
+        .unwrap();
     let replies = io::read_to_string(stream).unwrap();
     let lines = replies.strip_suffix("+OK\r\n").unwrap().lines();
     let values: Vec<_> = lines.filter(|line| !line.starts_with(['*', '$'])).collect();

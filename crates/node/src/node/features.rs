@@ -60,6 +60,16 @@ impl Node {
         self.raise_format(NodeFormat::of(Feature::ExtendedRedis))
     }
 
+    /// Like [`enable_programs`](Self::enable_programs), for a request that may store data of
+    /// [`Feature::AnnotatedHeads`].
+    ///
+    /// # Errors
+    /// As [`require`](Self::require), or the errors of a synced write.
+    pub fn enable_annotated_heads(&self) -> Result<(), NodeError> {
+        self.require(Feature::AnnotatedHeads)?;
+        self.raise_format(NodeFormat::of(Feature::AnnotatedHeads))
+    }
+
     /// Raises the format for [`Feature::ReversibleStrings`], which the cluster must support.
     pub(crate) fn enable_reversible_strings(&self) -> Result<(), NodeError> {
         self.raise_format(NodeFormat::of(Feature::Splits))

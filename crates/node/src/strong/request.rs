@@ -246,10 +246,12 @@ impl Node {
         let string_len_max = self.string_len_max(namespace);
         let has_history = !namespace.policy().history().is_zero();
         let logs_undo = has_history && self.supports(Feature::ReversibleStrings);
+        let annotates_heads = self.supports(Feature::AnnotatedHeads);
         match (transaction.is_read_only(), string_len_max) {
             (true, 0) => self.require(Feature::Programs)?,
             (false, 0) => self.enable_programs()?,
             (true, _) => {}
+            (false, _) if annotates_heads => self.enable_annotated_heads()?,
             (false, _) if logs_undo => self.enable_reversible_strings()?,
             // Any write may store a chunked string, or be staged.
             (false, _) => self.enable_extended_redis()?,
@@ -266,6 +268,7 @@ impl Node {
                 program.string_len_max = string_len_max;
                 program.may_join = string_len_max > 0 && (logs_undo || !has_history);
                 program.logs_undo = logs_undo;
+                program.annotates_heads = annotates_heads;
                 program.default_ttl_ms = default_ttl.map(|seconds| seconds.saturating_mul(1000));
             }
         }

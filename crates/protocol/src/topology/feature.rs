@@ -112,6 +112,10 @@ features! {
     35 => StrongDefault, protocol 15, "a strong default namespace";
     /// A report of the slow log names the client of each request.
     36 => SlowLogClients, protocol 15, "naming clients in the slow log";
+    /// The head of a hash or set records the order of its members, and the expiry of its fields.
+    45 => AnnotatedHeads, protocol 15, "a TTL on a hash field";
+    /// The Redis listeners exchange reports, and agree on the node that Sentinel names.
+    46 => ListenerReports, protocol 15, "a shared answer of Sentinel";
 }
 
 impl Feature {

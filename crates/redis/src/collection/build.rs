@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::leaf::{Leaf, LeafBuilder, Value, entry_size};
 use super::node::{Child, Node, SIZE_MAX, Separator};
+use super::order::Order;
 use super::rows::{Pages, Rows};
 use super::{Collection, Element, Shape, member_hash, ordered_score};
 
@@ -36,6 +37,15 @@ impl<R: Rows> Collection<R> {
 
     /// Has the effect of [adding](Self::add) each of `elements` to this collection, which is empty.
     pub(crate) fn fill(&mut self, elements: &[Element]) -> Result<(), R::Error> {
+        let expires = |one: &Element| one.expires_at().is_some();
+        if self.may_order(elements.len())
+            || (self.shape == Shape::Hash && elements.iter().any(expires))
+        {
+            return elements
+                .iter()
+                .try_for_each(|one| self.add(one.clone()).map(drop));
+        }
+        self.order = Order::Hashed;
         let (mut members, mut scores) = (TreeBuilder::default(), TreeBuilder::default());
         let mut sorted: Vec<(u32, &Element)> = Vec::new();
         if self.shape == Shape::List {

@@ -35,6 +35,21 @@ pub trait Rows {
     }
 }
 
+/// The rows of a collection of which only the head is at hand.
+pub(super) struct NoRows;
+
+impl Rows for NoRows {
+    type Error = Damaged;
+
+    fn get(&mut self, _: &[u8]) -> Result<Option<Bytes>, Damaged> {
+        Err(Damaged)
+    }
+
+    fn set(&mut self, _: &[u8], _: Option<Bytes>) -> Result<(), Damaged> {
+        Err(Damaged)
+    }
+}
+
 /// The stored form of a collection is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the head or a row of the collection is missing or malformed")]

@@ -16,7 +16,7 @@ use ringwood_wire::{Encoded, Reader};
 pub(super) use self::string::OpenString;
 pub(super) use self::target::Target;
 use super::numbers::index;
-use crate::collection::{Collection, Damaged, Element, Rows, Shape};
+use crate::collection::{Collection, Damaged, Element, Rows, Shape, lifetime};
 use crate::command::End;
 use crate::command::args::WRONG_TYPE;
 use crate::pubsub::Outbox;
@@ -101,6 +101,8 @@ pub(super) struct KeyRows<'d> {
     kind: Kind,
     /// Whether the store has a head of this kind, without which it accepts no rows.
     exists: bool,
+    /// Whether all fields in the stored head [expire](lifetime).
+    has_end: bool,
 }
 
 /// The view of a [`Db`] that an open collection needs. It hides the lifetime of the store.
@@ -232,6 +234,7 @@ impl<'a> Db<'a> {
         let Some(head) = self.store().get(key)? else {
             return Ok(None);
         };
+        let expires_at = lifetime::own_expiry(&head);
         let (shape, value, large_len) = match head.kind {
             Kind::PLAIN | Kind::CHUNKED => (None, head.value, None),
             Kind::LARGE => (None, Bytes::new(), Some(large_len(&head.value))),
@@ -242,7 +245,7 @@ impl<'a> Db<'a> {
             value,
             is_chunked: head.kind == Kind::CHUNKED,
             large_len,
-            expires_at: (head.expires_at).map(|time| time.try_into().unwrap_or(i64::MAX)),
+            expires_at: expires_at.map(|time| time.try_into().unwrap_or(i64::MAX)),
         }))
     }
 
@@ -283,7 +286,12 @@ impl<'a> Db<'a> {
 
     /// Sets or removes the expiry of `key`. A time that has passed deletes the key.
     pub(super) fn set_expiry(&self, key: &Bytes, time: Option<i64>) -> Outcome<()> {
-        Ok(self.store().set_expiry(key, time.map(unsigned)).map(drop)?)
+        Ok(lifetime::set_expiry(
+            &mut *self.store(),
+            key,
+            time.map(unsigned),
+            0,
+        )?)
     }
 
     pub(super) fn delete(&self, key: &Bytes) -> Outcome<bool> {
@@ -292,10 +300,14 @@ impl<'a> Db<'a> {
 
     pub(super) fn open(&self, key: &Bytes, shape: Shape) -> Outcome<Open<'_>> {
         match self.head(key)? {
-            None => Ok(Collection::new(shape, self.rows(key, shape, false))),
+            None => Ok(self.empty(key, shape)),
             Some(head) if head.shape == Some(shape) && head.value.is_empty() => fail(UNFINISHED),
             Some(head) if head.shape == Some(shape) => {
-                let opened = Collection::open(shape, &head.value, self.rows(key, shape, true))?;
+                let mut opened = Collection::open(shape, &head.value, self.rows(key, shape, true))?;
+                opened.rows().has_end = lifetime::has_end(&head.value);
+                if opened.has_expiring_fields() {
+                    opened.hide_expired(unsigned(self.now()))?;
+                }
                 self.charge(head.value.len() + opened.root_memory())?;
                 Ok(opened)
             }
@@ -312,7 +324,7 @@ impl<'a> Db<'a> {
         elements: impl IntoIterator<Item = Element>,
     ) -> Outcome {
         self.delete(key)?;
-        let mut collection = Collection::new(shape, self.rows(key, shape, false));
+        let mut collection = self.empty(key, shape);
         let elements = Vec::from_iter(elements);
         let lens = elements
             .iter()
@@ -355,12 +367,18 @@ impl<'a> Db<'a> {
         Ok(None)
     }
 
+    fn empty(&self, key: &Bytes, shape: Shape) -> Open<'_> {
+        Collection::new(shape, self.rows(key, shape, false))
+            .ordered_if(self.store().annotates_heads())
+    }
+
     fn rows(&self, key: &Bytes, shape: Shape, exists: bool) -> KeyRows<'_> {
         KeyRows {
             db: self,
             key: key.clone(),
             kind: shape.kind(),
             exists,
+            has_end: false,
         }
     }
 }
@@ -402,7 +420,7 @@ impl Open<'_> {
         // The callers sort, merge or encode the elements.
         let work = index(self.len()).saturating_mul(ROW_WORK / 4);
         self.rows().db.spend(work)?;
-        self.range(0..self.len())
+        self.listed()
     }
 
     /// Like [`all`](Self::all), in the order of the hashes of the members. Not for lists.
@@ -453,6 +471,13 @@ impl Open<'_> {
             rows.db.outbox().note_write(&rows.key);
         }
         match (head, rows.exists) {
+            (Some(head), exists) if rows.has_end || lifetime::has_end(&head) => {
+                if !exists {
+                    rows.create(Bytes::new())?;
+                }
+                rows.has_end = lifetime::has_end(&head);
+                lifetime::update(&mut *rows.db.store(), &rows.key, head)?;
+            }
             (Some(head), false) => rows.create(head)?,
             (Some(head), true) => drop(rows.db.store().update(&rows.key, head)?),
             (None, true) => drop(rows.db.store().delete(&rows.key)?),

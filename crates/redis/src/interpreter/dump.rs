@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringwood_strong::program::ROW_WORK;
 
 use super::db::{Db, Expiry, Failure, Outcome, fail};
-use super::streams;
+use super::{expiry, streams};
 use crate::collection::{Element, Shape};
 use crate::command::args::{self, Options, SYNTAX};
 use crate::rdb::{self, Encoder, Item};
@@ -76,7 +76,16 @@ fn store(db: &Db<'_>, key: &Bytes, payload: &[u8]) -> Outcome<()> {
         db.charge(item.size())?;
         match item {
             Item::String(value) => string = Some(value),
-            Item::Element(shape, one) => collection.get_or_insert((shape, Vec::new())).1.push(one),
+            Item::Element(shape, one) => {
+                let (_, elements) = collection.get_or_insert((shape, Vec::new()));
+                if shape == Shape::Hash && one.expires_at().is_some() {
+                    expiry::require_for_fields(db)?;
+                    if one.has_expired(db.store().now()) {
+                        return Ok(());
+                    }
+                }
+                elements.push(one);
+            }
             Item::Record(record) => records.push(record),
             Item::Unsupported(value) => return fail(format!("ERR Ringwood cannot store {value}")),
         }

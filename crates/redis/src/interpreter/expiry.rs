@@ -48,31 +48,46 @@ impl Unit {
     }
 }
 
-/// Runs `EXPIRE` or one of its variants.
-pub(super) fn expire(db: &Db<'_>, spec: &Spec, args: &[Bytes], unit: Unit) -> Outcome {
-    let [mut nx, mut xx, mut gt, mut lt] = [false; 4];
-    for option in &args[3..] {
-        match &*Keyword::new(option) {
-            b"nx" => nx = true,
-            b"xx" => xx = true,
-            b"gt" => gt = true,
-            b"lt" => lt = true,
-            _ => return fail(format!("ERR Unsupported option {}", quoted(option, 128))),
+/// The options `NX`, `XX`, `GT` and `LT`, which restrict a change of an expiry time.
+pub(super) struct Condition([bool; 4]);
+
+impl Condition {
+    pub(super) fn parse(options: &[Bytes]) -> Outcome<Self> {
+        let [mut nx, mut xx, mut gt, mut lt] = [false; 4];
+        for option in options {
+            match &*Keyword::new(option) {
+                b"nx" => nx = true,
+                b"xx" => xx = true,
+                b"gt" => gt = true,
+                b"lt" => lt = true,
+                _ => return fail(format!("ERR Unsupported option {}", quoted(option, 128))),
+            }
+        }
+        if nx && (xx || gt || lt) {
+            return fail("ERR NX and XX, GT or LT options at the same time are not compatible");
+        }
+        if gt && lt {
+            return fail("ERR GT and LT options at the same time are not compatible");
+        }
+        Ok(Self([nx, xx, gt, lt]))
+    }
+
+    pub(super) const fn allows(&self, old: Option<i64>, time: i64) -> bool {
+        let [nx, xx, gt, lt] = self.0;
+        match old {
+            None => !xx && !gt,
+            Some(old) => !(nx || (gt && time <= old) || (lt && time >= old)),
         }
     }
-    if nx && (xx || gt || lt) {
-        return fail("ERR NX and XX, GT or LT options at the same time are not compatible");
-    }
-    if gt && lt {
-        return fail("ERR GT and LT options at the same time are not compatible");
-    }
+}
+
+/// Runs `EXPIRE` or one of its variants.
+pub(super) fn expire(db: &Db<'_>, spec: &Spec, args: &[Bytes], unit: Unit) -> Outcome {
+    let condition = Condition::parse(&args[3..])?;
     let time = unit.time(db, spec, &args[2], i64::MIN)?;
     let applies = db
         .head(&args[1])?
-        .is_some_and(|head| match head.expires_at {
-            None => !xx && !gt,
-            Some(old) => !(nx || (gt && time <= old) || (lt && time >= old)),
-        });
+        .is_some_and(|head| condition.allows(head.expires_at, time));
     if applies {
         db.set_expiry(&args[1], Some(time))?;
     }
@@ -89,19 +104,31 @@ pub(super) fn persist(db: &Db<'_>, key: &Bytes) -> Outcome {
 
 /// Runs `TTL`, `PTTL`, `EXPIRETIME` or `PEXPIRETIME`.
 pub(super) fn report(db: &Db<'_>, id: Id, key: &Bytes) -> Outcome {
+    Ok(describe(db, id, db.head(key)?.map(|head| head.expires_at)))
+}
+
+/// Returns the reply of the command `id` for a key or a field. The outer `None` means that it is missing.
+pub(super) fn describe(db: &Db<'_>, id: Id, expires_at: Option<Option<i64>>) -> Reply {
     let seconds = |millis: i64| millis / 1000 + i64::from(millis % 1000 >= 500);
     // The time is 0 while no peer has confirmed any. The node's own time is then the best estimate.
     let now = match db.now() {
         0 => db.ttl_start(),
         now => now,
     };
-    let expires_at = db.head(key)?.map(|head| head.expires_at);
-    Ok(Reply::Integer(match (expires_at, id) {
+    Reply::Integer(match (expires_at, id) {
         (None, _) => -2,
         (Some(None), _) => -1,
-        (Some(Some(time)), Id::Ttl) => seconds((time - now).max(0)),
-        (Some(Some(time)), Id::PTtl) => (time - now).max(0),
-        (Some(Some(time)), Id::ExpireTime) => seconds(time),
+        (Some(Some(time)), Id::Ttl | Id::HTtl) => seconds((time - now).max(0)),
+        (Some(Some(time)), Id::PTtl | Id::HPTtl) => (time - now).max(0),
+        (Some(Some(time)), Id::ExpireTime | Id::HExpireTime) => seconds(time),
         (Some(Some(time)), _) => time,
-    }))
+    })
+}
+
+/// Checks that every member of the cluster can store the expiry of a field.
+pub(super) fn require_for_fields(db: &Db<'_>) -> Outcome<()> {
+    match db.store().annotates_heads() {
+        true => Ok(()),
+        false => fail("ERR a TTL on a hash field needs Ringwood 0.17.0; finish the upgrade first"),
+    }
 }

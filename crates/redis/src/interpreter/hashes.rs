@@ -1,5 +1,9 @@
 //! The commands for hashes.
 
+mod fields;
+#[cfg(test)]
+mod tests;
+
 use bytes::Bytes;
 
 use super::db::{Db, Outcome, Target, fail};
@@ -37,7 +41,7 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         Id::HDel => members::remove(db, Shape::Hash, args),
         Id::HScan => members::scan(db, Shape::Hash, args),
         Id::HRandField => members::random(db, Shape::Hash, args),
-        _ => super::misplaced(spec),
+        _ => fields::run(db, spec, args),
     }
 }
 
@@ -59,12 +63,14 @@ pub(super) fn set(target: &mut Target<'_, '_>, spec: &Spec, pairs: &[Bytes]) -> 
 fn increment(db: &Db<'_>, args: &[Bytes]) -> Outcome {
     let change = args::integer(&args[3])?;
     let mut hash = db.open(&args[1], Shape::Hash)?;
-    let old = (hash.get(&args[2])?).map_or(Ok(0), |field| args::integer(&field.value));
+    let old = hash.get(&args[2])?;
+    let time = old.as_ref().and_then(Element::expires_at);
+    let old = old.map_or(Ok(0), |field| args::integer(&field.value));
     let old = old.or(Err(ErrorReply::constant(
         "ERR hash value is not an integer",
     )))?;
     let sum = numbers::integer_sum(old, change)?;
-    hash.extend([Element::field(args[2].clone(), sum.to_string().into())])?;
+    hash.extend([Element::field(args[2].clone(), sum.to_string().into()).expiring(time)])?;
     hash.commit().and(Ok(sum.into()))
 }
 
@@ -73,11 +79,13 @@ fn increment_float(db: &Db<'_>, args: &[Bytes]) -> Outcome {
         return fail("ERR value is NaN or Infinity");
     }
     let mut hash = db.open(&args[1], Shape::Hash)?;
-    let old = hash.get(&args[2])?.map_or("0".into(), |field| field.value);
+    let old = hash.get(&args[2])?;
+    let time = old.as_ref().and_then(Element::expires_at);
+    let old = old.map_or("0".into(), |field| field.value);
     if args::float(&old).is_err() {
         return fail("ERR hash value is not a float");
     }
     let sum = numbers::decimal_sum(&old, &args[3])?;
-    hash.extend([Element::field(args[2].clone(), sum.clone())])?;
+    hash.extend([Element::field(args[2].clone(), sum.clone()).expiring(time)])?;
     hash.commit().and(Ok(sum.into()))
 }

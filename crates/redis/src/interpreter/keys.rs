@@ -10,7 +10,7 @@ use super::dump;
 use super::expiry::{self, Unit};
 use super::numbers::index;
 use super::sort;
-use crate::collection::Shape;
+use crate::collection::{Shape, lifetime};
 use crate::command::args::{self, Keyword, Options, SYNTAX};
 use crate::command::{Glob, Id, Spec};
 use crate::resp::Reply;
@@ -90,11 +90,12 @@ fn copy(db: &Db<'_>, from: &Bytes, to: &Bytes, mut options: Options<'_>) -> Outc
     if !replaces && db.head(to)?.is_some() {
         return Ok(false.into());
     }
+    let has_end = head.shape.is_some() && lifetime::has_end(&head.value);
     match head.shape {
         None => db.set_string(to, db.string(from)?.unwrap_or_default(), Expiry::Never)?,
         Some(shape) => db.copy(from, to, shape, head.value)?,
     }
-    if head.expires_at.is_some() {
+    if head.expires_at.is_some() || has_end {
         db.set_expiry(to, head.expires_at)?;
     }
     Ok(true.into())

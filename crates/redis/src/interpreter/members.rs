@@ -40,7 +40,10 @@ pub(super) fn scan(db: &Db<'_>, shape: Shape, args: &[Bytes]) -> Outcome {
     };
     let options = ScanOptions::parse(options, id)?;
     let count = options.count.min(PAGE_LEN_MAX);
-    let (next, elements) = collection.scan(cursor, count)?;
+    let (next, elements) = match cursor {
+        0 if collection.is_ordered() => (0, collection.all()?),
+        _ => collection.scan(cursor, count)?,
+    };
     let matching =
         (elements.into_iter()).filter(|element| options.pattern.matches(&element.member));
     let items = matching.flat_map(|element| {
@@ -99,7 +102,7 @@ pub(super) fn random(db: &Db<'_>, shape: Shape, args: &[Bytes]) -> Outcome {
 pub(super) fn choose(db: &Db<'_>, collection: &mut Open<'_>, count: u64) -> Outcome<Vec<Element>> {
     let len = collection.len();
     if count >= len {
-        return collection.range(0..len);
+        return collection.listed();
     }
     let (mut ranks, mut elements) = (BTreeSet::new(), Vec::new());
     for last in len - count..len {

@@ -9,6 +9,8 @@ use bytes::Bytes;
 use ringwood_strong::program::Head;
 
 use super::db::{Db, Outcome};
+use super::expiry::Unit;
+use crate::command::args::Keyword;
 use crate::command::{Command, Group, Id, Spec};
 use crate::pubsub::{Emission, check_message};
 use crate::resp::Reply;
@@ -125,6 +127,16 @@ impl Events {
             "sort" | "georadius" | "georadiusbymember" if changes.len() > 1 => {
                 self.stored(name, last)
             }
+            "hsetex" if has_effect && first.is_written => {
+                self.changed("hset", first);
+                let mut options = args[2..]
+                    .iter()
+                    .take_while(|arg| !arg.eq_ignore_ascii_case(b"fields"));
+                if first.exists && options.any(|arg| Unit::of_option(&Keyword::new(arg)).is_some())
+                {
+                    self.push(self.class, "hexpire", first);
+                }
+            }
             "getex" if first.is_written => self.stored(name, first),
             "ltrim" if first.existed => self.changed(name, first),
             "setrange" if !args[3].is_empty() => self.stored(name, first),
@@ -235,6 +247,9 @@ fn event_name(spec: &Spec, args: &[Bytes], keys: usize) -> &'static str {
         "getex" if is_at(2, "persist") => "persist",
         "getex" | "expireat" | "pexpire" | "pexpireat" => "expire",
         "hmset" | "hsetnx" => "hset",
+        "hgetdel" => "hdel",
+        "hgetex" if is_at(2, "persist") => "hpersist",
+        "hgetex" | "hexpireat" | "hpexpire" | "hpexpireat" => "hexpire",
         "lmove" | "blmove" if is_at(3, "left") => "lpop",
         "lmpop" | "blmpop" if is_at(after_keys, "left") => "lpop",
         "blpop" => "lpop",

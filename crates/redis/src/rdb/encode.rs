@@ -6,15 +6,33 @@ use std::mem;
 use bytes::{BufMut, Bytes};
 use crc_fast::CrcAlgorithm::Crc64Redis;
 
-use super::Item;
 use super::packed::Listpack;
 use super::stream::HAS_SHARED_FIELDS;
-use super::value::{HASH, LIST, SET, SORTED_SET, STREAM};
+use super::value::{
+    HASH, LIST, REDIS_EXPIRING_HASH, SET, SORTED_SET, STREAM, VALKEY_EXPIRING_HASH,
+};
+use super::{Item, VALKEY_VERSION};
 use crate::collection::Shape;
 use crate::collection::stream::{Consumer, Entry, Group, Pending, Record, State, StreamId};
 
 /// A node of a stream ends once its items have this [size](Item::size).
 const NODE_SIZE: usize = 16 << 10;
+
+/// The latest expiry time of a field that Redis accepts.
+const REDIS_FIELD_TIME_MAX: u64 = (1 << 46) - 1;
+
+/// The server for which a value is encoded. Two kinds of values have no encoding that all servers read:
+/// a hash whose fields expire, and a stream with a string of 16,378, 2,097,146 or 268,435,450 bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Dialect {
+    /// Valkey 9.1.
+    #[default]
+    Valkey,
+    /// Redis 8.8.
+    Redis,
+    /// Redis 7. It reads expiring fields from 7.4 on.
+    Redis7,
+}
 
 /// Collects the items of one value in memory, because RDB puts their number first. Without any item,
 /// the value is the empty string.
@@ -25,6 +43,10 @@ pub struct Encoder {
     count: u64,
     body: Vec<u8>,
     stream: Stream,
+    /// The end of each field of a hash in `body`, and its expiry time.
+    fields: Vec<(usize, Option<u64>)>,
+    dialect: Dialect,
+    has_full_trailer: bool,
 }
 
 /// The parts of a stream that are not encoded yet.
@@ -41,6 +63,27 @@ struct Stream {
 }
 
 impl Encoder {
+    /// Creates an encoder for the servers of `dialect`.
+    #[must_use]
+    pub fn new(dialect: Dialect) -> Self {
+        Self {
+            dialect,
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether the value is a hash in which some field expires.
+    #[must_use]
+    pub fn has_expiring_fields(&self) -> bool {
+        self.fields.iter().any(|(_, time)| time.is_some())
+    }
+
+    /// Returns whether all dialects encode the finished value in the same way.
+    pub fn is_portable(&mut self) -> bool {
+        self.end_node();
+        !self.has_full_trailer && !self.has_expiring_fields()
+    }
+
     /// Adds the next item. [`Item::Unsupported`] adds nothing.
     pub fn push(&mut self, item: Item) {
         let size = item.size();
@@ -55,6 +98,7 @@ impl Encoder {
                 self.code = match shape {
                     Shape::Hash => {
                         put_string(&mut self.body, &element.value);
+                        self.fields.push((self.body.len(), element.expires_at()));
                         HASH
                     }
                     Shape::SortedSet => {
@@ -76,10 +120,15 @@ impl Encoder {
         }
     }
 
-    /// Returns the payload of `DUMP`. It has the version of Redis 6, unless the type needs Redis 7.2.
+    /// Returns the payload of `DUMP`. It has the version of Redis 6, unless the type needs a later one.
     #[must_use]
     pub fn into_payload(self) -> Vec<u8> {
-        let version = if self.code == STREAM { 11 } else { 9 };
+        let version = match (self.has_expiring_fields(), self.dialect) {
+            (true, Dialect::Valkey) => VALKEY_VERSION,
+            (true, _) => 12,
+            _ if self.code == STREAM => 11,
+            _ => 9,
+        };
         let [start, mut payload] = self.finish(None);
         payload.splice(..0, start);
         payload.put_u16_le(version);
@@ -92,20 +141,49 @@ impl Encoder {
     pub(super) fn finish(mut self, name: Option<&[u8]>) -> [Vec<u8>; 2] {
         if self.code == STREAM {
             self.end_node();
-            self.stream.finish(&mut self.body);
+            mem::take(&mut self.stream).finish(&mut self.body);
+        }
+        if self.has_expiring_fields() {
+            self.insert_expiry_times();
         }
         let mut start = vec![self.code];
         if let Some(name) = name {
             put_string(&mut start, name);
         }
+        if self.code == REDIS_EXPIRING_HASH {
+            start.put_u64_le(self.earliest_expiry());
+        }
         put_lengths(&mut start, [self.count]);
         [start, self.body]
+    }
+
+    fn insert_expiry_times(&mut self) {
+        let (plain, earliest, mut start) = (mem::take(&mut self.body), self.earliest_expiry(), 0);
+        for &(end, time) in &self.fields {
+            let field = &plain[mem::replace(&mut start, end)..end];
+            if self.dialect == Dialect::Valkey {
+                self.code = VALKEY_EXPIRING_HASH;
+                self.body.put(field);
+                self.body.put_u64_le(time.unwrap_or(u64::MAX));
+            } else {
+                self.code = REDIS_EXPIRING_HASH;
+                let delay = time.map_or(0, |time| time.min(REDIS_FIELD_TIME_MAX) - earliest + 1);
+                put_lengths(&mut self.body, [delay]);
+                self.body.put(field);
+            }
+        }
+    }
+
+    fn earliest_expiry(&self) -> u64 {
+        let times = self.fields.iter().filter_map(|&(_, time)| time);
+        times.fold(REDIS_FIELD_TIME_MAX, u64::min)
     }
 
     fn end_node(&mut self) {
         let entries = mem::take(&mut self.stream.node);
         let Some(base) = entries.first() else { return };
         let (mut packed, shared) = (Listpack::default(), base.fields.iter().step_by(2));
+        packed.pads_trailers = self.dialect == Dialect::Redis7;
         for count in [entries.len(), 0, shared.len()] {
             packed.number(count as u64);
         }
@@ -132,6 +210,7 @@ impl Encoder {
                 packed.number(4 + 2 * pairs);
             }
         }
+        self.has_full_trailer |= packed.has_full_trailer;
         put_string(&mut self.body, &raw_id(base.id));
         put_string(&mut self.body, &packed.finish());
         (self.count, self.stream.node_size) = (self.count + 1, 0);

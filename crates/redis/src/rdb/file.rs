@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 
-use super::encode::{Encoder, put_lengths};
+use super::encode::{Dialect, Encoder, put_lengths};
 use super::input::Input;
 use super::{Error, Item, REDIS_VERSION_MAX, VALKEY_VERSION, value};
 
@@ -19,6 +19,8 @@ const DATABASE_SIZES: u8 = 0xfb;
 const EXPIRY: u8 = 0xfc;
 const DATABASE: u8 = 0xfe;
 const END: u8 = 0xff;
+
+const PORTABLE_HEADER: &[u8] = b"REDIS0011";
 
 /// A key of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,6 +44,8 @@ pub enum Event<'a> {
     Functions(Bytes),
     /// The module of this type has data outside of any key.
     ModuleData(String),
+    /// The name and the value of a property of the file, such as `aof-base`.
+    Property(Bytes, Bytes),
 }
 
 /// Writes a file that Redis 7.2, Valkey and their later releases can load.
@@ -50,6 +54,7 @@ pub struct FileWriter<W> {
     out: W,
     checksum: Digest,
     database: Option<u64>,
+    allows_expiring_fields: bool,
 }
 
 /// Passes the contents of a file to `sink`. Only the end of the file has a checksum.
@@ -58,9 +63,24 @@ pub struct FileWriter<W> {
 /// If the file is invalid or cannot be read, or if `sink` fails.
 pub fn read_file<E: From<Error>>(
     mut reader: impl Read,
-    mut sink: impl FnMut(Event<'_>) -> Result<(), E>,
+    sink: impl FnMut(Event<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
-    let mut input = Input::new(&mut reader, u64::MAX);
+    Ok(finish(read_to_checksum(&mut reader, sink)?)?)
+}
+
+/// Like [`read_file`], for a snapshot that other data may follow. Returns its size in bytes.
+pub(crate) fn read_preamble<E: From<Error>>(
+    reader: &mut dyn Read,
+    sink: impl FnMut(Event<'_>) -> Result<(), E>,
+) -> Result<u64, E> {
+    Ok(read_to_checksum(reader, sink)?.offset)
+}
+
+fn read_to_checksum<E: From<Error>>(
+    reader: &mut dyn Read,
+    mut sink: impl FnMut(Event<'_>) -> Result<(), E>,
+) -> Result<Input<'_>, E> {
+    let mut input = Input::new(reader, u64::MAX);
     let (version, mut key) = (version_of(&input.array()?)?, Key::default());
     loop {
         match input.array::<1>()? {
@@ -74,7 +94,7 @@ pub fn read_file<E: From<Error>>(
             [IDLE_TIME] => _ = input.length()?,
             [DATABASE_SIZES] => _ = (input.length()?, input.length()?),
             [SLOT_SIZES] => _ = (input.length()?, input.length()?, input.length()?),
-            [PROPERTY] => _ = (input.string()?, input.string()?),
+            [PROPERTY] => sink(Event::Property(input.string()?, input.string()?))?,
             [opcode @ 0x80..=0xff] => return Err(Error::UnknownType(opcode, input.offset).into()),
             [code] => {
                 key.name = input.string()?;
@@ -91,7 +111,7 @@ pub fn read_file<E: From<Error>>(
     if !accepted.contains(&u64::from_le_bytes(input.array()?)) {
         return Err(Error::Checksum.into());
     }
-    Ok(finish(input)?)
+    Ok(input)
 }
 
 /// Checks that the file has ended. In a pipe, `redis-cli --rdb` also writes the 40 hexadecimal digits
@@ -118,17 +138,51 @@ fn version_of(header: &[u8; 9]) -> Result<u16, Error> {
 
 #[allow(clippy::missing_errors_doc)] // Every error is one of the output.
 impl<W: Write> FileWriter<W> {
-    /// Writes the header.
+    /// Writes the header of a file in which no field of a hash expires.
     pub fn new(out: W) -> io::Result<Self> {
+        Self::with_header(out, PORTABLE_HEADER)
+    }
+
+    /// Writes the header of a file that may have expiring fields. Only the servers of `dialect` load it.
+    pub fn with_expiring_fields(out: W, dialect: Dialect) -> io::Result<Self> {
+        Self::with_header(
+            out,
+            match dialect {
+                Dialect::Valkey => b"VALKEY080",
+                Dialect::Redis | Dialect::Redis7 => b"REDIS0012",
+            },
+        )
+    }
+
+    fn with_header(out: W, header: &[u8]) -> io::Result<Self> {
         let mut writer = Self {
             out,
             checksum: Digest::new(CrcAlgorithm::Crc64Redis),
             database: None,
+            allows_expiring_fields: header != PORTABLE_HEADER,
         };
-        writer.put(b"REDIS0011").and(Ok(writer))
+        writer.put(header).and(Ok(writer))
     }
 
-    /// Writes a key, and returns the size of its encoded value.
+    /// Returns the output, so that the caller can drain a buffer.
+    pub const fn output(&mut self) -> &mut W {
+        &mut self.out
+    }
+
+    /// Writes the source code of a library of functions.
+    pub fn write_functions(&mut self, source: &[u8]) -> io::Result<()> {
+        let mut start = vec![FUNCTIONS];
+        put_lengths(&mut start, [source.len() as u64]);
+        self.put(&start)?;
+        self.put(source)
+    }
+
+    /// Returns whether the version in the header allows `value`.
+    pub fn accepts(&self, value: &Encoder) -> bool {
+        self.allows_expiring_fields || !value.has_expiring_fields()
+    }
+
+    /// Writes a key whose value is [accepted](Self::accepts), and returns the size of its encoded value.
     pub fn write(&mut self, key: &Key, value: Encoder) -> io::Result<usize> {
         let mut opcodes = Vec::new();
         if self.database.replace(key.database) != Some(key.database) {
@@ -146,8 +200,8 @@ impl<W: Write> FileWriter<W> {
         Ok(body.len())
     }
 
-    /// Writes the checksum, and flushes the output.
-    pub fn finish(mut self) -> io::Result<()> {
+    /// Writes the checksum, and flushes the output. Nothing may be written afterwards.
+    pub fn finish(&mut self) -> io::Result<()> {
         self.put(&[END])?;
         self.out
             .write_all(&self.checksum.finalize().to_le_bytes())?;

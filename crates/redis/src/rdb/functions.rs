@@ -25,7 +25,10 @@ pub(crate) fn dump_functions<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec
 }
 
 /// Returns the sources in a payload, if they need at most `room` bytes of memory.
-pub(crate) fn restore_functions(payload: &[u8], mut room: u64) -> Result<Vec<Bytes>, Error> {
+///
+/// # Errors
+/// If the payload is invalid or too large.
+pub fn restore_functions(payload: &[u8], mut room: u64) -> Result<Vec<Bytes>, Error> {
     let (mut body, mut sources) = (open_payload(payload)?.0, Vec::new());
     while !body.is_empty() {
         let mut input = Input::new(&mut body, room);

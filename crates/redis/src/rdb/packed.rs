@@ -33,6 +33,10 @@ pub(super) struct Packed {
 pub(super) struct Listpack {
     entries: Vec<u8>,
     count: usize,
+    /// Whether a trailer whose groups are all ones starts with a further group, as older servers expect.
+    pub(super) pads_trailers: bool,
+    /// Whether an entry has a size for which that matters.
+    pub(super) has_full_trailer: bool,
 }
 
 impl Packed {
@@ -173,9 +177,9 @@ impl Listpack {
         self.entries.extend_from_slice(tag);
         self.entries.extend_from_slice(data);
         let len = tag.len() + data.len();
-        // Redis 7.2 expects a further group if the size fills two or more groups with ones.
-        // Valkey 9.1 does not, and no encoding of these sizes suits both.
-        let groups = trailer_len(len + usize::from(len > 127));
+        let is_full = len > 127 && trailer_len(len + 1) > trailer_len(len);
+        self.has_full_trailer |= is_full;
+        let groups = trailer_len(len) + usize::from(is_full && self.pads_trailers);
         for group in (0..groups).rev() {
             let continues = u8::from(group + 1 < groups) << 7;
             self.entries

@@ -2,9 +2,12 @@
 //!
 //! ```text
 //! stream    nodes | length | last id | [2: first id | max deleted id | entries added] | groups
+//!           | [4: duration | size | producers | two counters]
+//! producer  name | (idempotency key, id)...
 //! node      base id | listpack: live count, deleted count, shared fields, 0, entries
 //! entry     flags | id - base id | values, or fields and values | number of the preceding parts
 //! group     name | last id | [2: entries read] | (id, delivery time, deliveries)... | consumers
+//!           | [5: ids that `XNACK` has released]
 //! consumer  name | seen time | [3: active time] | pending ids
 //! ```
 //! Every list starts with its count. Brackets give the first revision of the format that has a part.
@@ -70,6 +73,22 @@ pub(super) fn read<E: From<Error>>(
         let group = new_name(input, &mut names)?;
         read_group(input, &group, revision, |record| sink(Item::Record(record)))?;
     }
+    if revision >= 4 {
+        skip_producers(input)?;
+    }
+    Ok(())
+}
+
+/// Skips the keys with which `XADD IDMP` recognizes a repeated entry. Ringwood lacks that option.
+fn skip_producers(input: &mut Input<'_>) -> Result<(), Error> {
+    let (_duration, _size) = (input.length()?, input.length()?);
+    for _ in 0..input.length()? {
+        input.string()?;
+        for _ in 0..input.length()? {
+            let (_key, _id) = (input.string()?, id(input)?);
+        }
+    }
+    let (_added, _repeated) = (input.length()?, input.length()?);
     Ok(())
 }
 
@@ -94,6 +113,20 @@ fn read_group<E: From<Error>>(
             (input.time()?.unwrap_or(0), input.length()?),
         );
     }
+    let mut assign = |input: &mut Input<'_>, consumer: &Bytes, count: u64| {
+        let next = |_| {
+            let id = raw_id(input.array()?);
+            let (delivered_at, deliveries) = input.valid(unowned.remove(&id), "pending entry")?;
+            Ok(Record::Pending(Pending {
+                group: group.clone(),
+                id,
+                consumer: consumer.clone(),
+                delivered_at,
+                deliveries,
+            }))
+        };
+        (0..count).map(next).collect::<Result<Vec<_>, Error>>()
+    };
     for _ in 0..input.length()? {
         let (name, seen_at) = (new_name(input, &mut names)?, input.time()?.unwrap_or(0));
         let active_at = if revision >= 3 {
@@ -107,17 +140,26 @@ fn read_group<E: From<Error>>(
             seen_at,
             active_at,
         }))?;
-        for _ in 0..input.length()? {
-            let id = raw_id(input.array()?);
-            let (delivered_at, deliveries) = input.valid(unowned.remove(&id), "pending entry")?;
-            sink(Record::Pending(Pending {
+        let count = input.length()?;
+        assign(input, &name, count)?
+            .into_iter()
+            .try_for_each(&mut sink)?;
+    }
+    // A pending entry needs an owner here, so the consumer with the empty name gets the released ones.
+    if revision >= 5
+        && let count @ 1.. = input.length()?
+    {
+        let name = Bytes::new();
+        let released = assign(input, &name, count)?;
+        if !names.contains(&name) {
+            sink(Record::Consumer(Consumer {
                 group: group.clone(),
-                id,
-                consumer: name.clone(),
-                delivered_at,
-                deliveries,
+                name,
+                seen_at: 0,
+                active_at: None,
             }))?;
         }
+        released.into_iter().try_for_each(&mut sink)?;
     }
     Ok(input.valid(unowned.is_empty().then_some(()), "pending entry")?)
 }

@@ -13,6 +13,7 @@ const SERVERS: &[&str] = &[
     "redis-6.2",
     "redis-7.0",
     "redis-7.4",
+    "redis-8.8",
     "valkey-8.0",
     "valkey-9.1",
 ];
@@ -123,10 +124,7 @@ fn files_of_all_servers_have_the_same_keys_and_survive_the_writer() {
 fn unsupported_values_are_named() {
     let all =
         |file: &[u8]| Vec::from_iter(load(file).unwrap().values().map(|key| describe(&key.1)));
-    let hash = "a hash whose fields expire";
-    for name in ["redis-7.4-extras", "valkey-9.1-extras"] {
-        assert_eq!(all(&fixture(name)), [hash, hash, "hello"]);
-    }
+    assert!(all(&fixture("redis-8.8-extras")).contains(&"an array".to_owned()));
     let module =
         b"REDIS0009\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\0\xff\0\0\0\0\0\0\0\0";
     assert_eq!(all(module), ["a value of the module type ReJSON-RL"]);
@@ -202,4 +200,35 @@ fn only_the_end_mark_of_a_transfer_may_follow_a_file() {
         let file = [fixture("valkey-9.1"), vec![byte; len]].concat();
         assert_eq!(load(&file).is_ok(), is_valid, "{len}");
     }
+}
+
+#[test]
+fn expiry_times_of_fields_are_read_and_survive_each_dialect() {
+    for server in ["redis-7.4", "redis-8.8", "valkey-9.1"] {
+        let keys = load(&fixture(&format!("{server}-extras"))).unwrap();
+        let hashes = keys
+            .values()
+            .filter(|(_, items)| encode(items).has_expiring_fields());
+        assert_eq!(hashes.clone().count(), 2, "{server}");
+        for (key, items) in hashes {
+            for dialect in [Dialect::Valkey, Dialect::Redis] {
+                let mut value = Encoder::new(dialect);
+                items.iter().cloned().for_each(|item| value.push(item));
+                let mut writer = FileWriter::with_expiring_fields(Vec::new(), dialect).unwrap();
+                writer.write(key, value).unwrap();
+                writer.finish().unwrap();
+                assert_eq!(&load(writer.output()).unwrap()[&key.name].1, items);
+            }
+        }
+    }
+}
+
+#[test]
+fn released_entry_of_redis_8_stays_pending() {
+    let keys = load(&fixture("redis-8.8-extras")).unwrap();
+    let stream = describe(&keys[&b"released"[..]].1);
+    assert!(
+        stream.contains(" =1-1 ") && stream.contains("ada=2-1"),
+        "{stream}"
+    );
 }

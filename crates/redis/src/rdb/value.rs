@@ -13,6 +13,9 @@ pub(super) const SET: u8 = 2;
 pub(super) const HASH: u8 = 4;
 pub(super) const SORTED_SET: u8 = 5;
 pub(super) const STREAM: u8 = 21;
+/// Hashes whose fields expire.
+pub(super) const VALKEY_EXPIRING_HASH: u8 = 22;
+pub(super) const REDIS_EXPIRING_HASH: u8 = 24;
 
 /// Passes the items of a value with the type `code` to `sink`.
 pub(super) fn read<E: From<Error>>(
@@ -47,10 +50,23 @@ pub(super) fn read<E: From<Error>>(
         19 => stream::read(input, 2, sink),
         20 => packed(input, Listpack, Shape::Set, sink),
         STREAM => stream::read(input, 3, sink),
-        _ => {
-            skip_expiring_hash(input, code, version)?;
-            sink(Item::Unsupported("a hash whose fields expire".to_owned()))
+        VALKEY_EXPIRING_HASH if version == VALKEY_VERSION => {
+            (0..input.length()?).try_for_each(|_| {
+                let field = Element::field(input.string()?, input.string()?);
+                sink(Item::Element(Shape::Hash, field.expiring(input.time()?)))
+            })
         }
+        // Valkey numbers its further types independently.
+        _ if version == VALKEY_VERSION => Err(Error::UnknownType(code, input.offset).into()),
+        REDIS_EXPIRING_HASH => plain_expiring_hash(input, sink),
+        25 => packed_expiring_hash(input, sink),
+        26 => stream::read(input, 4, sink),
+        27 => stream::read(input, 5, sink),
+        28 => {
+            skip_array(input)?;
+            sink(Item::Unsupported("an array".to_owned()))
+        }
+        _ => Err(Error::UnknownType(code, input.offset).into()),
     }
 }
 
@@ -116,21 +132,53 @@ fn item(shape: Shape, element: Element) -> Option<Item> {
     (!element.score.is_nan()).then_some(Item::Element(shape, element))
 }
 
-/// Skips a hash with an expiry time for each field. Fails if `code` is not such a type.
-fn skip_expiring_hash(input: &mut Input<'_>, code: u8, version: u16) -> Result<(), Error> {
-    match (code, version == VALKEY_VERSION) {
-        (22, true) => (0..input.length()?).try_for_each(|_| {
-            let (_field, _value, _time) = (input.string()?, input.string()?, input.time()?);
-            Ok(())
-        }),
-        (24, false) => {
-            let (_earliest, count) = (input.time()?, input.length()?);
-            (0..count).try_for_each(|_| {
-                let (_delay, _field, _value) = (input.length()?, input.string()?, input.string()?);
-                Ok(())
-            })
-        }
-        (25, false) => input.time().and_then(|_earliest| input.string()).map(drop),
-        _ => Err(Error::UnknownType(code, input.offset)),
+/// Reads the earliest expiry time and the fields. Each starts with its distance from that time plus 1,
+/// or with 0 if it never expires.
+fn plain_expiring_hash<E: From<Error>>(
+    input: &mut Input<'_>,
+    sink: &mut dyn FnMut(Item) -> Result<(), E>,
+) -> Result<(), E> {
+    let earliest = input.time()?.unwrap_or(0);
+    for _ in 0..input.length()? {
+        let time = input
+            .length()?
+            .checked_sub(1)
+            .map(|delay| earliest.saturating_add(delay));
+        let field = Element::field(input.string()?, input.string()?);
+        sink(Item::Element(Shape::Hash, field.expiring(time)))?;
     }
+    Ok(())
+}
+
+/// Reads the earliest expiry time, and a listpack of fields, values and times. The time 0 means never.
+fn packed_expiring_hash<E: From<Error>>(
+    input: &mut Input<'_>,
+    sink: &mut dyn FnMut(Item) -> Result<(), E>,
+) -> Result<(), E> {
+    let next = |packed: &mut Packed| {
+        let field = Element::field(packed.entry()?, packed.entry()?);
+        Some(field.expiring(Some(packed.number()?).filter(|&time| time > 0)))
+    };
+    let (_earliest, packed) = (input.time()?, Packed::open(Listpack, input.string()?));
+    let mut packed = input.valid(packed, "hash")?;
+    while packed.has_more() {
+        sink(Item::Element(
+            Shape::Hash,
+            input.valid(next(&mut packed), "hash")?,
+        ))?;
+    }
+    Ok(())
+}
+
+/// Skips a sparse array: a count, an optional position for insertions, and indexes with tagged values.
+fn skip_array(input: &mut Input<'_>) -> Result<(), Error> {
+    let count = input.length()?;
+    if input.length()? != 0 {
+        input.length()?;
+    }
+    (0..count).try_for_each(|_| match (input.length()?, input.length()?) {
+        (_, 0 | 3) => input.string().map(drop),
+        (_, 1 | 2) => input.array::<8>().map(drop),
+        _ => input.valid(None, "array"),
+    })
 }

@@ -10,7 +10,7 @@ use ringwood_wire::encoded_fields;
 
 use super::parts::{StoredRows, check_sizes, open};
 use crate::collection::stream::{Record, Stream, StreamId};
-use crate::collection::{Collection, Element, Shape};
+use crate::collection::{Collection, Element, Shape, lifetime};
 
 /// A change of one element.
 #[derive(Clone, Debug, PartialEq)]
@@ -56,7 +56,7 @@ impl Edit {
             return Ok(false);
         }
         match collection.save()? {
-            Some(head) => store.update(key, head),
+            Some(head) => lifetime::update(store, key, head).and(Ok(true)),
             None => store.delete(key),
         }
     }
@@ -85,7 +85,10 @@ impl Edit {
             if collection.get(&old.member)? != self.old {
                 return Ok(false);
             }
-            collection.remove(&old.member)?;
+            // A replacement keeps its place in the order of a small hash.
+            if self.new.as_ref().is_none_or(|new| new.member != old.member) {
+                collection.remove(&old.member)?;
+            }
         }
         if let Some(new) = self.new {
             collection.add(new)?;

@@ -13,7 +13,10 @@ use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
 pub use self::string::STRING_PIECE_LEN;
 use crate::collection::stream::{Record, Stream};
-use crate::collection::{Collection, Damaged, Element, Rows, Shape};
+use crate::collection::{Collection, Damaged, Element, Rows, Shape, lifetime};
+
+/// The time for which a hash waits for its next part although all its fields have expired, in milliseconds.
+const NEXT_PART_MS: u64 = 60_000;
 
 /// Consecutive elements of a collection.
 #[derive(Clone, Debug, PartialEq)]
@@ -54,7 +57,7 @@ encoded_fields!(PartRange {
 
 impl Part {
     /// Returns the length of the collection `key`, and its elements in `range`.
-    pub(super) fn read(
+    pub(crate) fn read(
         store: &mut dyn Store,
         key: &Bytes,
         range: PartRange,
@@ -82,28 +85,29 @@ impl Part {
             stream.visit_records(ranks, take)?;
             stream.record_count()?
         } else {
-            collection.visit(ranks, false, take)?;
+            collection.visit_listed(ranks, take)?;
             collection.len()
         };
         let part = Self {
             kind: head.kind,
             offset: range.offset,
             elements,
-            expires_at: head.expires_at,
+            expires_at: lifetime::own_expiry(&head),
         };
         Ok(Some((length, part)))
     }
 
     /// Replaces `key` with the part, or adds the part if its offset is not 0. Returns false, and
     /// changes nothing, if the elements before the offset are missing.
-    pub(super) fn write(self, store: &mut dyn Store, key: &Bytes) -> Result<bool, Halt> {
+    pub(crate) fn write(self, store: &mut dyn Store, key: &Bytes) -> Result<bool, Halt> {
         if self.kind == Kind::CHUNKED {
             return string::write(store, key, self);
         }
         check_sizes(store, &self.elements)?;
         let mut collection = if self.offset == 0 {
             store.put(key, unfinished(self.kind))?;
-            Collection::new(shape(self.kind)?, StoredRows { store, key })
+            let may_annotate = store.annotates_heads();
+            Collection::new(shape(self.kind)?, StoredRows { store, key }).ordered_if(may_annotate)
         } else {
             match store.get(key)?.filter(|head| head.kind == self.kind) {
                 Some(head) => open(store, key, &head)?,
@@ -135,7 +139,11 @@ impl Part {
             }
         }
         match collection.save()? {
-            Some(value) => finish(store, key, value, self.expires_at)?,
+            Some(value) => {
+                let kept_until = store.ttl_start().saturating_add(NEXT_PART_MS);
+                store.update(key, value)?;
+                lifetime::set_expiry(store, key, self.expires_at, kept_until)?;
+            }
             None => drop(store.delete(key)?),
         }
         Ok(true)
@@ -187,6 +195,12 @@ impl Restore {
         }
         (self.head).map_or(Ok(()), |(value, time)| finish(store, key, value, time))
     }
+}
+
+/// Saves the unchanged collection `key`, which ends its wait for a further part.
+pub(super) fn save_again(store: &mut dyn Store, key: &Bytes, head: &Head) -> Result<(), Halt> {
+    let saved = open(store, key, head)?.save()?;
+    saved.map_or(Ok(()), |value| lifetime::update(store, key, value))
 }
 
 pub(super) fn check_sizes(store: &dyn Store, elements: &[Element]) -> Result<(), Halt> {

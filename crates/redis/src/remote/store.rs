@@ -12,7 +12,7 @@ use ringwood_strong::model::{Error, KeyRange, Kind, Limit, Operation, Sharding, 
 use ringwood_strong::program::{Halt, Head, KeyVisitor, ROW_WORK, Store};
 
 use super::facts::{Facts, Wanted};
-use super::parts::{Part, PartRange};
+use super::parts::{self, Part, PartRange};
 use super::request::{Request, Write};
 
 /// The properties of a namespace and a run that do not depend on stored data.
@@ -30,6 +30,8 @@ pub struct Setting {
     pub value_len_max: usize,
     /// See [`Store::string_len_max`].
     pub string_len_max: usize,
+    /// See [`Store::annotates_heads`].
+    pub annotates_heads: bool,
     /// The time to live of keys that are put without one.
     pub default_ttl_ms: Option<u64>,
 }
@@ -182,7 +184,15 @@ impl<'a> RemoteStore<'a> {
         };
         match Part::read(self, from, all)? {
             Some((len, part)) if len == part.elements.len() as u64 => {
-                part.write(self, to).map(drop)
+                part.write(self, to)?;
+                // No further part follows, so a hash ends with its last field.
+                let copy = self
+                    .get(to)?
+                    .filter(|copy| copy.expires_at != head.expires_at);
+                match copy {
+                    Some(copy) => parts::save_again(self, to, &copy),
+                    None => Ok(()),
+                }
             }
             Some(_) => Err(Limit::TransactionLen.into()),
             None => {
@@ -209,6 +219,10 @@ impl Store for RemoteStore<'_> {
 
     fn value_len_max(&self) -> usize {
         self.setting.value_len_max
+    }
+
+    fn annotates_heads(&self) -> bool {
+        self.setting.annotates_heads
     }
 
     fn string_len_max(&self) -> usize {

@@ -73,6 +73,7 @@ impl Shards {
             ttl_start: NOW,
             seed: 0,
             string_len_max: 0,
+            annotates_heads: true,
             value_len_max: 1000,
             default_ttl_ms: None,
         }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 /// Splits a line into words. Returns `None` if a quote is not closed, or if a closing quote is not
 /// the end of its word.
-pub(super) fn split(line: &[u8]) -> Option<Vec<Bytes>> {
+pub(crate) fn split(line: &[u8]) -> Option<Vec<Bytes>> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
     while !rest.is_empty() {

@@ -26,12 +26,15 @@ pub struct Output {
     tail: BytesMut,
     /// Whether the memory of the tail must be freed once it is sent.
     is_tail_large: bool,
+    /// Whether replies are dropped, as `CLIENT REPLY` can ask.
+    pub is_muted: bool,
 }
 
 impl Output {
     /// Appends a reply.
     pub fn push(&mut self, reply: Reply, protocol: Protocol) {
         match reply {
+            _ if self.is_muted => return,
             Reply::Encoded(bytes) if bytes.len() >= SHARE_LEN_MIN => {
                 self.seal_tail();
                 self.push_chunk(bytes);
@@ -46,6 +49,9 @@ impl Output {
 
     /// Appends a binary string. About `count` similar ones are expected, including this one.
     pub fn push_bulk(&mut self, value: &[u8], count: usize) {
+        if self.is_muted {
+            return;
+        }
         let len = value.len() + BULK_OVERHEAD;
         if self.tail.capacity() - self.tail.len() < len {
             self.seal_tail();

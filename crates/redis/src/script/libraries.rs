@@ -65,6 +65,11 @@ impl Libraries {
         [vec![FORMAT], Encoded::to_vec(&self.0)].concat().into()
     }
 
+    /// Returns the source code of each library.
+    pub fn sources(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.iter().map(|library| &library.source)
+    }
+
     /// Finds a function by its name, in any letter case.
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<Code> {

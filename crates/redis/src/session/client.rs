@@ -13,8 +13,8 @@ use crate::command::quoted;
 use crate::resp::{ErrorReply, Protocol, Reply};
 
 const SUBCOMMANDS: &[&str] = &[
-    "getname", "help", "id", "info", "kill", "list", "no-evict", "no-touch", "setinfo", "setname",
-    "unblock",
+    "getname", "help", "id", "info", "kill", "list", "no-evict", "no-touch", "reply", "setinfo",
+    "setname", "unblock",
 ];
 /// The maximum size of the name of a client or of its library, in bytes.
 const LABEL_LEN_MAX: usize = 512;
@@ -32,6 +32,30 @@ pub struct ClientInfo {
     pub(super) database: Database,
     /// The number of subscriptions in each family, if there are any.
     pub(super) subscriptions: Option<[usize; 3]>,
+    pub(super) replies: Replies,
+}
+
+/// The state of `CLIENT REPLY`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Replies {
+    #[default]
+    On,
+    Off,
+    SkipNext,
+    SkipThis,
+}
+
+impl Replies {
+    /// Moves on to the next command, and returns whether it is the one to skip.
+    #[inline]
+    pub(super) fn advance(&mut self) -> bool {
+        *self = match *self {
+            Self::SkipNext => Self::SkipThis,
+            Self::SkipThis => Self::On,
+            lasting => lasting,
+        };
+        *self == Self::SkipThis
+    }
 }
 
 impl ClientInfo {
@@ -52,6 +76,12 @@ impl ClientInfo {
         self.id
     }
 
+    /// Returns the address of the client.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
     /// Returns the selected database.
     #[must_use]
     pub fn database(&self) -> &Database {
@@ -67,6 +97,7 @@ impl ClientInfo {
 
     pub(super) fn reset(&mut self) {
         (self.name, self.protocol, self.database, self.subscriptions) = Default::default();
+        self.replies = Replies::On;
     }
 
     /// Runs `CLIENT`. `args` starts with the subcommand.
@@ -85,6 +116,14 @@ impl ClientInfo {
             (b"unblock", [id]) => return interrupt::unblock(id, b"timeout", host),
             (b"unblock", [id, reason]) => return interrupt::unblock(id, reason, host),
             (b"help", []) => return Ok(help("client", SUBCOMMANDS)),
+            (b"reply", [mode]) => {
+                self.replies = match &*Keyword::new(mode) {
+                    b"on" => Replies::On,
+                    b"skip" if self.replies != Replies::Off => Replies::SkipNext,
+                    b"off" | b"skip" => Replies::Off,
+                    _ => return Err(SYNTAX),
+                }
+            }
             (b"setname", [name]) => self.name = parse_name(name)?,
             (b"setinfo", [attribute, value]) => self.set_info(attribute, value)?,
             // Ringwood evicts neither clients nor keys, so these switches have no effect.

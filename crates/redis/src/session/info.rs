@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::client::ClientInfo;
-use super::server::{REDIS_VERSION, ServerFacts};
+use super::server::{CommandStats, REDIS_VERSION, ServerFacts, mode};
 use crate::resp::Reply;
 
 /// Every write is logged, and no snapshot or rewrite ever runs.
@@ -13,6 +13,9 @@ const PERSISTENCE: &str = "loading:0\nasync_loading:0\nrdb_changes_since_last_sa
 /// The name that the Prometheus exporter gives its connection. Its older releases ignore a line of
 /// `INFO keyspace` that has a field which is not a number.
 const EXPORTER: &str = "redis_exporter";
+
+/// The only section that is not among the default ones.
+const COMMANDS: &str = "Commandstats";
 
 /// The number of keys in a numbered database.
 #[derive(Clone, Debug)]
@@ -51,8 +54,14 @@ pub fn info(
     let stats = format!(
         "pubsub_channels:{channels}\npubsub_patterns:{patterns}\n\
          total_connections_received:{}\ntotal_commands_processed:{}\nrejected_connections:{}\n\
-         evicted_keys:{}\n",
-        facts.connections, facts.commands, facts.refused_connections, facts.evicted_keys
+         evicted_keys:{}\nexpired_keys:{}\nkeyspace_hits:{}\nkeyspace_misses:{}\n",
+        facts.connections,
+        facts.commands,
+        facts.refused_connections,
+        facts.evicted_keys,
+        facts.expired_keys,
+        facts.hits,
+        facts.misses
     );
     let [user, system] = facts.cpu_us.map(|time| time as f64 / 1e6);
     let cpu = format!("used_cpu_sys:{system:.6}\nused_cpu_user:{user:.6}\n");
@@ -72,6 +81,8 @@ pub fn info(
         keyspace.push('\n');
     }
     let (server, memory) = (server(facts), memory(facts));
+    let commands = String::from_iter(facts.command_stats.iter().map(command_line));
+    let cluster = format!("cluster_enabled:{}\n", u8::from(facts.is_cluster));
     let all = [
         ("Server", &*server),
         ("Clients", &clients),
@@ -83,7 +94,8 @@ pub fn info(
             "role:master\nconnected_slaves:0\nmaster_repl_offset:0\n",
         ),
         ("CPU", &cpu),
-        ("Cluster", "cluster_enabled:0\n"),
+        (COMMANDS, &commands),
+        ("Cluster", &cluster),
         ("Keyspace", &keyspace),
     ];
     let selected = all.iter().filter(|(title, _)| is_selected(title, sections));
@@ -93,10 +105,11 @@ pub fn info(
 
 fn server(facts: &ServerFacts) -> String {
     format!(
-        "redis_version:{REDIS_VERSION}\nringwood_version:{}\nredis_mode:standalone\nos:{}\n\
+        "redis_version:{REDIS_VERSION}\nringwood_version:{}\nredis_mode:{}\nos:{}\n\
          arch_bits:{}\nprocess_id:{}\nrun_id:{:040x}\ntcp_port:{}\nuptime_in_seconds:{}\n\
          uptime_in_days:{}\n",
         env!("CARGO_PKG_VERSION"),
+        mode(facts.is_cluster),
         std::env::consts::OS,
         usize::BITS,
         facts.process_id,
@@ -104,6 +117,16 @@ fn server(facts: &ServerFacts) -> String {
         facts.port,
         facts.uptime_seconds,
         facts.uptime_seconds / 86_400,
+    )
+}
+
+fn command_line(stats: &CommandStats) -> String {
+    let (name, calls, micros) = (stats.name, stats.calls, stats.nanos / 1000);
+    format!(
+        "cmdstat_{name}:calls={calls},usec={micros},usec_per_call={:.2},rejected_calls=0,\
+         failed_calls={}\n",
+        micros as f64 / calls as f64,
+        stats.failures
     )
 }
 
@@ -140,8 +163,9 @@ fn human(bytes: u64) -> String {
 }
 
 fn is_selected(title: &str, sections: &[Bytes]) -> bool {
-    let names = [title, "default", "all", "everything"];
+    let is_default = title != COMMANDS;
+    let names = &[title, "all", "everything", "default"][..3 + usize::from(is_default)];
     let selects =
         |section: &Bytes| (names.iter()).any(|name| section.eq_ignore_ascii_case(name.as_bytes()));
-    sections.is_empty() || sections.iter().any(selects)
+    (sections.is_empty() && is_default) || sections.iter().any(selects)
 }

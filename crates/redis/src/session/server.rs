@@ -1,6 +1,6 @@
-//! The commands that describe the server: `CONFIG GET`, `ROLE`, `TIME` and `WAIT`.
+//! The commands that describe the server: `CONFIG GET`, `REPLCONF`, `ROLE`, `TIME` and `WAIT`.
 //!
-//! Every node presents itself as a standalone Redis primary, because it serves every key.
+//! Every node presents itself as a Redis primary, because it serves every key.
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -12,6 +12,10 @@ use crate::resp::{ErrorReply, Reply};
 
 /// The release of Redis whose commands and replies Ringwood follows.
 pub(super) const REDIS_VERSION: &str = "7.2.0";
+
+pub(super) const NO_REPLICAS: ErrorReply = ErrorReply::constant(
+    "ERR Ringwood cannot feed a replica; for a snapshot, use --rdb of redis-cli 6.2 or later",
+);
 
 /// The figures of one node's Redis listener. Totals count from the start of the node.
 #[derive(Clone, Debug, Default)]
@@ -50,6 +54,16 @@ pub struct ServerFacts {
     pub refused_connections: u64,
     /// The total of commands.
     pub commands: u64,
+    /// The totals of the commands that have been called. Only `INFO` needs them.
+    pub command_stats: Vec<CommandStats>,
+    /// The total of reads that have found data.
+    pub hits: u64,
+    /// The total of reads that have found none.
+    pub misses: u64,
+    /// The total of keys that have expired in the shards that this node has led.
+    pub expired_keys: u64,
+    /// Whether the node presents itself as a node of a Redis Cluster.
+    pub is_cluster: bool,
     /// The number of connections with a subscription.
     pub pubsub_clients: usize,
     /// The number of channels with a subscriber.
@@ -62,6 +76,19 @@ pub struct ServerFacts {
     pub value_len_max: usize,
 }
 
+/// The totals of one command.
+#[derive(Clone, Debug)]
+pub struct CommandStats {
+    /// The name of the command.
+    pub name: &'static str,
+    /// The number of calls.
+    pub calls: u64,
+    /// Their total duration, in nanoseconds.
+    pub nanos: u64,
+    /// The number of calls that have returned an error.
+    pub failures: u64,
+}
+
 impl ServerFacts {
     /// Returns the closest value of `maxmemory-policy`.
     pub(super) const fn eviction_policy(&self) -> &'static str {
@@ -71,6 +98,27 @@ impl ServerFacts {
             "noeviction"
         }
     }
+}
+
+/// Returns the mode that `HELLO` and `INFO` report.
+pub(super) const fn mode(is_cluster: bool) -> &'static str {
+    if is_cluster { "cluster" } else { "standalone" }
+}
+
+/// Runs `REPLCONF`.
+pub(super) fn replica_options(
+    args: &[Bytes],
+    wants_only_snapshot: &mut bool,
+) -> Result<Reply, ErrorReply> {
+    let mut options = args::Options(args);
+    while let Some(name) = options.keyword() {
+        match (&*name, options.value()?) {
+            (b"rdb-only", value) => *wants_only_snapshot = value == "1",
+            (b"capa" | b"version", _) => {}
+            _ => return Err(NO_REPLICAS),
+        }
+    }
+    Ok(Reply::OK)
 }
 
 /// Returns the reply to `ROLE`: a primary without replicas.
@@ -119,7 +167,10 @@ fn settings(patterns: &[Bytes], facts: &ServerFacts) -> Result<Reply, ErrorReply
     let settings = [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
-        ("cluster-enabled", "no"),
+        (
+            "cluster-enabled",
+            if facts.is_cluster { "yes" } else { "no" },
+        ),
         ("databases", "16"),
         ("maxclients", &clients_max),
         ("maxmemory", &quota),

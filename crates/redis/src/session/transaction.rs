@@ -99,6 +99,9 @@ impl Queue {
                 || matches!(id, Id::ScriptFlush | Id::ScriptHelp | Id::ScriptKill)
                 || command.spec().is_subcommand_of("function")
                 || command.spec().is_slow_log()
+                || matches!(id, Id::Monitor | Id::ReplConf | Id::Sync)
+                || (id == Id::Client && command.args()[1].eq_ignore_ascii_case(b"reply"))
+                || command.spec().is_subcommand_of("cluster")
                 || command.spec().is_subcommand_of("latency")
                 || command.spec().is_subcommand_of("sentinel") =>
             {

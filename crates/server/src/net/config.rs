@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use ringwood_service::audit::AuditLog;
+use ringwood_service::data::redis::RespOptions;
 use ringwood_service::network::{AllowList, TrustedProxies};
 use ringwood_service::tls::ClientTls;
 use ringwood_service::trace::TraceConfig;
@@ -21,6 +22,8 @@ pub struct ServerConfig {
     pub listen: SocketAddr,
     /// The address for the Redis protocol, with the same rules. `None` turns that listener off.
     pub resp_listen: Option<SocketAddr>,
+    /// The way in which that listener presents the cluster.
+    pub resp: RespOptions,
     /// Host names, without ports, that requests may use in addition to `localhost` and any IP
     /// address. A request for another name is rejected, unless it is a health check.
     pub allowed_hosts: Vec<String>,
@@ -63,6 +66,7 @@ impl Default for ServerConfig {
         Self {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 7400)),
             resp_listen: None,
+            resp: RespOptions::default(),
             allowed_hosts: Vec::new(),
             tokens: None,
             tls: None,

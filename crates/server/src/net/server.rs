@@ -90,7 +90,7 @@ impl BoundListener {
         if let Some(address) = resp_address {
             app.service
                 .redis()
-                .set_listener(address, app.limits.connections);
+                .set_listener(address, app.limits.connections, config.resp);
         }
         if let Some(log) = config.audit {
             app.service.set_audit_log(log);

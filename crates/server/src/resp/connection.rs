@@ -23,7 +23,7 @@ use ringwood_redis::script;
 use ringwood_redis::session::Request;
 use ringwood_service::Stage;
 use ringwood_service::admission::{Deadline, Reservation, Tenant};
-use ringwood_service::data::redis::{Blocked, Connection, Control, Flow};
+use ringwood_service::data::redis::{Blocked, Connection, Control, Flow, Snapshot};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -224,6 +224,7 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
         match flow {
             Flow::Continue => {}
             Flow::Blocked(blocked) => Box::pin(self.wait(blocked)).await?,
+            Flow::Snapshot(snapshot) => Box::pin(self.send_snapshot(snapshot)).await?,
             Flow::Quit => return Err(End::Finished),
         }
         // INVARIANT room-1: reserved replies are sent before the connection waits for more memory.
@@ -249,6 +250,21 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
     fn keep_reservation(&mut self) {
         let len = self.transport.output.remaining();
         self.transport.reserved = self.connection.take_reservation(len);
+    }
+
+    async fn send_snapshot(&mut self, mut snapshot: Box<Snapshot>) -> Result<(), End> {
+        loop {
+            let (deadline, output) = (self.deadline(), &mut self.transport.output);
+            let has_more = self
+                .connection
+                .next_piece(deadline, &mut snapshot, output)
+                .await;
+            self.keep_reservation();
+            self.transport.flush().await?;
+            if !has_more.ok_or(End::Finished)? {
+                return Ok(());
+            }
+        }
     }
 
     /// Attempts a blocking command whenever it may succeed, for as long as the client is connected.

@@ -4,6 +4,7 @@ mod bad_input;
 mod blocking;
 mod connections;
 mod databases;
+mod discovery;
 mod eventual;
 mod memory;
 mod operations;

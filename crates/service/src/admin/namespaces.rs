@@ -20,6 +20,7 @@ use ringwood_node::{
     PolicyChange,
 };
 use ringwood_protocol::topology::{Command, Feature, Generation, Home, Settings};
+use ringwood_redis::session::Database;
 use tokio::time::{Instant, sleep};
 
 use super::commit::{commit, wait_for_namespace, wait_for_peers};
@@ -114,8 +115,12 @@ impl<'a> Namespaces<'a> {
         requested_replicas: Option<u8>,
         home: Option<&str>,
     ) -> Result<NamespaceReply<Policy>> {
-        // A client may have copied the policy of a built-in namespace.
-        policy.created_by = None;
+        // A client may have copied the policy of a built-in namespace. An import marks the Redis
+        // databases that it creates.
+        let is_database = policy.is_strong() && Database::number_of(&name).is_some();
+        policy.created_by = policy
+            .created_by
+            .filter(|&creator| is_database && creator == Creator::Redis);
         policy.tenant = self.new_tenant();
         let replicas = self.replication_factor().await;
         if let Some(requested) = requested_replicas {

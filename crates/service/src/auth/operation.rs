@@ -121,6 +121,8 @@ operations! {
     RedisRead "redis_read" Read Read;
     RedisWrite "redis_write" Write Write;
     RedisFlushAll "redis_flush_all" Write WriteAll;
+    RedisSnapshot "redis_snapshot" Read ReadAll;
+    RedisMonitor "redis_monitor" Admin Administer;
     RedisSelect "redis_select" Read Describe;
     RedisSession "redis_session" Monitoring Connect;
     RedisSlowLogReset "redis_slow_log_reset" Admin Administer;

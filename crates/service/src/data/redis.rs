@@ -16,7 +16,9 @@
 //! | `reply_memory` | Reserves the memory for replies |
 //! | `scan` | `SCAN` |
 //! | `scripts` | The sources of scripts and functions, `SCRIPT` and `FUNCTION` |
-//! | `info`, `latency`, `sentinel`, `slow_log` | The commands with these names |
+//! | `discovery` | `SENTINEL`, `CLUSTER`, and the decision to send clients to other nodes |
+//! | `snapshot` | `SYNC`, which sends an RDB file |
+//! | `info`, `latency`, `slow_log` | The commands with these names |
 //! | `clients` | The open connections, and the metrics |
 //! | `errors` | The Redis form of a [`ServiceError`](crate::ServiceError) |
 
@@ -27,6 +29,7 @@ mod combine;
 mod connection;
 mod control;
 mod database;
+mod discovery;
 mod errors;
 mod eventual;
 mod flush;
@@ -36,9 +39,9 @@ mod notify;
 mod reply_memory;
 mod scan;
 mod scripts;
-mod sentinel;
 mod sharded;
 mod slow_log;
+mod snapshot;
 mod stream_wait;
 
 use std::net::SocketAddr;
@@ -55,7 +58,9 @@ use crate::telemetry::history::RequestCounts;
 pub use blocking::Blocked;
 pub use connection::{Connection, Flow};
 pub use control::Control;
+pub use discovery::RespOptions;
 pub use ringwood_redis::working_memory::WORKING_MEMORY;
+pub use snapshot::Snapshot;
 
 /// The state that the Redis connections of a node share.
 #[derive(Default)]
@@ -68,6 +73,7 @@ pub(crate) struct RedisState {
     latency_from: AtomicU64,
     clients_max: AtomicUsize,
     controls: control::Controls,
+    discovery: discovery::Discovery,
     expiries: notify::expiry::Expiries,
 }
 
@@ -112,8 +118,9 @@ impl<'a> Redis<'a> {
         )
     }
 
-    /// Records the address of the listener and its connection limit. Call it once.
-    pub fn set_listener(self, address: SocketAddr, clients_max: usize) {
+    /// Records the address of the listener, its connection limit and its options. Call it once.
+    pub fn set_listener(self, address: SocketAddr, clients_max: usize, options: RespOptions) {
+        self.state.discovery.configure(options);
         self.state.clients_max.store(clients_max, Relaxed);
         let _ = self.backend.replication.redis.address.set(address);
     }
@@ -143,6 +150,15 @@ impl<'a> Redis<'a> {
     /// Sends the keyspace event `expired` to this node's subscribers. The future never completes.
     pub(crate) async fn announce_expiries(self) {
         Box::pin(notify::expiry::run(self)).await;
+    }
+
+    /// Tracks the listeners of the other nodes. The future completes if there is nothing to track.
+    pub(crate) async fn follow_peers(self) {
+        Box::pin(discovery::follow_peers(self)).await;
+    }
+
+    fn options(self) -> &'a RespOptions {
+        self.state.discovery.options()
     }
 
     fn hub(self) -> &'a Arc<Hub> {

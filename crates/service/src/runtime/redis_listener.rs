@@ -1,4 +1,5 @@
-//! The state of the Redis listener that other nodes ask for: its address, and its `SCAN` cursors.
+//! The state of the Redis listener that other nodes ask for: its address, its roster, and its `SCAN`
+//! cursors.
 //!
 //! A cursor is a random number that ends with some bits of its issuer's id. The table of cursors is
 //! bounded. It first evicts the cursors that a client has already used, so that a long scan does not
@@ -9,8 +10,9 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringwood_env::{Random, SystemRandom};
+use ringwood_redis::discovery::{Report, Roster};
 use ringwood_types::{NamespaceId, NodeId};
-use ringwood_wire::{Kind, RpcRequest, encoded_variants};
+use ringwood_wire::{Encoded, Kind, RpcRequest, encoded_variants};
 
 /// The maximum memory of the table of cursors, in bytes.
 const TABLE_LEN_MAX: usize = 16 << 20;
@@ -41,11 +43,26 @@ impl RpcRequest for RedisRequest {
     const ANSWER: Kind = Kind::RedisResponse;
 }
 
-/// The address and the cursors of this node's listener.
+/// Asks a listener for its [`Report`]. It has the kind of a [`RedisRequest`], and needs peer protocol 15.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RosterRequest {
+    Report,
+}
+
+encoded_variants!(RosterRequest { 7 => Report {} });
+
+impl RpcRequest for RosterRequest {
+    type Answer = Report;
+    const KIND: Kind = Kind::RedisRequest;
+    const ANSWER: Kind = Kind::RedisResponse;
+}
+
+/// The address, the roster and the cursors of this node's listener.
 #[derive(Default)]
 pub(crate) struct RedisListener {
     /// Unset if the listener is off.
     pub(crate) address: OnceLock<SocketAddr>,
+    roster: Mutex<Roster>,
     cursors: Mutex<Table>,
 }
 
@@ -57,6 +74,18 @@ impl RedisListener {
     /// Returns a new cursor of the node `me` for `position`.
     pub(crate) fn issue(&self, me: NodeId, namespace: NamespaceId, position: String) -> u64 {
         self.cursors().issue(me.get(), namespace, position)
+    }
+
+    /// Answers the encoded request of a peer. Returns `None` if it is malformed.
+    pub(super) fn serve(&self, request: &[u8]) -> Option<Vec<u8>> {
+        Some(match RosterRequest::decode(request) {
+            Ok(RosterRequest::Report) => self.roster().report().to_vec(),
+            Err(_) => self.answer(RedisRequest::decode(request).ok()?).to_vec(),
+        })
+    }
+
+    pub(crate) fn roster(&self) -> MutexGuard<'_, Roster> {
+        self.roster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn answer(&self, request: RedisRequest) -> Option<String> {

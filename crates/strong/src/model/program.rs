@@ -34,12 +34,15 @@ pub struct Program {
     /// Whether joined strings must be [reversible](super::CollectionId::is_reversible). It needs peer
     /// protocol 13.
     pub logs_undo: bool,
+    /// Whether the program may store the heads of collections in the format that needs peer protocol 15.
+    pub annotates_heads: bool,
 }
 
 /// The flags in the encoding of a program. Before peer protocol 12, there is only the first.
 const READ_ONLY: u8 = 1;
 const HAS_STRING_LIMIT: u8 = 2;
 const LOGS_UNDO: u8 = 4;
+const ANNOTATES_HEADS: u8 = 128;
 
 impl Encoded for Program {
     fn write(&self, to: &mut Writer) {
@@ -48,6 +51,7 @@ impl Encoded for Program {
         self.code.write(to);
         to.u8(u8::from(self.is_read_only) * READ_ONLY
             + u8::from(has_limit) * HAS_STRING_LIMIT
+            + u8::from(self.annotates_heads) * ANNOTATES_HEADS
             + u8::from(self.logs_undo) * LOGS_UNDO);
         (self.commands, (self.value_len_max, self.default_ttl_ms)).write(to);
         if has_limit {
@@ -58,9 +62,9 @@ impl Encoded for Program {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         let (shard, code) = Encoded::read(from)?;
-        let flags = from
-            .u8()
-            .filter(|&flags| flags <= READ_ONLY + HAS_STRING_LIMIT + LOGS_UNDO)?;
+        let flags = from.u8().filter(|&flags| {
+            flags & !ANNOTATES_HEADS <= READ_ONLY + HAS_STRING_LIMIT + LOGS_UNDO
+        })?;
         let (commands, (value_len_max, default_ttl_ms)) = Encoded::read(from)?;
         Some(Self {
             shard,
@@ -75,6 +79,7 @@ impl Encoded for Program {
             },
             may_join: flags & HAS_STRING_LIMIT != 0 && from.bool()?,
             logs_undo: flags & LOGS_UNDO != 0,
+            annotates_heads: flags & ANNOTATES_HEADS != 0,
         })
     }
 }
@@ -93,6 +98,7 @@ impl Program {
             string_len_max: 0,
             may_join: false,
             logs_undo: false,
+            annotates_heads: false,
         }
     }
 }

@@ -8,8 +8,9 @@ use ringwood_env::UnixMillis;
 use super::{Halt, Head, KeyVisitor, Store};
 use crate::model::{Error, KeyRange, Kind, Limit, limits, validate_key};
 
-/// A [`Store`] that keeps its keys in memory. It serves to test interpreters, and as the model
-/// against which the store of a shard is tested. It has no quota and is never spent.
+/// A [`Store`] that keeps its keys in memory. It serves to replay logs of commands, to test
+/// interpreters, and as the model against which the store of a shard is tested. It has no quota and
+/// is never spent.
 #[derive(Clone, Debug)]
 pub struct MemoryStore {
     /// The value of [`Store::seed`].
@@ -20,6 +21,8 @@ pub struct MemoryStore {
     pub string_len_max: usize,
     /// The lead of [`Store::ttl_start`] over [`Store::now`].
     pub uncertainty_ms: u64,
+    /// Whether [`Store::undo`] works, for which each command copies the keys that it changes. Default: true.
+    pub can_undo: bool,
     now: UnixMillis,
     keys: BTreeMap<Bytes, Entry>,
     /// The state at the latest mark of each key that has changed since.
@@ -47,6 +50,7 @@ impl MemoryStore {
             value_len_max: limits::TRANSACTION_LEN_MAX,
             string_len_max: 0,
             uncertainty_ms: 0,
+            can_undo: true,
             now,
             keys: BTreeMap::new(),
             marked: None,
@@ -200,7 +204,7 @@ impl Store for MemoryStore {
     }
 
     fn mark(&mut self) {
-        self.marked = Some(BTreeMap::new());
+        self.marked = self.can_undo.then(BTreeMap::new);
     }
 
     fn undo(&mut self) {

@@ -27,6 +27,8 @@ pub(super) struct Deleted {
     keys: Vec<(u64, Revision)>,
     /// If the entry clears the shard, a revision that no write of a deleted key follows.
     pub(super) all_through: Option<Revision>,
+    /// The number of the keys that have expired.
+    pub(super) expired: u64,
 }
 
 impl Deleted {

@@ -5,6 +5,7 @@
 //! each node's clock.
 
 use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +24,22 @@ const SWEEP_ROWS: usize = 128;
 const SWEEP_ROWS_MIN: usize = 32;
 /// The rate at which a namespace works off a backlog.
 const ROWS_PER_MILLISECOND: usize = 25;
+
+/// A statistic that outlasts terms and splits. No decision depends on it.
+static EXPIRED_KEYS: AtomicU64 = AtomicU64::new(0);
+
+/// Returns the number of expired keys whose deletion the leaders in this process have proposed.
+#[must_use]
+pub fn expired_keys() -> u64 {
+    EXPIRED_KEYS.load(Relaxed)
+}
+
+/// Adds to [`expired_keys`].
+pub(super) fn count(keys: u64) {
+    if keys > 0 {
+        EXPIRED_KEYS.fetch_add(keys, Relaxed);
+    }
+}
 
 /// The extent of one sweep, and its distance from the next one during a backlog.
 #[derive(Debug)]

@@ -121,6 +121,7 @@ impl Turn<'_> {
                 false => marker.add_to(&mut changes.effects),
             }
         }
+        super::expiry::count(changes.deleted.expired);
         self.state.deletions.add(changes.deleted);
         let needs_entry = changes.is_write || !changes.effects.is_empty();
         match changes.rows {

@@ -28,6 +28,8 @@ pub(super) fn agrees(command: &[String], ours: &Value, theirs: &Value) -> bool {
         "dbsize" => is_close(ours, theirs, 3),
         "ttl" | "expiretime" => is_close(ours, theirs, SKEW_SECONDS),
         "pttl" | "pexpiretime" => is_close(ours, theirs, 1000 * SKEW_SECONDS),
+        "httl" | "hexpiretime" => are_close(ours, theirs, SKEW_SECONDS),
+        "hpttl" | "hpexpiretime" => are_close(ours, theirs, 1000 * SKEW_SECONDS),
         name if name.starts_with('z') || name.starts_with("bz") => {
             plain_scores(ours) == plain_scores(theirs)
         }
@@ -72,6 +74,17 @@ pub(super) fn unordered(value: &Value, width: usize) -> Value {
     let mut groups: Vec<_> = items.chunks(width).collect();
     groups.sort_unstable();
     Value::List(*marker, groups.concat())
+}
+
+/// Like [`is_close`], for the items of two lists.
+fn are_close(ours: &Value, theirs: &Value, skew: i64) -> bool {
+    let (ours, theirs) = (ours.items(), theirs.items());
+    !ours.is_empty()
+        && ours.len() == theirs.len()
+        && ours
+            .iter()
+            .zip(theirs)
+            .all(|(a, b)| a == b || is_close(a, b, skew))
 }
 
 fn is_close(ours: &Value, theirs: &Value, skew: i64) -> bool {

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ringwood_testkit::{ports, wait};
+use ringwood_testkit::{Process, ports, wait};
 
 use super::compare::{plain_scores, unordered};
 use super::generate::Generator;
@@ -17,10 +17,10 @@ use crate::server::Server;
 use crate::server::resp::{Connection, Value};
 
 /// The number of consecutive keys in one database.
-const BATCH_LEN: usize = 1000;
-const DATABASES: [&str; 3] = ["0", "1", "7"];
+pub(super) const BATCH_LEN: usize = 1000;
+pub(super) const DATABASES: [&str; 3] = ["0", "1", "7"];
 /// An import sends the expiry of a string as a time to live, so a delay moves it.
-const EXPIRY_SKEW_SECONDS: i64 = 120;
+pub(super) const EXPIRY_SKEW_SECONDS: i64 = 120;
 
 /// The commands that create a key, in the notation of `generate`. `@` is the key.
 const COMMON: [&str; 8] = [
@@ -33,7 +33,9 @@ const COMMON: [&str; 8] = [
     "sadd @ N N|M",
     "zadd @ F M F|inf M",
 ];
-const RARE: [&str; 6] = [
+const RARE: [&str; 8] = [
+    "hset @ a V b V; hexpireat @ FUTURE fields 1 a",
+    "hsetex @ exat FUTURE fields 1 a V",
     "hset @ M=V...",
     "rpush @ V...",
     "sadd @ M...",
@@ -47,30 +49,24 @@ const RARE: [&str; 6] = [
 pub(crate) struct Arguments {
     /// Number of keys.
     #[arg(long, default_value_t = 1_000_000)]
-    keys: usize,
+    pub(super) keys: usize,
     /// Seed of the values.
     #[arg(long, default_value_t = 1)]
-    seed: u64,
-    /// The reference server: Valkey, or Redis 7.2.
+    pub(super) seed: u64,
+    /// The reference server: Valkey 9.1.
     #[arg(long, default_value = "valkey-server")]
-    valkey: PathBuf,
+    pub(super) valkey: PathBuf,
     #[command(flatten)]
-    binary: binary::Choice,
+    pub(super) binary: binary::Choice,
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let (binary, directory) = (arguments.binary.path(root)?, tempfile::tempdir()?);
     let [from, to] = ["from", "to"].map(|name| directory.path().join(name));
     [&from, &to].into_iter().try_for_each(fs::create_dir)?;
-    let keys = Vec::from_iter((0..arguments.keys).map(|number| format!("key:{number}")));
-    let batches = || keys.chunks(BATCH_LEN).zip(DATABASES.into_iter().cycle());
     let (_source, mut source) = start_reference(&arguments.valkey, &from)?;
     let mut random = Generator::new(arguments.seed, false);
-    for (keys, database) in batches() {
-        source.call(&["select", database])?;
-        let commands = Vec::from_iter(keys.iter().flat_map(|key| create(&mut random, key)));
-        must(&mut source, &commands)?;
-    }
+    let keys = fill(&mut source, &mut random, arguments.keys)?;
     must(&mut source, &[random.fill("save")])?;
 
     let address = ports::free_address()?;
@@ -86,16 +82,59 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             .arg(place.join("dump.rdb"));
         ensure!(command.status()?.success(), "the {verb} failed");
     }
-    let (_target, mut target) = start_reference(&arguments.valkey, &to)?;
-    // Valkey refuses commands while it loads the file.
-    let (limit, pause) = (Duration::from_secs(300), Duration::from_millis(50));
-    wait::retry(limit, pause, || must(&mut target, &[random.fill("dbsize")]))?;
-    let mut copies = [
+    let (_target, target) = load(&arguments.valkey, &to)?;
+    let copies = [
         ("Ringwood", connect(address)?),
         ("the second Valkey", target),
     ];
-    for (keys, database) in batches() {
-        let (size, expected) = read(&mut source, database, keys)?;
+    compare(&mut source, copies, &keys, EXPIRY_SKEW_SECONDS, |a, b| {
+        a == b
+    })?;
+    println!(
+        "{} keys with seed {}: no difference",
+        keys.len(),
+        arguments.seed
+    );
+    Ok(())
+}
+
+/// Creates `count` keys of all types, and returns their names.
+pub(super) fn fill(
+    source: &mut Connection,
+    random: &mut Generator,
+    count: usize,
+) -> Result<Vec<String>> {
+    let keys = Vec::from_iter((0..count).map(|number| format!("key:{number}")));
+    for (keys, database) in batches(&keys) {
+        source.call(&["select", database])?;
+        must(
+            source,
+            &Vec::from_iter(keys.iter().flat_map(|key| create(random, key))),
+        )?;
+    }
+    Ok(keys)
+}
+
+/// Starts a Valkey on the RDB file in `directory`.
+pub(super) fn load(valkey: &Path, directory: &Path) -> Result<(Process, Connection)> {
+    let (process, mut server) = start_reference(valkey, directory)?;
+    // Valkey refuses commands while it loads the file.
+    let (limit, pause) = (Duration::from_secs(300), Duration::from_millis(50));
+    wait::retry(limit, pause, || must(&mut server, &[words("dbsize", "")]))?;
+    Ok((process, server))
+}
+
+/// Checks that the `copies` have as many keys as `source`, and that `keys` agree. Their expiry times may
+/// differ by `skew` seconds.
+pub(super) fn compare<const N: usize>(
+    source: &mut Connection,
+    mut copies: [(&str, Connection); N],
+    keys: &[String],
+    skew: i64,
+    agree: fn(&Value, &Value) -> bool,
+) -> Result<()> {
+    for (keys, database) in batches(keys) {
+        let (size, expected) = read(source, database, keys)?;
         for (name, copy) in &mut copies {
             let (found_size, found) = read(copy, database, keys)?;
             ensure!(
@@ -103,8 +142,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
                 "database {database} of {name} has {found_size:?} keys, not {size:?}"
             );
             for ((key, expected), found) in keys.iter().zip(&expected).zip(found) {
-                let is_equal =
-                    found.0 == expected.0 && (found.1 - expected.1).abs() <= EXPIRY_SKEW_SECONDS;
+                let is_equal = agree(&found.0, &expected.0) && (found.1 - expected.1).abs() <= skew;
                 ensure!(
                     is_equal,
                     "{key} differs in {name}\nfound:    {:.2000}\nexpected: {:.2000}",
@@ -114,12 +152,12 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             }
         }
     }
-    println!(
-        "{} keys with seed {}: no difference",
-        keys.len(),
-        arguments.seed
-    );
     Ok(())
+}
+
+/// Divides `keys` among the databases.
+fn batches(keys: &[String]) -> impl Iterator<Item = (&[String], &'static str)> {
+    keys.chunks(BATCH_LEN).zip(DATABASES.into_iter().cycle())
 }
 
 /// Returns the type and the value of each key, in a form that is the same on all servers.
@@ -163,9 +201,11 @@ pub(super) fn contents(server: &mut Connection, keys: &[String]) -> Result<Vec<V
     Ok(types.into_iter().zip(values).map(normalize).collect())
 }
 
-fn create(random: &mut Generator, key: &str) -> Vec<Vec<String>> {
+pub(super) fn create(random: &mut Generator, key: &str) -> Vec<Vec<String>> {
     let templates = match random.below(50) {
         _ if key == "key:0" => "setrange @ 3000000 end",
+        // Servers disagree on the encoding of a string of this size in a stream.
+        _ if key == "key:1" => &format!("xadd @ 1-1 f {} g 1", "x".repeat(16_378)),
         0 => RARE[random.below(RARE.len())],
         _ => COMMON[random.below(COMMON.len())],
     };
@@ -188,10 +228,16 @@ fn read(
         &Vec::from_iter(keys.iter().map(|key| words("expiretime @", key))),
     )?;
     let times: Result<Vec<i64>, _> = times.iter().map(|time| time.text().parse()).collect();
-    Ok((
-        size,
-        contents(server, keys)?.into_iter().zip(times?).collect(),
-    ))
+    // A key of another type replies with the same error on all servers.
+    let field_times = server.pipeline(&Vec::from_iter(
+        keys.iter()
+            .map(|key| words("hpexpiretime @ fields 2 a b", key)),
+    ))?;
+    let values = contents(server, keys)?
+        .into_iter()
+        .zip(field_times)
+        .map(|(value, times)| Value::List(b'*', vec![value, times]));
+    Ok((size, values.zip(times?).collect()))
 }
 
 fn words(template: &str, key: &str) -> Vec<String> {
@@ -201,7 +247,7 @@ fn words(template: &str, key: &str) -> Vec<String> {
         .collect()
 }
 
-fn must(server: &mut Connection, commands: &[Vec<String>]) -> Result<Vec<Value>> {
+pub(super) fn must(server: &mut Connection, commands: &[Vec<String>]) -> Result<Vec<Value>> {
     let replies = server.pipeline(commands)?;
     for (command, reply) in commands.iter().zip(&replies) {
         ensure!(!reply.is_error(), "{command:?} failed: {reply:?}");

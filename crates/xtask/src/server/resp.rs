@@ -97,6 +97,11 @@ impl Connection {
         commands.iter().map(reply).collect()
     }
 
+    /// Sends inline commands without waiting for their replies.
+    pub(crate) fn send(&mut self, lines: &str) -> Result<()> {
+        Ok(self.0.get_mut().write_all(lines.as_bytes())?)
+    }
+
     pub(crate) fn server_address(&self) -> Result<SocketAddr> {
         Ok(self.0.get_ref().peer_addr()?)
     }

@@ -113,6 +113,9 @@ impl RestoredNamespaces<'_> {
         if self.manifest.extended_kinds.contains(&target.source) {
             self.backend.node.enable_extended_redis()?;
         }
+        if self.manifest.annotated_heads.contains(&target.source) {
+            self.backend.node.enable_annotated_heads()?;
+        }
         policy
             .features()
             .try_for_each(|feature| self.backend.node.require(feature))?;

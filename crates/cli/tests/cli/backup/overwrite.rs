@@ -23,7 +23,7 @@ fn redis(address: &str, command: &str) -> String {
     let mut reply = String::new();
     wait_until("the shard has a leader", || {
         reply = redis_reply(address, command);
-        !reply.starts_with("-TRYAGAIN")
+        !reply.starts_with("-TRYAGAIN") && !reply.starts_with("-LOADING")
     });
     reply
 }

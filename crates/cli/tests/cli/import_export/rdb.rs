@@ -1,11 +1,18 @@
-//! `import rdb` and `export rdb`, on files that real servers have written.
+//! The imports of Redis data and `export rdb`, on files that real servers have written.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpListener;
+use std::process::Command;
+use std::{io, thread};
 
 use ringwood_redis::collection::{Element, Shape};
+use ringwood_redis::migration::Reader;
 use ringwood_redis::rdb::{Encoder, FileWriter, Item, Key};
+use ringwood_testkit::ports::free_address;
 
 use crate::support::{Server, must};
+use crate::upgrade::redis_reply;
 
 const IMPORT: [&str; 3] = ["import", "rdb", "-"];
 
@@ -79,8 +86,113 @@ fn bad_file_imports_nothing_and_unsupported_data_is_named() {
         node.run_with(&IMPORT, input).assert_exit(1, why);
     }
     assert!(!must(&node, "namespace list").out.contains("redis"));
-    let partial = node.run_with(&IMPORT, &fixture("valkey-9.1-extras"));
-    partial.assert_exit(6, "small in database 0: is a hash whose fields expire");
+    let partial = node.run_with(&IMPORT, &fixture("redis-8.8-extras"));
+    partial.assert_exit(6, "array in database 0: is an array");
     partial.assert_stderr("name=greetings");
     must(&node, "-n redis get text").assert_stdout("hello");
+}
+
+/// Starts a server, and returns the address of its Redis listener too.
+fn with_listener() -> (tempfile::TempDir, Server, String) {
+    let (directory, address) = (
+        tempfile::tempdir().unwrap(),
+        free_address().unwrap().to_string(),
+    );
+    let node = Server::start_with(&directory.path().join("data"), &["--resp-listen", &address]);
+    (directory, node, address)
+}
+
+#[test]
+fn gzipped_file_brings_functions_and_field_ttls_which_ndjson_keeps_and_flushall_clears() {
+    let (directory, node, redis) = with_listener();
+    let path = directory.path().join("dump.rdb");
+    fs::write(&path, fixture("redis-7.4-extras")).unwrap();
+    let zipped = Command::new("gzip")
+        .arg("-c")
+        .arg(path)
+        .output()
+        .unwrap()
+        .stdout;
+    node.run_with(&IMPORT, &zipped[..zipped.len() - 3])
+        .assert_exit(1, "nothing was imported");
+    node.run_with(&IMPORT, &zipped).assert_ok();
+    assert_eq!(redis_reply(&redis, "FCALL greet 0"), ":1");
+    let lines = must(&node, "-n redis export ndjson").out;
+    assert_eq!(redis_reply(&redis, "FLUSHALL\r\nDBSIZE"), "+OK :0");
+    node.run_with(&["-n", "redis", "import", "ndjson"], lines.as_bytes())
+        .assert_ok();
+    assert_eq!(
+        redis_reply(&redis, "HPEXPIRETIME small FIELDS 2 a b"),
+        ":4102444800123 :-1"
+    );
+    node.run(&["export", "rdb", "-"])
+        .assert_exit(1, "--field-ttls");
+}
+
+#[test]
+fn append_only_directory_is_imported_whole_or_not_at_all() {
+    let (directory, node) = Server::temporary();
+    let write = |name: &str, bytes: &[u8]| fs::write(directory.path().join(name), bytes).unwrap();
+    let import = || node.run(&["import", "aof", directory.path().to_str().unwrap()]);
+    let base = b"REDIS0011\xfa\x08aof-base\xc0\x01\x00\x01n\x017\xff\0\0\0\0\0\0\0\0";
+    let increment = b"*2\r\n$4\r\nincr\r\n$1\r\nn\r\n";
+    write(
+        "a.manifest",
+        b"file base seq 1 type b\nfile later seq 1 type i\n",
+    );
+    write("base", base);
+    import().assert_exit(2, "later");
+    write("later", &increment[..9]);
+    import().assert_exit(1, "ends unexpectedly");
+    assert!(!must(&node, "namespace list").out.contains("redis"));
+    node.run_with(&IMPORT, base)
+        .assert_exit(0, "ringwood import aof");
+    write("later", increment);
+    import().assert_ok();
+    must(&node, "-n redis get n").assert_stdout("8");
+}
+
+/// Starts a source that answers `PSYNC` with `stream`, for the three connections of one import.
+fn mock_source(stream: Vec<u8>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        for socket in listener.incoming().take(3) {
+            let (mut socket, stream) = (socket.unwrap(), stream.clone());
+            let mut requests = Reader {
+                input: io::BufReader::new(socket.try_clone().unwrap()),
+                offset: 0,
+            };
+            thread::spawn(move || {
+                while let Ok(args) = requests.command() {
+                    let reply: &[u8] = match &args[0][..] {
+                        b"psync" => &stream,
+                        b"scan" => b"*2\r\n$1\r\n1\r\n*0\r\n",
+                        _ => b"+OK\r\n",
+                    };
+                    // The import disconnects once it has found the damage.
+                    let _ = socket.write_all(reply);
+                }
+            });
+        }
+    });
+    url
+}
+
+#[test]
+fn damaged_replication_stream_ends_the_import_with_an_error() {
+    let (_directory, node, redis) = with_listener();
+    let intact = fixture("valkey-9.1-extras");
+    let start = format!("+FULLRESYNC id 0\r\n${}\r\n", intact.len());
+    let mut damaged = intact.clone();
+    *damaged.last_mut().unwrap() ^= 1;
+    for (file, why, text) in [
+        (damaged, "checksum", ""),
+        (intact, "the data is damaged", "hello"),
+    ] {
+        let url = mock_source([start.as_bytes(), &file, b"del text\r\n"].concat());
+        node.run(&["import", "redis", &url, "--follow"])
+            .assert_exit(1, why);
+        assert_eq!(redis_reply(&redis, "GET text"), text);
+    }
 }

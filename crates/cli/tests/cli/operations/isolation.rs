@@ -132,6 +132,8 @@ fn long_outage_refuses_http_requests_early_while_redis_commands_wait() {
         &peer,
         "--partitions",
         "8",
+        // Otherwise the node would close the connection of the waiting command.
+        "--set=resp.shed_clients=false",
         "--resp-listen",
         &redis,
         "--set",

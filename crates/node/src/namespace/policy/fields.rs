@@ -160,8 +160,8 @@ policy_fields! {
         kind: Text, scope: Strong, access: Reported, feature: Some(Feature::ExtendedRedis),
     }
 
-    /// `redis` if the Redis listener created the namespace, which `FLUSHALL` then clears. The field
-    /// is read-only, and is ignored in a request.
+    /// `redis` if the Redis listener created the namespace, which `FLUSHALL` then clears. A request
+    /// can set it only when it creates a numbered Redis database, as an import does.
     #[serde(skip_serializing_if = "is_default")]
     created_by: Option<Creator> = None, {
         kind: Text, access: Reported, feature: Some(Feature::Programs),

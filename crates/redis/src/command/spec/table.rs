@@ -111,8 +111,13 @@ commands! {
     Hash {
         HDel "hdel" -3 Keys ONE, [WRITE FAST] "Deletes fields.";
         HExists "hexists" 3 Keys ONE, [FAST] "Tests whether a field exists.";
+        HExpire "hexpire" -6 Keys ONE, [WRITE FAST] "Makes fields expire after some seconds." / "The commands with `FIELDS` follow Valkey 9. The expiry of a field has no event.";
+        HExpireAt "hexpireat" -6 Keys ONE, [WRITE FAST] "Makes fields expire at a Unix time in seconds.";
+        HExpireTime "hexpiretime" -5 Keys ONE, [FAST] "Returns the Unix times in seconds at which fields expire.";
         HGet "hget" 3 Keys ONE, [FAST] "Returns the value of a field.";
         HGetAll "hgetall" 2 Keys ONE, [] "Returns all fields with their values.";
+        HGetDel "hgetdel" -5 Keys ONE, [WRITE FAST] "Returns fields and deletes them.";
+        HGetEx "hgetex" -5 Keys ONE, [WRITE FAST] "Returns fields and changes their expiry.";
         HIncrBy "hincrby" 4 Keys ONE, [WRITE FAST] "Adds a number to the integer in a field.";
         HIncrByFloat "hincrbyfloat" 4 Keys ONE, [WRITE FAST] "Adds a number to the decimal fraction in a field."
             / "The precision is that of `INCRBYFLOAT`.";
@@ -120,12 +125,19 @@ commands! {
         HLen "hlen" 2 Keys ONE, [FAST] "Returns the number of fields.";
         HMGet "hmget" -3 Keys ONE, [FAST] "Returns the values of several fields.";
         HMSet "hmset" -4 Keys ONE, [WRITE FAST] "Sets fields and returns `OK`.";
+        HPersist "hpersist" -5 Keys ONE, [WRITE FAST] "Removes the expiry of fields.";
+        HPExpire "hpexpire" -6 Keys ONE, [WRITE FAST] "Makes fields expire after some milliseconds.";
+        HPExpireAt "hpexpireat" -6 Keys ONE, [WRITE FAST] "Makes fields expire at a Unix time in milliseconds." / "A time above 2^53 is lowered to that.";
+        HPExpireTime "hpexpiretime" -5 Keys ONE, [FAST] "Returns the Unix times in milliseconds at which fields expire.";
+        HPTtl "hpttl" -5 Keys ONE, [FAST] "Returns the milliseconds until fields expire.";
         HRandField "hrandfield" -2 Keys ONE, [] "Returns random fields.";
         HScan "hscan" -3 Keys ONE, [] "Returns a page of fields with their values."
             / "Accepts `NOVALUES`.";
         HSet "hset" -4 Keys ONE, [WRITE FAST] "Sets fields and returns the number of new ones.";
+        HSetEx "hsetex" -6 Keys ONE, [WRITE FAST] "Sets fields and their expiry.";
         HSetNx "hsetnx" 4 Keys ONE, [WRITE FAST] "Sets a field if it does not exist.";
         HStrLen "hstrlen" 3 Keys ONE, [FAST] "Returns the size of a field's value.";
+        HTtl "httl" -5 Keys ONE, [FAST] "Returns the seconds until fields expire.";
         HVals "hvals" 2 Keys ONE, [] "Returns the values of all fields.";
     }
     List {
@@ -375,7 +387,7 @@ commands! {
         Config "config" -2 Connection NONE, [EVENTUAL] "Returns the settings that tools ask for.";
         DbSize "dbsize" 1 Database NONE, [FAST] "Returns the number of keys.";
         FlushAll "flushall" -1 Connection NONE, [WRITE] "Deletes the keys of all databases."
-            / "Clears only the namespaces that the Redis listener created, and none if one of them is protected.";
+            / "Clears only the namespaces that the Redis listener or an import of Redis data created, and none if one of them is protected.";
         FlushDb "flushdb" -1 Database NONE, [WRITE] "Deletes all keys of the database."
             / "A protected namespace refuses it. `SYNC` and `ASYNC` have the same effect.";
         Info "info" -1 Connection NONE, [EVENTUAL] "Returns facts about the server.";
@@ -391,14 +403,16 @@ commands! {
             / "`USAGE` is the only subcommand.";
         MemoryUsage "memory|usage" -3 Keys range(2, 2, 1), [] "Returns the size of a key in bytes."
             / "Estimates the stored size before compression. `SAMPLES` has no effect.";
+        Monitor "monitor" 1 Connection NONE, [EVENTUAL] "Shows the commands that this node receives." / "Needs an administrator. Shortens long commands, and omits those inside scripts.";
+        ReplConf "replconf" -1 Connection NONE, [EVENTUAL] "Accepts the options of `redis-cli --rdb`.";
         Role "role" 1 Connection NONE, [FAST EVENTUAL] "Describes the node as a primary.";
         Sentinel "sentinel" -2 Connection NONE, [CONTAINER EVENTUAL] "Finds a live node."
             / "Not allowed in a transaction.";
-        SentinelAddress "sentinel|get-master-addr-by-name" 3 Connection NONE, [EVENTUAL] "Returns this node's address, if it can serve.";
-        SentinelMaster "sentinel|master" 3 Connection NONE, [EVENTUAL] "Describes this node.";
-        SentinelMasters "sentinel|masters" 2 Connection NONE, [EVENTUAL] "Describes this node as `mymaster` and `ringwood`.";
+        SentinelAddress "sentinel|get-master-addr-by-name" 3 Connection NONE, [EVENTUAL] "Returns the address of the primary.";
+        SentinelMaster "sentinel|master" 3 Connection NONE, [EVENTUAL] "Describes the primary.";
+        SentinelMasters "sentinel|masters" 2 Connection NONE, [EVENTUAL] "Describes the primary under each of `resp.sentinel_names`.";
         SentinelReplicas "sentinel|replicas" 3 Connection NONE, [EVENTUAL] "Returns nothing.";
-        SentinelSentinels "sentinel|sentinels" 3 Connection NONE, [EVENTUAL] "Lists the other nodes, if the token may monitor.";
+        SentinelSentinels "sentinel|sentinels" 3 Connection NONE, [EVENTUAL] "Lists the other live nodes.";
         SentinelSlaves "sentinel|slaves" 3 Connection NONE, [EVENTUAL] "Returns nothing.";
         SlowLog "slowlog" -2 Connection NONE, [CONTAINER EVENTUAL] "Reads the node's slow commands."
             / "Not allowed in a transaction.";
@@ -407,14 +421,24 @@ commands! {
         SlowLogHelp "slowlog|help" 2 Connection NONE, [EVENTUAL] "Lists the subcommands.";
         SlowLogLen "slowlog|len" 2 Connection NONE, [EVENTUAL] "Counts the entries.";
         SlowLogReset "slowlog|reset" 2 Connection NONE, [EVENTUAL] "Removes the entries.";
+        Sync "sync" 1 Connection NONE, [] "Sends the numbered databases as an RDB file." / "Needs `REPLCONF rdb-only 1`, because no commands follow the file.";
         Time "time" 1 Connection NONE, [FAST EVENTUAL] "Returns the time of the node.";
+    }
+    Cluster {
+        Cluster "cluster" -2 Connection NONE, [CONTAINER EVENTUAL] "Describes the live nodes." / "Needs `resp.cluster_mode`. Not allowed in a transaction.";
+        ClusterInfo "cluster|info" 2 Connection NONE, [EVENTUAL] "Summarizes the nodes and slots.";
+        ClusterKeySlot "cluster|keyslot" 3 Connection NONE, [EVENTUAL] "Returns the slot of a key." / "Slots are unrelated to shards.";
+        ClusterMyId "cluster|myid" 2 Connection NONE, [EVENTUAL] "Returns the id of this node.";
+        ClusterNodes "cluster|nodes" 2 Connection NONE, [EVENTUAL] "Lists the nodes with their slots.";
+        ClusterShards "cluster|shards" 2 Connection NONE, [EVENTUAL] "Lists the ranges of slots with their nodes.";
+        ClusterSlots "cluster|slots" 2 Connection NONE, [EVENTUAL] "Is the older form of `CLUSTER SHARDS`.";
     }
 }
 
 unsupported! {
     Generic: "migrate" "move" "waitaof";
-    Server: "acl" "bgrewriteaof" "bgsave" "debug" "failover" "lastsave" "lolwut" "monitor"
-        "psync" "replconf" "replicaof" "save" "shutdown" "slaveof" "swapdb" "sync";
-    Cluster: "asking" "cluster";
+    Server: "acl" "bgrewriteaof" "bgsave" "debug" "failover" "lastsave" "lolwut"
+        "psync" "replicaof" "save" "shutdown" "slaveof" "swapdb";
+    Cluster: "asking";
     Module: "module";
 }

@@ -120,6 +120,7 @@ export type CounterReply = { value: number };
 export type Damage = { file: string; offset: number; what: string };
 export type DropReply = { name: string; status: string };
 export type Element = {
+  expires_at?: number | null;
   field?: string | null;
   score?: string | null;
   stream?: null | StreamRecord;
@@ -349,6 +350,7 @@ export type NodeReply = {
   failure?: string | null;
   limits: LimitsReply;
   node: string;
+  resp_port?: number | null;
   started_at: number;
   state: NodeState;
   state_since: number;

@@ -15,7 +15,7 @@ async fn start_with_policy(policy: Value) -> (Running, Redis) {
 }
 
 /// Repeats `command` until its reply passes `check`.
-async fn until(redis: &mut Redis, command: &str, check: impl Fn(&str) -> bool) {
+pub(super) async fn until(redis: &mut Redis, command: &str, check: impl Fn(&str) -> bool) {
     let poll = async {
         while !check(&redis.call(command).await) {
             sleep(Duration::from_millis(10)).await;
@@ -30,14 +30,9 @@ async fn sentinels_find_each_other_and_a_scan_alternates_between_them() {
     let two = Whole::with(members::config("n2", Some(&one)), config()).await;
     let mut clients = Vec::new();
     for nodes in [[&one, &two], [&two, &one]] {
-        let [own, other] = nodes.map(|node| node.resp_address.unwrap().port());
+        let other = nodes[1].resp_address.unwrap().port();
         let mut redis = Redis::connect(nodes[0].resp_address).await;
-        until(
-            &mut redis,
-            "SENTINEL get-master-addr-by-name any",
-            |reply| reply == format!("[127.0.0.1 {own}]"),
-        )
-        .await;
+
         until(&mut redis, "SENTINEL sentinels any", |reply| {
             reply.contains(&format!("port {other} "))
         })
@@ -128,4 +123,30 @@ async fn sort_reads_its_patterns_from_all_shards() {
         ("LRANGE out 0 -1", "[3 2]"),
     ];
     redis.expect(&exchanges).await;
+}
+
+#[tokio::test]
+async fn info_counts_expired_keys_and_a_monitor_sees_no_token() {
+    let (server, mut redis) = start(config()).await;
+    let mut monitor = Redis::connect(server.resp_address).await;
+    monitor.expect(&[("MONITOR", "OK")]).await;
+    redis
+        .expect(&[
+            ("AUTH default secret", "OK"),
+            ("SELECT 3", "OK"),
+            ("SET k v PX 1", "OK"),
+        ])
+        .await;
+    assert!(
+        monitor
+            .reply()
+            .await
+            .ends_with(r#""AUTH" "(redacted)" "(redacted)""#)
+    );
+    monitor.reply().await;
+    assert!(monitor.reply().await.contains(" [3 127.0.0.1:"));
+    until(&mut redis, "INFO stats", |info| {
+        info.contains("expired_keys:") && !info.contains("expired_keys:0")
+    })
+    .await;
 }

@@ -19,7 +19,10 @@ async fn settled(redis: &mut Redis, command: &str) -> String {
     let poll = async {
         loop {
             let reply = redis.call(command).await;
-            if !reply.starts_with("-TRYAGAIN") && !reply.starts_with("-UNCONFIRMED") {
+            if !reply.starts_with("-TRYAGAIN")
+                && !reply.starts_with("-LOADING")
+                && !reply.starts_with("-UNCONFIRMED")
+            {
                 return reply;
             }
             sleep(Duration::from_millis(20)).await;

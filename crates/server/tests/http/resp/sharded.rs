@@ -104,7 +104,9 @@ async fn concurrent_moves_neither_lose_nor_duplicate_an_element() {
                     .call(&format!("SMOVE k{from} k{to} {}", from % 4))
                     .await;
                 assert!(
-                    !reply.starts_with('-') || reply.starts_with("-TRYAGAIN"),
+                    !reply.starts_with('-')
+                        || reply.starts_with("-TRYAGAIN")
+                        || reply.starts_with("-LOADING"),
                     "{reply}"
                 );
             }

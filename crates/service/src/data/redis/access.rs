@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use ringwood_api::error::Code;
 use ringwood_env::UnixMillis;
 use ringwood_redis::command::{Command, Group, Id, Scope, Spec};
+use ringwood_redis::discovery::sentinel;
 use ringwood_redis::pubsub::revealed_prefix;
 use ringwood_redis::resp::Reply;
 use ringwood_redis::session::{ClientInfo, Database, Host, Interrupt, ServerFacts};
@@ -63,9 +64,27 @@ pub(super) fn operation(spec: &Spec) -> Operation {
         | Id::Wait => Operation::RedisSession,
         Id::SlowLogReset | Id::LatencyReset => Operation::RedisSlowLogReset,
         Id::Select => Operation::RedisSelect,
+        Id::Monitor => Operation::RedisMonitor,
+        Id::Sync => Operation::RedisSnapshot,
+        Id::Cluster
+        | Id::ClusterInfo
+        | Id::ClusterKeySlot
+        | Id::ClusterMyId
+        | Id::ClusterNodes
+        | Id::ClusterShards
+        | Id::ClusterSlots
+        | Id::ReplConf => Operation::RedisSession,
         Id::FlushAll => Operation::RedisFlushAll,
         _ if spec.writes() => Operation::RedisWrite,
         _ => Operation::RedisRead,
+    }
+}
+
+/// Like [`operation`], for a command that may subscribe to the events of Sentinel. Any token may do that.
+pub(super) fn operation_of(command: &Command) -> Operation {
+    match sentinel::is_subscription(command) {
+        true => Operation::RedisSession,
+        false => operation(command.spec()),
     }
 }
 
@@ -78,8 +97,12 @@ pub(super) fn target<'a>(
     let spec = command.spec();
     let is_global = matches!(
         operation(spec),
-        Operation::RedisSession | Operation::RedisFlushAll | Operation::RedisSlowLogReset
-    );
+        Operation::RedisSession
+            | Operation::RedisFlushAll
+            | Operation::RedisSlowLogReset
+            | Operation::RedisMonitor
+            | Operation::RedisSnapshot
+    ) || sentinel::is_subscription(command);
     let range = match spec.id {
         Id::Sort | Id::SortRo => command.pattern_prefix().map(Extent::Prefix),
         _ if spec.scope == Scope::Keys || is_global => None,
@@ -235,6 +258,10 @@ impl Host for ClientView<'_> {
             .interrupt(self.client_id, &self.principal, id, interrupt)
     }
 
+    fn is_cluster(&self) -> bool {
+        self.redis.options().cluster_mode
+    }
+
     fn facts(&self) -> ServerFacts {
         let backend = self.redis.backend;
         let mut counts = match self.sees_others {
@@ -269,6 +296,7 @@ impl Host for ClientView<'_> {
             evicts: policy.is_some_and(|policy| policy.cache_bytes().is_some()),
             confirmed_replicas: voters.unwrap_or(0) / 2,
             clients_max: self.redis.state.clients_max.load(Relaxed),
+            is_cluster: self.is_cluster(),
             process_id: std::process::id(),
             uptime_seconds: self.now().saturating_sub(backend.started_at()) / 1000,
             value_len_max: backend.admission.limits.value_len,

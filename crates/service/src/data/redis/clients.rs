@@ -1,5 +1,8 @@
 //! The open Redis connections of a node, and the metrics of the listener.
 
+mod monitors;
+mod statistics;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,6 +23,8 @@ pub(super) struct Clients {
     pub(super) refused: AtomicU64,
     pub(super) dropped: AtomicU64,
     pub(super) blocked: AtomicUsize,
+    pub(super) monitors: monitors::Monitors,
+    pub(super) statistics: statistics::Statistics,
     stripes: Striped<Stripe>,
     errors: Mutex<BTreeMap<&'static str, u64>>,
 }

@@ -6,6 +6,7 @@
 
 mod pubsub;
 mod scripting;
+mod shedding;
 mod step;
 
 use std::collections::VecDeque;
@@ -25,6 +26,7 @@ use super::blocking::Blocked;
 use super::control::Control;
 use super::database::{Database, Watches, writes};
 use super::reply_memory::ReplyMemory;
+use super::snapshot::Snapshot;
 use super::{Redis, access, errors, scripts};
 use crate::admission::{Budget, Deadline, RequestKind, RequestPermit, Reservation, Tenant};
 use crate::auth::{Credentials, Principal, TokenCache, policy};
@@ -59,6 +61,8 @@ pub struct Connection<'a> {
     window: usize,
     /// The number of following commands that run alone, because their program has failed.
     alone: usize,
+    /// The number of waiting commands that monitors have seen, because an earlier batch left them over.
+    shown: usize,
     /// The error with which the store has failed the running batch.
     error: OnceLock<Code>,
 }
@@ -69,6 +73,8 @@ pub enum Flow<'a> {
     Continue,
     /// It calls [`Blocked::ready`] and [`Connection::attempt`] in turn, until the command ends.
     Blocked(Box<Blocked<'a>>),
+    /// It calls [`Connection::next_piece`] and sends the result, until the snapshot ends.
+    Snapshot(Box<Snapshot>),
     /// It sends the replies and closes the connection.
     Quit,
 }
@@ -96,6 +102,7 @@ impl<'a> Connection<'a> {
             batch: Vec::new(),
             window: usize::MAX,
             alone: 0,
+            shown: 0,
             error: OnceLock::new(),
         };
         connection.find_tenant();
@@ -157,6 +164,15 @@ impl<'a> Connection<'a> {
         if matches!(caller.principal, Principal::Unidentified) && self.must_reconnect() {
             return Flow::Quit;
         }
+        let window = if self.session.begin_batch() {
+            1
+        } else {
+            self.window
+        };
+        output.is_muted = self.session.is_muted();
+        if self.redis.state.discovery.is_shedding() && self.is_shed(requests) {
+            return self.send_away(requests, output);
+        }
         let trace = self.redis.backend.replication.tracer.begin(None, false);
         let first = requests
             .front()
@@ -178,7 +194,7 @@ impl<'a> Connection<'a> {
         let is_plain = |request: &mut Request| {
             self.session.can_pipeline(request) && request.as_ref().is_ok_and(is_allowed)
         };
-        while self.batch.len() < self.window
+        while self.batch.len() < window
             && let Some(Ok(command)) = requests.pop_front_if(is_plain)
         {
             self.batch.push(command);
@@ -187,6 +203,9 @@ impl<'a> Connection<'a> {
         let (mut flow, mut writes) = (Flow::Continue, 0);
         self.error.take();
         if is_data {
+            if self.redis.state.clients.monitors.is_active() {
+                self.show_batch();
+            }
             let direct = self.get_directly(&caller, output);
             let done = match direct {
                 0 if self.batch.iter().any(script::is_call) => {
@@ -201,6 +220,7 @@ impl<'a> Connection<'a> {
                 true => 2 * done + 1,
                 false => self.window.saturating_mul(2),
             };
+            self.shown = self.shown.max(self.batch.len()) - done;
             while self.batch.len() > done
                 && let Some(command) = self.batch.pop()
             {
@@ -210,6 +230,7 @@ impl<'a> Connection<'a> {
         } else if let Some(request) = requests.pop_front() {
             let spec = request.as_ref().map(Command::spec);
             writes = usize::from(spec.is_ok_and(|spec| spec.writes() || spec.id == Id::Exec));
+            self.shown = 0;
             // The box keeps the future of an ordinary command small.
             flow = Box::pin(self.step(context, request, output)).await;
         }
@@ -221,6 +242,11 @@ impl<'a> Connection<'a> {
         }
         let (done, took) = (waiting - requests.len(), started.elapsed());
         self.redis.state.clients.count_batch(done, is_data, took);
+        self.redis
+            .state
+            .clients
+            .statistics
+            .count_batch(&self.batch, took);
         let metrics = &self.redis.backend.replication.diagnostics.namespaces;
         metrics.record(
             &caller,
@@ -232,6 +258,12 @@ impl<'a> Connection<'a> {
             self.finish_trace(&trace, &caller, first, (started, took));
         }
         self.batch.clear();
+        if self.error.get() == Some(&Code::WriteUnconfirmed) {
+            Box::pin(self.redis.state.discovery.await_verdict()).await;
+        }
+        if self.error.get() == Some(&Code::Unavailable) && self.is_starting(first) {
+            return self.send_away(requests, output);
+        }
         if requests.is_empty() {
             requests.shrink_to(REQUESTS_KEPT);
             self.batch.shrink_to(REQUESTS_KEPT);
@@ -259,6 +291,9 @@ impl<'a> Connection<'a> {
             }
             Err(error) => Some(Err(error)),
         };
+        if matches!(&result, Some(Err(error)) if error.code() == Code::WriteUnconfirmed) {
+            self.redis.state.discovery.await_verdict().await;
+        }
         result.map(|result| self.conclude(blocked.pass.take(), result, blocked.writes()))
     }
 
@@ -272,6 +307,55 @@ impl<'a> Connection<'a> {
     #[must_use]
     pub fn end_unblocked(&self, blocked: &mut Blocked<'a>, reply: Reply) -> Reply {
         self.conclude(blocked.pass.take(), Ok(reply), false)
+    }
+
+    /// Appends the next bytes of a snapshot to `output`, and returns whether more follow. Returns `None`
+    /// after a failure. The client can learn of that only if the connection closes.
+    pub async fn next_piece(
+        &mut self,
+        deadline: Deadline,
+        snapshot: &mut Snapshot,
+        output: &mut Output,
+    ) -> Option<bool> {
+        let caller = &self.caller_of(self.authenticate().ok()?);
+        let context = RequestContext {
+            caller,
+            deadline,
+            request_id: &self.request_id,
+        };
+        match snapshot
+            .next_piece(self.redis, &context, &mut self.memory)
+            .await
+        {
+            Ok(piece) => {
+                output.push(Reply::Encoded(piece), self.protocol());
+                Some(!snapshot.has_ended())
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot finish the snapshot for a Redis client");
+                None
+            }
+        }
+    }
+
+    #[cold]
+    fn show_batch(&self) {
+        self.batch
+            .iter()
+            .skip(self.shown)
+            .for_each(|command| self.show(command));
+    }
+
+    /// Shows `command` to the monitors.
+    fn show(&self, command: &Command) {
+        let monitors = &self.redis.state.clients.monitors;
+        if monitors.is_active() {
+            monitors.show(
+                self.redis.backend.node.now(),
+                self.session.client(),
+                command,
+            );
+        }
     }
 
     /// Ends the trace of the commands that have just run. A command of the session is left out.
@@ -342,6 +426,7 @@ impl<'a> Connection<'a> {
             return 0;
         };
         let (mut left, protocol) = (self.batch.len(), self.protocol());
+        let mut misses = 0;
         let answer = |value: Option<&[u8]>| {
             match value {
                 // A program waits for the memory instead.
@@ -352,6 +437,7 @@ impl<'a> Connection<'a> {
                 None => output.push(Reply::Null, protocol),
             }
             left -= 1;
+            misses += u64::from(value.is_none());
             output.remaining() < DIRECT_OUTPUT_LEN
         };
         let keys = self.batch.iter().map(|command| &command.args()[1][..]);
@@ -363,6 +449,12 @@ impl<'a> Connection<'a> {
             caller.set_namespace(one.id());
             strong.read_values(one, keys, answer)
         });
+        let hits = (self.batch.len() - left) as u64 - misses;
+        self.redis
+            .state
+            .clients
+            .statistics
+            .count_lookups(hits, misses);
         done.map_or(0, |_| self.batch.len() - left)
     }
 
@@ -377,13 +469,18 @@ impl<'a> Connection<'a> {
         self.alone = self.alone.saturating_sub(1);
         let mut passes = Vec::new().into_iter();
         let (admission, tenant) = (&self.redis.backend.admission, self.tenant());
+        let statistics = &self.redis.state.clients.statistics;
         let ran = async {
             let _permit = admission.admit(RequestKind::Data, || tenant)?;
             let database = Database::open(self.redis, context, selected).await?;
             commands = database.first_program(commands);
             passes = access::begin_all(gate, context, commands, selected)?.into_iter();
+            let mut answered = commands.iter();
             let answer = |mut reply: Reply| {
                 scripts::log_calls(self.redis, context, selected, &mut reply);
+                if let Some(command) = answered.next() {
+                    statistics.count_reply(command, &reply);
+                }
                 if let Some(pass) = passes.next() {
                     access::record(pass, &reply);
                 }
@@ -417,6 +514,7 @@ impl<'a> Connection<'a> {
                             );
                         }
                     }
+                    statistics.count_failure(command.spec(), &reply);
                     output.push(reply.clone(), protocol);
                 }
                 commands.len()
@@ -440,7 +538,7 @@ impl<'a> Connection<'a> {
     fn failure(&self, error: &ServiceError, writes: bool) -> Reply {
         self.redis.state.clients.count_error(error.code());
         let _ = self.error.set(error.code());
-        errors::to_reply(error, writes).into()
+        self.describe(error, writes).into()
     }
 }
 

@@ -47,6 +47,13 @@ impl Controls {
         lock(&self.0).remove(&id);
     }
 
+    /// Closes the connection `id` at once.
+    pub(super) fn close(&self, id: u64) {
+        if let Some(control) = lock(&self.0).get(&id) {
+            control.mailbox.close();
+        }
+    }
+
     /// Interrupts the connection `id` for the client `caller_id`. Returns whether that had an effect.
     /// Only an administrator without a scope reaches the connections of other tokens.
     pub(super) fn interrupt(

@@ -3,6 +3,9 @@
 //! Client libraries act on the first word of an error, and some repeat a command after `TRYAGAIN`.
 //! That prefix is therefore reserved for commands that had no effect. No library knows the prefix
 //! `UNCONFIRMED`, so none repeats a write that may have been applied.
+//!
+//! Libraries for a single server treat `TRYAGAIN` as fatal, but wait out `LOADING`. An outage therefore
+//! has that prefix, unless `resp.shed_clients` is off.
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_redis::resp::ErrorReply;
@@ -31,6 +34,19 @@ pub(super) fn to_reply(error: &ServiceError, writes: bool) -> ErrorReply {
         _ => ("ERR", "not applied"),
     };
     ErrorReply::new(format!("{prefix} {detail} ({}, {outcome})", code.as_str()))
+}
+
+/// Like [`to_reply`], but an outage has the prefix `LOADING`.
+pub(super) fn to_shedding_reply(error: &ServiceError, writes: bool) -> ErrorReply {
+    use Code::{ClusterUndecided, DeadlineExceeded, InsufficientReplicas, NoLeader, Unavailable};
+    let reply = to_reply(error, writes);
+    match (error.code(), reply.text().strip_prefix("TRYAGAIN")) {
+        (
+            ClusterUndecided | DeadlineExceeded | InsufficientReplicas | NoLeader | Unavailable,
+            Some(rest),
+        ) => ErrorReply::new(format!("LOADING{rest}")),
+        _ => reply,
+    }
 }
 
 /// Returns whether a batch had no effect, and may have failed because of only some of its commands.

@@ -49,6 +49,8 @@ pub(super) async fn run(
         facts.cpu_us = [total.saturating_sub(system), system];
         facts.resident_bytes = usage.resident_bytes.unwrap_or(0);
         facts.peak_resident_bytes = usage.peak_resident_bytes.unwrap_or(0);
+        facts.expired_keys = ringwood_strong::shard::expired_keys();
+        redis.state.clients.statistics.describe(&mut facts);
         facts.evicted_keys = backend.evicted_keys.load(Relaxed);
     }
     facts.run_id =

@@ -213,6 +213,19 @@ impl<'a> Scripts<'a> {
     }
 }
 
+/// Returns the source code of the caller's libraries.
+pub(super) async fn library_sources(
+    redis: Redis<'_>,
+    context: &RequestContext<'_>,
+) -> Result<Vec<Bytes>> {
+    Ok(Registry::new(redis, context)?
+        .libraries()
+        .await?
+        .sources()
+        .cloned()
+        .collect())
+}
+
 /// Moves the trail of a script from its `reply` into the audit log and the events. Other replies have
 /// none.
 #[inline]

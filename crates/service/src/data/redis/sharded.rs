@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_env::{Random, SystemRandom};
+use ringwood_protocol::topology::Feature;
 use ringwood_redis::command::Command;
 use ringwood_redis::interpreter;
 use ringwood_redis::program::{Batch, pack_within};
@@ -295,6 +296,7 @@ impl Attempt<'_> {
             seed: self.seed,
             value_len_max: node.value_len_max(namespace),
             string_len_max: node.string_len_max(namespace) as usize,
+            annotates_heads: node.supports(Feature::AnnotatedHeads),
             default_ttl_ms: (namespace.policy().default_ttl).map(|ttl| ttl.saturating_mul(1000)),
         }
     }

@@ -7,6 +7,7 @@ use ringwood_api::error::Code;
 use ringwood_api::json::CollectionType;
 use ringwood_env::UnixMillis;
 use ringwood_node::NodeError;
+use ringwood_protocol::topology::Feature;
 use ringwood_redis::collection::Element;
 use ringwood_redis::remote::{Edit, Part, PartRange, Request as Remote};
 use ringwood_strong::client::{Request, Response, WatchCursor};
@@ -188,6 +189,7 @@ impl Strong<'_> {
         if matches!(kind, CollectionType::Stream | CollectionType::String) {
             self.require_extended_redis(true)?;
         }
+        self.check_field_expiry(kind, &elements)?;
         let part = Part {
             kind: stored_kind(kind),
             offset,
@@ -243,6 +245,7 @@ impl Strong<'_> {
         }
         // An edit creates no collection, so it needs no newer format.
         self.require_extended_redis(false)?;
+        self.check_field_expiry(kind, new.as_slice())?;
         let edit = Edit {
             kind: stored_kind(kind),
             position,
@@ -267,6 +270,14 @@ impl Strong<'_> {
             revision,
             expires_at,
         }))
+    }
+
+    /// Checks that every member can store the expiry times of the `elements` of a hash.
+    fn check_field_expiry(self, kind: CollectionType, elements: &[Element]) -> Result<()> {
+        if kind == CollectionType::Hash && elements.iter().any(|one| one.expires_at().is_some()) {
+            self.backend.node.require(Feature::AnnotatedHeads)?;
+        }
+        Ok(())
     }
 }
 

@@ -99,12 +99,7 @@ impl MemberRpcHandler {
                 let (request, driver) = (Encoded::decode(&payload).ok()?, &self.driver);
                 Some(driver.tracer.report(request, &driver.disk_monitor).to_vec())
             }
-            Kind::RedisRequest => Some(
-                self.driver
-                    .redis
-                    .answer(Encoded::decode(&payload).ok()?)
-                    .to_vec(),
-            ),
+            Kind::RedisRequest => self.driver.redis.serve(&payload),
             Kind::HistoryRequest => {
                 let (request, now) = (Encoded::decode(&payload).ok()?, SystemClock.wall());
                 Some(self.driver.history.report(request, now).to_vec())

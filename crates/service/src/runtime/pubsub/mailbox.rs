@@ -25,6 +25,7 @@ pub(crate) struct Mailbox {
 #[derive(Debug, Default)]
 struct Queue {
     /// The encoded messages. Each lacks its first byte, which depends on the protocol version.
+    /// The lines of `MONITOR` are complete.
     frames: VecDeque<Bytes>,
     len: usize,
     /// The size of the messages that the connection has taken and may still be writing.
@@ -45,6 +46,8 @@ impl Mailbox {
         let mut queue = self.lock();
         let (mut len, marker) = (0, push_marker(protocol)[0]);
         let mut joined = Vec::new();
+        // `CLIENT REPLY` does not apply to messages.
+        let was_muted = std::mem::take(&mut output.is_muted);
         if queue
             .frames
             .front()
@@ -56,7 +59,7 @@ impl Mailbox {
             && let Some(frame) = queue.frames.pop_front()
         {
             len += frame.len();
-            joined.push(marker);
+            joined.extend((!frame.starts_with(b"+")).then_some(marker));
             if frame.len() <= COPIED_LEN_MAX {
                 joined.extend_from_slice(&frame);
             } else {
@@ -65,6 +68,7 @@ impl Mailbox {
             }
         }
         output.push(Reply::Encoded(joined.into()), protocol);
+        output.is_muted = was_muted;
         queue.len -= len;
         queue.taken_len = len;
         if queue.frames.is_empty() {
@@ -94,7 +98,7 @@ impl Mailbox {
     }
 
     /// Queues a message, and returns the size of the messages ahead of it.
-    pub(super) fn push(&self, frame: &Bytes) -> usize {
+    pub(crate) fn push(&self, frame: &Bytes) -> usize {
         let mut queue = self.lock();
         let ahead = queue.len;
         if !queue.is_closed {

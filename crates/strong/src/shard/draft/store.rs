@@ -136,6 +136,10 @@ impl Store for ShardStore<'_, '_> {
         self.program.may_join
     }
 
+    fn annotates_heads(&self) -> bool {
+        self.program.annotates_heads
+    }
+
     fn may_chunk(&mut self, key: &Bytes) -> Result<bool, Halt> {
         let record = self.record(key)?;
         Ok(record.is_none_or(|record| record.lease.is_none() && record.content_type.is_none()))

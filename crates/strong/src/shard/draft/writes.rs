@@ -105,6 +105,7 @@ impl Writes {
                 }
                 (Err(cause), Some(before)) => {
                     deleted.push(&key, before.revision);
+                    deleted.expired += u64::from(cause == DeleteCause::Expired);
                     effects.changes.push(Effect::Delete { key, cause });
                 }
                 (Err(_), None) => deleted.push(&key, environment.last.next()),

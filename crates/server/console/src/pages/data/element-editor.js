@@ -79,7 +79,7 @@ function elementFields(type, old) {
     ],
     read: () => ({
       value: toBase64(value.read()),
-      ...(type === "hash" && { field: old?.field ?? encoded(name) }),
+      ...(type === "hash" && { field: old?.field ?? encoded(name), expires_at: old?.expires_at }),
       ...(type === "zset" && { score: scoreIn(score) }),
     }),
   };

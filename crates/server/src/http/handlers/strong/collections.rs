@@ -136,11 +136,18 @@ fn encode(kind: CollectionType, element: &Element, encoding: Encoding) -> Result
         field,
         value,
         score: (kind == CollectionType::Zset).then(|| format!("{:?}", element.score)),
+        expires_at: element
+            .expires_at()
+            .filter(|_| kind == CollectionType::Hash),
         stream: None,
     })
 }
 
 fn decode(kind: CollectionType, element: api::Element, encoding: Encoding) -> Result<Element> {
+    if element.expires_at.is_some() && kind != CollectionType::Hash {
+        let detail = "only an element of a hash can have `expires_at`";
+        return Err(Problem::new(Code::ParameterInvalid, detail));
+    }
     if kind == CollectionType::Stream {
         return Ok(record_from_json(element, |text| decode_value(text, encoding))?.to_element());
     }
@@ -151,7 +158,7 @@ fn decode(kind: CollectionType, element: api::Element, encoding: Encoding) -> Re
             Err(invalid("only an element of a stream can have `stream`"))
         }
         (CollectionType::Hash, Some(field), None) => {
-            Ok(Element::field(decode_value(field, encoding)?, value))
+            Ok(Element::field(decode_value(field, encoding)?, value).expiring(element.expires_at))
         }
         (CollectionType::Set | CollectionType::List | CollectionType::String, None, None) => {
             Ok(Element::new(value))

@@ -16,6 +16,7 @@ pub(in crate::access) const READS: &str = "\
     bitfield_ro @ get u8 0; bitpos @ 1; getbit @ 0; hexists @ f; hget @ f; hgetall @; hkeys @; \
     geodist @ a b; geohash @ a; geopos @ a; georadius_ro @ 1 1 1 m; georadiusbymember_ro @ a 1 m; \
     geosearch @ frommember a byradius 1 m; pfcount @ @; dump @; sort_ro @ by @* get @*->f alpha; \
+    hexpiretime @ fields 1 f; hpexpiretime @ fields 1 f; hpttl @ fields 1 f; httl @ fields 1 f; \
     hlen @; hmget @ f; hrandfield @; hscan @ 0; hstrlen @ f; hvals @; lindex @ 0; llen @; lpos @ e; \
     lrange @ 0 -1; scard @; sdiff @ @; sinter @ @; sintercard 2 @ @; sismember @ e; smembers @; \
     smismember @ e; srandmember @; sscan @ 0; sunion @ @; zcard @; zcount @ 0 9; zdiff 2 @ @; \
@@ -33,6 +34,9 @@ pub(in crate::access) const WRITES: &str = "\
     append @ 1; decr @; decrby @ 1; getdel @; getex @; getset @ 1; incr @; incrby @ 1; \
     incrbyfloat @ 1; mset @ 1 @ 2; msetnx @ 1 @ 2; psetex @ 0 1; set @ 1; setex @ 0 1; setnx @ 1; \
     setrange @ 0 1; bitfield @ get u8 0; bitop or @ @ @; setbit @ 7 1; hdel @ f; hincrby @ f 1; \
+    hexpire @ 0 fields 1 f; hexpireat @ 1 fields 1 f; hgetdel @ fields 1 f; hgetex @ fields 1 f; \
+    hpersist @ fields 1 f; hpexpire @ 0 fields 1 f; hpexpireat @ 1 fields 1 f; \
+    hsetex @ fields 1 f 1; \
     hincrbyfloat @ f 1; hmset @ f 1; hset @ f 1; hsetnx @ f 1; blmove @ @ left left 0.001; \
     blmpop 0.001 2 @ @ left; blpop @ @ 0.001; brpop @ @ 0.001; brpoplpush @ @ 0.001; \
     geoadd @ 1 1 a; georadius @ 1 1 1 m store @; georadiusbymember @ a 1 m count 1 storedist @; \
@@ -67,7 +71,8 @@ const CASES: &[(Allowed, &str)] = &[
     (READ_NAMESPACE, "subscribe __keyevent"),
     (
         ANY_TOKEN,
-        "unsubscribe @; punsubscribe; sunsubscribe; unsubscribe",
+        "subscribe +switch-master; unsubscribe +switch-master; \
+         unsubscribe @; punsubscribe; sunsubscribe; unsubscribe",
     ),
     (
         READ_NARROWED,
@@ -84,8 +89,12 @@ const CASES: &[(Allowed, &str)] = &[
          role; wait 0 0; latency doctor; latency help; latency histogram; latency history command; \
          latency latest; sentinel get-master-addr-by-name m; sentinel master m; sentinel masters; \
          sentinel replicas m; sentinel sentinels m; sentinel slaves m; \
+         cluster info; cluster keyslot k; cluster myid; cluster nodes; cluster shards; \
+         cluster slots; replconf capa eof; \
          command count; config get save; info; time; slowlog get 1; slowlog len; slowlog help",
     ),
+    (READ_CLUSTER, "sync"),
+    (ADMINISTER, "monitor"),
     (ANYONE, "auth; hello 4; reset; quit"),
 ];
 

@@ -8,6 +8,7 @@ use ringwood_api::error::Code;
 use ringwood_node::PolicyChange;
 use ringwood_protocol::topology::Feature;
 use ringwood_redis::command::{Command, Group, Id};
+use ringwood_redis::discovery::sentinel;
 use ringwood_redis::pubsub::{
     EventFilter, Family, Message, Query, Realm, Topic, check_message, encode_confirmation,
 };
@@ -38,6 +39,8 @@ pub(super) struct Subscriptions {
     pub(super) len: usize,
     /// The client that has subscribed. The subscriptions end with its token.
     owner: Option<Principal>,
+    /// Whether the client has sent `MONITOR`, which counts as a subscription.
+    is_monitor: bool,
 }
 
 impl Subscriptions {
@@ -107,8 +110,31 @@ impl Connection<'_> {
         }
     }
 
+    /// Runs `MONITOR`.
+    pub(super) fn monitor(&mut self, principal: &Principal) -> Reply {
+        if self.is_subscribed() {
+            return Reply::error("ERR a subscriber or a monitor must send RESET before MONITOR");
+        }
+        let own = &mut self.subscriptions;
+        (own.is_monitor, own.len, own.owner) =
+            (true, SUBSCRIPTION_OVERHEAD, Some(principal.clone()));
+        self.redis
+            .state
+            .clients
+            .monitors
+            .set(&self.control.mailbox, true);
+        Reply::OK
+    }
+
     /// Ends all subscriptions without waiting for the other nodes.
     pub(super) fn unsubscribe_all(&mut self) {
+        if self.subscriptions.is_monitor {
+            self.redis
+                .state
+                .clients
+                .monitors
+                .set(&self.control.mailbox, false);
+        }
         if self.is_subscribed() {
             let families = std::mem::take(&mut self.subscriptions).topics;
             let topics = Vec::from_iter(families.into_iter().flat_map(BTreeMap::into_values));
@@ -156,7 +182,10 @@ impl Connection<'_> {
         command: &Command,
     ) -> Reply {
         let (principal, args) = (context.principal(), &command.args()[1..]);
-        let realm = notify::realm_of(self.session.database().namespace(), principal);
+        let realm = match sentinel::is_subscription(command) {
+            true => sentinel::REALM,
+            false => notify::realm_of(self.session.database().namespace(), principal),
+        };
         let result = match command.spec().id {
             _ if args.len() > NAMES_MAX => Err(ErrorReply::new(format!(
                 "ERR a command can name at most {NAMES_MAX} channels or patterns"
@@ -309,7 +338,7 @@ impl Connection<'_> {
             expiry::start_watches(self.redis).await;
             Ok::<_, ServiceError>(Reply::OK)
         };
-        stored.await.map_err(|error| errors::to_reply(&error, true))
+        stored.await.map_err(|error| self.describe(&error, true))
     }
 
     fn check_subscriber(&self) -> Result<()> {

@@ -7,10 +7,11 @@
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_redis::command::args::SYNTAX;
-use ringwood_redis::command::{Command, Group, Id, Scope};
+use ringwood_redis::command::{Command, Group, Id, Scope, Spec};
 use ringwood_redis::interpreter::size;
 use ringwood_redis::resp::{Output, Reply};
 use ringwood_redis::session::{self, Host, Request, Step};
+use tokio::time::Instant;
 
 use super::{Connection, Flow, pubsub, writes};
 use crate::admission::RequestKind;
@@ -20,9 +21,13 @@ use crate::data::redis::access::{self, ClientView};
 use crate::data::redis::blocking::{Attempt, Blocked};
 use crate::data::redis::database::{Database, Watches};
 use crate::data::redis::scripts::{self, Scripts};
-use crate::data::redis::{errors, flush, info, latency, reply_memory, scan, sentinel, slow_log};
+use crate::data::redis::snapshot::Snapshot;
+use crate::data::redis::{discovery, errors, flush, info, latency, reply_memory, scan, slow_log};
 use crate::error::{Result, ServiceError};
 use crate::gate::Pass;
+
+/// Stands for the reply of a command that the adapter continues.
+const NO_REPLY: Reply = Reply::Encoded(Bytes::new());
 
 impl<'a> Connection<'a> {
     /// Handles a request that is not a part of a pipeline.
@@ -44,7 +49,9 @@ impl<'a> Connection<'a> {
             }
         });
         let may_change_client = request.as_ref().is_ok_and(changes_client);
-        let id = request.as_ref().ok().map(|command| command.spec().id);
+        let (spec, started) = (request.as_ref().ok().map(Command::spec), Instant::now());
+        let id = spec.map(|spec| spec.id);
+        request.iter().for_each(|command| self.show(command));
         let mut flow = Flow::Continue;
         let reply = match self.handle(context, request) {
             Step::Reply(reply) => {
@@ -58,9 +65,21 @@ impl<'a> Connection<'a> {
                 flow = Flow::Quit;
                 Reply::OK
             }
+            Step::Run(command) if id == Some(Id::Sync) => {
+                match self.begin_snapshot(context, &command).await {
+                    Ok(snapshot) => {
+                        flow = Flow::Snapshot(snapshot);
+                        NO_REPLY
+                    }
+                    Err(error) => self.failure(&error, false),
+                }
+            }
             Step::Run(command) => match self.run_logged(context, &command).await {
                 Attempt::Done(reply) => reply,
-                Attempt::Blocked(blocked) => return Flow::Blocked(blocked),
+                Attempt::Blocked(blocked) => {
+                    flow = Flow::Blocked(blocked);
+                    NO_REPLY
+                }
             },
             Step::Exec(commands) => self.exec_logged(context, &commands).await,
         };
@@ -73,7 +92,13 @@ impl<'a> Connection<'a> {
         if matches!(id, Some(Id::Auth | Id::Hello | Id::Reset)) {
             self.control.set_owner(&self.caller().principal);
         }
+        if let Some(spec) = spec.filter(|_| reply != Reply::Status("QUEUED")) {
+            let statistics = &self.redis.state.clients.statistics;
+            statistics.count_call(spec, started.elapsed());
+            statistics.count_failure(spec, &reply);
+        }
         self.flush_messages(id, output);
+        output.is_muted = self.session.is_muted() && !spec.is_some_and(Spec::changes_subscriptions);
         output.push(reply, self.protocol());
         flow
     }
@@ -93,7 +118,7 @@ impl<'a> Connection<'a> {
         }
         let database = self.database_of(command);
         let target = access::target(command, &database);
-        (self.redis.gate).authorize(context, access::operation(spec), &target)
+        (self.redis.gate).authorize(context, access::operation_of(command), &target)
     }
 
     /// Returns the database that `command` uses or selects.
@@ -155,7 +180,7 @@ impl<'a> Connection<'a> {
         let (spec, database) = (command.spec(), self.database_of(command));
         let target = access::target(command, &database);
         let (pass, result) =
-            match (self.redis.gate).begin(context, access::operation(spec), &target) {
+            match (self.redis.gate).begin(context, access::operation_of(command), &target) {
                 Err(error) => (None, Err(error)),
                 Ok(pass) => match self.run(context, command).await {
                     Ok(Attempt::Blocked(mut blocked)) => {
@@ -170,6 +195,24 @@ impl<'a> Connection<'a> {
         Attempt::Done(self.conclude(pass, result, spec.writes()))
     }
 
+    /// Starts the snapshot for `SYNC`, and logs the command.
+    async fn begin_snapshot(
+        &self,
+        context: &RequestContext<'_>,
+        command: &Command,
+    ) -> Result<Box<Snapshot>> {
+        let pass = self.redis.gate.begin(
+            context,
+            Operation::RedisSnapshot,
+            &access::named(command.spec()),
+        )?;
+        pass.finish(
+            Box::pin(Snapshot::begin(self.redis, context))
+                .await
+                .map(Box::new),
+        )
+    }
+
     /// Calls [`Connection::exec`], and logs each command of the transaction and then `EXEC`.
     async fn exec_logged(&mut self, context: &RequestContext<'_>, commands: &[Command]) -> Reply {
         let watches = std::mem::take(&mut self.watches);
@@ -177,7 +220,14 @@ impl<'a> Connection<'a> {
             Ok(passes) => passes,
             Err(error) => return self.failure(&error, false),
         };
+        let (started, statistics) = (Instant::now(), &self.redis.state.clients.statistics);
         let result = self.exec(context, commands, &watches).await;
+        if let Ok(Reply::Array(replies)) = &result {
+            statistics.count_batch(commands, started.elapsed());
+            for (command, reply) in commands.iter().zip(replies) {
+                statistics.count_reply(command, reply);
+            }
+        }
         let aborted = ServiceError::new(Code::PreconditionFailed, "a watched key has changed");
         for (index, pass) in passes.into_iter().enumerate() {
             match &result {
@@ -243,8 +293,8 @@ impl<'a> Connection<'a> {
         }
         // Health checks and the search for a node must work while the selected database is unavailable.
         let spec = command.spec();
-        let is_probe =
-            matches!(spec.id, Id::Info | Id::Select) || spec.is_subcommand_of("sentinel");
+        let is_discovery = spec.group == Group::Cluster || spec.is_subcommand_of("sentinel");
+        let is_probe = is_discovery || matches!(spec.id, Id::Info | Id::Monitor | Id::Select);
         let _permit = self.admit(if is_probe {
             RequestKind::Administration
         } else {
@@ -255,15 +305,8 @@ impl<'a> Connection<'a> {
         let database = Database::open(redis, context, &selected);
         Ok(Attempt::Done(match command.spec().id {
             Id::Info => self.info(context, args).await,
-            _ if command.spec().is_subcommand_of("sentinel") => {
-                sentinel::run(
-                    redis.backend,
-                    context.principal(),
-                    command,
-                    self.local_address,
-                )
-                .await
-            }
+            Id::Monitor => self.monitor(context.principal()),
+            _ if is_discovery => discovery::answer(redis, command, self.local_address)?,
             _ if command.spec().group == Group::Scripting => {
                 let mut scripts = Scripts::open(redis, context, &self.session)?;
                 let reply = Box::pin(scripts.manage(command)).await?;

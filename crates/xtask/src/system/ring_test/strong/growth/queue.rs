@@ -85,7 +85,13 @@ impl Queue {
         };
         Ok(match connection.call(command) {
             Ok(reply) if !reply.is_error() => Outcome::Applied,
-            Ok(reply) if reply.text().starts_with("TRYAGAIN") => Outcome::NotApplied,
+            Ok(reply)
+                if ["TRYAGAIN", "LOADING"]
+                    .iter()
+                    .any(|start| reply.text().starts_with(start)) =>
+            {
+                Outcome::NotApplied
+            }
             Ok(reply) if reply.text().starts_with("UNCONFIRMED") => Outcome::Unknown,
             Ok(reply) => bail!("{command:?} is refused: {reply:?}"),
             Err(_) => Outcome::Unknown,

@@ -1,0 +1,267 @@
+//! A blocking connection to a Redis server or to a Redis listener of Ringwood.
+//!
+//! A client library would hide the socket, which a replica needs for the stream that follows `PSYNC`.
+
+use std::io::{self, BufReader, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use bytes::Bytes;
+use percent_encoding::percent_decode_str;
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::UsageError;
+use ringwood_client::blocking::Wait;
+use ringwood_redis::migration::{self, Reader, Response};
+use ringwood_redis::resp::Reply;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use url::Url;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest silence of a server. It equals the default `repl-timeout` of Redis.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The starts of the errors that go away by themselves.
+const TEMPORARY: [&str; 6] = [
+    "BUSY ",
+    "LOADING",
+    "MASTERDOWN",
+    "NOMASTERLINK",
+    "TRYAGAIN",
+    "UNCONFIRMED",
+];
+
+/// A failure after which a new connection may succeed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Broken(pub(super) String);
+
+/// A server and the credentials for it.
+pub(super) struct Endpoint {
+    host: String,
+    port: u16,
+    tls: Option<Arc<ClientConfig>>,
+    user: Bytes,
+    pub(super) password: Option<Bytes>,
+}
+
+pub(super) trait Stream: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Stream for T {}
+
+pub(super) struct Connection {
+    pub(super) reader: Reader<BufReader<Box<dyn Stream>>>,
+    pub(super) socket: TcpStream,
+    pub(super) address: String,
+}
+
+impl Endpoint {
+    /// Parses a `redis://` or `rediss://` URL. `ca` replaces the CAs of the system.
+    pub(super) fn parse(text: &str, ca: Option<&str>) -> Result<Self> {
+        // The message must not repeat the URL, which may contain a password.
+        let invalid =
+            || UsageError::new("the URL must have the form redis[s]://[USER:PASSWORD@]HOST[:PORT]");
+        let url = Url::parse(text).map_err(|_| invalid())?;
+        let is_secure = match url.scheme() {
+            "redis" | "valkey" => false,
+            "rediss" | "valkeys" => true,
+            _ => return Err(invalid().into()),
+        };
+        ensure!(
+            matches!(url.path(), "" | "/") && url.query().is_none(),
+            invalid().with_help("choose a database with --database")
+        );
+        let decode = |text| Bytes::from_iter(percent_decode_str(text));
+        Ok(Self {
+            host: url.host_str().ok_or_else(invalid)?.to_owned(),
+            port: url.port().unwrap_or(6379),
+            tls: is_secure.then(|| tls_config(ca)).transpose()?,
+            user: decode(
+                Some(url.username())
+                    .filter(|name| !name.is_empty())
+                    .unwrap_or("default"),
+            ),
+            password: url.password().map(decode),
+        })
+    }
+
+    /// Returns the Redis listener at `address`, or else that of the node to which `client` sends requests.
+    pub(super) fn of_ringwood(client: &Client, address: Option<&str>) -> Result<Self> {
+        let address = match address {
+            Some(address) => address.to_owned(),
+            None => {
+                let port = client.admin().node().wait()?.resp_port;
+                let port = port
+                    .context("the node reports no Redis listener; start it with --resp-listen")?;
+                format!(
+                    "{}:{port}",
+                    Url::parse(client.base())?.host_str().unwrap_or_default()
+                )
+            }
+        };
+        let (scheme, options) = (
+            if client.base().starts_with("https:") {
+                "rediss"
+            } else {
+                "redis"
+            },
+            client.options(),
+        );
+        Ok(Self {
+            password: options.token.clone().map(Bytes::from),
+            ..Self::parse(&format!("{scheme}://{address}"), options.ca_cert.as_deref())?
+        })
+    }
+
+    pub(super) fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
+    /// Connects and authenticates.
+    pub(super) fn connect(&self) -> Result<Connection> {
+        let address = self.address();
+        let socket = open_socket(&address)
+            .map_err(|error| Broken(format!("cannot connect to {address}: {error}")))?;
+        let stream: Box<dyn Stream> = match &self.tls {
+            None => Box::new(socket.try_clone()?),
+            Some(config) => {
+                let name = self.host.replace(['[', ']'], "").try_into()?;
+                Box::new(StreamOwned::new(
+                    ClientConnection::new(Arc::clone(config), name)?,
+                    socket.try_clone()?,
+                ))
+            }
+        };
+        let reader = Reader {
+            input: BufReader::with_capacity(64 << 10, stream),
+            offset: 0,
+        };
+        let mut connection = Connection {
+            reader,
+            socket,
+            address,
+        };
+        if let Some(password) = &self.password {
+            connection.call(&[&b"auth"[..], &self.user, password])?;
+        }
+        Ok(connection)
+    }
+}
+
+impl Connection {
+    /// Runs one command that must succeed.
+    pub(super) fn call(&mut self, args: &[impl AsRef<[u8]>]) -> Result<Response> {
+        match self.pipeline(&[words(args)])?.remove(0) {
+            Response::Error(text) => Err(anyhow!(
+                "{} refused {}: {text}",
+                self.address,
+                args[0].as_ref().to_ascii_uppercase().escape_ascii()
+            )),
+            response => Ok(response),
+        }
+    }
+
+    /// Returns the reply to each of `commands`. A temporary error or a missing right fails them all.
+    pub(super) fn pipeline(&mut self, commands: &[Vec<Bytes>]) -> Result<Vec<Response>> {
+        self.send(commands)?;
+        let receive = |_| match self
+            .reader
+            .response()
+            .map_err(|error| explain(&self.address, error))?
+        {
+            Response::Error(text) if TEMPORARY.iter().any(|start| text.starts_with(start)) => {
+                Err(Broken(format!("{}: {text}", self.address)).into())
+            }
+            Response::Error(text)
+                if ["NOAUTH", "NOPERM", "OOM"]
+                    .iter()
+                    .any(|start| text.starts_with(start)) =>
+            {
+                Err(anyhow!("{}: {text}", self.address))
+            }
+            response => Ok(response),
+        };
+        commands.iter().map(receive).collect()
+    }
+
+    /// Runs `commands` as a transaction, and returns the reply to `EXEC`.
+    pub(super) fn transaction(
+        &mut self,
+        commands: impl IntoIterator<Item = Vec<Bytes>>,
+    ) -> Result<Response> {
+        let all = Vec::from_iter(
+            [words(&["multi"])]
+                .into_iter()
+                .chain(commands)
+                .chain([words(&["exec"])]),
+        );
+        Ok(self.pipeline(&all)?.swap_remove(all.len() - 1))
+    }
+
+    /// Sends `commands` without reading a reply.
+    pub(super) fn send(&mut self, commands: &[Vec<Bytes>]) -> Result<()> {
+        let (mut request, stream) = (Vec::new(), self.reader.input.get_mut());
+        for args in commands {
+            Reply::encode_array_header(args.len(), &mut request);
+            args.iter()
+                .for_each(|arg| Reply::encode_bulk(arg, &mut request));
+        }
+        let sent = stream.write_all(&request).and_then(|()| stream.flush());
+        sent.map_err(|error| explain(&self.address, error.into()))
+    }
+}
+
+/// Returns a command with the arguments `args`.
+pub(super) fn words(args: &[impl AsRef<[u8]>]) -> Vec<Bytes> {
+    args.iter()
+        .map(|arg| Bytes::copy_from_slice(arg.as_ref()))
+        .collect()
+}
+
+/// Converts an error in the data from the server at `address`. Only damage is permanent.
+pub(super) fn explain(address: &str, error: migration::Error) -> anyhow::Error {
+    match error {
+        migration::Error::Io(error) => {
+            Broken(format!("the transfer with {address} failed: {error}")).into()
+        }
+        migration::Error::Truncated(_) => Broken(format!("{address} closed the connection")).into(),
+        error => anyhow!(error).context(format!("cannot read the stream from {address}")),
+    }
+}
+
+fn open_socket(address: &str) -> io::Result<TcpStream> {
+    let mut opened = Err(io::ErrorKind::NotFound.into());
+    for one in address.to_socket_addrs()? {
+        opened = opened.or_else(|_| TcpStream::connect_timeout(&one, CONNECT_TIMEOUT));
+    }
+    let socket = opened?;
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(SILENCE_MAX))?;
+    socket.set_write_timeout(Some(SILENCE_MAX))?;
+    Ok(socket)
+}
+
+fn tls_config(ca: Option<&str>) -> Result<Arc<ClientConfig>> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(match ca {
+        Some(pem) => CertificateDer::pem_slice_iter(pem.trim_start_matches('\u{feff}').as_bytes())
+            .flatten()
+            .collect(),
+        None => rustls_native_certs::load_native_certs().certs,
+    });
+    ensure!(
+        !roots.is_empty(),
+        "there is no valid CA certificate in PEM format"
+    );
+    #[allow(deprecated)] // The other crates use `ring` too.
+    let provider = rustls::crypto::ring::default_provider();
+    let builder = ClientConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()?;
+    Ok(builder
+        .with_root_certificates(roots)
+        .with_no_client_auth()
+        .into())
+}

@@ -1,0 +1,246 @@
+//! The `import redis` command, which acts as a replica of a running Redis or Valkey.
+//!
+//! It loads the source's snapshot, applies the commands that follow, and compares both sides while the
+//! source is still in use. A broken connection starts all of that again from the stored position.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `link` | Receives the replication stream |
+//! | `target` | The databases in Ringwood, and the position that each has reached |
+//! | `replica` | Loads the snapshot and applies the commands |
+//! | `compare` | Compares keys at one offset of the stream, and copies those that differ |
+//!
+//! # Invariants
+//!
+//! - `follow-1`: a database stores its position in the transaction that applies the commands, so no
+//!   command is applied twice.
+//! - `follow-2`: a database that has keys but no position is changed only with `--replace`.
+
+mod compare;
+mod link;
+mod replica;
+mod target;
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use std::{env, fs, io, thread};
+
+use anyhow::{Result, bail};
+use clap::Args;
+use ringwood_cli_core::client::{Client, ClientError, ErrorExt};
+use ringwood_cli_core::interrupt::Interrupts;
+use ringwood_cli_core::outcome::{Outcome, unreadable};
+use ringwood_cli_core::retry::Retry;
+use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::output::{self, Format};
+use serde::Serialize;
+
+use self::compare::Comparison;
+use self::replica::Replica;
+use super::rdb_import::{DatabaseArgs, Importer};
+use super::redis_connection::{Broken, Endpoint};
+
+/// The time between two lines of progress, and between two attempts to connect.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Copy a running Redis or Valkey, as its replica, and compare both sides.
+///
+/// Databases map to namespaces as in `import rdb`. The node needs a Redis listener. After an
+/// interruption, the same command resumes.
+#[derive(Args)]
+pub struct ImportRedis {
+    /// The source, such as `redis://USER:PASSWORD@HOST:6379`, or `rediss://HOST` for TLS. The password may
+    /// be in `REDISCLI_AUTH` instead.
+    #[arg(value_name = "SOURCE_URL")]
+    source: String,
+    /// Keep applying the source's writes. To switch, stop the writers and press Ctrl-C.
+    #[arg(long)]
+    follow: bool,
+    /// Delete the keys that the databases in Ringwood already have.
+    #[arg(long)]
+    replace: bool,
+    /// File with the CAs that verify the source, instead of the system's.
+    #[arg(long, value_name = "FILE")]
+    source_ca_cert: Option<PathBuf>,
+    /// Address of Ringwood's Redis listener, if it is not on the host of --url.
+    #[arg(long, value_name = "HOST:PORT")]
+    listener: Option<String>,
+    #[command(flatten)]
+    options: DatabaseArgs,
+}
+
+// The URL may contain a password.
+impl std::fmt::Debug for ImportRedis {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("ImportRedis").finish_non_exhaustive()
+    }
+}
+
+/// The figures of one run. The serialized form is a line of the command's JSON output.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize)]
+struct Progress {
+    /// Whether a comparison of all keys has ended since the latest connection.
+    equal: bool,
+    /// The size of the commands that have arrived and are not applied yet.
+    lag_bytes: u64,
+    commands: u64,
+    compared: u64,
+    /// The number of keys that differed, and were copied again or deleted.
+    recopied: u64,
+    snapshots: u64,
+}
+
+/// The state that outlasts a connection.
+struct Job<'a> {
+    args: &'a ImportRedis,
+    client: &'a Client,
+    source: Endpoint,
+    importer: Importer<'a>,
+    progress: Progress,
+    format: Format,
+    /// Ends the attempts to connect.
+    patience: Retry,
+    has_connected: bool,
+    /// Unset until the first snapshot is loaded. Before that, a signal simply ends the process.
+    interrupts: Option<Interrupts>,
+}
+
+impl ImportRedis {
+    /// Runs the import until both sides are equal or, with `--follow`, until a signal arrives.
+    ///
+    /// # Errors
+    /// If either side refuses the import or stays unavailable, or the stream is damaged.
+    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        let ca = self
+            .source_ca_cert
+            .as_ref()
+            .map(|path| fs::read_to_string(path).map_err(|error| unreadable(path, error)));
+        let mut source = Endpoint::parse(&self.source, ca.transpose()?.as_deref())?;
+        source.password = source
+            .password
+            .or_else(|| env::var("REDISCLI_AUTH").ok().map(Into::into));
+        let mut importer = Importer::new(client, &self.options, format)?;
+        importer.has_exact_times = true;
+        let mut job = Job {
+            args: &self,
+            client,
+            source,
+            importer,
+            progress: Progress::default(),
+            format,
+            patience: Retry::new(&self.options.retry),
+            has_connected: false,
+            interrupts: None,
+        };
+        let retries = job.run()?;
+        let mut summary = job.importer.summary;
+        summary.verified = job.progress.compared;
+        summary.merge_skipped();
+        summary.finish(format, retries)
+    }
+}
+
+impl Job<'_> {
+    /// Returns the number of times that it had to connect again.
+    fn run(&mut self) -> Result<u64> {
+        let (began, mut retries) = (Instant::now(), 0);
+        while let Err(error) = Replica::start(self).and_then(follow) {
+            let is_temporary = error.is::<Broken>()
+                || error
+                    .downcast_ref()
+                    .is_some_and(ClientError::is_worth_waiting);
+            if !is_temporary || !self.has_connected || self.patience.is_over(began) {
+                return Err(error);
+            }
+            output::warn(self.format, &format!("{error:#}; connecting again"));
+            thread::sleep(INTERVAL);
+            self.check_interrupts()?;
+            retries += 1;
+        }
+        Ok(retries)
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.interrupts
+            .as_ref()
+            .is_some_and(|signals| signals.wait(Duration::ZERO))
+    }
+
+    fn check_interrupts(&self) -> Result<()> {
+        match self.is_interrupted() {
+            true => bail!("stopped before both sides were equal; the same command resumes"),
+            false => Ok(()),
+        }
+    }
+
+    fn report(&self) -> Result<()> {
+        let Progress {
+            equal,
+            lag_bytes,
+            commands,
+            compared,
+            recopied,
+            ..
+        } = self.progress;
+        if self.format == Format::Json {
+            return Ok(output::json(&mut io::stdout(), &self.progress)?);
+        }
+        let state = match (equal, self.importer.summary.skipped) {
+            (false, _) => "comparing",
+            (true, 0) => "equal",
+            (true, _) => "equal except for skipped keys",
+        };
+        let ([commands, compared, recopied], lag) = (
+            [commands, compared, recopied].map(human::count),
+            human::bytes(lag_bytes),
+        );
+        let line = format!(
+            "{state}: lag {lag}, {commands} commands, {compared} keys compared, {recopied} copied again"
+        );
+        output::info(self.format, line);
+        Ok(())
+    }
+}
+
+/// Applies commands and compares keys until the import ends.
+fn follow(mut replica: Replica<'_, '_>) -> Result<()> {
+    if replica.job.interrupts.is_none() {
+        replica.job.interrupts = Some(Interrupts::listen()?);
+    }
+    replica.job.importer.summary.hide_progress();
+    let (mut comparison, mut shown, mut shown_at) = (Comparison::default(), None, Instant::now());
+    loop {
+        replica.apply_batch(u64::MAX)?;
+        let is_idle = replica.is_close() && !comparison.step(&mut replica)?;
+        let job = &*replica.job;
+        job.patience.note_progress();
+        if shown != Some(job.progress) && shown_at.elapsed() >= INTERVAL {
+            job.report()?;
+            (shown, shown_at) = (Some(job.progress), Instant::now());
+        }
+        if !job.progress.equal {
+            job.check_interrupts()?;
+        } else if !job.args.follow || job.is_interrupted() {
+            return finish(replica, comparison);
+        }
+        if is_idle {
+            replica.wait();
+        }
+    }
+}
+
+/// Applies the last commands, and removes the positions from the databases.
+fn finish(mut replica: Replica<'_, '_>, mut comparison: Comparison) -> Result<()> {
+    replica.catch_up()?;
+    if replica.job.args.follow {
+        replica.has_seen_write = false;
+        thread::sleep(INTERVAL);
+        replica.catch_up()?;
+        while !replica.has_seen_write && comparison.step(&mut replica)? {}
+        if replica.has_seen_write {
+            bail!("stopped while the source still gets writes; the same command resumes");
+        }
+    }
+    replica.job.report()?;
+    replica.target.release()
+}

@@ -1,0 +1,165 @@
+//! [`Target`]: the databases in Ringwood that an import owns.
+//!
+//! A transaction uses one database, so each has its own position, in the key [`POSITION_KEY`]. The *home*
+//! database is written last. The stream resumes at its position, and the other databases skip the
+//! commands that they already have.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
+use ringwood_redis::migration::Response;
+use ringwood_redis::session::Database;
+use serde::{Deserialize, Serialize};
+
+use super::Job;
+use crate::import_export::redis_connection::{Broken, Connection, Endpoint, words};
+
+pub(super) const POSITION_KEY: &str = "ringwood:import";
+
+/// A point in the replication stream of a source.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Position {
+    /// The address of the source.
+    pub(super) source: String,
+    /// The id of its history. `None` until the snapshot is loaded.
+    pub(super) history: Option<String>,
+    pub(super) offset: u64,
+    /// The database that the stream has selected.
+    pub(super) selected: u64,
+}
+
+pub(super) struct Target {
+    connection: Connection,
+    /// The namespace of the only database, if the user has chosen one.
+    namespace: Option<String>,
+    selected: Option<u64>,
+    replaces: bool,
+    pub(super) home: u64,
+    /// The databases that have a position.
+    pub(super) owned: BTreeSet<u64>,
+}
+
+impl Target {
+    pub(super) fn open(job: &mut Job<'_>) -> Result<Self> {
+        let connection =
+            Endpoint::of_ringwood(job.client, job.args.listener.as_deref())?.connect()?;
+        let (only, namespace) = (
+            job.args.options.database,
+            job.client.chosen_namespace().map(str::to_owned),
+        );
+        let mut target = Self {
+            connection,
+            namespace,
+            selected: None,
+            replaces: job.args.replace,
+            home: only.unwrap_or(0),
+            owned: BTreeSet::new(),
+        };
+        // The listener creates a numbered database with a writer's token, but no other namespace.
+        if target.namespace.is_some() {
+            job.importer.select(target.home)?;
+        }
+        let mut databases = BTreeSet::from([target.home]);
+        if only.is_none() {
+            let numbers = job
+                .client
+                .namespaces(usize::MAX)?
+                .into_iter()
+                .filter_map(|one| Database::number_of(&one.name));
+            databases.extend(numbers.map(|number| u64::from(number.unsigned_abs())));
+        }
+        for database in databases {
+            if target
+                .position(database)?
+                .is_some_and(|stored| stored.source == job.source.address())
+            {
+                target.owned.insert(database);
+            }
+        }
+        Ok(target)
+    }
+
+    /// Returns the connection, with `database` selected.
+    pub(super) fn in_database(&mut self, database: u64) -> Result<&mut Connection> {
+        if self.selected.replace(database) != Some(database) {
+            let name = self
+                .namespace
+                .clone()
+                .unwrap_or_else(|| database.to_string());
+            self.connection.call(&["select", &name])?;
+        }
+        Ok(&mut self.connection)
+    }
+
+    pub(super) fn position(&mut self, database: u64) -> Result<Option<Position>> {
+        let stored = self.in_database(database)?.call(&["get", POSITION_KEY])?;
+        Ok(stored
+            .bytes()
+            .and_then(|json| serde_json::from_slice(json).ok()))
+    }
+
+    /// Checks that the import may delete the keys of `database`.
+    pub(super) fn check_free(&mut self, database: u64) -> Result<()> {
+        // INVARIANT follow-2
+        let is_free = self.replaces
+            || self.owned.contains(&database)
+            || self.in_database(database)?.call(&["dbsize"])? == Response::Integer(0);
+        ensure!(
+            is_free,
+            "database {database} in Ringwood already has keys; --replace deletes them"
+        );
+        Ok(())
+    }
+
+    /// Empties `database`, and gives it a `position`.
+    pub(super) fn reset(&mut self, database: u64, position: &Position) -> Result<()> {
+        self.check_free(database)?;
+        let is_empty = self.in_database(database)?.call(&["dbsize"])? == Response::Integer(0);
+        let flush = (!is_empty).then(|| words(&["flushdb"]));
+        if let Err(error) = self.commit(flush, position)? {
+            bail!("cannot take over database {database}: {error}");
+        }
+        self.owned.insert(database);
+        Ok(())
+    }
+
+    /// Starts a transaction in `database`, and returns the offset that the database has reached.
+    pub(super) fn begin(&mut self, database: u64) -> Result<u64> {
+        // INVARIANT follow-1: a delayed transaction of an earlier connection fails this one, or itself.
+        self.in_database(database)?.call(&["watch", POSITION_KEY])?;
+        let about =
+            || format!("database {database} has lost {POSITION_KEY}; start again with --replace");
+        Ok(self.position(database)?.with_context(about)?.offset)
+    }
+
+    /// Runs `commands` and stores `position`, atomically. Returns their replies, or the error with which
+    /// the whole transaction was refused.
+    pub(super) fn commit(
+        &mut self,
+        commands: impl IntoIterator<Item = Vec<Bytes>>,
+        position: &Position,
+    ) -> Result<Result<Vec<Response>, String>> {
+        // The namespace may have a default TTL.
+        let store = [
+            words(&["set", POSITION_KEY, &serde_json::to_string(position)?]),
+            words(&["persist", POSITION_KEY]),
+        ];
+        match self
+            .connection
+            .transaction(commands.into_iter().chain(store))?
+        {
+            Response::Array(replies) => Ok(Ok(replies)),
+            Response::Error(text) => Ok(Err(text)),
+            _ => Err(Broken("another connection has moved the position".to_owned()).into()),
+        }
+    }
+
+    /// Removes the positions. A later import then treats the data as the application's.
+    pub(super) fn release(mut self) -> Result<()> {
+        for database in self.owned.clone() {
+            self.in_database(database)?.call(&["del", POSITION_KEY])?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,182 @@
+//! Sentinel, cluster mode, and nodes that send their clients away.
+
+use ringwood_server::RespOptions;
+use serde_json::json;
+
+use super::operations::until;
+use super::*;
+use crate::members::{self, Whole};
+
+const ADDRESS: &str = "SENTINEL get-master-addr-by-name any";
+
+fn config_with(change: impl FnOnce(&mut RespOptions)) -> ServerConfig {
+    let mut config = config();
+    change(&mut config.resp);
+    config
+}
+
+async fn until_readiness(node: &Whole, status: u16) {
+    let poll = async {
+        while Client::connect(node.address)
+            .await
+            .get("/readyz")
+            .await
+            .status
+            != status
+        {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, poll)
+        .await
+        .expect("the readiness changes");
+}
+
+#[tokio::test]
+async fn cluster_mode_needs_its_setting_and_announces_the_advertised_address() {
+    let (_plain, mut redis) = start(config()).await;
+    redis
+        .fails(
+            "CLUSTER SLOTS",
+            "ERR This instance has cluster support disabled",
+        )
+        .await;
+    let (_server, mut redis) = start(config_with(|resp| {
+        resp.cluster_mode = true;
+        resp.advertise = Some(("db.example".to_owned(), 7));
+    }))
+    .await;
+    let id = redis.call("CLUSTER MYID").await;
+    redis
+        .expect(&[
+            (ADDRESS, "[db.example 7]"),
+            (
+                "CLUSTER SLOTS",
+                &format!("[[0 16383 [db.example 7 {id} []]]]"),
+            ),
+            (
+                "CLUSTER NODES",
+                &format!("{id} db.example:7@0 myself,master - 0 0 0 connected 0-16383\n"),
+            ),
+            ("CLUSTER KEYSLOT 123456789", "12739"),
+            ("CLUSTER KEYSLOT a{123456789}{b}", "12739"),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn sentinels_agree_and_announce_the_successor_of_a_dead_primary() {
+    let spread = || {
+        config_with(|resp| {
+            (resp.cluster_mode, resp.spread_slots, resp.shed_clients) = (true, true, false)
+        })
+    };
+    let mut nodes = Whole::three_with_shards(spread(), spread(), 1).await;
+    let port = |node: &Whole| node.resp_address.unwrap().port();
+    let agreed = async |nodes: &[Whole]| loop {
+        let mut answers = Vec::new();
+        for node in nodes {
+            answers.push(Redis::connect(node.resp_address).await.call(ADDRESS).await);
+        }
+        let is_named = |node: &Whole| {
+            answers
+                .iter()
+                .all(|one| *one == format!("[127.0.0.1 {}]", port(node)))
+        };
+        match nodes.iter().position(is_named) {
+            Some(at) => return at,
+            None => sleep(Duration::from_millis(20)).await,
+        }
+    };
+    let mut subscribers = Vec::new();
+    for node in &nodes {
+        let mut redis = Redis::connect(node.resp_address).await;
+        until(&mut redis, "CLUSTER SLOTS", |slots| {
+            slots.contains("[5461 10921 ")
+        })
+        .await;
+        redis
+            .expect(&[("SUBSCRIBE +switch-master", "[subscribe +switch-master 1]")])
+            .await;
+        subscribers.push(redis);
+    }
+    let at = timeout(PATIENCE, agreed(&nodes)).await.unwrap();
+    let (old, _) = (port(&nodes.remove(at)), subscribers.remove(at));
+    let event = format!("[message +switch-master mymaster 127.0.0.1 {old} 127.0.0.1 ");
+    for redis in &mut subscribers {
+        loop {
+            let message = redis.reply().await;
+            assert_ne!(message, "closed");
+            if message.starts_with(&event) {
+                break;
+            }
+        }
+    }
+    timeout(PATIENCE, agreed(&nodes)).await.unwrap();
+}
+
+#[tokio::test]
+async fn node_without_a_quorum_sheds_its_clients_until_the_quorum_returns() {
+    let voter = Whole::start("n1", None).await;
+    let node = Whole::with(members::config("n2", Some(&voter)), config()).await;
+    let mut subscriber = Redis::connect(node.resp_address).await;
+    until(&mut subscriber, "SUBSCRIBE news", |reply| {
+        !reply.starts_with('-')
+    })
+    .await;
+    let frozen = voter.freeze().await;
+    assert_eq!(subscriber.reply().await, "closed");
+    until_readiness(&node, 503).await;
+    let mut redis = Redis::connect(node.resp_address).await;
+    redis
+        .expect(&[
+            ("MULTI", "-LOADING"),
+            ("SET k v", "-LOADING"),
+            ("EXEC", "-LOADING"),
+        ])
+        .await;
+    assert_eq!(redis.reply().await, "closed");
+    let mut eventual = Redis::connect(node.resp_address).await;
+    eventual
+        .expect(&[("SELECT default", "OK"), ("PING", "PONG")])
+        .await;
+    drop(frozen);
+    until_readiness(&node, 200).await;
+}
+
+#[tokio::test]
+async fn node_keeps_its_clients_and_replies_tryagain_if_shedding_is_off() {
+    let voter = Whole::start("n1", None).await;
+    let node = Whole::with(
+        members::config("n2", Some(&voter)),
+        config_with(|resp| resp.shed_clients = false),
+    )
+    .await;
+    let mut redis = Redis::connect(node.resp_address).await;
+    until(&mut redis, "PUBLISH news ready", |reply| reply == "0").await;
+    drop(voter);
+    until(&mut redis, ADDRESS, |reply| reply.starts_with("-TRYAGAIN")).await;
+    until_readiness(&node, 200).await;
+}
+
+#[tokio::test]
+async fn leaving_node_is_not_ready_but_still_serves() {
+    let node = Whole::with(members::config("n1", None), config()).await;
+    let successor = Whole::start("n2", Some(&node)).await;
+    // The only voter cannot finish leaving while its successor is frozen.
+    let _frozen = successor.freeze().await;
+    node.must("leave", json!({"node": "n1", "fewer": true}))
+        .await;
+    until_readiness(&node, 503).await;
+    let reason = Client::connect(node.address)
+        .await
+        .get("/readyz")
+        .await
+        .json()
+        .to_string();
+    assert!(reason.contains("leaving"), "{reason}");
+    Redis::connect(node.resp_address)
+        .await
+        .expect(&[("PING", "PONG")])
+        .await;
+}

@@ -1,0 +1,64 @@
+//! Ends the connections of a node that [cannot serve](crate::data::redis::discovery) them.
+
+use std::collections::VecDeque;
+
+use ringwood_redis::command::{Id, Spec};
+use ringwood_redis::resp::{ErrorReply, Output, Reply};
+use ringwood_redis::session::Request;
+
+use super::{Connection, Flow};
+use crate::data::redis::{discovery, errors};
+use crate::error::ServiceError;
+
+impl<'a> Connection<'a> {
+    /// Returns whether a node that sheds its clients refuses the first of `requests`.
+    #[cold]
+    pub(super) fn is_shed(&self, requests: &VecDeque<Request>) -> bool {
+        let first = requests
+            .front()
+            .and_then(|one| Some(one.as_ref().ok()?.spec().id));
+        // A new connection may be on its way to an eventual namespace. Some cluster clients, however,
+        // look for other nodes only if their handshake fails.
+        let is_handshake = matches!(
+            first,
+            None | Some(Id::Auth | Id::Client | Id::Hello | Id::Select)
+        );
+        (self.redis.options().cluster_mode || !is_handshake)
+            && discovery::sheds_clients_of(self.redis, self.session.database())
+    }
+
+    /// Returns whether the command `failed` was unavailable because this node lacks the topology or the
+    /// tokens of its cluster.
+    #[cold]
+    pub(super) fn is_starting(&self, failed: Option<&Spec>) -> bool {
+        let is_login = failed.is_some_and(|spec| matches!(spec.id, Id::Auth | Id::Hello));
+        self.redis.options().shed_clients
+            && (is_login || !self.redis.backend.node.placement().is_known())
+    }
+
+    /// Refuses all `requests`, and ends the connection. A library would send unanswered commands again,
+    /// although their `MULTI` has failed.
+    #[cold]
+    pub(super) fn send_away(
+        &self,
+        requests: &mut VecDeque<Request>,
+        output: &mut Output,
+    ) -> Flow<'a> {
+        for request in requests.drain(..) {
+            let reply = match request {
+                Ok(command) if command.spec().id == Id::Quit => Reply::OK,
+                _ => self.failure(&discovery::refusal(), false),
+            };
+            output.push(reply, self.protocol());
+        }
+        Flow::Quit
+    }
+
+    /// Returns the reply for an error of the store.
+    pub(super) fn describe(&self, error: &ServiceError, writes: bool) -> ErrorReply {
+        match self.redis.options().shed_clients {
+            true => errors::to_shedding_reply(error, writes),
+            false => errors::to_reply(error, writes),
+        }
+    }
+}

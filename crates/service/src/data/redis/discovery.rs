@@ -1,0 +1,315 @@
+//! Runs the node's [roster](ringwood_redis::discovery), and sends clients away from a node that cannot
+//! serve them.
+//!
+//! Redis libraries look for another node only after their connection has closed. A node therefore
+//! *sheds* its clients while it is cut off, or while its disk fails and another listener works. It is
+//! *cut off* if it reaches no majority of any Raft group, so that no strong request can succeed on it.
+
+use std::net::SocketAddr;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use ringwood_api::error::Code;
+use ringwood_api::json::NodeState;
+use ringwood_protocol::topology::{Feature, ViewNode};
+use ringwood_redis::command::{Command, Group};
+use ringwood_redis::discovery::{
+    Directory, Listener, Report, Roster, SILENT_TICKS, cluster, sentinel,
+};
+use ringwood_redis::resp::Reply;
+use ringwood_redis::session::Database;
+use ringwood_types::NodeId;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::Redis;
+use crate::error::{Result, ServiceError};
+use crate::runtime::{Member, RedisRequest, RosterRequest};
+
+/// The time between two polls of each peer. In a large cluster it grows with the number of peers.
+const TICK: Duration = Duration::from_millis(500);
+const TICK_PER_PEER: Duration = Duration::from_millis(20);
+/// A late report still counts, so that a slow peer is not taken for a silent one.
+const POLL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A peer of this age has missed a whole poll.
+const DOUBT_TICKS: u32 = 2;
+
+/// The way in which the Redis listener presents the cluster to its clients.
+#[derive(Clone, Debug)]
+pub struct RespOptions {
+    /// The host and the port that are announced for this node, instead of the listener's own.
+    pub advertise: Option<(String, u16)>,
+    /// The names of the primary in `SENTINEL MASTERS` and in the events of Sentinel.
+    pub sentinel_names: Vec<String>,
+    /// Whether the node presents itself as a node of a Redis Cluster.
+    pub cluster_mode: bool,
+    /// Whether each listener has a share of the slots, instead of the primary having them all.
+    pub spread_slots: bool,
+    /// Whether an outage gives `LOADING` and closes connections, instead of giving `TRYAGAIN`.
+    pub shed_clients: bool,
+}
+
+impl Default for RespOptions {
+    fn default() -> Self {
+        Self {
+            advertise: None,
+            sentinel_names: ["mymaster", "ringwood"].map(String::from).into(),
+            cluster_mode: false,
+            spread_slots: false,
+            shed_clients: true,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Discovery {
+    options: OnceLock<RespOptions>,
+    /// Whether this node is cut off, whatever the options are.
+    is_cut_off: AtomicBool,
+    is_shedding: AtomicBool,
+    may_shed_soon: AtomicBool,
+}
+
+impl Discovery {
+    /// Waits while the peers are falling silent. A write can lose its quorum before the node sheds its
+    /// clients, and `UNCONFIRMED` would end a worker that survives a closed connection.
+    #[cold]
+    pub(super) async fn await_verdict(&self) {
+        for _ in (0..SILENT_TICKS).take_while(|_| self.may_shed_soon.load(Relaxed)) {
+            sleep(TICK).await;
+        }
+    }
+
+    pub(super) fn configure(&self, options: RespOptions) {
+        let _ = self.options.set(options);
+    }
+
+    pub(super) fn options(&self) -> &RespOptions {
+        self.options.get_or_init(RespOptions::default)
+    }
+
+    #[inline]
+    pub(super) fn is_shedding(&self) -> bool {
+        self.is_shedding.load(Relaxed)
+    }
+}
+
+/// Runs `SENTINEL` or `CLUSTER` for a client that has connected to the address `local`.
+pub(super) fn answer(redis: Redis<'_>, command: &Command, local: SocketAddr) -> Result<Reply> {
+    let (options, is_cluster) = (redis.options(), command.spec().group == Group::Cluster);
+    if is_cluster && !options.cluster_mode {
+        // Libraries compare the whole text.
+        return Ok(Reply::error(
+            "ERR This instance has cluster support disabled",
+        ));
+    }
+    if !is_healthy(redis) || redis.state.discovery.is_cut_off.load(Relaxed) {
+        return Err(refusal());
+    }
+    let node = redis.backend.node.identity().node.get();
+    let directory = redis
+        .backend
+        .replication
+        .redis
+        .roster()
+        .directory(node)
+        .unwrap_or_else(|| {
+            let (host, port) = (local.ip().to_canonical().to_string(), local.port());
+            Directory::alone(advertised(
+                redis,
+                Listener {
+                    node,
+                    name: String::new(),
+                    host,
+                    port,
+                },
+            ))
+        });
+    Ok(match is_cluster {
+        true => cluster::answer(command, &directory, options.spread_slots),
+        false => sentinel::answer(command, &directory, &options.sentinel_names),
+    })
+}
+
+/// Returns the error of a node that sends its clients away.
+pub(super) fn refusal() -> ServiceError {
+    let detail = "this node is not ready, or reaches no quorum; connect to another node";
+    ServiceError::new(Code::Unavailable, detail)
+}
+
+/// Returns whether the clients of `database` are shed. An eventual namespace can work without a quorum.
+pub(super) fn sheds_clients_of(redis: Redis<'_>, database: &Database) -> bool {
+    redis
+        .backend
+        .node
+        .in_namespace(database.namespace(), |one| one.policy().is_strong())
+        .unwrap_or(true)
+}
+
+/// Polls the peers, and acts on their reports. Returns at once without a listener or a cluster.
+pub(super) async fn follow_peers(redis: Redis<'_>) {
+    let (backend, mut polls) = (redis.backend, FuturesUnordered::new());
+    let Some((member, bound)) = backend.member().zip(backend.resp_address()) else {
+        return;
+    };
+    let (listener, mut voters) = (&backend.replication.redis, Vec::new());
+    loop {
+        let mut peers = backend
+            .node
+            .view()
+            .map(|view| view.nodes().to_vec())
+            .unwrap_or_default();
+        let own = peers
+            .extract_if(.., |one| one.id == backend.node.identity().node)
+            .next();
+        peers.retain(|one| one.state.is_active());
+        let tick = TICK.max(TICK_PER_PEER * u32::try_from(peers.len()).unwrap_or(0));
+        let next_tick = Instant::now() + tick;
+        let Some(own) = own.filter(|_| backend.node.supports(Feature::ExtendedRedis)) else {
+            sleep_until(next_tick).await;
+            continue;
+        };
+        let latest = member.inspect(|cluster| cluster.status().members.voters().to_vec());
+        voters = timeout(tick / 2, latest)
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or(voters);
+        listener.roster().tick(
+            peers
+                .iter()
+                .map(|one| (one.id.get(), one.region == own.region)),
+        );
+        polls.extend(peers.into_iter().map(|peer| poll(redis, member, peer)));
+        let own = advertised(redis, listener_of(&own, bound));
+        loop {
+            review(redis, &own, &voters);
+            tokio::select! {
+                biased;
+                Some(polled) = polls.next() => if let Some((from, report)) = polled {
+                    listener.roster().on_report(from, report);
+                },
+                () = sleep_until(next_tick) => break,
+            }
+        }
+    }
+}
+
+async fn poll(redis: Redis<'_>, member: &Member, peer: ViewNode) -> Option<(u64, Report)> {
+    let (peers, until) = (member.peers(), Instant::now() + POLL_TIMEOUT);
+    let report = match redis.backend.node.supports(Feature::ListenerReports) {
+        true => peers
+            .call(peer.id, &RosterRequest::Report, until)
+            .await
+            .ok()?,
+        false => {
+            let bound = peers
+                .call(peer.id, &RedisRequest::Address, until)
+                .await
+                .ok()?;
+            Report::of_listener(bound.and_then(|text| Some(listener_of(&peer, text.parse().ok()?))))
+        }
+    };
+    Some((peer.id.get(), report))
+}
+
+/// Decides whether this node accepts clients, and announces a change of the primary to its subscribers.
+fn review(redis: Redis<'_>, own: &Listener, voters: &[NodeId]) {
+    let (backend, state, options) = (redis.backend, &redis.state.discovery, redis.options());
+    let (is_healthy, mut roster) = (is_healthy(redis), backend.replication.redis.roster());
+    let is_cut_off = !reaches_quorum(redis, &roster, voters, SILENT_TICKS);
+    let may_shed_soon =
+        options.shed_clients && !is_cut_off && !reaches_quorum(redis, &roster, voters, DOUBT_TICKS);
+    // Before the first choice, this node has named itself.
+    let primary = |roster: &Roster| {
+        roster
+            .directory(own.node)
+            .map_or_else(|| own.clone(), |found| found.primary)
+    };
+    let old = primary(&roster);
+    roster.choose((is_healthy && !is_cut_off && !backend.is_leaving()).then(|| own.clone()));
+    let (new, has_alternative) = (primary(&roster), roster.listeners().next().is_some());
+    drop(roster);
+
+    state.is_cut_off.store(is_cut_off, Relaxed);
+    backend
+        .is_cut_off
+        .store(is_cut_off && options.shed_clients, Relaxed);
+    // A starting node fails each command by itself, and must serve as soon as it is ready.
+    let is_broken = !is_healthy && has_alternative && backend.node.placement().is_known();
+    set_shedding(redis, options.shed_clients && (is_cut_off || is_broken));
+    state.may_shed_soon.store(may_shed_soon, Relaxed);
+    for name in options.sentinel_names.iter().filter(|_| old != new) {
+        for event in sentinel::switch_events(name, &old, &new) {
+            redis.hub().deliver(&event);
+        }
+    }
+}
+
+fn set_shedding(redis: Redis<'_>, sheds: bool) {
+    match (
+        redis.state.discovery.is_shedding.swap(sheds, Relaxed),
+        sheds,
+    ) {
+        (false, true) => {
+            tracing::warn!("closing the Redis connections: no quorum responds, or the disk fails");
+            for client in redis.state.clients.list() {
+                if sheds_clients_of(redis, client.database()) {
+                    redis.state.controls.close(client.id());
+                }
+            }
+        }
+        (true, false) => tracing::info!("accepting Redis clients again"),
+        _ => {}
+    }
+}
+
+/// Returns whether a majority of the metadata group's `voters`, or of any shard's, has responded
+/// within `ticks`.
+fn reaches_quorum(redis: Redis<'_>, roster: &Roster, voters: &[NodeId], ticks: u32) -> bool {
+    let (node, own) = (
+        &redis.backend.node,
+        redis.backend.node.identity().node.get(),
+    );
+    voters.is_empty()
+        || roster.reaches_majority(own, ticks, voters.iter().map(|voter| voter.get()))
+        || node.groups().is_some_and(|view| {
+            view.groups.iter().any(|group| {
+                roster.reaches_majority(
+                    own,
+                    ticks,
+                    group.voters.iter().map(|voter| voter.node.get()),
+                )
+            })
+        })
+}
+
+fn is_healthy(redis: Redis<'_>) -> bool {
+    matches!(
+        redis.backend.state().0,
+        NodeState::Ready | NodeState::DiskFull
+    ) && !redis.backend.is_driver_blocked.load(Relaxed)
+}
+
+/// Describes a listener. If it is `bound` to all addresses, it has the host of the node's HTTP API.
+fn listener_of(node: &ViewNode, bound: SocketAddr) -> Listener {
+    let host = match node.client_address.rsplit_once(':') {
+        Some((host, _)) if bound.ip().is_unspecified() => host.replace(['[', ']'], ""),
+        _ => bound.ip().to_string(),
+    };
+    Listener {
+        node: node.id.get(),
+        name: node.name.clone(),
+        host,
+        port: bound.port(),
+    }
+}
+
+fn advertised(redis: Redis<'_>, own: Listener) -> Listener {
+    match redis.options().advertise.clone() {
+        Some((host, port)) => Listener { host, port, ..own },
+        None => own,
+    }
+}

@@ -1,0 +1,264 @@
+//! `cargo xtask move-test`: moves mixed keys from a Valkey under writes with `import redis --follow`.
+//!
+//! The importer is killed once, and later loses its connection. It must resume without a snapshot, and
+//! its comparison must find nothing, so no command was lost or applied twice. The test then checks that
+//! the comparison does find differences. Finally it compares the source with Ringwood, with the file of
+//! `valkey-cli --rdb`, and with an import of the source's append-only directory.
+
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use ringwood_testkit::{Process, ports, wait};
+use serde_json::Value as Json;
+
+use super::generate::Generator;
+use super::round_trip::{
+    Arguments, BATCH_LEN, DATABASES, EXPIRY_SKEW_SECONDS, compare, create, fill, load, must,
+};
+use super::{connect, start_reference};
+use crate::server::Server;
+use crate::server::resp::{Connection, Value};
+
+const TIME_LIMIT: Duration = Duration::from_secs(3600);
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Changes of the key `@`, most of which are not idempotent. Those for another type fail on the source.
+const WRITES: [&str; 12] = [
+    "incr @",
+    "rpush @ V",
+    "lpop @",
+    "hincrby @ n 1",
+    "hexpireat @ FUTURE fields 1 n",
+    "spop @",
+    "zincrby @ 1 M",
+    "xadd @ maxlen ~ 5 * f V",
+    "xreadgroup group g c count 1 streams @ >",
+    "expireat @ FUTURE",
+    "set @ 1 ifeq 12",
+    "incr writes",
+];
+
+/// A running import, and the file with its lines of progress.
+struct Import {
+    process: Process,
+    lines: PathBuf,
+}
+
+pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
+    ensure!(arguments.keys >= 10, "the test needs at least 10 keys");
+    let (binary, directory) = (arguments.binary.path(root)?, tempfile::tempdir()?);
+    let [from, to] = ["from", "to"].map(|name| directory.path().join(name));
+    [&from, &to].into_iter().try_for_each(fs::create_dir)?;
+    let (_source, mut source) = start_reference(&arguments.valkey, &from)?;
+    let mut random = Generator::new(arguments.seed, false);
+    let keys = fill(&mut source, &mut random, arguments.keys)?;
+    must(
+        &mut source,
+        &[random.fill("config set appendonly yes appendfsync no")],
+    )?;
+    let address = ports::free_address()?;
+    let server = Server::start_with(
+        &binary,
+        directory.path(),
+        &[format!("resp_listen={address}")],
+    )?;
+    let importer = |kind: &str| {
+        let mut command = Command::new(&binary);
+        command.args(["--url", server.url(), "--output", "json", "import", kind]);
+        command
+    };
+    let origin = source.server_address()?;
+    let start = || {
+        Import::start(
+            importer("redis").arg(format!("redis://{origin}")),
+            directory.path(),
+        )
+    };
+
+    let is_writing = AtomicBool::new(true);
+    let import = thread::scope(|scope| {
+        let writer = scope.spawn(|| write(origin, &mut random, &keys, &is_writing));
+        let import = kill_and_resume(&mut source, start);
+        is_writing.store(false, Relaxed);
+        writer
+            .join()
+            .expect("the writer does not panic")
+            .and(import)
+    })?;
+    find_differences(import, &mut source, &mut connect(address)?)?;
+    let again = importer("redis")
+        .arg(format!("redis://{origin}"))
+        .output()?;
+    ensure!(
+        String::from_utf8_lossy(&again.stderr).contains("--replace"),
+        "a second import was not refused"
+    );
+
+    let mut download = Command::new(arguments.valkey.with_file_name("valkey-cli"));
+    let downloaded = download
+        .args(["-p", &address.port().to_string(), "--rdb"])
+        .arg(to.join("dump.rdb"))
+        .output()?;
+    ensure!(downloaded.status.success(), "{downloaded:?}");
+    let (_copy, copy) = load(&arguments.valkey, &to)?;
+    compare(
+        &mut source,
+        [("Ringwood", connect(address)?), ("its RDB file", copy)],
+        &keys,
+        0,
+        agree,
+    )?;
+
+    await_rewrite(&mut source)?;
+    connect(address)?.call(&["flushall"])?;
+    ensure!(
+        importer("aof")
+            .arg(from.join("appendonlydir"))
+            .stdout(Stdio::null())
+            .status()?
+            .success(),
+        "the import of the append-only files failed"
+    );
+    compare(
+        &mut source,
+        [("the replayed files", connect(address)?)],
+        &keys,
+        EXPIRY_SKEW_SECONDS,
+        agree,
+    )?;
+    println!(
+        "{} keys with seed {}: no difference",
+        keys.len(),
+        arguments.seed
+    );
+    Ok(())
+}
+
+/// Changes and replaces random keys, at a bounded rate.
+fn write(
+    source: SocketAddr,
+    random: &mut Generator,
+    keys: &[String],
+    is_writing: &AtomicBool,
+) -> Result<()> {
+    let mut source = connect(source)?;
+    while is_writing.load(Relaxed) {
+        let at = random.below(keys.len());
+        source.call(&["select", DATABASES[at / BATCH_LEN % DATABASES.len()]])?;
+        let mut commands = vec![random.fill("multi")];
+        if random.below(4) == 0 {
+            commands.push(vec!["del".to_owned(), keys[at].clone()]);
+            commands.extend(create(random, &keys[at]));
+        }
+        commands.extend(WRITES.map(|template| random.fill(&template.replace('@', &keys[at]))));
+        commands.push(random.fill("exec"));
+        source.pipeline(&commands)?;
+        thread::sleep(PAUSE / 2);
+    }
+    Ok(())
+}
+
+fn kill_and_resume(source: &mut Connection, start: impl Fn() -> Result<Import>) -> Result<Import> {
+    let mut first = start()?;
+    first.until(|line| line["commands"].as_u64() > Some(0))?;
+    first.process.kill()?;
+    let mut second = start()?;
+    let line = second.until(|line| line["equal"] == true)?;
+    ensure!(
+        line["snapshots"] == 0 && line["recopied"] == 0,
+        "the import has not resumed exactly: {line}"
+    );
+    ensure!(
+        source
+            .call(&["info", "stats"])?
+            .text()
+            .contains("sync_full:1\r"),
+        "the source has sent a second snapshot"
+    );
+    Ok(second)
+}
+
+/// Changes Ringwood behind the import, breaks the link, and ends the import once it has noticed.
+fn find_differences(
+    mut import: Import,
+    source: &mut Connection,
+    target: &mut Connection,
+) -> Result<()> {
+    let mut random = Generator::new(0, false);
+    must(
+        target,
+        &["set writes -5", "set stray 1"].map(|line| random.fill(line)),
+    )?;
+    source.call(&["client", "kill", "type", "replica"])?;
+    import.until(|line| line["equal"] == true && line["recopied"].as_u64() >= Some(2))?;
+    // Ringwood has no `MOVE`, so the import must copy the key.
+    must(
+        source,
+        &[
+            "select 1",
+            "set key:5 moved",
+            "select 0",
+            "del key:5",
+            "select 1",
+            "move key:5 0",
+        ]
+        .map(|line| random.fill(line)),
+    )?;
+    ensure!(import.process.stop()?.success(), "the import has failed");
+    Ok(())
+}
+
+/// Waits until the append-only files are complete, and closes them.
+fn await_rewrite(source: &mut Connection) -> Result<()> {
+    wait::retry(TIME_LIMIT, PAUSE, || {
+        let info = source.call(&["info", "persistence"])?.text();
+        ensure!(
+            info.contains("aof_rewrite_in_progress:0") && info.contains("aof_rewrite_scheduled:0")
+        );
+        Ok(())
+    })?;
+    source
+        .call(&["config", "set", "appendonly", "no"])
+        .map(drop)
+}
+
+/// Compares two values, except for the times of consumers, which a server does not replicate.
+fn agree(found: &Value, expected: &Value) -> bool {
+    let (found, expected) = (found.leaves(), expected.leaves());
+    let is_time =
+        |at: usize| at > 0 && matches!(&*expected[at - 1].text(), "seen-time" | "active-time");
+    found.len() == expected.len()
+        && (0..found.len()).all(|at| found[at] == expected[at] || is_time(at))
+}
+
+impl Import {
+    fn start(command: &mut Command, directory: &Path) -> Result<Self> {
+        let lines = directory.join("progress");
+        let process = Process::spawn(command.arg("--follow").stdout(File::create(&lines)?))?;
+        Ok(Self { process, lines })
+    }
+
+    /// Waits until the latest line of progress passes `check`.
+    fn until(&mut self, check: impl Fn(&Json) -> bool) -> Result<Json> {
+        let found = wait::retry(TIME_LIMIT, PAUSE, || {
+            if self.process.child.try_wait()?.is_some() {
+                return Ok(None);
+            }
+            let line = serde_json::from_str(
+                fs::read_to_string(&self.lines)?
+                    .lines()
+                    .last()
+                    .unwrap_or_default(),
+            )?;
+            ensure!(check(&line), "the import stays at {line}");
+            Ok(Some(line))
+        })?;
+        found.ok_or_else(|| anyhow::anyhow!("the import has ended early"))
+    }
+}
