@@ -39,6 +39,11 @@ FAILURES = [
         (STATUS, *REDIS, "gunicorn", "transfers", "election", "timeline"),
         "A shard's leader with a damaged table keeps leading, and `status` may not report it.",
     ),
+    ExpectedFailure(
+        ("lost-quorum",),
+        ("celery",),
+        "A Celery worker exits if it is disconnected with an unacknowledged job, also with Valkey.",
+    ),
 ]
 
 

@@ -156,7 +156,8 @@ class Rq(Queue):
     def on_exit(self, worker: Process) -> None:
         """Acts as the supervisor that RQ needs with any server.
 
-        Its worker exits if a connection breaks during a job. An exit for any other cause fails.
+        Its worker exits if a connection breaks during a job, or if it cannot connect when it
+        starts. An exit for any other cause fails.
         """
         causes = re.findall(r"^[\w.]+Error: .*|Redis connection timeout", worker.output(), re.M)
         cause = causes[-1] if causes else worker.describe_exit()
@@ -164,6 +165,8 @@ class Rq(Queue):
         is_disconnected = re.search(
             "(Connection|BusyLoading|Timeout)Error|connection timeout", cause
         )
+        # At its start, RQ logs a `ConnectionError` as one line, and other errors with a traceback.
+        is_disconnected = is_disconnected or re.fullmatch(r"ERROR:root:.*\n", worker.output())
         has_outage = self.cluster.outages > self._outages
         require(is_disconnected and has_outage, f"the worker has exited: {cause}")
         log.warning("restarting the worker of RQ after: %s", cause)
