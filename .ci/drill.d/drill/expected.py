@@ -18,22 +18,9 @@ class ExpectedFailure:
     events: tuple[str, ...]
     subjects: tuple[str, ...]
     reason: str
-    # Whether the cause outlasts the event. The application is then reset even if it has passed.
-    is_lasting: bool = False
 
 
 FAILURES = [
-    ExpectedFailure(
-        ("shards-auto", "split"),
-        ("celery", "bullmq", "dramatiq", "limiter"),
-        "A script cannot use the keys of several shards or routing groups.",
-        is_lasting=True,
-    ),
-    ExpectedFailure(
-        ("quota",),
-        ("cache",),
-        "Eviction ignores reads, so it removes keys that are in use.",
-    ),
     ExpectedFailure(
         ("damaged-disk",),
         (STATUS, *REDIS, "gunicorn", "transfers", "election", "timeline"),

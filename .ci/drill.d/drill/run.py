@@ -33,11 +33,11 @@ def run(options: Options) -> list[Cell]:
     stage = Stage(options, cluster, random)
 
     cells = []
-    for event in events:
+    for number, event in enumerate(events, 1):
         procedure, *others = perform(stage, event)
         cells += [procedure, *others]
         # After a failed procedure, the state of the cluster is unknown.
-        if not procedure.is_acceptable or event is events[-1]:
+        if not procedure.is_acceptable or number == len(events):
             break
         stage.reset([cell.subject for cell in others if needs_reset(cell)])
     return cells
@@ -73,5 +73,4 @@ def perform(stage: Stage, event: Event) -> list[Cell]:
 
 
 def needs_reset(cell: Cell) -> bool:
-    known = expected.find(cell.event, cell.subject)
-    return cell.subject != expected.STATUS and bool(cell.failure or (known and known.is_lasting))
+    return cell.subject != expected.STATUS and bool(cell.failure)

@@ -78,9 +78,7 @@ class Stage:
 
     def perform(self, app: Application, action: Callable[[], None]) -> None:
         """Runs a method of an application between its steps, until the method succeeds."""
-        known = expected.find(self._event, app.name)
-        limit = EXPECTED_FAILURE_LIMIT if known and known.is_lasting else self.options.limit
-        self.runners[app.name].perform(action, limit)
+        self.runners[app.name].perform(action, self.options.limit)
 
     @contextmanager
     def losing_writes(self, apps: Iterable[Application], since: float) -> Iterator[Loss]:

@@ -81,7 +81,8 @@ impl PolicySpec {
         self.with("home", region)
     }
 
-    /// Sets the part of a key that a new namespace hashes: `whole-key`, `braces` or `before:/`.
+    /// Sets the part of a key that the namespace hashes: `whole-key`, `braces` or `before:/`. It can
+    /// change only in a strong namespace with one hash shard.
     pub fn routing(self, routing: &str) -> Self {
         self.with("routing", routing)
     }
@@ -134,6 +135,11 @@ impl PolicySpec {
     /// Sets whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
     pub fn evict(self, evict: bool) -> Self {
         self.with("evict", evict)
+    }
+
+    /// Sets whether eviction deletes only keys that have a time to live.
+    pub fn evict_volatile(self, evict_volatile: bool) -> Self {
+        self.with("evict_volatile", evict_volatile)
     }
 
     /// Sets whether the namespace refuses to be dropped, flushed or overwritten by a restore.
@@ -207,6 +213,8 @@ pub struct Policy {
     pub bytes_max: Option<u64>,
     /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
     pub evict: bool,
+    /// Whether eviction deletes only keys that have a time to live.
+    pub evict_volatile: bool,
     /// Whether the shards split.
     pub auto_split: bool,
     /// `range` if the shards are key ranges.

@@ -19,6 +19,7 @@
 
 pub mod clock;
 mod counter;
+mod cpu_time;
 pub mod disk;
 pub mod encryption;
 #[cfg(feature = "faulty")]
@@ -32,6 +33,7 @@ pub mod real;
 pub use clock::ManualClock;
 pub use clock::{Clock, SystemClock, UnixMillis};
 pub use counter::{Counter, Striped};
+pub use cpu_time::thread_cpu_time;
 pub use disk::{DirEntry, Disk, DiskFile, DiskLock, OpenMode};
 #[cfg(feature = "faulty")]
 pub use faulty::{CrashMode, FaultPlan, FaultyDisk};

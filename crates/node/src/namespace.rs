@@ -73,6 +73,8 @@ enum Purpose {
 pub(crate) struct AtomicState {
     state: AtomicU8,
     is_replaced: AtomicBool,
+    /// Whether some handles have an outdated routing.
+    is_rerouted: AtomicBool,
 }
 
 /// Whether a namespace has been dropped.
@@ -152,6 +154,9 @@ impl Namespace {
 
     /// Returns a handle to the same namespace with another policy.
     pub(crate) fn with_policy(&self, policy: Policy) -> Self {
+        if policy.routing != self.policy.routing {
+            self.status.is_rerouted.store(true, Ordering::Release);
+        }
         let (requests, share) = if policy.requests_per_second == self.policy.requests_per_second {
             (Arc::clone(&self.requests), Arc::clone(&self.share))
         } else {
@@ -185,6 +190,17 @@ impl Namespace {
     #[must_use]
     pub fn is_replaced(&self) -> bool {
         self.status.is_replaced.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the routing in this handle's policy may be outdated.
+    pub(crate) fn is_rerouted(&self) -> bool {
+        self.status.is_rerouted.load(Ordering::Acquire)
+    }
+
+    /// Returns whether a namespace with a storage quota stores chunks of large values, on any node.
+    #[must_use]
+    pub fn has_chunks(&self) -> bool {
+        self.paired_bytes.bytes() > 0
     }
 
     /// Returns the only kind of handle that accepts a manifest. It is exempt from the rate limit.

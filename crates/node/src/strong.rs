@@ -185,6 +185,8 @@ impl Strong {
             standalone_protocol,
         ));
         self.retry_at = None;
+        // ORDER: the catalog is updated before the view, so a split never meets an outdated routing.
+        let groups = self.node.groups();
         let mut namespaces = shared.catalog.list();
         namespaces.retain(|namespace| namespace.policy().is_strong());
         let can_split = namespaces.iter().any(|one| one.policy().auto_split);
@@ -193,7 +195,7 @@ impl Strong {
         let quotas = namespaces.iter().filter(has_quota);
         self.quotas = (quotas.map(|one| (Arc::clone(one), is_quota_reached(one)))).collect();
         // INVARIANT strong-1
-        let Some(view) = self.node.groups() else {
+        let Some(view) = groups else {
             return;
         };
         let options = |namespace: &Arc<Namespace>| {
@@ -352,5 +354,9 @@ impl Strong {
 
 fn is_quota_reached(namespace: &Namespace) -> bool {
     let limit = namespace.policy().growth_limit();
-    limit.is_some_and(|limit| namespace.quota_bytes() >= limit)
+    // The chunks of evicted values stay for some minutes, and must not block the other writes of a cache.
+    limit.is_some_and(|limit| match namespace.policy().evict {
+        true => namespace.bytes.bytes() >= limit,
+        false => namespace.quota_bytes() >= limit,
+    })
 }

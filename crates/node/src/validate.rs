@@ -162,7 +162,13 @@ impl<'a> Validator<'a> {
         let Some(limit) = namespace.policy().bytes_max else {
             return Ok(());
         };
-        let free = limit.saturating_sub(namespace.quota_bytes());
+        // A cache evicts after an upload, so it needs room for one more value of any size within its quota.
+        let spare = namespace
+            .policy()
+            .growth_limit()
+            .filter(|_| namespace.policy().evict);
+        let room = limit.saturating_add(spare.unwrap_or(0));
+        let free = room.saturating_sub(namespace.quota_bytes()).min(limit);
         if len <= free {
             return Ok(());
         }

@@ -2637,7 +2637,8 @@ pub struct NamespacePolicy {
     #[prost(enumeration = "ConflictPolicy", tag = "4")]
     pub conflicts: i32,
     /// The part of a key that is hashed to choose its partition: `whole-key` (the default), `braces`
-    /// for the text within the first `{}`, or `before:` and a separator. Fixed at creation.
+    /// for the text within the first `{}`, or `before:` and a separator. It can change only in a
+    /// strong namespace with one hash shard.
     #[prost(string, tag = "5")]
     pub routing: ::prost::alloc::string::String,
     /// The seconds for which a strong namespace keeps its changes for watches. Defaults to 300.
@@ -2685,6 +2686,9 @@ pub struct NamespacePolicy {
     /// Whether the namespace refuses to be dropped, flushed or overwritten by a restore.
     #[prost(bool, optional, tag = "20")]
     pub protected: ::core::option::Option<bool>,
+    /// Whether eviction deletes only keys that have a time to live.
+    #[prost(bool, optional, tag = "21")]
+    pub evict_volatile: ::core::option::Option<bool>,
 }
 /// The request of `NamespaceService.CreateNamespace`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -7,7 +7,8 @@
 //!
 //! - `interpreter-1`: a command that replies with an error changes nothing. The other commands
 //!   of its program still run. A script keeps the writes of the commands before its error.
-//! - `interpreter-2`: the data that a program reads, and the replies that it returns, are bounded.
+//! - `interpreter-2`: the memory of a program is bounded: the data that its running command has read, and
+//!   the writes and replies of the earlier ones.
 //! - `interpreter-3`: a transaction that meets a limit, the quota or a full disk fails as a whole.
 //!   Redis has no such errors in the middle of a transaction, so clients do not expect a part of it.
 
@@ -45,7 +46,7 @@ use ringwood_strong::program::{Halt, Interpreter, PlainPut, ROW_WORK, Store};
 use self::db::{Db, Failure, Outcome, fail};
 use crate::command::{self, Command, Group, Id, Scope, Spec};
 use crate::program::{Batch, Code, plain_set};
-use crate::pubsub::Emission;
+use crate::pubsub::{Audience, Emission};
 use crate::remote::{Facts, Request};
 use crate::resp::Reply;
 use crate::script::is_bound;
@@ -58,13 +59,41 @@ const BUFFER_LEN_MAX: usize = 32 << 10;
 #[derive(Clone, Copy, Debug)]
 pub struct Redis;
 
-impl Interpreter for Redis {
+/// Like [`Redis`], on a node whose scripts can count the subscribers of their messages.
+#[derive(Debug)]
+pub struct RedisWith(pub Box<dyn Audience>);
+
+/// The circumstances of commands that run on the node that received them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Surroundings<'a> {
+    /// Whether the commands produce keyspace events.
+    pub reports_events: bool,
+    /// Counts subscribers. Without it, a script's messages seem to have none.
+    pub audience: Option<&'a dyn Audience>,
+}
+
+impl Interpreter for RedisWith {
     fn run(&self, code: &[Bytes], store: &mut dyn Store) -> Result<Vec<Bytes>, Halt> {
+        Redis::run_for(Some(&*self.0), code, store)
+    }
+
+    fn as_plain_put(&self, code: &[Bytes]) -> Option<PlainPut> {
+        Redis.as_plain_put(code)
+    }
+}
+
+impl Redis {
+    fn run_for(
+        audience: Option<&dyn Audience>,
+        code: &[Bytes],
+        store: &mut dyn Store,
+    ) -> Result<Vec<Bytes>, Halt> {
         if let Some(result) = Request::run(code, store) {
             return result;
         }
         let code = Code::unpack(code).ok_or_else(|| Error::invalid("the program is malformed"))?;
-        let db = Db::new(store);
+        let mut db = Db::new(store);
+        db.audience = audience;
         db.outbox.reports_events.set(code.reports_events);
         let mut buffer = BytesMut::new();
         let (mut output, mut used) = (Vec::with_capacity(code.commands.len()), 0);
@@ -74,6 +103,9 @@ impl Interpreter for Redis {
             let may_stop = code.batch == Batch::Pipeline && at > 0 && ready.as_slice().is_empty();
             if may_stop && (db.is_spent() || overtakes_waiters(&db, args)) {
                 break;
+            }
+            if may_stop {
+                db.store().begin_independent();
             }
             if at >= series_end
                 && let len @ 2.. = series::len(&code.commands[at..])
@@ -96,11 +128,19 @@ impl Interpreter for Redis {
             reply.encode(code.protocol, &mut buffer);
             used += size_of::<u32>() + buffer.len();
             output.push(buffer.split().freeze());
+            db.replies_len.set(used);
+            db.end_command();
         }
         if db.outbox.size() > 0 {
             output.push(Emission::pack(db.outbox.take()));
         }
         Ok(output)
+    }
+}
+
+impl Interpreter for Redis {
+    fn run(&self, code: &[Bytes], store: &mut dyn Store) -> Result<Vec<Bytes>, Halt> {
+        Self::run_for(None, code, store)
     }
 
     fn as_plain_put(&self, code: &[Bytes]) -> Option<PlainPut> {
@@ -147,23 +187,23 @@ pub fn execute(store: &mut dyn Store, command: &Command) -> Result<Reply, Halt> 
 }
 
 /// Like [`execute`], for a store that reads from `facts`. Their memory counts as the command's own.
-/// The keyspace events of the command are appended to `events`, if that is given.
+/// The messages and keyspace events of the command are appended to `emissions`.
 ///
 /// # Errors
 /// As for [`execute`].
 pub fn execute_on_facts(
     store: &mut dyn Store,
     facts: &Facts,
+    around: Surroundings<'_>,
     command: &Command,
-    events: Option<&mut Vec<Emission>>,
+    emissions: &mut Vec<Emission>,
 ) -> Result<Reply, Halt> {
     let mut db = Db::new(store);
     db.memory = facts.memory.second();
-    db.outbox.reports_events.set(events.is_some());
+    db.outbox.reports_events.set(around.reports_events);
+    db.audience = around.audience;
     let reply = attempt(&db, command.args(), 0, room_max(&db))?;
-    if let Some(events) = events {
-        events.extend(db.outbox.take());
-    }
+    emissions.extend(db.outbox.take());
     Ok(reply)
 }
 

@@ -29,7 +29,8 @@ use bytes::Bytes;
 use mlua::{Function, Lua, MultiValue, RegistryKey, Table, Value};
 use ringwood_strong::program::Halt;
 
-pub(crate) use self::budget::{Limits, Stop, now};
+use self::budget::now;
+pub(crate) use self::budget::{Limits, Stop};
 use self::sandbox::Sandbox;
 use crate::resp::{ErrorReply, Protocol, Reply};
 use crate::working_memory::{FREE_LEN, Share};

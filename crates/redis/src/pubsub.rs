@@ -9,6 +9,7 @@
 //! | `push`, `query` | The frames that subscribers receive; the command `PUBSUB` |
 //! | `events` | The setting `notify-keyspace-events`, and the channels of keyspace events |
 
+mod audience;
 mod broker;
 mod emission;
 mod events;
@@ -18,6 +19,7 @@ mod query;
 mod table;
 mod topic;
 
+pub use audience::Audience;
 pub use broker::{Broker, PeerId, RETRY_PAUSE, Request, Response, Ticket};
 pub use emission::Emission;
 pub use events::{EventFilter, revealed_prefix};

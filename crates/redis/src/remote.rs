@@ -7,19 +7,24 @@
 //! | `edit` | The program that changes one element |
 //! | `split` | Divides commands between shards, if no value flows from one shard to another |
 //! | `store`, `facts` | Runs any other commands on the node that received them |
+//! | `read` | The reads that a shard answers, and repeats before a commit |
 
 mod edit;
 mod facts;
 mod parts;
+mod read;
 mod request;
 mod split;
 mod store;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use edit::Edit;
 pub use facts::{Facts, Wanted};
 pub use parts::{Part, PartRange, Restore, STRING_PIECE_LEN};
+pub(crate) use read::Answer;
+pub use read::{Digest, Read};
 pub use request::{Request, Write};
 pub use split::Split;
+pub(crate) use store::{Footprint, is_valid};
 pub use store::{RemoteStore, Setting};

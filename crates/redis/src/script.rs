@@ -5,7 +5,7 @@
 //! no tokens. A command whose script is unknown stays unbound, and the leader answers it with an error.
 //!
 //! ```text
-//! argument 0    `|` | the encoded binding | the rule for `FLUSHDB`, from peer protocol 15 on
+//! argument 0    `|` | the encoded binding | the rule for `FLUSHDB` and the realm, from peer protocol 15 on
 //! argument 1    the source, or nothing if the program [has it already](omit_repeated_sources)
 //! the rest      unchanged: the number of keys, the keys and the arguments
 //! ```
@@ -29,6 +29,7 @@ pub use self::trail::{Ending, Trail, Use};
 use crate::command::{Command, Id};
 use crate::lua;
 pub use crate::lua::digest;
+use crate::pubsub::Realm;
 use crate::resp::ErrorReply;
 
 const MARK: u8 = b'|';
@@ -62,6 +63,8 @@ pub struct Caller {
     pub limits: Limits,
     /// The rule for `FLUSHDB`, or `None` while a member may be unable to decode it.
     pub flush: Option<Flush>,
+    /// The namespace and the channels of the client. It is sent only together with `flush`.
+    pub realm: Option<Realm>,
 }
 
 /// The way in which the leader handles a script's `FLUSHDB`.
@@ -107,6 +110,7 @@ impl Encoded for Binding {
         self.is_read_only_command.write(to);
         if let Some(flush) = self.caller.flush {
             flush.write(to);
+            self.caller.realm.write(to);
         }
     }
 
@@ -118,6 +122,7 @@ impl Encoded for Binding {
                 is_audited: Encoded::read(from)?,
                 limits: Encoded::read(from)?,
                 flush: None,
+                realm: None,
             },
             digest: Encoded::read(from)?,
             function: Encoded::read(from)?,
@@ -125,6 +130,7 @@ impl Encoded for Binding {
         };
         if !from.is_empty() {
             binding.caller.flush = Some(Flush::read(from)?);
+            binding.caller.realm = Encoded::read(from)?;
         }
         Some(binding)
     }
@@ -139,7 +145,7 @@ pub fn bind(command: &mut Command, code: Code, caller: &Caller) {
         is_read_only_command: !command.spec().writes(),
     };
     let mut name = Writer::new();
-    name.reserve(2 * DIGEST_LEN);
+    name.reserve(3 * DIGEST_LEN);
     name.put(&[MARK]);
     binding.write(&mut name);
     command.replace_start(name.into_vec().into(), code.source);

@@ -35,6 +35,8 @@ pub struct Caller {
     is_logged: AtomicBool,
     /// The id of the namespace that the request has looked up.
     namespace: AtomicU32,
+    /// Whether the request has run a Redis script across shards.
+    pub(crate) spans_shards: AtomicBool,
 }
 
 /// The protocol in which a request arrived.
@@ -70,6 +72,7 @@ impl Caller {
             protocol,
             is_logged: AtomicBool::new(false),
             namespace: AtomicU32::new(NO_NAMESPACE),
+            spans_shards: AtomicBool::new(false),
         }
     }
 
@@ -107,6 +110,7 @@ impl Clone for Caller {
             principal: self.principal.clone(),
             is_logged: self.is_logged().into(),
             namespace: self.namespace.load(Relaxed).into(),
+            spans_shards: self.spans_shards.load(Relaxed).into(),
             ..*self
         }
     }

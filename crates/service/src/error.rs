@@ -35,6 +35,8 @@ pub struct ServiceError {
     pub(crate) is_stall: bool,
     /// Whether the request had no effect because it named a shard that has split.
     pub(crate) is_moved: bool,
+    /// Whether a program had no effect because it needed a key of another shard.
+    pub(crate) needs_other_shard: bool,
 }
 
 /// The parts of the detail that programs can match on.
@@ -59,6 +61,7 @@ impl ServiceError {
             needed_room: None,
             is_stall: false,
             is_moved: false,
+            needs_other_shard: false,
         }
     }
 
@@ -181,6 +184,7 @@ impl From<NodeError> for ServiceError {
                 _ => None,
             },
             is_stall: is_stall(&error),
+            needs_other_shard: matches!(&error, NodeError::Strong(error) if error.is_other_shard()),
             is_moved: matches!(
                 error,
                 NodeError::Strong(ringwood_strong::model::Error::Moved)

@@ -12,6 +12,7 @@
 //! | [`shard`] | Evaluates requests and applies log entries |
 //! | [`program`] | The interface between a shard and the interpreter of programs |
 //! | [`commit`] | Two-phase commit across shards, and its locks |
+//! | [`cache`] | Chooses the keys that a cache evicts |
 //! | [`boundary`] | Chooses the key at which a range shard splits |
 //! | [`manifests`] | Shows that no copy of a shard refers to the chunks of a large value |
 //! | [`log`], `snapshot` | The Raft logs in the engine, and the transfer of whole copies |
@@ -23,6 +24,7 @@
 pub mod injected_bugs;
 
 pub mod boundary;
+pub mod cache;
 pub mod client;
 pub mod commit;
 pub mod driver;

@@ -41,7 +41,7 @@ pub use queue::{QueueRequest, Waiter, WaiterId, Want};
 pub use range::{KeyRange, RangeState};
 pub(crate) use range_index::RangeIndex;
 pub use read::{Page, ReadMode, Scan};
-pub use record::{Item, Lease, LeasePage, MANIFEST_CONTENT_TYPE, Record, Usage};
+pub use record::{Item, Lease, LeasePage, MANIFEST_CONTENT_TYPE, Record, Usage, large_value_len};
 pub use sharding::Sharding;
 pub use transaction::{Idempotency, Transaction};
 pub(crate) use validate::validate_key;

@@ -14,7 +14,6 @@
 //! A run starts on the shard's lane. If it exceeds a budget of work, it is discarded and starts again
 //! on another thread. The store counts its own work, and the interpreter [reports](Store::spend) the rest.
 
-mod eviction;
 mod memory;
 #[cfg(test)]
 mod script;
@@ -24,10 +23,11 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
+use ringwood_wire::encoded_fields;
 
+use crate::cache::{Candidate, Census};
 use crate::model::{Error, KeyRange, Kind, Limit, Record};
 
-pub use eviction::Eviction;
 pub use memory::MemoryStore;
 #[cfg(test)]
 pub(crate) use script::Script;
@@ -107,6 +107,11 @@ pub trait Store {
         0
     }
 
+    /// Returns whether an element of a collection may be as large as a string, and take several rows.
+    fn has_long_elements(&self) -> bool {
+        false
+    }
+
     /// Returns whether a string within the limit for plain values may be chunked. See
     /// [`Program::may_join`](crate::model::Program::may_join).
     fn may_join(&self) -> bool {
@@ -172,10 +177,29 @@ pub trait Store {
     /// watches of the shard must read their keys again.
     fn clear(&mut self) -> Result<(), Halt>;
 
-    /// Takes one step of an eviction, and returns the number of deleted keys. It must be the only
-    /// write of its transaction. A store without a quota deletes nothing.
-    fn evict(&mut self, _hand: &mut Eviction) -> Result<u64, Halt> {
+    /// Describes the shard for an [eviction](crate::cache), with the page of keys that starts at `from`.
+    fn census(&mut self, _from: Option<Bytes>) -> Result<Census, Halt> {
+        Ok(Census::default())
+    }
+
+    /// Deletes the `victims` that have not been used since their census, and returns their number.
+    fn evict(&mut self, _victims: &[Candidate]) -> Result<u64, Halt> {
         Ok(0)
+    }
+
+    /// Announces a command that need not be atomic with the earlier ones, so that a split between their
+    /// keys would cost nothing.
+    fn begin_independent(&mut self) {}
+
+    /// Returns the size of the writes that the run holds in memory, in bytes.
+    fn written_len(&self) -> usize {
+        0
+    }
+
+    /// Returns whether a script should continue after a command has ended with [`Halt::WouldBlock`]. The
+    /// run is discarded anyway, but a remote store learns which further data it lacks.
+    fn looks_ahead(&mut self) -> bool {
+        false
     }
 
     /// Sets the point to which [`undo`](Self::undo) returns.
@@ -225,6 +249,12 @@ pub struct Head {
     /// The time at which the key expires.
     pub expires_at: Option<UnixMillis>,
 }
+
+encoded_fields!(Head {
+    kind,
+    value,
+    expires_at
+});
 
 impl From<Record> for Head {
     fn from(record: Record) -> Self {

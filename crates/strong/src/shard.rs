@@ -76,6 +76,7 @@ use std::sync::Arc;
 use ringwood_lsm::{Batch, ReadTier};
 use ringwood_protocol::Time;
 
+use crate::cache::Recency;
 use crate::commit::{Committer, Message};
 use crate::format::{DecisionRow, PreparedRow, Slot, SplitRows, Table};
 use crate::injected_bugs::{Plant, is_planted};
@@ -100,6 +101,7 @@ pub struct Shard {
     state: State,
     tasks: Tasks,
     tenure: Tenure,
+    recency: Arc<Recency>,
     /// `None` unless this replica leads.
     committer: Option<Committer<RequestId>>,
 }
@@ -124,6 +126,7 @@ impl Shard {
             state: State::open(store, slot, applied).map_err(Halt::into_error)?,
             tasks: Tasks::default(),
             tenure: Tenure::default(),
+            recency: Arc::default(),
             committer: None,
         })
     }
@@ -241,6 +244,7 @@ impl Shard {
             });
         }
         self.state.drop_proposals();
+        self.recency.stop();
         let ended = std::mem::take(&mut self.tenure);
         if is_planted(Plant::DeposedLeaderRevokesLease) {
             self.tenure.timers = ended.timers;
@@ -341,6 +345,11 @@ impl Shard {
         self.state.locks().len()
     }
 
+    /// Returns whether this leader serves many requests that a split would make slower.
+    pub(crate) const fn is_coupled(&self) -> bool {
+        self.tenure.coupling.is_tight()
+    }
+
     /// Returns whether this replica holds a pinned snapshot.
     #[must_use]
     pub fn has_pins(&self) -> bool {
@@ -364,6 +373,7 @@ impl Shard {
             shard: self.id,
             sharding: self.sharding.clone(),
             interpreter,
+            recency: Arc::clone(&self.recency),
         }
     }
 
@@ -498,6 +508,7 @@ impl Shard {
                 sharding: &self.sharding,
                 state: &mut self.state,
                 tenure: &mut self.tenure,
+                recency: &self.recency,
                 context,
                 out,
                 deferred: Vec::new(),

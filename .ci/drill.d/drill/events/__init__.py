@@ -57,13 +57,14 @@ SHUFFLED = [
 ]
 # This event checks that the space of the whole run returns.
 LAST = Event(data.compact, "Compact all nodes")
-# These events bring their own clients, and run only in the short drill or by name.
+# These events bring their own clients or take long, and run only in the short drill or by name.
 EXTRAS = [
     Event(libraries.library_features),
     Event(failovers.subscriber_failover),
     Event(failovers.leader_kills),
     Event(discovery.sentinel_clients),
     Event(discovery.cluster_clients),
+    Event(faults.growth_with_kills),
 ]
 EVENTS = {event.name: event for event in [*UPGRADES, *SHUFFLED, LAST, *EXTRAS]}
 SHORT = ["library-features", "subscriber-failover", "restore", "lost-region"]

@@ -9,11 +9,12 @@ from pathlib import Path
 
 from drill.apps.storage import Bystander
 from drill.checks import require
-from drill.events.growth import strong_namespaces
+from drill.events.growth import split, strong_namespaces
 from drill.site.node import Node
 from drill.stage import Stage
 
 SECONDS_WITHOUT_QUORUM = 20
+GROWN_SHARDS = 8
 
 
 def killed_node(stage: Stage) -> None:
@@ -21,6 +22,14 @@ def killed_node(stage: Stage) -> None:
     node.kill()
     endure_absence(stage, node)
     stage.cluster.start(node)
+
+
+def growth_with_kills(stage: Stage) -> None:
+    """Splits the Redis databases up to eight shards, and kills a leader after each round."""
+    names = [name for name in strong_namespaces(stage) if name.startswith("redis")]
+    while any(len(stage.cluster.shards(name)) < GROWN_SHARDS for name in names):
+        split(stage)
+        killed_node(stage)
 
 
 def frozen_node(stage: Stage) -> None:

@@ -159,7 +159,7 @@ pub struct Policy {
     /// How concurrent writes are resolved: `lww`, `siblings`, `pn-counter`, `g-counter`, `or-set`,
     /// `g-set` or `lww-register`. Fixed at creation.
     pub conflicts: String,
-    /// The part of a key that is hashed to choose its partition. Fixed at creation.
+    /// The part of a key that is hashed to choose its partition or shard.
     pub routing: String,
     /// The time to live, in seconds, of a value that is written without one.
     pub default_ttl: Option<u64>,

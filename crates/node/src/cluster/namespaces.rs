@@ -75,7 +75,16 @@ impl Cluster {
         change: &PolicyChange,
     ) -> Result<Command, NodeError> {
         let known = self.find_namespace(name)?;
-        let policy = policy_of(known)?.updated(change)?;
+        let old = policy_of(known)?;
+        let policy = old.updated(change)?;
+        if policy.routing != old.routing {
+            // The first split raises the revision of the namespace, so this count holds at the commit.
+            let shards = self
+                .topology()
+                .map_or(0, |one| one.groups().of(known.id).count());
+            policy.check_rerouting(name == catalog::DEFAULT_NAMESPACE, shards)?;
+            self.cx.node.require(Feature::RoutingChanges)?;
+        }
         self.check_features(&policy)?;
         Ok(Command::UpdateNamespace {
             id: known.id,

@@ -18,6 +18,7 @@ use crate::identity::NodeFormat;
 use crate::namespace::{Namespace, Policy, PolicyChange};
 use crate::request::NamespacePage;
 use crate::storage::SizeSample;
+use crate::storage::catalog::DEFAULT_NAMESPACE;
 
 /// The namespace id in cursors of the namespace list. Real ids start at 1.
 const NO_NAMESPACE: NamespaceId = NamespaceId::new(0);
@@ -246,7 +247,11 @@ impl NamespaceAdmin<'_> {
     /// [`NodeError::NoSuchNamespace`], [`NodeError::UnsupportedPolicy`], or the errors of a write.
     pub fn update(self, name: &str, change: &PolicyChange) -> Result<Arc<Namespace>, NodeError> {
         let NodeInner { catalog, store, .. } = self.shared;
-        let policy = catalog.find(name)?.policy().updated(change)?;
+        let old = catalog.find(name)?;
+        let policy = old.policy().updated(change)?;
+        if policy.routing != old.policy().routing {
+            policy.check_rerouting(name == DEFAULT_NAMESPACE, policy.shard_count().into())?;
+        }
         self.upgrade_format_for(&policy)?;
         catalog.update(store, name, change)
     }

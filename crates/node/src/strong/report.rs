@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use ringwood_protocol::raft::Role;
-use ringwood_protocol::topology::GroupId;
+use ringwood_protocol::topology::{Feature, GroupId};
 use ringwood_strong::group::{CopyState, Status};
 use ringwood_strong::model::Revision;
 
@@ -48,7 +48,10 @@ impl Strong {
             keys: status.usage.keys.try_into().unwrap_or(0),
             bytes: status.usage.bytes.try_into().unwrap_or(0),
             requests: status.requests,
-            division: Division::Unknown,
+            division: match status.is_coupled && self.node.supports(Feature::ScriptsAcrossShards) {
+                true => Division::Coupled,
+                false => Division::Unknown,
+            },
         });
         LaneLoad {
             busy_micros: self

@@ -37,8 +37,14 @@ impl Node {
     }
 
     #[inline(never)]
-    fn with_splits(&self, namespace: &Namespace, sharding: Sharding) -> Sharding {
+    fn with_splits(&self, namespace: &Namespace, mut sharding: Sharding) -> Sharding {
         let view = self.shared.view.load();
+        // ORDER: the catalog is updated before the view, so it has the routing of the view's splits.
+        if namespace.is_rerouted()
+            && let Some(present) = self.namespace_admin().by_id(namespace.id())
+        {
+            sharding = present.sharding(self.identity().ring);
+        }
         let table = view
             .as_ref()
             .and_then(|view| view.shard_table(namespace.id()));
@@ -101,6 +107,14 @@ impl Node {
         self.observe_key(namespace, key, access);
     }
 
+    /// Charges `count` commands to the rate limit of `namespace`, for a caller whose requests are exempt.
+    ///
+    /// # Errors
+    /// If the limit is reached.
+    pub fn admit_commands(&self, namespace: &Namespace, count: u64) -> Result<(), NodeError> {
+        Validator::new(&self.shared, namespace).admit(count)
+    }
+
     /// Validates a request and charges it to the namespace's rate limit. The result is an input for
     /// [`Strong`](crate::Strong), whose reply carries `id` and comes by about `deadline`.
     ///
@@ -153,6 +167,15 @@ impl Node {
         }
         if let Request::Transact(transaction) = &mut request
             && transaction.needs_programs()
+        {
+            self.prepare_programs(namespace, transaction)?;
+        }
+        // An export reads each long element as the output of one program.
+        if let Request::Pinned {
+            read: PinnedRead::Transact { transaction },
+            ..
+        } = &mut request
+            && self.supports(Feature::LongElements)
         {
             self.prepare_programs(namespace, transaction)?;
         }
@@ -247,10 +270,12 @@ impl Node {
         let has_history = !namespace.policy().history().is_zero();
         let logs_undo = has_history && self.supports(Feature::ReversibleStrings);
         let annotates_heads = self.supports(Feature::AnnotatedHeads);
+        let has_long_elements = self.supports(Feature::LongElements);
         match (transaction.is_read_only(), string_len_max) {
             (true, 0) => self.require(Feature::Programs)?,
             (false, 0) => self.enable_programs()?,
             (true, _) => {}
+            // This format also covers long elements.
             (false, _) if annotates_heads => self.enable_annotated_heads()?,
             (false, _) if logs_undo => self.enable_reversible_strings()?,
             // Any write may store a chunked string, or be staged.
@@ -269,6 +294,7 @@ impl Node {
                 program.may_join = string_len_max > 0 && (logs_undo || !has_history);
                 program.logs_undo = logs_undo;
                 program.annotates_heads = annotates_heads;
+                program.has_long_elements = has_long_elements;
                 program.default_ttl_ms = default_ttl.map(|seconds| seconds.saturating_mul(1000));
             }
         }

@@ -112,6 +112,14 @@ features! {
     35 => StrongDefault, protocol 15, "a strong default namespace";
     /// A report of the slow log names the client of each request.
     36 => SlowLogClients, protocol 15, "naming clients in the slow log";
+    /// A Redis script uses the keys of several shards, and counts the subscribers of its messages.
+    40 => ScriptsAcrossShards, protocol 15, "a script with keys of several shards";
+    /// A strong namespace with one shard changes its routing.
+    41 => RoutingChanges, protocol 15, "a change of routing";
+    /// An element of a collection is stored in several rows.
+    42 => LongElements, protocol 15, "an element above the size limit of values";
+    /// One node evicts from all shards of a cache, and a cache can spare the keys without a TTL.
+    43 => SharedEviction, protocol 15, "evicting only keys with a TTL";
     /// The head of a hash or set records the order of its members, and the expiry of its fields.
     45 => AnnotatedHeads, protocol 15, "a TTL on a hash field";
     /// The Redis listeners exchange reports, and agree on the node that Sentinel names.

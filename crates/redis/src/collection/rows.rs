@@ -1,4 +1,9 @@
 //! [`Rows`]: the access of a collection to its stored rows.
+//!
+//! A *long* value is divided among rows with consecutive numbers. Its entry names the first of them, and
+//! has their count in the bits from 48 on.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use ringwood_wire::{Reader, Writer};
@@ -8,6 +13,10 @@ use super::node::{Child, Node, RowId, Value};
 /// A value above this size, in bytes, gets a row of its own, so that changes of its neighbours do
 /// not copy it.
 const INLINE_LEN_MAX: usize = 128;
+/// A value above this size is long, and each of its rows has `PIECE_LEN` bytes.
+const WHOLE_LEN_MAX: usize = 1 << 20;
+const PIECE_LEN: usize = 256 << 10;
+const COUNT_SHIFT: u32 = 48;
 
 /// The element rows of one collection.
 pub trait Rows {
@@ -25,6 +34,11 @@ pub trait Rows {
     /// # Errors
     /// If the storage fails or is full.
     fn set(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), Self::Error>;
+
+    /// Returns whether a long value may be divided among several rows.
+    fn may_divide(&self) -> bool {
+        false
+    }
 
     /// Reports that a decoded node stays in memory until the collection is dropped.
     ///
@@ -114,7 +128,7 @@ impl<R: Rows> Pages<R> {
     pub(super) fn copy(&mut self, node: &mut Node, to: &mut R) -> Result<(), R::Error> {
         match node {
             Node::Leaf(entries) => {
-                for row in entries.rows(0..entries.len()) {
+                for row in entries.rows(0..entries.len()).flat_map(pieces) {
                     to.set(&row.to_be_bytes(), Some(self.get(row)?))?;
                 }
             }
@@ -133,6 +147,7 @@ impl<R: Rows> Pages<R> {
     pub(super) fn value(&mut self, value: &Value) -> Result<Bytes, R::Error> {
         match value {
             Value::Inline(value) => Ok(value.clone()),
+            Value::Row(row) if row >> COUNT_SHIFT > 0 => self.join(pieces(*row)),
             Value::Row(row) => self.get(*row),
         }
     }
@@ -141,9 +156,17 @@ impl<R: Rows> Pages<R> {
         if value.len() <= INLINE_LEN_MAX {
             return Ok(Value::Inline(value));
         }
+        if value.len() > WHOLE_LEN_MAX && self.rows.may_divide() {
+            return self.divide(&value);
+        }
         let row = self.allocate();
         self.set(row, Some(value))?;
         Ok(Value::Row(row))
+    }
+
+    /// Deletes the rows of the value that an entry names with `row`.
+    pub(super) fn release(&mut self, row: RowId) -> Result<(), R::Error> {
+        pieces(row).try_for_each(|row| self.set(row, None))
     }
 
     pub(super) const fn allocate(&mut self) -> RowId {
@@ -155,7 +178,32 @@ impl<R: Rows> Pages<R> {
         self.rows.set(&row.to_be_bytes(), value)
     }
 
+    #[cold]
+    fn divide(&mut self, value: &Bytes) -> Result<Value, R::Error> {
+        let first = self.next_row;
+        for piece in value.chunks(PIECE_LEN) {
+            let row = self.allocate();
+            self.set(row, Some(value.slice_ref(piece)))?;
+        }
+        Ok(Value::Row(first | (self.next_row - first) << COUNT_SHIFT))
+    }
+
+    #[cold]
+    fn join(&mut self, rows: Range<RowId>) -> Result<Bytes, R::Error> {
+        let mut value = Vec::new();
+        for row in rows {
+            value.extend_from_slice(&self.get(row)?);
+        }
+        Ok(value.into())
+    }
+
     fn get(&mut self, row: RowId) -> Result<Bytes, R::Error> {
         Ok(self.rows.get(&row.to_be_bytes())?.ok_or(Damaged)?)
     }
+}
+
+/// Returns the rows of the value that an entry names with `row`.
+fn pieces(row: RowId) -> Range<RowId> {
+    let first = row % (1 << COUNT_SHIFT);
+    first..first + (row >> COUNT_SHIFT).max(1)
 }

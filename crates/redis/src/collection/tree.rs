@@ -148,7 +148,7 @@ fn put<R: Rows>(
             }
             entries
                 .rows(replaced.clone())
-                .try_for_each(|row| pages.set(row, None))?;
+                .try_for_each(|row| pages.release(row))?;
             entries.splice(replaced, Some(&entry));
             return Ok(true);
         }
@@ -188,7 +188,7 @@ fn remove<R: Rows>(
             let removed = indexes(&ranks, entries.len());
             entries
                 .rows(removed.clone())
-                .try_for_each(|row| pages.set(row, None))?;
+                .try_for_each(|row| pages.release(row))?;
             entries.splice(removed, None);
             return Ok(());
         }

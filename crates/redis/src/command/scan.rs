@@ -26,6 +26,13 @@ pub struct ScanOptions {
 }
 
 impl ScanOptions {
+    /// Returns whether `MATCH` and `TYPE` select a key.
+    #[must_use]
+    pub fn accepts(&self, key: &[u8], type_name: &str) -> bool {
+        (self.type_name.as_ref()).is_none_or(|name| name.eq_ignore_ascii_case(type_name.as_bytes()))
+            && self.pattern.matches(key)
+    }
+
     /// Parses a cursor.
     ///
     /// # Errors

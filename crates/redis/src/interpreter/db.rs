@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_strong::model::limits::READ_LEN_MAX;
-use ringwood_strong::model::{Error, Kind, Limit};
+use ringwood_strong::model::{Error, Kind, Limit, large_value_len};
 use ringwood_strong::program::{self, Halt, ROW_WORK, Store};
-use ringwood_wire::{Encoded, Reader};
 
 pub(super) use self::string::OpenString;
 pub(super) use self::target::Target;
@@ -19,7 +18,8 @@ use super::numbers::index;
 use crate::collection::{Collection, Damaged, Element, Rows, Shape, lifetime};
 use crate::command::End;
 use crate::command::args::WRONG_TYPE;
-use crate::pubsub::Outbox;
+use crate::element_limits::ElementLimits;
+use crate::pubsub::{Audience, Outbox};
 use crate::resp::{ErrorReply, Reply};
 use crate::script::Sources;
 use crate::working_memory::{FREE_LEN, Share};
@@ -55,7 +55,13 @@ pub(super) enum Failure {
 /// The store during one program. Several open collections share it.
 pub(super) struct Db<'a> {
     store: RefCell<&'a mut dyn Store>,
+    /// The bytes that the running command has read or allocated, and that earlier ones still hold.
     used: Cell<usize>,
+    /// The bytes that earlier commands have freed again.
+    freed: Cell<usize>,
+    /// The size of the replies to the program's finished commands.
+    pub(super) replies_len: Cell<usize>,
+    pub(super) audience: Option<&'a dyn Audience>,
     pub(super) memory: Share,
     /// The bytes of `memory` that belong to the running script.
     script_len: Cell<usize>,
@@ -122,6 +128,9 @@ impl<'a> Db<'a> {
         Self {
             store: RefCell::new(store),
             used: Cell::new(0),
+            freed: Cell::new(0),
+            replies_len: Cell::new(0),
+            audience: None,
             memory: Share::default(),
             script_len: Cell::new(0),
             built_len: Cell::new(0),
@@ -153,7 +162,7 @@ impl<'a> Db<'a> {
         xxhash_rust::xxh3::xxh3_64_with_seed(&draw.to_le_bytes(), self.store().seed()) % bound
     }
 
-    /// Counts `bytes` that are read or allocated. The budget bounds the memory and time of a program.
+    /// Counts `bytes` that are read or allocated. The budget bounds the memory of a program.
     pub(super) fn charge(&self, bytes: usize) -> Outcome<()> {
         let used = self.used.get().saturating_add(bytes);
         if used > READ_LEN_MAX {
@@ -162,6 +171,21 @@ impl<'a> Db<'a> {
         self.used.set(used);
         self.spend(bytes)?;
         self.reserve_scratch(0)
+    }
+
+    /// Frees the memory of a finished command. The program keeps only its writes, replies and emissions.
+    #[inline]
+    pub(super) fn end_command(&self) {
+        let used = self.used.get();
+        // Small commands are settled together.
+        if used + self.built_len.get() >= FREE_LEN / 16 {
+            let written = self.store().written_len();
+            let built = self.built_len.get().min(written);
+            let kept = used.min(written - built + self.replies_len.get() + self.outbox.memory());
+            self.built_len.set(built);
+            self.used.set(kept);
+            self.freed.set(self.freed.get().saturating_add(used - kept));
+        }
     }
 
     /// Reserves `len` bytes that the command frees again, beside the memory that the program keeps.
@@ -220,14 +244,27 @@ impl<'a> Db<'a> {
 
     /// Returns whether a pipeline should continue in another program.
     pub(super) fn is_spent(&self) -> bool {
-        self.used.get() > PIPELINE_BUDGET
+        self.freed.get().saturating_add(self.used.get()) > PIPELINE_BUDGET
             || self.script_nanos.get() > PIPELINE_SCRIPT_NANOS
             || self.store().is_spent()
     }
 
-    /// Checks that a plain string or an element of `len` bytes can be stored.
+    /// Checks that a plain string of `len` bytes can be stored.
     pub(super) fn check_len(&self, len: u64) -> Outcome<()> {
-        check_len(&*self.store(), len)
+        match self.store().value_len_max() {
+            max if len <= max as u64 => Ok(()),
+            max => fail(format!(
+                "ERR string exceeds maximum allowed size ({max} bytes); a value above \
+                 limits.value_len needs a raw HTTP PUT or gRPC PutStream"
+            )),
+        }
+    }
+
+    /// Checks that a list can store `element`.
+    pub(super) fn check_item(&self, element: &[u8]) -> Outcome<()> {
+        ElementLimits::of(&*self.store())
+            .check_value(element.len())
+            .or_else(too_large)
     }
 
     pub(super) fn head(&self, key: &Bytes) -> Outcome<Option<Head>> {
@@ -237,7 +274,7 @@ impl<'a> Db<'a> {
         let expires_at = lifetime::own_expiry(&head);
         let (shape, value, large_len) = match head.kind {
             Kind::PLAIN | Kind::CHUNKED => (None, head.value, None),
-            Kind::LARGE => (None, Bytes::new(), Some(large_len(&head.value))),
+            Kind::LARGE => (None, Bytes::new(), Some(large_value_len(&head.value))),
             kind => (Some(Shape::of(kind).ok_or(Damaged)?), head.value, None),
         };
         Ok(Some(Head {
@@ -326,10 +363,8 @@ impl<'a> Db<'a> {
         self.delete(key)?;
         let mut collection = self.empty(key, shape);
         let elements = Vec::from_iter(elements);
-        let lens = elements
-            .iter()
-            .map(|one| one.member.len().max(one.value.len()));
-        self.check_len(lens.max().unwrap_or(0) as u64)?;
+        let limits = ElementLimits::of(&*self.store());
+        limits.check(shape, &elements).or_else(too_large)?;
         self.spend(elements.len().saturating_mul(ROW_WORK))?;
         let (rows_len, scratch_len) = collection.fill_memory(&elements);
         self.built_len.set(self.built_len.get() + rows_len);
@@ -440,9 +475,9 @@ impl Open<'_> {
     /// [Adds](Self::add) elements, and returns by how many the collection has grown.
     pub(super) fn extend(&mut self, elements: impl IntoIterator<Item = Element>) -> Outcome<u64> {
         let len = self.len();
+        let limits = ElementLimits::of(&*self.rows().db.store());
         for element in elements {
-            let longest = element.member.len().max(element.value.len());
-            check_len(&*self.rows().db.store(), longest as u64)?;
+            limits.check(self.shape(), [&element]).or_else(too_large)?;
             self.rows().db.spend(2 * ROW_WORK)?;
             self.add(element)?;
         }
@@ -520,6 +555,10 @@ impl Rows for KeyRows<'_> {
         Ok(self.db.store().set_element(&self.key, row, value)?)
     }
 
+    fn may_divide(&self) -> bool {
+        self.db.store().has_long_elements()
+    }
+
     fn reserve(&mut self, bytes: usize) -> Outcome<()> {
         self.db.charge(bytes)
     }
@@ -544,21 +583,10 @@ impl From<Damaged> for Failure {
     }
 }
 
-fn check_len(store: &dyn Store, len: u64) -> Outcome<()> {
-    match store.value_len_max() {
-        max if len <= max as u64 => Ok(()),
-        max => fail(format!(
-            "ERR string exceeds maximum allowed size ({max} bytes); a value above \
-             limits.value_len needs a raw HTTP PUT or gRPC PutStream"
-        )),
-    }
-}
-
-/// Returns the size of a large value. Its manifest starts with a format byte, an upload id and the size.
-fn large_len(manifest: &[u8]) -> u64 {
-    let mut fields = Reader(manifest.get(1..).unwrap_or_default());
-    let len = u128::read(&mut fields).and_then(|_| u64::read(&mut fields));
-    len.unwrap_or(0)
+fn too_large(max: usize) -> Outcome<()> {
+    fail(format!(
+        "ERR string exceeds maximum allowed size ({max} bytes)"
+    ))
 }
 
 fn unsigned(time: i64) -> u64 {

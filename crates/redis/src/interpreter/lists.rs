@@ -56,7 +56,7 @@ pub(super) fn push(target: &mut Target<'_, '_>, spec: &Spec, elements: &[Bytes])
         return Ok(Reply::Integer(0));
     }
     for element in elements {
-        target.db.check_len(element.len() as u64)?;
+        target.db.check_item(element)?;
         let index = match spec.id {
             Id::LPush | Id::LPushX => 0,
             _ => list.len(),
@@ -127,7 +127,7 @@ fn at_index(db: &Db<'_>, key: &Bytes, index: &[u8], new: Option<&Bytes>) -> Outc
         (None, Some(_)) => fail("ERR index out of range"),
         (Some(index), None) => Ok(list.range(index..index + 1)?.pop().map(|e| e.member).into()),
         (Some(index), Some(new)) => {
-            db.check_len(new.len() as u64)?;
+            db.check_item(new)?;
             list.put_at(index, new.clone(), true)?;
             list.commit().and(Ok(Reply::OK))
         }
@@ -160,7 +160,7 @@ fn insert(db: &Db<'_>, args: &[Bytes]) -> Outcome {
     let Some(&pivot) = find(&mut list, &args[3], End::First, 0, 1)?.first() else {
         return Ok(Reply::Integer(if list.is_empty() { 0 } else { -1 }));
     };
-    db.check_len(args[4].len() as u64)?;
+    db.check_item(&args[4])?;
     list.put_at(pivot + offset, args[4].clone(), false)?;
     list.commit().and(Ok(Reply::count(list.len())))
 }

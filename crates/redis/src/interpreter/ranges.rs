@@ -181,6 +181,8 @@ pub(super) fn select(db: &Db<'_>, spec: &Spec, args: &[Bytes], mut reverse: bool
     }
     let bounds = by.parse(min, max)?;
     let mut set = db.open(key, Shape::SortedSet)?;
+    // A negative offset skips all ranks, and a negative limit takes all.
+    let (offset, limit) = (offset.cast_unsigned(), limit.cast_unsigned());
     let ranks = window(bounds.ranks(&mut set, reverse)?, offset, limit, reverse);
     let mut elements = set.range(ranks)?;
     if reverse {
@@ -192,10 +194,10 @@ pub(super) fn select(db: &Db<'_>, spec: &Spec, args: &[Bytes], mut reverse: bool
     }
 }
 
-/// Applies the option `LIMIT`. A negative offset skips all ranks, and a negative limit takes all.
-fn window(ranks: Range<u64>, offset: i64, limit: i64, reverse: bool) -> Range<u64> {
-    let skipped = offset.cast_unsigned().min(ranks.end - ranks.start);
-    let taken = limit.cast_unsigned().min(ranks.end - ranks.start - skipped);
+/// Applies the option `LIMIT`.
+pub(super) fn window(ranks: Range<u64>, offset: u64, limit: u64, reverse: bool) -> Range<u64> {
+    let skipped = offset.min(ranks.end - ranks.start);
+    let taken = limit.min(ranks.end - ranks.start - skipped);
     match reverse {
         true => ranks.end - skipped - taken..ranks.end - skipped,
         false => ranks.start + skipped..ranks.start + skipped + taken,

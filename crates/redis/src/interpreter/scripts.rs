@@ -8,6 +8,7 @@
 //!   can undo only the latest of its commands.
 //! - `script-3`: every command of a script is checked against the rights of its caller.
 
+mod scan;
 #[cfg(test)]
 mod tests;
 
@@ -18,13 +19,12 @@ use bytes::Bytes;
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
 use ringwood_strong::model::{Error, Limit};
 use ringwood_strong::program::Halt;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::db::{Db, Failure, Outcome, fail};
 use super::{attempt, exceeded_limit, size};
 use crate::command::{Command, Id, ScanOptions, Scope, Spec, args};
 use crate::lua::{self, Call, Limits, Stop};
-use crate::pubsub::revealed_prefix;
+use crate::pubsub::{Message, revealed_prefix};
 use crate::resp::{ErrorReply, Protocol, Reply};
 use crate::script::{self, Binding, Caller, DIGEST_LEN, Ending, Flush, Trail};
 use crate::working_memory::FREE_LEN;
@@ -32,9 +32,6 @@ use crate::working_memory::FREE_LEN;
 const LANE_TIME: Duration = Duration::from_millis(8);
 /// This work exceeds any budget, and so restarts the program as a long evaluation.
 const LONG_WORK: usize = usize::MAX / 2;
-
-/// Each page of `SCAN` lists all matching keys, so a page is never smaller than this.
-const SCAN_PAGE_MIN: usize = 1000;
 
 /// Runs a bound command. It fails if the reply and the `used` bytes exceed `room`.
 #[inline(never)]
@@ -149,11 +146,15 @@ impl lua::Host for Commands<'_, '_> {
         // INVARIANT script-3
         let (reply, ending) = match self.authorize(&command) {
             Err(error) => (Reply::Error(error), Ending::Denied),
-            Ok(()) => match or_error(self.execute(&command))? {
-                reply @ Reply::Error(_) => (reply, Ending::Rejected),
-                reply => (reply, Ending::Done),
+            Ok(()) => match or_error(self.execute(&command)) {
+                Ok(reply @ Reply::Error(_)) => (reply, Ending::Rejected),
+                Err(Halt::WouldBlock) if self.db.store().looks_ahead() => {
+                    (Reply::Null, Ending::Done)
+                }
+                reply => (reply?, Ending::Done),
             },
         };
+        self.db.end_command();
         let is_flush = command.spec().id == Id::FlushDb;
         if self.caller.is_audited || is_flush && self.caller.flush == Some(Flush::Reported) {
             let memory =
@@ -211,10 +212,7 @@ impl Commands<'_, '_> {
         if (spec.scope == Scope::Database || spec.id == Id::Scan)
             && !self.db.store().is_only_shard()
         {
-            return fail(format!(
-                "ERR '{}' needs all shards, but a script runs on one",
-                spec.name
-            ));
+            return Err(Failure::Halt(Error::other_shard().into()));
         }
         if spec.writes() {
             // No request has reserved memory for the values that a script generates.
@@ -234,11 +232,14 @@ impl Commands<'_, '_> {
                     .map(|part| Reply::bulk(part.to_string()))
                     .collect())
             }
-            (Id::Scan, [cursor, options @ ..]) => self.scan(
+            (Id::Scan, [cursor, options @ ..]) => scan::run(
+                self.db,
+                self.caller,
                 ScanOptions::cursor(cursor)?,
                 &ScanOptions::parse(options, Id::Scan)?,
             ),
-            (id, _) if is_data || matches!(id, Id::Publish | Id::SPublish) => self.attempt(args),
+            (Id::Publish | Id::SPublish, _) => self.publish(command),
+            _ if is_data => self.attempt(args),
             _ => fail("ERR This Redis command is not allowed from script"),
         }
     }
@@ -256,46 +257,26 @@ impl Commands<'_, '_> {
         }
     }
 
-    /// Returns keys in the order of a hash, which is also the cursor. It needs no state between runs,
-    /// and is short enough to survive `tonumber` and `tostring`.
-    fn scan(&self, cursor: u64, options: &ScanOptions) -> Outcome {
-        let (own, wanted) = (&self.caller.prefix[..], options.pattern.prefix());
-        let prefix = if wanted.starts_with(own) { wanted } else { own };
-        let pattern: Bytes = prefix
-            .iter()
-            .flat_map(|byte| [b'\\', *byte])
-            .chain(*b"*")
-            .collect();
-        let listed = match self.attempt(&["keys".into(), pattern])? {
-            Reply::Array(listed) => listed,
-            error => return Ok(error),
+    /// Queues a message for the commit, and returns the number of its present subscribers.
+    fn publish(&self, command: &Command) -> Outcome {
+        let reply = self.attempt(command.args())?;
+        let (Reply::Integer(_), Some(audience), Some(realm)) =
+            (&reply, self.db.audience, &self.caller.realm)
+        else {
+            return Ok(reply);
         };
-        let hashed = listed.into_iter().filter_map(|item| match item {
-            Reply::Bulk(key) if options.pattern.matches(&key) => Some((xxh3_64(&key) >> 24, key)),
-            _ => None,
-        });
-        let mut keys: Vec<_> = hashed.filter(|(hash, _)| *hash >= cursor).collect();
-        keys.sort_unstable();
-        let count = usize::try_from(options.count)
-            .unwrap_or(usize::MAX)
-            .max(SCAN_PAGE_MIN);
-        let last = keys.get(count).map(|_| keys[count - 1].0);
-        keys.retain(|(hash, _)| last.is_none_or(|last| *hash <= last));
-        let mut page = Vec::new();
-        for (_, key) in keys {
-            if let Some(name) = &options.type_name
-                && let Reply::Status(kind) = self.attempt(&["type".into(), key.clone()])?
-                && !name.eq_ignore_ascii_case(kind.as_bytes())
-            {
-                continue;
-            }
-            page.push(Reply::Bulk(key));
+        let message = Message {
+            realm: realm.clone(),
+            is_sharded: command.spec().id == Id::SPublish,
+            channel: command.args()[1].clone(),
+            payload: Bytes::new(),
+        };
+        let count = audience.count(&message, self.db.store().budget_left().is_none());
+        if count.is_none() {
+            // Only a long evaluation may wait for the other nodes.
+            self.db.spend(LONG_WORK)?;
         }
-        let next = last.map_or(0, |last| last + 1);
-        Ok(Reply::Array(vec![
-            Reply::bulk(next.to_string()),
-            Reply::Array(page),
-        ]))
+        Ok(count.map_or(reply, Reply::count))
     }
 }
 

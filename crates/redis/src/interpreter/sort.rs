@@ -6,7 +6,8 @@
 use bytes::Bytes;
 use ringwood_strong::program::ROW_WORK;
 
-use super::db::{Db, Failure, Outcome, fail};
+use super::db::{Db, Failure, Open, Outcome, fail};
+use super::ranges::window;
 use crate::collection::{Element, Shape};
 use crate::command::Spec;
 use crate::command::args::{self, Options, SYNTAX, WRONG_TYPE};
@@ -31,20 +32,7 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         Some(Some(shape @ (Shape::List | Shape::Set | Shape::SortedSet))) => shape,
         Some(_) => return Err(WRONG_TYPE.into()),
     };
-    let elements = db.open(&args[1], shape)?.all()?.into_iter();
-    let mut members: Vec<_> = elements.map(|element| element.member).collect();
-    if options.keeps_order {
-        if shape == Shape::Set {
-            members.sort();
-        }
-        if options.descends {
-            members.reverse();
-        }
-    } else {
-        members = options.sort(db, members)?;
-    }
-    members.drain(..options.offset.min(members.len()));
-    members.truncate(options.limit.unwrap_or(usize::MAX));
+    let members = options.select(db, db.open(&args[1], shape)?)?;
     db.charge((members.len() * size_of::<Element>()).saturating_mul(options.gets.len()))?;
     let columns = options
         .gets
@@ -91,6 +79,33 @@ impl<'a> SortOptions<'a> {
     }
 
     /// Members with equal numbers are ordered by their bytes. Those with equal texts keep their order.
+    /// Returns the members within `LIMIT`, in the order of the result.
+    fn select(&self, db: &Db<'_>, mut source: Open<'_>) -> Outcome<Vec<Bytes>> {
+        let limit = self.limit.unwrap_or(usize::MAX);
+        // A page in the stored order needs none of the other elements.
+        let is_page = self.keeps_order && source.shape() != Shape::Set;
+        let elements = match is_page {
+            true => source.range(window(
+                0..source.len(),
+                self.offset as u64,
+                limit as u64,
+                self.descends,
+            ))?,
+            false => source.all()?,
+        };
+        let mut members = Vec::from_iter(elements.into_iter().map(|element| element.member));
+        if !self.keeps_order {
+            members = self.sort(db, members)?;
+        } else if !is_page {
+            members.sort();
+        }
+        if self.keeps_order && self.descends {
+            members.reverse();
+        }
+        let offset = if is_page { 0 } else { self.offset };
+        Ok(members.into_iter().skip(offset).take(limit).collect())
+    }
+
     fn sort(&self, db: &Db<'_>, members: Vec<Bytes>) -> Outcome<Vec<Bytes>> {
         let weights = look_up(db, self.by.unwrap_or(b"#"), &members)?;
         let mut rows = Vec::with_capacity(members.len());

@@ -30,6 +30,7 @@ use super::db::{Db, KeyRows, Outcome, fail};
 use crate::collection::stream::{Entry, Record, Stream, StreamId};
 use crate::collection::{Damaged, Shape};
 use crate::command::{Id, Spec, quoted};
+use crate::element_limits::ElementLimits;
 use crate::resp::Reply;
 
 type OpenStream<'d> = Stream<KeyRows<'d>>;
@@ -128,10 +129,9 @@ fn now(db: &Db<'_>) -> u64 {
 }
 
 fn check_size(db: &Db<'_>, entry: &Entry) -> Outcome<()> {
-    let max = db.store().value_len_max();
-    match entry.size() <= max {
-        true => Ok(()),
-        false => fail(format!(
+    match ElementLimits::of(&*db.store()).check_value(entry.size()) {
+        Ok(()) => Ok(()),
+        Err(max) => fail(format!(
             "ERR stream entry exceeds maximum allowed size ({max} bytes)"
         )),
     }

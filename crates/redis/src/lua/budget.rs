@@ -1,12 +1,16 @@
 //! [`Budget`]: the time and the memory of the running script.
 //!
 //! Time is measured and not counted, because one Lua instruction can compare or copy megabytes. Only
-//! the leader runs a script, and a stopped run has no effect, so replicas cannot diverge.
+//! one node runs a script, and a stopped run has no effect, so replicas cannot diverge.
+//!
+//! The limit applies to CPU time, so a busy machine or a slow disk does not stop a script. Reading that
+//! time takes a system call, and is needed only when as much real time has passed.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use mlua::{Error, Lua, Result};
+use ringwood_env::thread_cpu_time;
 use ringwood_strong::program::Halt;
 
 /// The deepest nesting that a library function follows. It bounds the use of the thread's stack.
@@ -20,6 +24,9 @@ pub(super) const RESULTS_MAX: usize = 8000;
 const WORK_PER_CHECK: usize = 16 << 10;
 /// The work of one step, apart from its bytes.
 const STEP_WORK: usize = 16;
+
+/// The start of a run counts as this much CPU time without a measurement. Most runs end earlier.
+const UNMEASURED: Duration = Duration::from_millis(1);
 
 /// The limits of one run.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +66,11 @@ impl Limits {
 /// The state of the limits during a run.
 #[derive(Default)]
 pub(super) struct Budget {
+    /// The earliest moment at which the CPU time can be used up.
     deadline: Cell<Option<Instant>>,
+    /// The limit on the CPU time after the unmeasured start, and the thread's CPU time at that point.
+    measured_max: Cell<Duration>,
+    measured_from: Cell<Option<Duration>>,
     memory: Cell<usize>,
     heap_len_max: Cell<usize>,
     unchecked_work: Cell<usize>,
@@ -67,13 +78,17 @@ pub(super) struct Budget {
 }
 
 #[allow(clippy::disallowed_methods, reason = "the simulator runs no scripts")]
-pub(crate) fn now() -> Instant {
+pub(super) fn now() -> Instant {
     Instant::now()
 }
 
 impl Budget {
     pub(super) fn begin(&self, lua: &Lua, limits: Limits) -> Result<()> {
-        self.deadline.set(now().checked_add(limits.time));
+        self.deadline
+            .set(now().checked_add(limits.time.min(UNMEASURED)));
+        self.measured_max
+            .set(limits.time.saturating_sub(UNMEASURED));
+        self.measured_from.set(None);
         self.memory.set(limits.memory);
         self.heap_len_max
             .set(lua.used_memory().saturating_add(limits.memory));
@@ -101,11 +116,25 @@ impl Budget {
             || self
                 .deadline
                 .get()
-                .is_some_and(|deadline| now() >= deadline)
+                .is_some_and(|deadline| now() >= deadline && !self.extend())
         {
             true => Err(self.stop(Stop::Time)),
             false => Ok(()),
         }
+    }
+
+    /// Moves the deadline by the CPU time that is left, and returns whether there is any.
+    #[cold]
+    fn extend(&self) -> bool {
+        let cpu_time = thread_cpu_time();
+        let from = self.measured_from.get().unwrap_or(cpu_time);
+        let left = self
+            .measured_max
+            .get()
+            .saturating_sub(cpu_time.saturating_sub(from));
+        self.measured_from.set(Some(from));
+        self.deadline.set(now().checked_add(left));
+        !left.is_zero()
     }
 
     /// Counts one step of a library function that handles `len` bytes.

@@ -174,6 +174,13 @@ impl Broker {
         self.own.table.matching(message).map(|(topic, _)| topic)
     }
 
+    /// Returns the number of known subscribers in the cluster that would receive `message`.
+    #[must_use]
+    pub fn receivers(&self, now: Duration, message: &Message) -> u64 {
+        let topics = self.tables(now).flat_map(|table| table.matching(message));
+        topics.map(|(_, count)| count).sum()
+    }
+
     /// Returns the number of subscribers to a channel in the cluster, as `realm` sees it.
     #[must_use]
     pub fn subscribers(&self, now: Duration, family: Family, name: &Bytes, realm: &Realm) -> u64 {

@@ -25,6 +25,11 @@ impl Outbox {
         self.size.get()
     }
 
+    /// Returns the memory of the emissions, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        self.size() + size_of_val(&self.emissions.borrow()[..])
+    }
+
     pub(crate) fn push(&self, emission: Emission) {
         self.size.set(self.size() + emission.size());
         self.emissions.borrow_mut().push(emission);

@@ -14,6 +14,7 @@ use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 pub use self::string::STRING_PIECE_LEN;
 use crate::collection::stream::{Record, Stream};
 use crate::collection::{Collection, Damaged, Element, Rows, Shape, lifetime};
+use crate::element_limits::ElementLimits;
 
 /// The time for which a hash waits for its next part although all its fields have expired, in milliseconds.
 const NEXT_PART_MS: u64 = 60_000;
@@ -103,7 +104,7 @@ impl Part {
         if self.kind == Kind::CHUNKED {
             return string::write(store, key, self);
         }
-        check_sizes(store, &self.elements)?;
+        check_sizes(store, self.kind, &self.elements)?;
         let mut collection = if self.offset == 0 {
             store.put(key, unfinished(self.kind))?;
             let may_annotate = store.annotates_heads();
@@ -203,13 +204,9 @@ pub(super) fn save_again(store: &mut dyn Store, key: &Bytes, head: &Head) -> Res
     saved.map_or(Ok(()), |value| lifetime::update(store, key, value))
 }
 
-pub(super) fn check_sizes(store: &dyn Store, elements: &[Element]) -> Result<(), Halt> {
-    let max = store.value_len_max();
-    let is_too_large = |one: &Element| one.member.len().max(one.value.len()) > max;
-    if elements.iter().any(is_too_large) {
-        return Err(Limit::ValueLen { max: max as u64 }.into());
-    }
-    Ok(())
+pub(super) fn check_sizes(store: &dyn Store, kind: Kind, elements: &[Element]) -> Result<(), Halt> {
+    let checked = ElementLimits::of(store).check(shape(kind)?, elements);
+    checked.map_err(|max| Limit::ValueLen { max: max as u64 }.into())
 }
 
 fn unfinished(kind: Kind) -> Head {
@@ -261,6 +258,10 @@ impl Rows for StoredRows<'_> {
 
     fn set(&mut self, row: &[u8], value: Option<Bytes>) -> Result<(), Halt> {
         self.store.set_element(self.key, row, value)
+    }
+
+    fn may_divide(&self) -> bool {
+        self.store.has_long_elements()
     }
 }
 

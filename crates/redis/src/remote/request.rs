@@ -5,16 +5,18 @@
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_strong::model::{Chunked, Error, Kind, Operation, Program, ShardId};
-use ringwood_strong::program::{Eviction, Halt, Head, Store};
+use ringwood_strong::cache::Candidate;
+use ringwood_strong::model::{Error, Kind, Operation, Program, ShardId};
+use ringwood_strong::program::{Halt, Head, Store};
 use ringwood_wire::{Encoded, encoded_variants};
 
 use super::edit::Edit;
 use super::parts::{Part, PartRange, Restore};
+use super::read::{Answer, Digest, Read, joined_len};
 
 /// The first part of the code.
 const MARKER: &[u8] = b"remote";
-/// A read of rows stops once it has this many bytes.
+/// A fetch stops once it has this many bytes.
 const ROWS_LEN_MAX: usize = 1 << 20;
 
 /// The work of one program.
@@ -24,8 +26,19 @@ pub enum Request {
     /// Reads `rows` of the collection `key`, until about 1 MiB is reached. The output is a list of
     /// optional values, for at least the first row.
     ReadRows { key: Bytes, rows: Vec<Bytes> },
-    /// Takes one step of an `eviction`. The output is the next step and the number of deleted keys.
-    Evict { eviction: Eviction },
+    /// Performs `reads`, until about 1 MiB is reached. The output has an entry for at least the first
+    /// one: its answer, or nothing if that has the given digest. It needs peer protocol 15.
+    Fetch { reads: Vec<(Read, Option<Digest>)> },
+    /// Applies `writes` if the answers to all `reads` have the given digests, and otherwise fails with
+    /// [`Error::Conflict`]. It needs peer protocol 15.
+    Commit {
+        reads: Vec<(Read, Digest)>,
+        writes: Vec<Write>,
+    },
+    /// Calls [`Store::census`] with `start`. It needs peer protocol 15.
+    Census { start: Option<Bytes> },
+    /// Calls [`Store::evict`] with `victims`. It needs peer protocol 15.
+    Evict { victims: Vec<Candidate> },
     /// Applies `writes` in order.
     Write { writes: Vec<Write> },
     /// Reads a `range` of the collection `key`. The output is its length and a [`Part`], or nothing
@@ -48,7 +61,11 @@ encoded_variants!(Request {
     4 => WritePart { key, part },
     5 => Restore { restore },
     16 => Edit { key, edit },
-    20 => Evict { eviction },
+    // Releases up to 0.16.0 use 20 for their own eviction.
+    21 => Fetch { reads },
+    22 => Commit { reads, writes },
+    23 => Census { start },
+    24 => Evict { victims },
 });
 
 /// A call of the method of [`Store`] with the same name.
@@ -98,10 +115,25 @@ impl Request {
     /// Returns the operation that runs the request on `shard`.
     #[must_use]
     pub fn on(&self, shard: ShardId) -> Operation {
+        Operation::Run {
+            program: self.program(shard),
+        }
+    }
+
+    pub(crate) fn program(&self, shard: ShardId) -> Program {
         let code = vec![Bytes::from_static(MARKER), self.to_vec().into()];
-        let is_read_only = matches!(self, Self::ReadRows { .. } | Self::ReadPart { .. });
-        let program = Program::new(shard, code, is_read_only);
-        Operation::Run { program }
+        let is_read_only = match self {
+            Self::ReadRows { .. }
+            | Self::ReadPart { .. }
+            | Self::Fetch { .. }
+            | Self::Census { .. } => true,
+            Self::Commit { writes, .. } => writes.is_empty(),
+            _ => false,
+        };
+        Program {
+            is_optimistic: matches!(self, Self::Commit { .. }),
+            ..Program::new(shard, code, is_read_only)
+        }
     }
 
     /// Decodes the output of a request. Returns `None` if it is malformed.
@@ -127,16 +159,48 @@ impl Request {
             Self::ReadRows { key, rows } => return Ok(read_rows(store, &key, &rows)?.to_vec()),
             Self::ReadPart { key, range } => return Ok(Part::read(store, &key, range)?.to_vec()),
             Self::WritePart { key, part } => return Ok(part.write(store, &key)?.to_vec()),
-            Self::Evict { mut eviction } => {
-                let deleted = store.evict(&mut eviction)?;
-                return Ok((eviction, deleted).to_vec());
-            }
+            Self::Fetch { reads } => return Ok(fetch(store, &reads)?.to_vec()),
+            Self::Commit { reads, writes } => commit(store, &reads, writes)?,
+            Self::Census { start } => return Ok(store.census(start)?.to_vec()),
+            Self::Evict { victims } => return Ok(store.evict(&victims)?.to_vec()),
             Self::Edit { key, edit } => return Ok(edit.apply(store, &key)?.to_vec()),
             Self::Write { writes } => writes.into_iter().try_for_each(|one| one.apply(store))?,
             Self::Restore { restore } => restore.apply(store)?,
         }
         Ok(Vec::new())
     }
+}
+
+fn fetch(
+    store: &mut dyn Store,
+    reads: &[(Read, Option<Digest>)],
+) -> Result<Vec<Option<Answer>>, Halt> {
+    let (mut answers, mut len) = (Vec::new(), 0);
+    for (read, known) in reads {
+        let answer = read.perform(store)?;
+        len += answer.size();
+        if len > ROWS_LEN_MAX && !answers.is_empty() {
+            break;
+        }
+        answers.push(
+            known
+                .is_none_or(|known| known != answer.digest())
+                .then_some(answer),
+        );
+    }
+    Ok(answers)
+}
+
+fn commit(store: &mut dyn Store, reads: &[(Read, Digest)], writes: Vec<Write>) -> Result<(), Halt> {
+    // INVARIANT speculation-1
+    for (read, expected) in reads {
+        let answer = read.perform(store)?;
+        store.spend(answer.size())?;
+        if answer.digest() != *expected {
+            return Err(Error::Conflict.into());
+        }
+    }
+    writes.into_iter().try_for_each(|one| one.apply(store))
 }
 
 fn read_rows(
@@ -159,10 +223,7 @@ fn read_rows(
 /// Replaces a value or a header. The sender has fetched a joined string as a plain value, and never
 /// creates one, so `value` is then the whole new string.
 fn update(store: &mut dyn Store, key: &Bytes, value: Bytes) -> Result<(), Halt> {
-    let is_joined = |head: &Head| {
-        head.kind == Kind::CHUNKED && Chunked::decode(&head.value).is_ok_and(|one| one.is_joined)
-    };
-    let Some(old) = store.get(key)?.filter(is_joined) else {
+    let Some(old) = store.get(key)?.filter(|head| joined_len(head).is_some()) else {
         return store.update(key, value).map(drop);
     };
     store.put(
@@ -177,7 +238,7 @@ fn update(store: &mut dyn Store, key: &Bytes, value: Bytes) -> Result<(), Halt> 
 
 impl Write {
     /// Returns the key, or `None` if the write concerns every shard.
-    pub(super) const fn key(&self) -> Option<&Bytes> {
+    pub(crate) const fn key(&self) -> Option<&Bytes> {
         match self {
             Self::Put { key, .. }
             | Self::Update { key, .. }
@@ -208,6 +269,8 @@ impl Write {
             Self::SetExpiry { key, time } => store.set_expiry(&key, time).map(drop),
             Self::Delete { key } => store.delete(&key).map(drop),
             Self::Rename { key, to } => store.rename(&key, &to).map(drop),
+            // An earlier write has set an expiry time that has passed on the way to this shard.
+            Self::SetElement { key, .. } if store.get(&key)?.is_none() => Ok(()),
             Self::SetElement { key, row, value } => store.set_element(&key, &row, value),
             Self::Clear => store.clear(),
         }

@@ -3,17 +3,30 @@
 //! The store answers reads from the [`Facts`] that the caller has fetched so far. A read of anything
 //! else halts the run, and the caller fetches what is [`Wanted`] and starts again. Writes are only
 //! recorded. The caller commits them on the condition that the keys which were read are unchanged.
+//!
+//! The store of a [speculation](crate::speculation) instead records all reads, and assumes that an unknown
+//! key does not exist.
+
+mod listing;
+mod log;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_strong::model::{Error, KeyRange, Kind, Limit, Operation, Sharding, limits};
+use ringwood_strong::model::{Error, KeyRange, Kind, Limit, Operation, ShardId, Sharding, limits};
 use ringwood_strong::program::{Halt, Head, KeyVisitor, ROW_WORK, Store};
 
+use self::log::WriteLog;
 use super::facts::{Facts, Wanted};
 use super::parts::{self, Part, PartRange};
+use super::read::{Answer, Read};
 use super::request::{Request, Write};
+
+/// The number of commands without their data after which a script stops [looking ahead](Store::looks_ahead).
+const LOOKAHEAD_MAX: usize = 4096;
+/// Bounds the memory of a run that reads unknown keys. The checks of more would not fit into a transaction.
+const KEYS_MAX: usize = 250_000;
 
 /// The properties of a namespace and a run that do not depend on stored data.
 #[derive(Clone, Debug)]
@@ -32,6 +45,8 @@ pub struct Setting {
     pub string_len_max: usize,
     /// See [`Store::annotates_heads`].
     pub annotates_heads: bool,
+    /// See [`Store::has_long_elements`].
+    pub has_long_elements: bool,
     /// The time to live of keys that are put without one.
     pub default_ttl_ms: Option<u64>,
 }
@@ -41,21 +56,34 @@ pub struct Setting {
 pub struct RemoteStore<'a> {
     facts: &'a Facts,
     setting: Setting,
-    state: State,
-    /// The previous state of each key that has changed since the mark.
-    undo: BTreeMap<Bytes, Option<Local>>,
-    /// The number of writes at the mark, and whether the keys were cleared by then.
-    marked: Option<(usize, bool)>,
+    log: WriteLog,
+    keys: BTreeMap<Bytes, Local>,
+    is_cleared: bool,
+    /// The changes since the mark, if there is one.
+    undo: Option<Vec<Undo>>,
+    /// The reads of a speculative run.
+    reads: Option<BTreeSet<Read>>,
+    lookahead: usize,
     wanted: Option<Wanted>,
     /// The work that the run may still do, or `None` if it has exceeded its budget.
     budget: Option<usize>,
 }
 
-#[derive(Debug, Default)]
-struct State {
-    writes: Vec<Write>,
+/// The state before one change.
+#[derive(Debug)]
+enum Undo {
+    Key(Bytes, Option<Local>),
+    Head(Bytes, Option<Head>),
+    Row(Bytes, Bytes, Option<Option<Bytes>>),
+    All(BTreeMap<Bytes, Local>, bool),
+}
+
+/// The reads and the writes of a speculative run.
+#[derive(Debug)]
+pub(crate) struct Footprint {
+    pub(crate) reads: BTreeSet<Read>,
+    pub(crate) writes: BTreeMap<ShardId, Vec<Write>>,
     keys: BTreeMap<Bytes, Local>,
-    is_cleared: bool,
 }
 
 /// A key as the run has left it.
@@ -74,9 +102,12 @@ impl<'a> RemoteStore<'a> {
         Self {
             facts,
             setting,
-            state: State::default(),
-            undo: BTreeMap::new(),
-            marked: None,
+            log: WriteLog::default(),
+            keys: BTreeMap::new(),
+            is_cleared: false,
+            undo: None,
+            reads: None,
+            lookahead: 0,
             wanted: None,
             budget: Some(usize::MAX),
         }
@@ -101,70 +132,90 @@ impl<'a> RemoteStore<'a> {
         if let Some(wanted) = self.wanted {
             return Err(wanted);
         }
-        let sharding = &self.setting.sharding;
-        let mut shards = BTreeMap::<_, Vec<Write>>::new();
-        for write in self.state.writes {
-            match write.key() {
-                Some(key) => shards.entry(sharding.of_key(key)).or_default().push(write),
-                None => (sharding.shards())
-                    .for_each(|shard| shards.entry(shard).or_default().push(write.clone())),
-            }
-        }
+        let shards = self.log.by_shard(&self.setting.sharding);
         let operations =
             (shards.into_iter()).map(|(shard, writes)| Request::Write { writes }.on(shard));
         Ok(operations.collect())
     }
 
-    fn miss<T>(&mut self, wanted: Wanted) -> Result<T, Halt> {
-        self.wanted.get_or_insert(wanted);
+    /// Starts a speculative run.
+    pub(crate) fn speculative(facts: &'a Facts, setting: Setting) -> Self {
+        Self {
+            reads: Some(BTreeSet::new()),
+            ..Self::new(facts, setting)
+        }
+    }
+
+    /// Gives the next command of a speculative run its own budget and its own random choices.
+    pub(crate) const fn begin_command(&mut self, work: usize) {
+        self.set_budget(work);
+        self.lookahead = LOOKAHEAD_MAX;
+        self.setting.seed = self.setting.seed.wrapping_add(1);
+    }
+
+    pub(crate) fn into_footprint(self) -> Footprint {
+        Footprint {
+            reads: self.reads.unwrap_or_default(),
+            writes: self.log.by_shard(&self.setting.sharding),
+            keys: self.keys,
+        }
+    }
+
+    fn miss<T>(&mut self, wanted: impl FnOnce() -> Wanted) -> Result<T, Halt> {
+        self.wanted.get_or_insert_with(wanted);
         Err(Halt::WouldBlock)
+    }
+
+    fn read(&mut self, read: Read) -> Option<&'a Answer> {
+        let answer = self.facts.get(&read);
+        if let Some(reads) = &mut self.reads {
+            reads.insert(read);
+        }
+        answer
+    }
+
+    /// Returns the head that `key` had before the run.
+    fn stored_head(&mut self, key: &Bytes) -> Result<Option<Head>, Halt> {
+        if !is_valid(key) {
+            return Ok(None);
+        }
+        match self.read(Read::Head { key: key.clone() }) {
+            Some(Answer::Head { head }) => Ok(head.clone()),
+            _ if self.keys.len() > KEYS_MAX => Err(Limit::TransactionLen.into()),
+            _ if self.reads.is_some() => self.spend(ROW_WORK).and(Ok(None)),
+            _ => self.miss(|| Wanted::Heads(vec![key.clone()])),
+        }
     }
 
     /// Returns the state of `key`.
     fn load(&mut self, key: &Bytes) -> Result<&mut Local, Halt> {
-        if !self.state.keys.contains_key(key) {
-            let local = match self.facts.keys.get(key) {
-                _ if self.state.is_cleared => {
-                    self.save(key);
-                    Local::default()
-                }
-                Some(fetched) => Local {
-                    head: fetched.record.clone().map(Head::from),
-                    base: Some(key.clone()),
-                    rows: BTreeMap::new(),
-                },
-                None if !is_valid(key) => Local::default(),
-                None => return self.miss(Wanted::Heads(vec![key.clone()])),
-            };
-            self.state.keys.insert(key.clone(), local);
+        if !self.is_cleared && !self.keys.contains_key(key) {
+            let head = self.stored_head(key)?;
+            let (base, rows) = (head.is_some().then(|| key.clone()), BTreeMap::new());
+            self.keys.insert(key.clone(), Local { head, base, rows });
         }
-        Ok(self.state.keys.entry(key.clone()).or_default())
+        Ok(self.keys.entry(key.clone()).or_default())
     }
 
-    /// Records that `key` is about to change. Only the first change after a mark copies its state.
-    fn save(&mut self, key: &Bytes) {
-        if self.marked.is_some() {
-            let saved = self.undo.entry(key.clone());
-            saved.or_insert_with(|| self.state.keys.get(key).cloned());
+    fn save(&mut self, change: Undo) {
+        if let Some(undo) = &mut self.undo {
+            undo.push(change);
         }
     }
 
-    fn replace(&mut self, key: &Bytes, mut local: Local) {
-        let is_over = |head: &Head| head.expires_at.is_some_and(|at| at <= self.setting.now);
-        if local.head.as_ref().is_some_and(is_over) {
-            local = Local::default();
-        }
-        self.save(key);
-        self.state.keys.insert(key.clone(), local);
+    fn replace(&mut self, key: &Bytes, local: Local) {
+        let earlier = self.keys.insert(key.clone(), local);
+        self.save(Undo::Key(key.clone(), earlier));
     }
 
-    /// Takes the state of `key` for a change, unless the key does not exist.
-    fn take(&mut self, key: &Bytes) -> Result<Option<(Head, Local)>, Halt> {
-        let Some(head) = self.load(key)?.head.clone() else {
-            return Ok(None);
-        };
-        self.save(key);
-        Ok(Some((head, std::mem::take(self.load(key)?))))
+    fn set_head(&mut self, key: &Bytes, head: Head) -> Result<(), Halt> {
+        let earlier = self.load(key)?.head.replace(head);
+        self.save(Undo::Head(key.clone(), earlier));
+        Ok(())
+    }
+
+    fn has_passed(&self, time: Option<UnixMillis>) -> bool {
+        time.is_some_and(|time| time <= self.setting.now)
     }
 
     fn check_value(&self, kind: Kind, value: &Bytes) -> Result<(), Limit> {
@@ -229,6 +280,10 @@ impl Store for RemoteStore<'_> {
         self.setting.string_len_max
     }
 
+    fn has_long_elements(&self) -> bool {
+        self.setting.has_long_elements
+    }
+
     fn get(&mut self, key: &Bytes) -> Result<Option<Head>, Halt> {
         Ok(self.load(key)?.head.clone())
     }
@@ -238,20 +293,23 @@ impl Store for RemoteStore<'_> {
             keys.iter()
                 .filter(|key| is_valid(key) && !self.facts.has(key)),
         );
-        match missing.is_empty() {
+        match missing.is_empty() || self.reads.is_some() {
             true => Ok(()),
-            false => self.miss(Wanted::Heads(missing.into_iter().cloned().collect())),
+            false => self.miss(|| Wanted::Heads(missing.into_iter().cloned().collect())),
         }
     }
 
     fn put(&mut self, key: &Bytes, mut head: Head) -> Result<(), Halt> {
         self.check_value(head.kind, &head.value)?;
-        self.state.writes.push(Write::Put {
+        if self.has_passed(head.expires_at) {
+            return self.delete(key).map(drop);
+        }
+        self.log.push(Write::Put {
             key: key.clone(),
             kind: head.kind,
             value: head.value.clone(),
             expires_at: head.expires_at,
-        });
+        })?;
         let default = (self.setting.default_ttl_ms).map(|ttl| self.ttl_start().saturating_add(ttl));
         head.expires_at = head.expires_at.or(default);
         let local = Local {
@@ -263,33 +321,34 @@ impl Store for RemoteStore<'_> {
     }
 
     fn update(&mut self, key: &Bytes, value: Bytes) -> Result<bool, Halt> {
-        let Some((mut head, mut local)) = self.take(key)? else {
+        let Some(mut head) = self.get(key)? else {
             return Ok(false);
         };
         self.check_value(head.kind, &value)?;
         head.value = value.clone();
-        local.head = Some(head);
-        self.replace(key, local);
+        self.set_head(key, head)?;
         let key = key.clone();
-        self.state.writes.push(Write::Update { key, value });
+        self.log.push(Write::Update { key, value })?;
         Ok(true)
     }
 
     fn set_expiry(&mut self, key: &Bytes, time: Option<UnixMillis>) -> Result<bool, Halt> {
-        let Some((mut head, mut local)) = self.take(key)? else {
-            return Ok(false);
+        let Some(mut head) = self.get(key)?.filter(|_| !self.has_passed(time)) else {
+            return self.delete(key);
         };
         head.expires_at = time;
-        local.head = Some(head);
-        self.replace(key, local);
+        self.set_head(key, head)?;
         let key = key.clone();
-        self.state.writes.push(Write::SetExpiry { key, time });
+        self.log.push(Write::SetExpiry { key, time })?;
         Ok(true)
     }
 
     fn delete(&mut self, key: &Bytes) -> Result<bool, Halt> {
-        let existed = self.take(key)?.is_some();
-        (self.state.writes).extend(existed.then(|| Write::Delete { key: key.clone() }));
+        let existed = self.get(key)?.is_some();
+        if existed {
+            self.replace(key, Local::default());
+            self.log.push(Write::Delete { key: key.clone() })?;
+        }
         Ok(existed)
     }
 
@@ -302,11 +361,11 @@ impl Store for RemoteStore<'_> {
             self.copy(from, head, to)?;
             return self.delete(from);
         }
-        if let Some((_, local)) = self.take(from)? {
-            self.replace(to, local);
-        }
+        let local = self.load(from)?.clone();
+        self.replace(from, Local::default());
+        self.replace(to, local);
         let (key, to) = (from.clone(), to.clone());
-        self.state.writes.push(Write::Rename { key, to });
+        self.log.push(Write::Rename { key, to })?;
         Ok(true)
     }
 
@@ -317,13 +376,15 @@ impl Store for RemoteStore<'_> {
         if let Some(value) = local.rows.get(row) {
             return Ok(value.clone());
         }
-        let base = (local.base.as_ref()).and_then(|base| facts.keys.get_key_value(base));
-        let Some((base, fetched)) = base else {
+        let Some(base) = local.base.clone() else {
             return Ok(None);
         };
-        match fetched.rows.get(row) {
-            Some(value) => Ok(value.clone()),
-            None => self.miss(Wanted::Rows(base.clone(), fetched.window(row))),
+        match self.read(Read::Row {
+            key: base.clone(),
+            row: Bytes::copy_from_slice(row),
+        }) {
+            Some(Answer::Row { value }) => Ok(value.clone()),
+            _ => self.miss(|| Wanted::Rows(base.clone(), facts.window(&base, row))),
         }
     }
 
@@ -332,52 +393,67 @@ impl Store for RemoteStore<'_> {
             return Err(Error::WrongKind.into());
         }
         let row = Bytes::copy_from_slice(row);
-        self.save(key);
-        self.load(key)?.rows.insert(row.clone(), value.clone());
+        let earlier = self.load(key)?.rows.insert(row.clone(), value.clone());
+        self.save(Undo::Row(key.clone(), row.clone(), earlier));
         let key = key.clone();
-        (self.state.writes).push(Write::SetElement { key, row, value });
-        Ok(())
+        Ok(self.log.push(Write::SetElement { key, row, value })?)
     }
 
-    fn keys(&mut self, _: &KeyRange, _: &mut KeyVisitor<'_>) -> Result<(), Halt> {
-        Err(needs_all_keys())
+    fn keys(&mut self, range: &KeyRange, visit: &mut KeyVisitor<'_>) -> Result<(), Halt> {
+        self.list(range.clone(), visit)
     }
 
     fn key_count(&mut self) -> Result<u64, Halt> {
-        Err(needs_all_keys())
+        self.count()
     }
 
     fn clear(&mut self) -> Result<(), Halt> {
-        for key in Vec::from_iter(self.state.keys.keys().cloned()) {
-            self.replace(&key, Local::default());
-        }
-        self.state.is_cleared = true;
-        self.state.writes.push(Write::Clear);
-        Ok(())
+        let earlier = std::mem::take(&mut self.keys);
+        self.save(Undo::All(earlier, self.is_cleared));
+        self.is_cleared = true;
+        Ok(self.log.push(Write::Clear)?)
     }
 
     fn mark(&mut self) {
-        self.undo.clear();
-        self.marked = Some((self.state.writes.len(), self.state.is_cleared));
+        self.undo.get_or_insert_default().clear();
+        self.log.mark();
     }
 
     fn undo(&mut self) {
-        let Some((writes, is_cleared)) = self.marked else {
+        let Some(changes) = &mut self.undo else {
             return;
         };
-        self.state.writes.truncate(writes);
-        self.state.is_cleared = is_cleared;
-        for (key, local) in std::mem::take(&mut self.undo) {
-            match local {
-                Some(local) => self.state.keys.insert(key, local),
-                None => self.state.keys.remove(&key),
-            };
+        self.log.undo();
+        for change in changes.drain(..).rev() {
+            match change {
+                Undo::Key(key, local) => restore(&mut self.keys, key, local),
+                Undo::Head(key, head) => self.keys.entry(key).or_default().head = head,
+                Undo::Row(key, row, value) => {
+                    restore(&mut self.keys.entry(key).or_default().rows, row, value)
+                }
+                Undo::All(keys, is_cleared) => (self.keys, self.is_cleared) = (keys, is_cleared),
+            }
         }
     }
 
+    fn written_len(&self) -> usize {
+        self.log.size()
+    }
+
+    fn looks_ahead(&mut self) -> bool {
+        self.lookahead = self.lookahead.saturating_sub(1);
+        self.lookahead > 0 && !self.is_over_budget()
+    }
+
     fn spend(&mut self, work: usize) -> Result<(), Halt> {
-        self.budget = self.budget.and_then(|left| left.checked_sub(work));
+        if let Some(left) = self.budget_left() {
+            self.budget = left.checked_sub(work).filter(|_| !self.is_over_budget());
+        }
         self.budget.map(drop).ok_or(Halt::WouldBlock)
+    }
+
+    fn budget_left(&self) -> Option<usize> {
+        Some(self.budget.unwrap_or(0)).filter(|&left| left < usize::MAX)
     }
 
     fn is_spent(&self) -> bool {
@@ -385,12 +461,34 @@ impl Store for RemoteStore<'_> {
     }
 }
 
-fn is_valid(key: &[u8]) -> bool {
+impl Footprint {
+    /// Returns the heads and the changed rows as the run has left them.
+    pub(crate) fn into_state(self) -> impl Iterator<Item = (Read, Answer)> {
+        self.keys
+            .into_iter()
+            .flat_map(|(key, Local { head, rows, .. })| {
+                let first = (Read::Head { key: key.clone() }, Answer::Head { head });
+                let fact = move |(row, value)| {
+                    (
+                        Read::Row {
+                            key: key.clone(),
+                            row,
+                        },
+                        Answer::Row { value },
+                    )
+                };
+                std::iter::once(first).chain(rows.into_iter().map(fact))
+            })
+    }
+}
+
+pub(crate) fn is_valid(key: &[u8]) -> bool {
     (1..=limits::KEY_LEN_MAX).contains(&key.len())
 }
 
-fn needs_all_keys() -> Halt {
-    let why = "DBSIZE, KEYS and RANDOMKEY cannot share a transaction with a command that combines \
-               the keys of several shards; send them separately";
-    Error::invalid(why).into()
+fn restore<T>(map: &mut BTreeMap<Bytes, T>, key: Bytes, earlier: Option<T>) {
+    match earlier {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
 }

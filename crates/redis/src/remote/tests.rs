@@ -17,26 +17,26 @@ use crate::interpreter::{Redis, execute};
 use crate::program::{Batch, pack};
 use crate::resp::{Protocol, Reply};
 
-const NOW: u64 = 1_000_000;
+pub(crate) const NOW: u64 = 1_000_000;
 
-fn command(line: &str) -> Command {
+pub(crate) fn command(line: &str) -> Command {
     let words = line.split(' ').map(|word| Bytes::from(word.to_owned()));
     Command::parse(words.collect()).unwrap()
 }
 
-fn encode(replies: &[Reply]) -> Vec<Bytes> {
+pub(crate) fn encode(replies: &[Reply]) -> Vec<Bytes> {
     Vec::from_iter(replies.iter().map(|one| one.to_bytes(Protocol::Resp2)))
 }
 
 /// Four shards, and the part of a server that coordinates them.
-struct Shards {
+pub(crate) struct Shards {
     sharding: Sharding,
-    stores: BTreeMap<ShardId, MemoryStore>,
+    pub(crate) stores: BTreeMap<ShardId, MemoryStore>,
     fetches: usize,
 }
 
 impl Shards {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let sharding = Sharding::new(PartitionCount::new(4).unwrap(), 1, Routing::WholeKey);
         let stores = sharding.shards().map(|id| (id, MemoryStore::new(NOW)));
         Self {
@@ -66,7 +66,7 @@ impl Shards {
         encode(&split.merge(outputs, 0).unwrap())
     }
 
-    fn setting(&self) -> Setting {
+    pub(crate) fn setting(&self) -> Setting {
         Setting {
             sharding: self.sharding.clone(),
             now: NOW,
@@ -75,6 +75,7 @@ impl Shards {
             string_len_max: 0,
             annotates_heads: true,
             value_len_max: 1000,
+            has_long_elements: false,
             default_ttl_ms: None,
         }
     }
@@ -166,7 +167,7 @@ const TEMPLATES: [&str; 28] = [
     "PEXPIRE K -1",
 ];
 
-fn random_command(random: &SeededRandom) -> Command {
+pub(crate) fn random_command(random: &SeededRandom) -> Command {
     let value = || random.index(400).to_string();
     let words = TEMPLATES[random.index(TEMPLATES.len())].split(' ');
     let words = words.map(|word| match word {
@@ -284,4 +285,82 @@ fn only_commands_with_much_work_exceed_the_budget_of_a_step() {
         assert_eq!(halt, is_long.then_some(Halt::WouldBlock), "{line:.30}");
         assert_eq!(store.is_over_budget(), is_long);
     }
+}
+
+#[test]
+fn command_that_returns_one_page_costs_one_page() {
+    let facts = Facts::default();
+    let mut store = RemoteStore::new(&facts, Shards::new().setting());
+    store.clear().unwrap();
+    let pairs = Vec::from_iter((0..2000).map(|n| format!("0 {n:0100}"))).join(" ");
+    let fields = Vec::from_iter((0..2000).map(|n| format!("{n} {n:0100}"))).join(" ");
+    let mut lines = vec![
+        format!("RPUSH l {pairs}"),
+        format!("SADD s {pairs}"),
+        format!("ZADD z {pairs}"),
+        format!("HSET h {fields}"),
+    ];
+    lines.extend((1..1000).map(|n| format!("XADD x {n} f {n:0200}")));
+    lines.extend(
+        [
+            "XGROUP CREATE x g 0",
+            "XREADGROUP GROUP g c COUNT 900 STREAMS x >",
+        ]
+        .map(String::from),
+    );
+    for line in lines {
+        execute(&mut store, &command(&line)).unwrap();
+    }
+    for line in [
+        "LRANGE l 2000 2002",
+        "LPOS l 0 COUNT 3",
+        "SORT l BY nosort LIMIT 2000 3 DESC",
+        "SORT z BY nosort LIMIT 1000 3",
+        "HSCAN h 2000000000",
+        "SSCAN s 2000000000",
+        "ZSCAN z 2000000000",
+        "HRANDFIELD h 3",
+        "SINTERCARD 2 s s LIMIT 3",
+        "ZRANGEBYSCORE z -inf +inf LIMIT 1000 3",
+        "ZREVRANGEBYLEX z + - LIMIT 1000 3",
+        "XRANGE x 500 + COUNT 3",
+        "XREVRANGE x + - COUNT 3",
+        "XREAD COUNT 3 STREAMS x 0",
+        "XREADGROUP GROUP g c COUNT 3 STREAMS x 0",
+        "XPENDING x g - + 3 c",
+        "XAUTOCLAIM x g d 0 0 COUNT 3",
+        "XINFO STREAM x FULL COUNT 3",
+        "SPOP s 3",
+        "ZPOPMIN z 3",
+    ] {
+        store.set_budget(STEP_WORK / 16);
+        let reply = execute(&mut store, &command(line));
+        assert!(
+            matches!(&reply, Ok(reply) if !matches!(reply, Reply::Error(_))),
+            "{line}: {reply:?}"
+        );
+    }
+}
+
+#[test]
+fn long_element_takes_several_rows_and_frees_them() {
+    let (mut store, long) = (MemoryStore::new(NOW), "0123456789".repeat(110_000));
+    (store.value_len_max, store.string_len_max) = (1000, long.len());
+    let run = |store: &mut MemoryStore, line: &str| execute(store, &command(line)).unwrap();
+    let push = format!("RPUSH l a {long}");
+    assert!(matches!(run(&mut store, &push), Reply::Error(_)));
+    store.has_long_elements = true;
+    assert!(matches!(
+        run(&mut store, &format!("{push}x")),
+        Reply::Error(_)
+    ));
+    run(&mut store, &push);
+    run(&mut store, "COPY l m");
+    assert_eq!(store.elements(b"m").count(), 5);
+    assert!(run(&mut store, "RPOP m") == Reply::bulk(long));
+    run(&mut store, "LSET l 1 short");
+    assert_eq!(
+        store.elements(b"l").count() + store.elements(b"m").count(),
+        0
+    );
 }

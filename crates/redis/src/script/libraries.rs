@@ -5,6 +5,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
+use ringwood_env::thread_cpu_time;
 use ringwood_wire::{Encoded, encoded_fields};
 
 use super::shebang::{self, FLAGS, NO_WRITES, refuse};
@@ -134,7 +135,7 @@ impl Libraries {
             return refuse(&format!("Library '{name}' already exists"));
         }
         self.0.retain(|library| library.name != name);
-        let started = lua::now();
+        let started = thread_cpu_time();
         let functions = lua::functions(&source, *limits)?
             .into_iter()
             .map(Function::new);
@@ -166,7 +167,7 @@ impl Libraries {
         if self.encode().len() > STORED_LEN_MAX {
             return refuse("the libraries are too large; delete some of them");
         }
-        limits.time = limits.time.saturating_sub(started.elapsed());
+        limits.time = limits.time.saturating_sub(thread_cpu_time() - started);
         Ok(name)
     }
 

@@ -36,6 +36,8 @@ pub struct ServerFacts {
     pub quota: u64,
     /// Whether the selected database evicts keys at its quota.
     pub evicts: bool,
+    /// Whether it evicts only keys with a TTL.
+    pub evicts_volatile: bool,
     /// The number of followers that have every acknowledged write of the selected database.
     pub confirmed_replicas: usize,
     /// The total of keys that this node has evicted.
@@ -92,7 +94,9 @@ pub struct CommandStats {
 impl ServerFacts {
     /// Returns the closest value of `maxmemory-policy`.
     pub(super) const fn eviction_policy(&self) -> &'static str {
-        if self.evicts {
+        if self.evicts && self.evicts_volatile {
+            "volatile-lru"
+        } else if self.evicts {
             "allkeys-lru"
         } else {
             "noeviction"

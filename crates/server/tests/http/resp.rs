@@ -2,7 +2,9 @@
 
 mod bad_input;
 mod blocking;
+mod caches;
 mod connections;
+mod cross_shard;
 mod databases;
 mod discovery;
 mod eventual;
@@ -37,6 +39,13 @@ pub(crate) fn config() -> ServerConfig {
         resp_listen: Some(([127, 0, 0, 1], 0).into()),
         ..ServerConfig::default()
     }
+}
+
+/// Like [`config`], for commands that take long on a slow machine.
+fn patient_config() -> ServerConfig {
+    let mut config = config();
+    (config.limits.body_timeout, config.limits.request_timeout) = (PATIENCE, PATIENCE);
+    config
 }
 
 /// Starts a server with `config`, and connects to it.

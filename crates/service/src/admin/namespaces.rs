@@ -17,7 +17,7 @@ use ringwood_api::json::{NamespaceList, NamespaceReply};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{
     Cluster, ConflictPolicy, Creator, DEFAULT_NAMESPACE, Mode, Namespace, NodeError, Policy,
-    PolicyChange,
+    PolicyChange, Routing,
 };
 use ringwood_protocol::topology::{Command, Feature, Generation, Home, Settings};
 use ringwood_redis::session::Database;
@@ -213,6 +213,7 @@ impl<'a> Namespaces<'a> {
         let policy = Policy {
             mode: Mode::Strong,
             created_by: Some(Creator::Redis),
+            routing: Routing::Braces,
             ..Policy::default()
         };
         self.add_built_in(context, name, policy).await

@@ -9,6 +9,7 @@
 //! | `database` | Runs commands in one namespace, usually as one program on the leader of a shard |
 //! | `combine` | Runs the concurrent additions to one collection, or calls of one script, as one program |
 //! | `eventual`, `sharded` | Commands in eventual namespaces, and commands that span shards |
+//! | `cross_shard` | Scripts that span shards |
 //! | `blocking`, `stream_wait` | Commands that wait for an element, or for an entry of a stream |
 //! | `notify` | The messages of scripts, and keyspace notifications |
 //! | `control` | `CLIENT KILL` and `CLIENT UNBLOCK` |
@@ -28,6 +29,7 @@ mod clients;
 mod combine;
 mod connection;
 mod control;
+mod cross_shard;
 mod database;
 mod discovery;
 mod errors;
@@ -66,6 +68,7 @@ pub use snapshot::Snapshot;
 #[derive(Default)]
 pub(crate) struct RedisState {
     combiner: combine::Combiner,
+    cross_shard: cross_shard::State,
     stream_lines: stream_wait::Lines,
     clients: clients::Clients,
     scripts: scripts::Cache,
@@ -138,6 +141,7 @@ impl<'a> Redis<'a> {
     /// Appends the metrics of the Redis listener to `page`.
     pub fn render_metrics(self, page: &mut Page) {
         self.state.clients.render(page);
+        self.state.cross_shard.render(page);
         page.single(
             "ringwood_keys_evicted_total",
             "counter",

@@ -60,7 +60,7 @@ pub(super) const fn code_of(error: &Error) -> Code {
         Error::QuotaExceeded => Code::QuotaExceeded,
         Error::DiskFull => Code::DiskFull,
         Error::NoLeader | Error::NotLeader | Error::Moved => Code::NoLeader,
-        Error::Contended => Code::Contended,
+        Error::Contended | Error::Conflict => Code::Contended,
         Error::Overloaded => Code::Overloaded,
         Error::TimedOut => Code::DeadlineExceeded,
         Error::OutcomeUnknown => Code::WriteUnconfirmed,

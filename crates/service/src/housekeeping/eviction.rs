@@ -1,101 +1,208 @@
 //! Keeps the namespaces that are caches within their storage quota.
 //!
-//! Each shard gets a part of the quota by its span. The node that leads a larger shard sends it
-//! [`Eviction`] steps as ordinary programs. The shard checks its exact size in each step, so an
-//! outdated report or a former leader cannot make it delete too much.
+//! The node that leads the first shard of a cache runs its [`Evictor`]. While some member is too old to
+//! take part, each node instead evicts from the shards that it leads, within their part of the quota.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use ringwood_node::Namespace;
-use ringwood_protocol::topology::Span;
+use ringwood_protocol::topology::{Feature, GroupId, Span};
 use ringwood_redis::remote;
+use ringwood_strong::cache::{Evictor, Goal};
 use ringwood_strong::client::{Request, Response};
-use ringwood_strong::model::{OpResult, ShardId, Transaction};
-use ringwood_strong::program::Eviction;
-use tokio::time::sleep;
+use ringwood_strong::model::{OpResult, ShardId, Sharding, Transaction};
+use ringwood_types::NamespaceId;
+use ringwood_wire::Encoded;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
 use crate::admission::Deadline;
 use crate::backend::Backend;
 
-/// The time between two checks of the sizes, with and without any cache.
+/// The pause between two rounds of a cache that fits. It is this long for each `SHARDS_PER_INTERVAL` shards.
 const INTERVAL: Duration = Duration::from_millis(100);
-const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+const SHARDS_PER_INTERVAL: u32 = 32;
+/// How often a node checks which shards of caches it leads.
+const LEADERSHIP_INTERVAL: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// A shard that has not responded is left out for this long, so that it rarely delays the others.
+const FAILURE_PAUSE: Duration = Duration::from_secs(2);
+
+/// The shards of caches that this node leads.
+type Led = BTreeSet<GroupId>;
 
 /// Runs until the future is dropped.
 pub(super) async fn run(backend: &Backend) {
-    let mut hands = BTreeMap::<_, Eviction>::new();
-    loop {
-        let mut caches = backend.node.namespace_admin().all();
-        caches.retain(|one| one.policy().cache_bytes().is_some());
-        if caches.is_empty() {
-            hands.clear();
-            sleep(IDLE_INTERVAL).await;
-            continue;
+    let (sender, mut led) = watch::channel(Led::new());
+    let follow_leadership = async {
+        loop {
+            sender.send_replace(led_caches(backend).await);
+            sleep(LEADERSHIP_INTERVAL).await;
         }
-        let (mut earlier, mut has_work) = (std::mem::take(&mut hands), false);
-        let report = backend.replication.strong.report().await;
-        for copy in report.map(|report| report.copies).unwrap_or_default() {
-            let cache = backend.node.namespace_admin().by_id(copy.group.namespace);
-            let Some(cache) = cache.filter(|_| copy.is_leader) else {
-                continue;
-            };
-            let Some(quota) = quota_of(backend, &cache, ShardId::new(copy.group.shard)) else {
-                continue;
-            };
-            let mut hand = earlier.remove(&copy.group).unwrap_or_default();
-            hand.bytes_max = quota;
-            if copy.bytes > hand.bytes_max
-                && let Some((next, keys)) = step(
-                    backend,
-                    &cache,
-                    ShardId::new(copy.group.shard),
-                    hand.clone(),
-                )
-                .await
-            {
-                backend.evicted_keys.fetch_add(keys, Relaxed);
-                has_work |= next.has_candidates();
-                hand = next;
+    };
+    let evict = async {
+        let (mut running, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
+        loop {
+            tokio::select! {
+                Some(ended) = tasks.next() => { running.remove(&ended); }
+                _ = led.changed() => {
+                    let ids = Vec::from_iter(led.borrow().iter().map(|group| group.namespace));
+                    let new = ids.into_iter().filter(|&id| running.insert(id));
+                    tasks.extend(new.map(|id| keep_within_quota(backend, id, led.clone())));
+                }
             }
-            hands.insert(copy.group, hand);
         }
-        if !has_work {
-            sleep(INTERVAL).await;
+    };
+    tokio::join!(follow_leadership, evict);
+}
+
+async fn led_caches(backend: &Backend) -> Led {
+    let mut caches = backend.node.namespace_admin().all();
+    caches.retain(|one| one.policy().cache_bytes().is_some());
+    if caches.is_empty() {
+        return Led::new();
+    }
+    let caches = BTreeSet::from_iter(caches.iter().map(|one| one.id()));
+    let report = backend.replication.strong.report().await;
+    let copies = report.into_iter().flat_map(|report| report.copies);
+    let led = copies.filter(|copy| copy.is_leader && caches.contains(&copy.group.namespace));
+    led.map(|copy| copy.group).collect()
+}
+
+/// Evicts from one cache for as long as this node leads any of its shards. Returns the cache's id.
+async fn keep_within_quota(
+    backend: &Backend,
+    id: NamespaceId,
+    led: watch::Receiver<Led>,
+) -> NamespaceId {
+    let mut rounds = Rounds::default();
+    while let Some(cache) = backend.node.namespace_admin().by_id(id)
+        && led.borrow().iter().any(|group| group.namespace == id)
+    {
+        let sharding = backend.node.strong_layout(&cache).sharding;
+        let duty = Duty::find(backend, &cache, &sharding, &led.borrow());
+        let is_behind = match duty {
+            Some(duty) => {
+                rounds
+                    .next(backend, &cache.without_rate_limit(), &sharding, duty)
+                    .await
+            }
+            None => false,
+        };
+        if !is_behind {
+            sleep(INTERVAL * sharding.count().div_ceil(SHARDS_PER_INTERVAL)).await;
         }
+    }
+    id
+}
+
+/// The shards of a cache from which this node evicts.
+struct Duty {
+    shards: Vec<ShardId>,
+    goal: Goal,
+}
+
+impl Duty {
+    fn find(backend: &Backend, cache: &Namespace, sharding: &Sharding, led: &Led) -> Option<Self> {
+        let leads = |shard: &ShardId| {
+            led.contains(&GroupId {
+                namespace: cache.id(),
+                shard: shard.get(),
+            })
+        };
+        let mut shards = Vec::from_iter(sharding.shards());
+        let mut goal = Goal {
+            bytes_max: cache.policy().cache_bytes()?,
+            is_volatile: cache.policy().evict_volatile,
+            has_chunks: cache.has_chunks(),
+        };
+        if backend.node.supports(Feature::SharedEviction) {
+            return leads(&sharding.first()).then_some(Self { shards, goal });
+        }
+        shards.retain(leads);
+        let part = |&shard: &ShardId| match *sharding.span(shard)? {
+            Span::Hash { first, last } => Some(goal.bytes_max >> (last - first).leading_zeros()),
+            Span::Range { .. } => None,
+        };
+        goal.bytes_max = shards.iter().map(part).sum::<Option<u64>>()?;
+        Some(Self { shards, goal })
     }
 }
 
-/// Returns the part of a cache's quota that belongs to a serving shard.
-fn quota_of(backend: &Backend, cache: &Namespace, shard: ShardId) -> Option<u64> {
-    let sharding = backend.node.strong_layout(cache).sharding;
-    match *sharding.span(shard)? {
-        Span::Hash { first, last } if sharding.state(shard)?.serves() => {
-            Some(cache.policy().cache_bytes()? >> (last - first).leading_zeros())
+/// The state of one cache between its rounds.
+#[derive(Default)]
+struct Rounds {
+    evictor: Evictor,
+    /// The shards that have not responded, each with the time of its next census.
+    failed: BTreeMap<ShardId, Instant>,
+}
+
+impl Rounds {
+    /// Takes a census and deletes the victims. Returns whether the next round should follow at once.
+    async fn next(
+        &mut self,
+        backend: &Backend,
+        cache: &Namespace,
+        sharding: &Sharding,
+        duty: Duty,
+    ) -> bool {
+        self.failed.retain(|_, until| Instant::now() < *until);
+        let pages = self
+            .evictor
+            .begin(duty.goal, sharding, &duty.shards)
+            .into_iter();
+        let requests = pages.map(|(shard, start)| (shard, remote::Request::Census { start }));
+        let censuses = self.call_all(backend, cache, requests.collect()).await;
+        let plan = self.evictor.plan(censuses);
+        let requests = (plan.victims.into_iter())
+            .map(|(shard, victims)| (shard, remote::Request::Evict { victims }));
+        let deleted: BTreeMap<_, u64> = self.call_all(backend, cache, requests.collect()).await;
+        backend
+            .evicted_keys
+            .fetch_add(deleted.values().sum(), Relaxed);
+        plan.is_behind
+    }
+
+    /// Returns the outputs of the shards that respond.
+    async fn call_all<T: Encoded>(
+        &mut self,
+        backend: &Backend,
+        cache: &Namespace,
+        mut requests: BTreeMap<ShardId, remote::Request>,
+    ) -> BTreeMap<ShardId, T> {
+        requests.retain(|shard, _| !self.failed.contains_key(shard));
+        let calls = Vec::from_iter(
+            requests
+                .iter()
+                .map(|(&shard, request)| call(backend, cache, shard, request)),
+        );
+        let (results, mut outputs) = (join_all(calls).await, BTreeMap::new());
+        for (shard, result) in requests.into_keys().zip(results) {
+            if let Some(output) = result {
+                outputs.insert(shard, output);
+            } else {
+                self.failed.insert(shard, Instant::now() + FAILURE_PAUSE);
+            }
         }
-        _ => None,
+        outputs
     }
 }
 
-/// Returns the next step and the number of deleted keys. A step that fails is repeated later.
-async fn step(
+async fn call<T: Encoded>(
     backend: &Backend,
     cache: &Namespace,
     shard: ShardId,
-    eviction: Eviction,
-) -> Option<(Eviction, u64)> {
-    let request = Request::Transact(Transaction {
-        then: vec![remote::Request::Evict { eviction }.on(shard)],
-        ..Transaction::default()
-    });
-    let (cache, deadline) = (cache.without_rate_limit(), Deadline::after(STEP_TIMEOUT));
+    request: &remote::Request,
+) -> Option<T> {
+    let request = Request::Transact(Transaction::of(request.on(shard)));
     // This is not background work, because it must keep up with the namespace's writes.
-    let Response::Verdict(mut verdict) = backend
-        .strong(&cache, request, None, &deadline)
-        .await
-        .ok()?
+    let deadline = Deadline::after(REQUEST_TIMEOUT);
+    let Ok(Response::Verdict(mut verdict)) = backend.strong(cache, request, None, &deadline).await
     else {
         return None;
     };

@@ -3,6 +3,7 @@
 //! The hub has no task of its own. Publishers, subscribers and the requests of peers lock it in turn,
 //! and each request to a peer gets a short task. A node without subscribers and publishers does nothing.
 
+mod audience;
 mod mailbox;
 mod subscribers;
 
@@ -15,9 +16,11 @@ use ringwood_redis::pubsub::{Broker, Message, RETRY_PAUSE, Realm, Request, Respo
 use ringwood_redis::resp::ErrorReply;
 use ringwood_redis::session::ServerFacts;
 use ringwood_types::NodeId;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
+pub(crate) use self::audience::HubAudience;
 pub(crate) use self::mailbox::Mailbox;
 use self::subscribers::Subscribers;
 use crate::peer::Peers;
@@ -30,6 +33,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Hub {
     node: Node,
     peers: OnceLock<Arc<Peers>>,
+    runtime: OnceLock<Handle>,
     /// The origin of the broker's time.
     started: Instant,
     state: Mutex<State>,
@@ -50,6 +54,7 @@ impl Hub {
         Self {
             node,
             peers: OnceLock::new(),
+            runtime: OnceLock::new(),
             started: Instant::now(),
             state: Mutex::new(State {
                 broker: Broker::new(SystemRandom.next_u64(), capacity / 2),
@@ -62,6 +67,7 @@ impl Hub {
 
     pub(super) fn connect(&self, peers: Arc<Peers>) {
         let _ = self.peers.set(peers);
+        let _ = self.runtime.set(Handle::current());
     }
 
     /// Subscribes a client to distinct `topics` that it does not have yet.

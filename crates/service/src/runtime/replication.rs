@@ -107,11 +107,17 @@ impl ReplicationDriver {
             cores.try_into().unwrap_or(1),
             limits.requests,
         ));
+        let hub = Arc::new(Hub::new(node.clone(), limits.behind_bytes));
         Self {
             scheduler: Arc::clone(&scheduler),
-            strong: StrongRuntime::new(node.clone(), scheduler, limits.queue_bytes()),
+            strong: StrongRuntime::new(
+                node.clone(),
+                scheduler,
+                limits.queue_bytes(),
+                hub.audience(),
+            ),
             queue_bytes: limits.queue_bytes(),
-            hub: Arc::new(Hub::new(node.clone(), limits.behind_bytes)),
+            hub,
             tracer: Tracer::new(node.clone()),
             disk_monitor: DiskMonitor::new(node.engine().clone()),
             node,

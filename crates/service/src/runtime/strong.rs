@@ -30,6 +30,7 @@ use ringwood_wire::Kind;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::pubsub::HubAudience;
 use crate::admission::{Deadline, Scheduler};
 use crate::peer::Peers;
 use queue::{Message, Sender};
@@ -57,6 +58,7 @@ pub struct StrongRuntime {
     direct_reads: DirectReads,
     /// The limit of the lanes' queues, and that of their mailboxes.
     queue_bytes: usize,
+    audience: HubAudience,
     last_id: AtomicU64,
     /// The origin of the [`Time`] values that the driver uses.
     started: Instant,
@@ -70,7 +72,12 @@ pub(super) struct ClusterLink {
 }
 
 impl StrongRuntime {
-    pub(super) fn new(node: Node, scheduler: Arc<Scheduler>, queue_bytes: usize) -> Self {
+    pub(super) fn new(
+        node: Node,
+        scheduler: Arc<Scheduler>,
+        queue_bytes: usize,
+        audience: HubAudience,
+    ) -> Self {
         Self {
             node,
             scheduler,
@@ -78,6 +85,7 @@ impl StrongRuntime {
             cluster: Arc::default(),
             direct_reads: DirectReads::default(),
             queue_bytes,
+            audience,
             last_id: AtomicU64::new(0),
             started: Instant::now(),
         }
@@ -331,6 +339,7 @@ impl StrongRuntime {
                 &self.cluster,
                 self.started,
                 self.queue_bytes,
+                self.audience.clone(),
             )
         })
     }

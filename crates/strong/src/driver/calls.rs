@@ -346,6 +346,11 @@ impl Calls {
                 call.is_uncertain = false;
                 self.finish(key, result);
             }
+            Err(error) if error == Error::Conflict || error.is_other_shard() => {
+                // Only an evaluation has these results. Its idempotency record stops all other attempts.
+                call.is_uncertain = false;
+                self.finish(key, Err(error));
+            }
             Err(Error::NotLeader) => self.retry(now, key, from),
             Err(Error::OutcomeUnknown) if call.request.is_repeatable() => {
                 call.is_uncertain = true;

@@ -38,7 +38,7 @@ impl DirectReads {
         &self,
         namespace: NamespaceId,
         program: &Program,
-        now: impl FnOnce() -> UnixMillis,
+        now: impl Fn() -> UnixMillis,
         seed: u64,
     ) -> Option<Vec<Bytes>> {
         let shard = program.is_read_only.then(|| program.shard.get())?;
@@ -58,7 +58,7 @@ impl DirectReads {
         group: GroupId,
         key: &[u8],
         mode: ReadMode,
-        now: impl FnOnce() -> UnixMillis,
+        now: impl Fn() -> UnixMillis,
     ) -> Option<(Record, Revision)> {
         self.with(group, |one| {
             // ORDER: the engine has the rows of this revision before the key is read.
@@ -77,7 +77,7 @@ impl DirectReads {
         &self,
         group: GroupId,
         key: &[u8],
-        now: impl FnOnce() -> UnixMillis,
+        now: impl Fn() -> UnixMillis,
         take: impl FnMut(Option<&[u8]>) -> T,
     ) -> Option<T> {
         self.with(group, |one| one.reader.value(key, now, take))

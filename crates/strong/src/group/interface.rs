@@ -255,6 +255,8 @@ pub struct Status {
     pub elections_won: u64,
     /// The number of reads and writes that this copy has served since it was opened.
     pub requests: u64,
+    /// Whether many recent requests have combined keys that a split could separate.
+    pub is_coupled: bool,
     /// The origin and the seal of a running copy.
     pub split: SplitRows,
     /// On the leader, the other members.

@@ -123,6 +123,10 @@ pub enum Error {
     /// effect, and none will. The driver plans the request again, unless the request names the shard.
     #[error("the shard has split, and the request had no effect; retry")]
     Moved,
+    /// An [optimistic](super::Program::is_optimistic) program has found changed data, or another client's
+    /// claim. It needs peer protocol 15.
+    #[error("another client has changed or claimed the keys; retry")]
+    Conflict,
     /// A split has moved the lease to its keys. The driver sends the request to that shard, unless the
     /// request also has other operations.
     #[error("the lease has moved to another shard; use it in a request of its own")]
@@ -156,10 +160,27 @@ encoded_variants!(Error {
     21 => BadCursor { why },
     22 => WrongKind {},
     23 => Moved {},
+    24 => Conflict {},
     30 => LeaseMoved { position },
 });
 
+/// The text of [`Error::other_shard`]. It identifies that error, also from the leaders of earlier releases.
+const OTHER_SHARD: &str =
+    "the script or program used a key of another shard; keep all of its keys in one shard";
+
 impl Error {
+    /// Returns the error of a program that needs keys outside its shard.
+    #[must_use]
+    pub fn other_shard() -> Self {
+        Self::invalid(OTHER_SHARD)
+    }
+
+    /// Returns whether this is [`Error::other_shard`].
+    #[must_use]
+    pub fn is_other_shard(&self) -> bool {
+        matches!(self, Self::Invalid { why } if why == OTHER_SHARD)
+    }
+
     /// Returns an [`Error::Invalid`].
     #[must_use]
     pub fn invalid(why: impl Into<String>) -> Self {

@@ -40,7 +40,7 @@ pub const STRING_LEN_MAX: usize = 512 << 20;
 /// outcome of a retry is unknown.
 pub const RECORDED_OUTPUT_LEN_MAX: usize = 4 << 10;
 
-/// The maximum size of the heads and elements that one program may read.
+/// The maximum size of the heads and elements that one command of a program may read.
 pub const READ_LEN_MAX: usize = 256 << 20;
 
 /// The maximum number of keys that one program may pass over, including deleted ones.

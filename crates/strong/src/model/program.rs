@@ -36,12 +36,19 @@ pub struct Program {
     pub logs_undo: bool,
     /// Whether the program may store the heads of collections in the format that needs peer protocol 15.
     pub annotates_heads: bool,
+    /// Whether an element of a collection may be as large as a string. It needs peer protocol 15.
+    pub has_long_elements: bool,
+    /// Whether the program checks earlier reads of its sender, which [claims](super::Want::Claim) its keys
+    /// after a conflict. Such a program never waits for a claim. It needs peer protocol 15.
+    pub is_optimistic: bool,
 }
 
 /// The flags in the encoding of a program. Before peer protocol 12, there is only the first.
 const READ_ONLY: u8 = 1;
 const HAS_STRING_LIMIT: u8 = 2;
 const LOGS_UNDO: u8 = 4;
+const LONG_ELEMENTS: u8 = 8;
+const OPTIMISTIC: u8 = 16;
 const ANNOTATES_HEADS: u8 = 128;
 
 impl Encoded for Program {
@@ -52,7 +59,9 @@ impl Encoded for Program {
         to.u8(u8::from(self.is_read_only) * READ_ONLY
             + u8::from(has_limit) * HAS_STRING_LIMIT
             + u8::from(self.annotates_heads) * ANNOTATES_HEADS
-            + u8::from(self.logs_undo) * LOGS_UNDO);
+            + u8::from(self.logs_undo) * LOGS_UNDO
+            + u8::from(self.has_long_elements) * LONG_ELEMENTS
+            + u8::from(self.is_optimistic) * OPTIMISTIC);
         (self.commands, (self.value_len_max, self.default_ttl_ms)).write(to);
         if has_limit {
             to.u32(self.string_len_max);
@@ -62,9 +71,9 @@ impl Encoded for Program {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         let (shard, code) = Encoded::read(from)?;
-        let flags = from.u8().filter(|&flags| {
-            flags & !ANNOTATES_HEADS <= READ_ONLY + HAS_STRING_LIMIT + LOGS_UNDO
-        })?;
+        let flags = from
+            .u8()
+            .filter(|&flags| flags & !ANNOTATES_HEADS < 2 * OPTIMISTIC)?;
         let (commands, (value_len_max, default_ttl_ms)) = Encoded::read(from)?;
         Some(Self {
             shard,
@@ -80,6 +89,8 @@ impl Encoded for Program {
             may_join: flags & HAS_STRING_LIMIT != 0 && from.bool()?,
             logs_undo: flags & LOGS_UNDO != 0,
             annotates_heads: flags & ANNOTATES_HEADS != 0,
+            has_long_elements: flags & LONG_ELEMENTS != 0,
+            is_optimistic: flags & OPTIMISTIC != 0,
         })
     }
 }
@@ -99,6 +110,8 @@ impl Program {
             may_join: false,
             logs_undo: false,
             annotates_heads: false,
+            has_long_elements: false,
+            is_optimistic: false,
         }
     }
 }

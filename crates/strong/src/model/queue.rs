@@ -64,6 +64,11 @@ pub struct Waiter {
 
 encoded_fields!(Waiter { id, keys, want });
 
+impl Waiter {
+    /// As the only key of a claim, this stands for all keys of the shard. It needs peer protocol 15.
+    pub const ALL_KEYS: &[u8] = b"";
+}
+
 /// A request for the wait queues of one shard. It changes no data, and is safe to repeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)] // Each variant describes its fields.
@@ -96,6 +101,11 @@ impl QueueRequest {
 
     fn keys(&self) -> &[Bytes] {
         match self {
+            Self::Wait { waiter, .. }
+                if waiter.want == Want::Claim && waiter.keys == [Waiter::ALL_KEYS] =>
+            {
+                &[]
+            }
             Self::Wait { waiter, .. } => &waiter.keys,
             Self::Leave { .. } | Self::ConfirmLeader => &[],
         }

@@ -50,6 +50,14 @@ impl Encoded for Record {
     }
 }
 
+/// Returns the size of a large value. Its manifest starts with a format byte, an upload id and the size.
+#[must_use]
+pub fn large_value_len(manifest: &[u8]) -> u64 {
+    let mut fields = Reader(manifest.get(1..).unwrap_or_default());
+    let len = u128::read(&mut fields).and_then(|_| u64::read(&mut fields));
+    len.unwrap_or(0)
+}
+
 impl Record {
     /// Returns the type of the key.
     #[must_use]

@@ -154,6 +154,11 @@ impl Transaction {
         self.operations().any(is_new) || self.conditions.iter().any(is_commit_limit)
     }
 
+    /// Returns whether the transaction is one [optimistic](Program::is_optimistic) program.
+    pub(crate) fn is_optimistic(&self) -> bool {
+        matches!(&self.then[..], [Operation::Run { program }] if program.is_optimistic)
+    }
+
     /// Returns the waiter for which the transaction runs. If it names several, the last one counts.
     pub(crate) fn waiter(&self) -> Option<WaiterId> {
         if let [Operation::Lock { key, lease, .. }] = &self.then[..] {

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::{Eviction, Halt, Head, Interpreter, PlainPut, Store};
+use super::{Halt, Head, Interpreter, PlainPut, Store};
 use crate::model::{Error, KeyRange, Kind, Program, ShardId};
 
 /// The row keys that `dump` reads.
@@ -84,10 +84,11 @@ fn command(text: &str, store: &mut dyn Store) -> Result<String, Halt> {
         }
         ["budget"] => store.budget_left().is_some().to_string(),
         ["count"] => store.key_count()?.to_string(),
-        ["evict", bytes_max] => {
-            let mut hand = Eviction::default();
-            hand.bytes_max = bytes_max.parse().unwrap();
-            store.evict(&mut hand)?.to_string()
+        // Evicts all keys, and reads one of them after the census.
+        ["evict", _] => {
+            let census = store.census(Some(Bytes::new()))?;
+            store.get(key)?;
+            store.evict(&census.page)?.to_string()
         }
         ["clear"] => done(store.clear()?),
         ["dump", limit] => dump(store, limit.parse().unwrap())?,

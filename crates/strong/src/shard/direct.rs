@@ -3,6 +3,8 @@
 //! The group decides when those rows are current. A run that needs anything else, such as the disk or
 //! the deletion of an overdue key, is given up and left to the leader.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadTier;
@@ -11,6 +13,7 @@ use super::draft::{Draft, Environment};
 use super::interface::StateStore;
 use super::meter::Meter;
 use super::view::View;
+use crate::cache::Recency;
 use crate::format::Slot;
 use crate::model::{Kind, Program, Record, Revision, ShardId, Sharding};
 use crate::program::{Interpreter, STEP_WORK};
@@ -23,6 +26,7 @@ pub(crate) struct DirectReader {
     pub(super) shard: ShardId,
     pub(super) sharding: Sharding,
     pub(super) interpreter: &'static dyn Interpreter,
+    pub(super) recency: Arc<Recency>,
 }
 
 impl DirectReader {
@@ -49,6 +53,7 @@ impl DirectReader {
             interpreter: self.interpreter,
             seed,
             is_direct: true,
+            recency: Arc::clone(&self.recency),
         };
         let evaluated = Draft::evaluate(&view, environment, |draft| draft.run(program)).ok()?;
         evaluated
@@ -58,11 +63,17 @@ impl DirectReader {
     }
 
     /// Returns the record of `key`, if it exists, is in memory, and is neither overdue nor chunked.
-    pub(crate) fn record(&self, key: &[u8], now: impl FnOnce() -> UnixMillis) -> Option<Record> {
-        let record = self.view().record(key).ok()?;
-        record.filter(|record| {
-            !record.is_chunked() && (record.expires_at.is_none() || !record.is_overdue(now()))
-        })
+    pub(crate) fn record(&self, key: &[u8], now: impl Fn() -> UnixMillis) -> Option<Record> {
+        let record = self.view().record(key).ok()??;
+        // Only the leader knows whether the read of a large value counts as a use.
+        if record.is_chunked()
+            || record.expires_at.is_some() && record.is_overdue(now())
+            || self.recency.is_active() && record.is_manifest()
+        {
+            return None;
+        }
+        self.recency.touch(key, now);
+        Some(record)
     }
 
     /// Passes the plain value of `key`, or its absence, to `take`. Returns `None` without that call if
@@ -70,10 +81,11 @@ impl DirectReader {
     pub(crate) fn value<T>(
         &self,
         key: &[u8],
-        now: impl FnOnce() -> UnixMillis,
+        now: impl Fn() -> UnixMillis,
         mut take: impl FnMut(Option<&[u8]>) -> T,
     ) -> Option<T> {
         let found = self.view().inspect(key, |record, value| {
+            self.recency.touch(key, &now);
             let is_live = record.expires_at.is_none() || !record.is_overdue(now());
             (is_live && record.kind() == Kind::PLAIN).then(|| take(Some(value)))
         });

@@ -15,6 +15,7 @@ mod writes;
 
 use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -23,6 +24,7 @@ use ringwood_wire::Encoded;
 use super::deletions::Deleted;
 use super::overlay::EntryRows;
 use super::view::View;
+use crate::cache::Recency;
 use crate::commit::{LockMode, LockSet};
 use crate::format::{Effects, LeaseRow, Table, lease_key};
 use crate::model::{
@@ -69,6 +71,7 @@ pub(super) struct Environment {
     pub(super) seed: u64,
     /// Whether this is a [direct read](super::direct).
     pub(super) is_direct: bool,
+    pub(super) recency: Arc<Recency>,
 }
 
 impl Environment {
@@ -115,6 +118,8 @@ pub(super) struct Changes {
     pub(super) grows: bool,
     /// Whether to keep a snapshot of the state before the effects.
     pub(super) pins: bool,
+    /// Whether a program has combined keys of several routing groups, in a shard that can split.
+    pub(super) spans_groups: bool,
     pub(super) deleted: Deleted,
     /// The rows of the effects, if a job has built them. Further effects may only be added at the end.
     pub(super) rows: Option<Box<EntryRows>>,

@@ -178,7 +178,7 @@ fn run(
 }
 
 fn get(draft: &mut Draft<'_>, key: &Bytes, results_len: &mut usize) -> Result<OpResult, Halt> {
-    let record = draft.get_value(key)?;
+    let record = draft.get_value(key)?.inspect(|_| draft.touch(key));
     let len = record.as_ref().map_or(0, |record| record.value.len());
     count_result(len, results_len)?;
     let record = record.map(|record| record.written_at(draft.environment.revision));

@@ -41,6 +41,9 @@ fn get(turn: &mut Turn<'_>, id: RequestId, key: &[u8]) -> Option<()> {
     {
         return None;
     }
+    if record.is_some() {
+        turn.touch(key);
+    }
     let response = ShardResponse::Record { record, revision };
     turn.respond(id, Ok(response), Barrier::Confirmed(revision));
     Some(())

@@ -7,11 +7,16 @@
 //!
 //! The queues are not replicated. After an election, the waiters join those of the new leader.
 //!
+//! An [optimistic](crate::model::Program::is_optimistic) transaction never waits for a claim. If it has
+//! no claim of its own, it is refused, and its sender joins the queues. If it has one, it overtakes the
+//! claims on its further keys, because their waiters may be waiting for this transaction.
+//!
 //! # Invariants
 //! - `queues-1`: a transaction within the shard takes no key from a waiter whose turn it is, unless
-//!   it has claimed the key. It writes no key that another waiter claimed before it arrived.
+//!   it has claimed the key. It writes no key that another waiter claimed before it arrived. An optimistic
+//!   transaction with a claim is exempt.
 //! - `queues-2`: a place without a waiting request lapses [`GRACE`] after the waiter's last request.
-//! - `queues-3`: the queues only delay transactions. No result depends on them.
+//! - `queues-3`: the queues only delay transactions, or refuse optimistic ones. No other result depends on them.
 
 mod key;
 
@@ -78,7 +83,8 @@ impl Queues {
     }
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        self.keys.contains_key(key)
+        !self.is_empty()
+            && (self.keys.contains_key(key) || self.keys.contains_key(Waiter::ALL_KEYS))
     }
 
     /// Returns a copy that supports only [`contains`](Self::contains).
@@ -175,6 +181,16 @@ impl Queues {
         }
     }
 
+    /// Returns whether an optimistic transaction with `effects` must give way to a claim.
+    pub(super) fn refuses(&self, waiter: Option<WaiterId>, effects: &Effects) -> bool {
+        let is_taken = |key: &[u8]| {
+            let claim = self.keys.get(key).and_then(KeyQueue::first_claim);
+            claim.is_some() && claim != waiter
+        };
+        let mut written = effects.changes.iter().filter_map(written_key);
+        written.any(|(key, _)| is_taken(Waiter::ALL_KEYS) || waiter.is_none() && is_taken(key))
+    }
+
     /// Returns whether the task `ticket` may log `effects`. If not, a [`Step::Resume`] follows later.
     pub(super) fn admit(
         &mut self,
@@ -185,7 +201,7 @@ impl Queues {
         let Some((key, write)) = self.obstacle(ticket, waiter, effects) else {
             return true;
         };
-        let queue = self.keys.entry(key.clone()).or_default();
+        let queue = self.keys.entry(key).or_default();
         queue.held.insert(ticket, write);
         false
     }
@@ -265,21 +281,23 @@ impl Queues {
     }
 
     /// Returns the first write among `effects` that would overtake a waiter.
-    fn obstacle<'e>(
+    fn obstacle(
         &self,
         ticket: u64,
         waiter: Option<WaiterId>,
-        effects: &'e Effects,
-    ) -> Option<(&'e Bytes, Write)> {
-        let mut written = effects.changes.iter().filter_map(written_key);
+        effects: &Effects,
+    ) -> Option<(Bytes, Write)> {
+        let written = effects.changes.iter().filter_map(written_key);
+        let mut written =
+            written.flat_map(|(key, len)| [(&key[..], len), (Waiter::ALL_KEYS, None)]);
         written.find_map(|(key, len)| {
-            let queue = self.keys.get(key)?;
+            let (key, queue) = self.keys.get_key_value(key)?;
             let write = Write {
                 ticket,
                 waiter,
                 grows: queue.len.is_some() && len > queue.len,
             };
-            queue.holds_back(write).then_some((key, write))
+            queue.holds_back(write).then(|| (key.clone(), write))
         })
     }
 

@@ -67,6 +67,7 @@ impl Server<'_> {
         if self.tasks.is_full() && !matches!(*request, ShardRequest::Lease { .. }) {
             return self.turn.respond(id, Err(Error::Overloaded), Barrier::None);
         }
+        self.turn.tenure.coupling.count();
         // INVARIANT shard-3
         if self.committer.is_some()
             && (self.is_unlocked() || is_planted(Plant::ShortPathIgnoresLocks))
@@ -254,11 +255,14 @@ impl Server<'_> {
             return Ok(());
         }
         let is_long = self.turn.tenure.pacing.ready.is_some();
-        let evaluated = match self.turn.tenure.pacing.ready.take() {
+        let mut evaluated = match self.turn.tenure.pacing.ready.take() {
             Some(ready) => self.admit_ready(run, *ready)?,
             None => self.admit(run, |draft| evaluate::transact(draft, transaction))?,
         };
-        self.check_turn(run, transaction, &evaluated)?;
+        self.check_turn(run, transaction, &mut evaluated)?;
+        if evaluated.changes.spans_groups {
+            self.turn.tenure.coupling.mark();
+        }
         let Evaluated {
             mut result,
             mut changes,

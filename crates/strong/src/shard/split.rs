@@ -23,6 +23,7 @@
 
 mod congestion;
 mod copier;
+mod coupling;
 mod feed;
 mod handover;
 mod leases;
@@ -37,6 +38,7 @@ use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{ShardId, Usage};
 
 pub(super) use copier::Step;
+pub(super) use coupling::Coupling;
 pub(super) use handover::Handover;
 pub(super) use leases::adopt_checkpoints;
 pub(super) use merger::{Inspection, Merger, inspect};

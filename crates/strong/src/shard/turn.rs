@@ -1,6 +1,7 @@
 //! [`Turn`]: the shard during one call. It appends entries, and hosts the commit protocol.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ringwood_lsm::ReadTier;
 use ringwood_protocol::Time;
@@ -14,15 +15,16 @@ use super::pacing::Pacing;
 use super::pins::Marker;
 use super::queues::Queues;
 use super::request::{RequestId, ShardResponse};
-use super::split::SplitState;
+use super::split::{Coupling, SplitState};
 use super::staging::{self, Staging};
 use super::state::{State, Through};
 use super::tasks::Work;
 use super::timers::Timers;
 use super::view::Extent;
 use super::{evaluate, idempotency};
+use crate::cache::Recency;
 use crate::commit::{AttemptId, Decision, Evaluation, Host, LockSet, Message, Release};
-use crate::format::{Command, DecisionRow, Effects, PreparedRow, Table};
+use crate::format::{Command, DecisionRow, Effect, Effects, PreparedRow, Table};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Idempotency, Revision, ShardId, Sharding, Transaction, Verdict, limits};
 
@@ -39,6 +41,7 @@ pub(super) struct Tenure {
     pub(super) pacing: Pacing,
     pub(super) staging: Option<Staging>,
     pub(super) split: SplitState,
+    pub(super) coupling: Coupling,
     /// The effects of the prepared transactions, by the revision of their prepare entry.
     pub(super) prepared: BTreeMap<Revision, Effects>,
     /// The memory in which entries are encoded.
@@ -53,6 +56,23 @@ impl Tenure {
         self.staging = Some(staging);
     }
 
+    /// Fails an optimistic `transaction` that must give way to a claim. Returns whether the transaction is
+    /// exempt from waiting in the queues.
+    pub(super) fn screen(
+        &self,
+        transaction: &Transaction,
+        evaluated: &mut Evaluated<Verdict>,
+    ) -> bool {
+        if self.queues.is_empty() || !transaction.is_optimistic() {
+            return false;
+        }
+        let waiter = transaction.waiter();
+        if self.queues.refuses(waiter, &evaluated.changes.effects) {
+            (evaluated.result, evaluated.changes) = (Err(Error::Conflict), Changes::default());
+        }
+        waiter.is_some()
+    }
+
     /// Returns whether the state may contain a part of a staged write.
     pub(super) fn is_publishing(&self) -> bool {
         self.staging.as_ref().is_some_and(Staging::is_committed)
@@ -64,6 +84,7 @@ pub(super) struct Turn<'a> {
     pub(super) shard: ShardId,
     pub(super) sharding: &'a Sharding,
     pub(super) state: &'a mut State,
+    pub(super) recency: &'a Arc<Recency>,
     pub(super) tenure: &'a mut Tenure,
     /// Its `last_index` advances with every appended entry.
     pub(super) context: Context,
@@ -94,7 +115,14 @@ impl Turn<'_> {
             interpreter: self.context.interpreter,
             seed: self.tenure.began.get().rotate_left(u32::BITS),
             is_direct: false,
+            recency: Arc::clone(self.recency),
         }
+    }
+
+    /// Notes that a client has used `key`.
+    #[inline]
+    pub(super) fn touch(&self, key: &[u8]) {
+        self.recency.touch(key, || self.context.now.latest());
     }
 
     /// Returns whether the shard has used its work for this turn of the lane.
@@ -165,6 +193,13 @@ impl Turn<'_> {
             entry: Command::encode_effects(effects, grows, &mut self.tenure.buffer),
         });
         self.tenure.queues.observe(revision, effects);
+        if self.recency.is_active() {
+            for effect in &effects.changes {
+                if let Effect::Put { key, .. } = effect {
+                    self.touch(key);
+                }
+            }
+        }
         if let Some(handover) = &mut self.tenure.split.handover {
             handover.observe(effects);
         }
@@ -231,6 +266,10 @@ impl Host for Turn<'_> {
         if let Some(id) = waiter {
             self.tenure.queues.renew(self.context.now.monotonic, id);
         }
+        if part.has_programs() {
+            self.tenure.coupling.count();
+            self.tenure.coupling.mark();
+        }
         let is_loaded = self.loaded == Some(attempt);
         let evaluated = match self.tenure.pacing.ready.take_if(|_| is_loaded) {
             Some(ready) => Some(*ready),
@@ -243,8 +282,9 @@ impl Host for Turn<'_> {
             evaluated.overdue.is_empty() && !matches!(evaluated.result, Err(Error::Storage { .. }))
         };
         match evaluated {
-            Some(evaluated) if is_loaded || is_clean(&evaluated) => Some(Evaluation {
-                overtakes: (self.tenure.queues).would_hold_back(waiter, &evaluated.changes.effects),
+            Some(mut evaluated) if is_loaded || is_clean(&evaluated) => Some(Evaluation {
+                overtakes: !self.tenure.screen(part, &mut evaluated)
+                    && (self.tenure.queues).would_hold_back(waiter, &evaluated.changes.effects),
                 result: evaluated.result,
                 effects: evaluated.changes,
                 locks: evaluated.locks,

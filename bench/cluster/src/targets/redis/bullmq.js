@@ -1,9 +1,10 @@
-// Adds and completes empty jobs, 50 at a time. The arguments are the host, the port and the number of jobs.
+// Adds and completes empty jobs, 50 at a time. The arguments are the host, the port, the number of jobs,
+// and optionally the name of the queue.
 // Prints the elapsed seconds, and the milliseconds from adding each job to its completion, as JSON.
 const { Queue, Worker } = require("bullmq");
 
 const CONCURRENCY = 50;
-const [host, port, jobs] = process.argv.slice(1);
+const [host, port, jobs, name = "bench"] = process.argv.slice(1);
 const connection = { host, port: Number(port) };
 
 function fail(error) {
@@ -12,8 +13,8 @@ function fail(error) {
 }
 
 async function main() {
-  const queue = new Queue("bench", { connection });
-  const worker = new Worker("bench", async () => {}, { connection, concurrency: CONCURRENCY });
+  const queue = new Queue(name, { connection });
+  const worker = new Worker(name, async () => {}, { connection, concurrency: CONCURRENCY });
   worker.on("error", fail);
   await Promise.all([queue.waitUntilReady(), worker.waitUntilReady()]);
 

@@ -23,7 +23,9 @@ const HELP: &[(&str, &str)] = &[
     ("requests_per_second", "Maximum requests per second. Each batch item counts as one. Excess \
         requests get HTTP 429"),
     ("bytes_max", "Approximate storage quota, such as 10GiB. Puts are rejected above it"),
-    ("evict", "Use a strong namespace as a cache: delete old keys above --bytes-max"),
+    ("evict", "Use a strong namespace as a cache: delete the least recently used keys above \
+        --bytes-max"),
+    ("evict_volatile", "With --evict, delete only keys that have a time to live"),
     ("protected", "Refuse to drop the namespace, to delete all its keys at once, and to overwrite \
         it in a restore"),
     ("shards_max", "Number of shards at which splits stop. The default is 256"),
@@ -35,7 +37,7 @@ const HELP: &[(&str, &str)] = &[
     ("partitioning", "How a strong namespace divides its keys among shards. `range` makes scans \
         cheap, implies --shards auto, and has no leases or locks. The default is hash"),
     ("routing", "Part of a key that decides its place: whole-key (the default), braces, or before: \
-        and a separator"),
+        and a separator. It can change only in a strong namespace with one hash shard"),
     ("conflicts", "How concurrent writes are resolved: the last write wins (lww), all values are \
         kept (siblings), or the keys are counters or sets that merge automatically"),
 ];

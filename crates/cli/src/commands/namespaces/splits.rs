@@ -53,7 +53,7 @@ pub(super) fn run(client: &Client, name: &str, format: Format) -> Result<Outcome
 /// Asks whether a namespace with fixed shards shall be converted.
 pub(super) fn confirm_conversion(name: &str) -> Result<bool> {
     let effect = format!(
-        "with --shards auto, each new lease, script and transaction with `else` in namespace {name} is \
+        "with --shards auto, each new lease and transaction with `else` in namespace {name} is \
          limited to the keys of one routing group, a lease needs `for_key`, and this cannot be undone"
     );
     confirm::ask(

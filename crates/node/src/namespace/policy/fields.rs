@@ -87,9 +87,10 @@ policy_fields! {
         scope: Eventual("a strong namespace orders its writes, so they never conflict; omit this field"),
     }
 
-    /// The part of a key that is hashed to choose its partition. Fixed at creation.
+    /// The part of a key that is hashed to choose its partition or shard. It can change only in a strong
+    /// namespace with one hash shard.
     #[serde(with = "routing_name")]
-    routing: Routing = Routing::WholeKey, { kind: Text }
+    routing: Routing = Routing::WholeKey, change(Routing) { kind: Text }
 
     /// The time to live, in seconds, of a value that is written without one. By default, values do
     /// not expire.
@@ -148,6 +149,12 @@ policy_fields! {
     #[serde(skip_serializing_if = "is_default")]
     evict: bool = false, change(bool) {
         kind: Switch, scope: Strong, feature: Some(Feature::ExtendedRedis),
+    }
+
+    /// Whether eviction deletes only keys that have a time to live.
+    #[serde(skip_serializing_if = "is_default")]
+    evict_volatile: bool = false, change(bool) {
+        kind: Switch, scope: Strong, feature: Some(Feature::SharedEviction),
     }
 
     /// Whether the namespace refuses to be dropped, flushed or overwritten by a restore.

@@ -4,10 +4,11 @@ use std::ops::RangeInclusive;
 
 use ringwood_lsm::Durability;
 use ringwood_protocol::topology::Feature;
+use ringwood_types::Routing;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
-use super::values::DurabilityName;
+use super::values::{DurabilityName, routing_name};
 
 /// The description of one field of a policy.
 #[derive(Clone, Debug)]
@@ -236,5 +237,11 @@ impl<T: DeserializeOwned> NewValue for Option<T> {
 impl NewValue for Durability {
     fn parse<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Self>, D::Error> {
         DurabilityName::deserialize(field).map(Some)
+    }
+}
+
+impl NewValue for Routing {
+    fn parse<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Self>, D::Error> {
+        routing_name::deserialize(field).map(Some)
     }
 }

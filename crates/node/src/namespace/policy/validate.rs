@@ -47,6 +47,23 @@ impl Policy {
         Ok(policy)
     }
 
+    /// Checks that a namespace with this many `shards` can change its routing without
+    /// moving a key.
+    pub(crate) fn check_rerouting(&self, is_default: bool, shards: usize) -> Result<(), NodeError> {
+        let why = if is_default {
+            "cannot change in the default namespace"
+        } else if !self.is_strong() || self.partitioning == Partitioning::Range || shards != 1 {
+            "can change only in a strong namespace with one hash shard; export the keys, and import \
+             them into a new namespace"
+        } else {
+            return Ok(());
+        };
+        Err(NodeError::UnsupportedPolicy {
+            field: "routing",
+            why,
+        })
+    }
+
     /// Rejects a policy that is invalid or that this version cannot honour.
     pub(crate) fn check(&self) -> Result<(), NodeError> {
         let violation = self.out_of_scope().or_else(|| self.out_of_range());

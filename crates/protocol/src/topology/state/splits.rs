@@ -62,6 +62,13 @@ impl Topology {
         if self.has_exhausted_splits(id) {
             return Err(SplitRefusal::Exhausted.into());
         }
+        // A change of routing that was planned for one shard must not commit after this split.
+        if self.supports(Feature::RoutingChanges)
+            && self.groups.of(namespace).count() == 1
+            && let Some(entry) = self.namespaces.get_mut(&namespace)
+        {
+            entry.revision += 1;
+        }
         Arc::make_mut(&mut self.groups)
             .tables
             .insert(namespace, Arc::new(table));

@@ -347,8 +347,7 @@ commands! {
     }
     PubSub {
         PSubscribe "psubscribe" -2 Connection NONE, [EVENTUAL] "Subscribes to patterns.";
-        Publish "publish" 3 Connection NONE, [WRITE FAST EVENTUAL] "Sends a message."
-            / "Returns 0 in a script.";
+        Publish "publish" 3 Connection NONE, [WRITE FAST EVENTUAL] "Sends a message.";
         PubSub "pubsub" -2 Connection NONE, [EVENTUAL] "Lists and counts the cluster's subscriptions.";
         PUnsubscribe "punsubscribe" -1 Connection NONE, [EVENTUAL] "Unsubscribes from patterns.";
         SPublish "spublish" 3 Connection NONE, [WRITE FAST EVENTUAL] "Sends a message to a shard channel.";

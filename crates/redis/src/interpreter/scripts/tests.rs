@@ -28,6 +28,7 @@ impl Client {
             is_resp3: false,
             is_audited: false,
             flush: None,
+            realm: None,
             limits: LIMITS,
         };
         Self {
@@ -289,6 +290,36 @@ fn lua_3_slow_library_functions_check_the_time_first() {
         let reply = client.eval(call);
         assert!(reply.contains("more than 0 ms"), "{call}: {reply}");
     }
+}
+
+#[test]
+fn time_without_the_cpu_does_not_count() {
+    struct Sleepy;
+    impl lua::Host for Sleepy {
+        fn call(&self, _: Vec<Bytes>) -> Result<Reply, Halt> {
+            std::thread::sleep(std::time::Duration::from_millis(100));
+            Ok(Reply::OK)
+        }
+
+        fn allows(&self, _: Vec<Bytes>) -> Result<bool, ErrorReply> {
+            Ok(true)
+        }
+    }
+    let source = b"for i = 1, 5 do redis.call('ping') end";
+    let call = lua::Call {
+        source,
+        digest: &script::digest(source),
+        function: None,
+        keys: &[],
+        args: &[],
+        protocol: Protocol::Resp2,
+        seed: 1,
+    };
+    let limits = Limits {
+        time_ms: 200,
+        ..LIMITS
+    };
+    lua::run(&call, limits.into(), &Sleepy).unwrap();
 }
 
 #[test]

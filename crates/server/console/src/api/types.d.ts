@@ -432,6 +432,7 @@ export type Policy = {
   default_ttl?: number | null;
   durability: string;
   evict?: boolean | null;
+  evict_volatile?: boolean | null;
   history_seconds?: number | null;
   keyspace_events?: string | null;
   mode: string;

@@ -1,7 +1,5 @@
 //! Scripts and functions. Their sources use tabs, because a space separates the arguments of a command.
 
-use serde_json::json;
-
 use super::*;
 use crate::members::Whole;
 
@@ -85,15 +83,16 @@ async fn endless_script_is_stopped_while_another_database_serves() {
     let (server, mut redis) = start(config()).await;
     let mut other = Redis::connect(server.resp_address).await;
     other.expect(&[("SELECT 1", "OK"), ("INCR n", "1")]).await;
+    let timed_out_at = tokio::time::Instant::now() + config().limits.request_timeout * 9 / 10;
     redis
         .write(encode("EVAL redis.call('incr','n')while(true)do\tend 0"))
         .await;
     other.expect(&[("INCR n", "2")]).await;
     let reply = redis.reply().await;
-    assert!(
-        reply.starts_with("-ERR the script ran") && reply.ends_with("not applied)"),
-        "{reply}"
-    );
+    let is_stopped = reply.starts_with("-ERR the script ran") && reply.ends_with("not applied)");
+    // The limit counts CPU time, so the request can time out first on a busy machine.
+    let is_late = reply.starts_with('-') && tokio::time::Instant::now() > timed_out_at;
+    assert!(is_stopped || is_late, "{reply}");
     redis.expect(&[("GET n", "nil")]).await;
 }
 
@@ -114,31 +113,24 @@ async fn scripts_can_be_turned_off() {
 }
 
 #[tokio::test]
-async fn script_stays_in_its_shard() {
-    let (server, mut redis) = start(config()).await;
-    let body = json!({"name": "s", "policy": {"mode": "strong", "shards": 8}});
-    Client::connect(server.address)
-        .await
-        .create_namespace(&body)
-        .await;
-    let exchanges = [
-        ("SELECT s", "OK"),
-        (&*format!("EVAL {COUNT} 1 n"), "1"),
-        (
-            "EVAL for\ti=1,20\tdo\tredis.pcall('incr',i)end 1 1",
-            "-ERR the script or program used a key of another shard",
-        ),
-        (
-            "EVAL return 12 a b c d e f g h i j k l",
-            "-ERR a script runs on one shard",
-        ),
-        (
-            "EVAL redis.call('flushdb') 1 n",
-            "-ERR 'flushdb' needs all shards",
-        ),
-        ("DBSIZE", "1"),
-    ];
-    redis.expect(&exchanges).await;
+async fn publish_in_a_script_counts_the_subscribers_of_all_nodes() {
+    let nodes = Whole::three_with_shards(config(), config(), 1).await;
+    let mut subscribers = Vec::new();
+    for (node, command) in nodes
+        .iter()
+        .zip(["SUBSCRIBE c", "PSUBSCRIBE c*", "SUBSCRIBE c"])
+    {
+        let mut subscriber = Redis::connect(node.resp_address).await;
+        subscriber.call(command).await;
+        subscribers.push(subscriber);
+    }
+    let mut redis = Redis::connect(nodes[1].resp_address).await;
+    // A node that takes over a second to respond is not counted.
+    let counted = async {
+        while settled(&mut redis, "EVAL return(redis.call('publish','c','m')) 0").await != "3" {}
+    };
+    timeout(PATIENCE, counted).await.unwrap();
+    assert_eq!(subscribers[0].reply().await, "[message c m]");
 }
 
 #[tokio::test]

@@ -9,7 +9,11 @@ use super::*;
 const KEYS: usize = 12;
 
 async fn sharded() -> (Running, Redis) {
-    let server = Running::with(config()).await;
+    sharded_with(config()).await
+}
+
+pub(super) async fn sharded_with(config: ServerConfig) -> (Running, Redis) {
+    let server = Running::with(config).await;
     let policy = json!({"mode": "strong", "shards": 8, "value_len_max": 1000});
     let body = json!({"name": "s", "policy": policy});
     let mut http = Client::connect(server.address).await;
@@ -18,7 +22,7 @@ async fn sharded() -> (Running, Redis) {
     (server, redis)
 }
 
-async fn select(address: Option<SocketAddr>) -> Redis {
+pub(super) async fn select(address: Option<SocketAddr>) -> Redis {
     let mut redis = Redis::connect(address).await;
     redis.expect(&[("SELECT s", "OK")]).await;
     redis

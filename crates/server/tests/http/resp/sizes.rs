@@ -1,16 +1,16 @@
-//! Long strings, as Redis and HTTP clients see them.
+//! Long strings and elements, as Redis and HTTP clients see them, and the limit on reads.
 
 use serde_json::json;
 
-use super::{PATIENCE, config, start, until_metric};
+use super::cross_shard::eval;
+use super::{config, patient_config, start, until_metric};
 use crate::client::Client;
 
 const RAW: &str = "/v1/namespaces/redis/raw/k";
 
 #[tokio::test]
 async fn string_above_a_log_entry_is_stored_changed_and_read_over_http() {
-    let mut config = config();
-    (config.limits.body_timeout, config.limits.request_timeout) = (PATIENCE, PATIENCE);
+    let mut config = patient_config();
     config.limits.answer_bytes = 32 << 20;
     let ((server, mut redis), mut value) = (start(config).await, "0123456789".repeat(1_800_000));
     let set = format!("SET k {value}");
@@ -75,4 +75,40 @@ async fn chunked_string_keeps_the_limit_of_its_namespace_and_moves_between_shard
             ("GETRANGE 2 99999 100001", "abc"),
         ])
         .await;
+}
+
+#[tokio::test]
+async fn repeated_reads_of_a_key_do_not_add_up_to_the_limit() {
+    let (_server, mut redis) = start(patient_config()).await;
+    redis
+        .call(&format!("SET k {}", "x".repeat(1_000_000)))
+        .await;
+    let replies = format!("[{}]", ["x"; 300].join(" "));
+    let script = eval(
+        "for i=1,300 do redis.call('getrange','k',0,0) end return 1",
+        "0",
+    );
+    let mut exchanges = vec![("MULTI", "OK")];
+    exchanges.extend([("GETRANGE k 0 0", "QUEUED"); 300]);
+    exchanges.extend([("EXEC", &*replies), (&script, "1")]);
+    redis.expect(&exchanges).await;
+}
+
+#[tokio::test]
+async fn elements_exceed_the_limit_for_plain_values() {
+    let (_server, mut redis) = start(patient_config()).await;
+    let long = "0123456789".repeat(120_000);
+    let exchanges = [
+        (&*format!("HSET h f {long}"), "1"),
+        ("HGET h f", &*long),
+        (&format!("XADD x 1-1 f {long}"), "1-1"),
+        ("XRANGE x - +", &format!("[[1-1 [f {long}]]]")),
+        (&format!("SADD t {long}"), "1"),
+        ("SPOP t", &long),
+        (
+            &format!("SADD s {}", long.repeat(3)),
+            "-ERR string exceeds maximum allowed size (3145728",
+        ),
+    ];
+    redis.expect(&exchanges).await;
 }

@@ -53,6 +53,10 @@ async fn pipelines_apply_once_while_shards_split() {
                 ("RENAME d c", "OK"),
                 ("EVAL return(redis.call('incr',KEYS[1])) 1 e", count),
                 ("EVAL return(7) 0", "7"),
+                (
+                    "EVAL redis.call('rename','e','f')redis.call('rename','f','e')return(redis.call('get','a')) 1 e",
+                    count,
+                ),
                 ("DBSIZE", "4"),
             ];
             redis.expect(&exchanges).await;
@@ -82,7 +86,7 @@ async fn waiters_and_watched_keys_outlast_a_conversion_and_a_split() {
     sdk.alter_namespace("redis", PolicySpec::new().auto_split())
         .await
         .unwrap();
-    redis.fails("EVAL return(1) 2 a b", "ERR").await;
+    redis.expect(&[("EVAL return(1) 2 a b", "1")]).await;
     assert_eq!(split(&sdk).await, 2);
     redis
         .expect(&[("MULTI", "OK"), ("SET w 2", "QUEUED"), ("EXEC", "nil")])
@@ -99,6 +103,50 @@ async fn waiters_and_watched_keys_outlast_a_conversion_and_a_split() {
     );
     let refused = http.json("PUT", "/v1/namespaces/redis", &undo).await;
     refused.assert_problem(422, "NAMESPACE_INVALID");
+}
+
+#[tokio::test]
+async fn routing_changes_until_the_first_split_and_new_databases_have_hash_tags() {
+    let (node, sdk, mut redis) = cluster(PolicySpec::strong().auto_split()).await;
+    let keys = Vec::from_iter((0..20).map(|number| format!("{{tag}}{number}"))).join(" ");
+    let count = format!("EVAL return(redis.call('exists',unpack(KEYS))) 20 {keys}");
+    redis.call(&format!("MSET {keys}")).await;
+    let mut popper = block(
+        (node.address, node.resp_address),
+        "BLPOP {a}1 {b}1 {c}1 0",
+        1,
+    )
+    .await;
+    let reroute = |name, routing| sdk.alter_namespace(name, PolicySpec::new().routing(routing));
+    reroute("redis", "braces").await.unwrap();
+    assert_eq!(split(&sdk).await, 2);
+    redis
+        .expect(&[
+            (&count, "10"),
+            ("RPUSH {c}1 x", "1"),
+            ("SELECT 1", "OK"),
+            ("SET k v", "OK"),
+        ])
+        .await;
+    assert_eq!(popper.reply().await, "[{c}1 x]");
+    until_metric(
+        node.address,
+        "ringwood_resp_cross_shard_scripts_total",
+        |count| count == 0,
+    )
+    .await;
+    for name in ["redis", "default"] {
+        assert!(
+            reroute(name, "before:/")
+                .await
+                .unwrap_err()
+                .is(Code::NamespaceInvalid)
+        );
+    }
+    assert_eq!(
+        get(&node, "/v1/namespaces/redis-1").await["policy"]["routing"],
+        "braces"
+    );
 }
 
 #[tokio::test]

@@ -294,6 +294,7 @@ impl Host for ClientView<'_> {
                 .unwrap_or_default(),
             quota: policy.and_then(|policy| policy.bytes_max).unwrap_or(0),
             evicts: policy.is_some_and(|policy| policy.cache_bytes().is_some()),
+            evicts_volatile: policy.is_some_and(|policy| policy.evict_volatile),
             confirmed_replicas: voters.unwrap_or(0) / 2,
             clients_max: self.redis.state.clients_max.load(Relaxed),
             is_cluster: self.is_cluster(),

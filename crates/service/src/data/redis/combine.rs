@@ -5,7 +5,7 @@
 //! *sender*, which runs the batch as one pipeline and passes the replies on. Each connection has
 //! authorized its own command, and audits its own reply.
 //!
-//! The calls of one loaded script by callers with the same rights gather in the same way. A script that
+//! The calls of one loaded script on one shard by callers with the same rights also gather. A script that
 //! meets a limit fails its whole program, so that halves the size of its batches for a while.
 //!
 //! # Invariants
@@ -61,6 +61,7 @@ enum Subject {
     Script {
         binding: Bytes,
         has_scope: bool,
+        shard: ShardId,
     },
 }
 
@@ -115,14 +116,7 @@ struct Place<'a> {
 pub(super) fn accepts(strong: Strong<'_>, command: &Command) -> bool {
     let args = command.args();
     let operands = match command.spec().id {
-        // With several shards, a lock on the key of one call would delay the others.
-        Id::EvalSha | Id::FCall
-            if script::is_bound(args)
-                && strong.namespace().policy().shard_count() == 1
-                && !strong.namespace().policy().auto_split =>
-        {
-            &args[2..]
-        }
+        Id::EvalSha | Id::FCall if script::is_bound(args) => &args[2..],
         _ if command.spec().adds_elements() => args,
         _ => return false,
     };
@@ -144,7 +138,7 @@ impl Combiner {
     ) -> Answer {
         let key = (
             strong.namespace().id(),
-            Subject::of(command, context, protocol),
+            Subject::of(command, shard, context, protocol),
         );
         let script_key = script::is_call(command).then(|| key.clone());
         let members_max = match &script_key {
@@ -270,11 +264,17 @@ impl Sharing {
 }
 
 impl Subject {
-    fn of(command: &Command, context: &RequestContext<'_>, protocol: Protocol) -> Self {
+    fn of(
+        command: &Command,
+        shard: ShardId,
+        context: &RequestContext<'_>,
+        protocol: Protocol,
+    ) -> Self {
         match script::is_call(command) {
             true => Self::Script {
                 binding: command.args()[0].clone(),
                 has_scope: context.principal().scope().is_some(),
+                shard,
             },
             false => Self::Collection {
                 key: command.args()[1].clone(),
@@ -340,7 +340,7 @@ fn distribute(output: Result<Vec<Bytes>>, members: Vec<Member>) -> Answer {
     own
 }
 
-fn sender_lost() -> ServiceError {
+pub(super) fn sender_lost() -> ServiceError {
     let detail = "the command shared a write with a connection that has been killed";
     ServiceError::new(Code::Unavailable, detail).with_outcome(Outcome::Unknown)
 }
@@ -352,7 +352,14 @@ mod tests {
     #[test]
     fn batches_of_a_script_shrink_after_a_failure_and_grow_again() {
         let (combiner, binding, has_scope) = (Combiner::default(), Bytes::new(), false);
-        let key = (NamespaceId::new(1), Subject::Script { binding, has_scope });
+        let key = (
+            NamespaceId::new(1),
+            Subject::Script {
+                binding,
+                has_scope,
+                shard: ShardId::new(0),
+            },
+        );
         let members_max = || combiner.scripts().get_mut(&key).unwrap().count_call();
         let refused = ServiceError::new(Code::QuotaExceeded, "full");
         for (calls, error, expected) in [

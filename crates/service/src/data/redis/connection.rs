@@ -11,6 +11,7 @@ mod step;
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -374,7 +375,11 @@ impl<'a> Connection<'a> {
         let request = Finished {
             caller,
             request_id: &self.request_id,
-            operation: if is_uniform { first.name } else { "pipeline" },
+            operation: match is_uniform {
+                _ if caller.spans_shards.load(Relaxed) => "cross_shard_script",
+                true => first.name,
+                false => "pipeline",
+            },
             is_write: first.writes() || first.id == Id::Exec || writes(&self.batch),
             started_at,
             took,

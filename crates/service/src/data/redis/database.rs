@@ -2,6 +2,7 @@
 //!
 //! Commands whose keys are all in one shard of a strong namespace run as a program on that shard's
 //! leader. Commands that span shards go to `sharded`, and an eventual namespace goes to `eventual`.
+//! A script that declares keys of several shards, or that meets one on the leader, goes to `cross_shard`.
 //!
 //! A connection opens its database anew for every batch. It therefore follows changes of the
 //! policy, and a numbered database that was dropped is created again.
@@ -20,7 +21,7 @@ use ringwood_strong::model::{ShardId, Sharding, limits};
 use ringwood_types::NamespaceId;
 
 use super::reply_memory::ReplyMemory;
-use super::{Redis, access, combine, eventual, notify, sharded};
+use super::{Redis, access, combine, cross_shard, eventual, notify, sharded};
 use crate::admin::Namespaces;
 use crate::admission::Budget;
 use crate::context::RequestContext;
@@ -107,6 +108,11 @@ impl<'a> Database<'a> {
         let shard_of = |command| only_shard(&sharding, slice::from_ref(command), &[]);
         let size = |command: &Command| command.args().iter().map(Bytes::len).sum::<usize>();
         let (shard, mut len) = (shard_of(first), size(first));
+        if shard.is_none() && script::is_call(first) {
+            let spans =
+                |command: &&'c Command| script::is_call(command) && shard_of(command).is_none();
+            return &commands[..=rest.iter().take_while(spans).count()];
+        }
         let fits = |command: &&'c Command| {
             len += size(command);
             shard.is_some() && shard_of(command) == shard && len <= PROGRAM_LEN
@@ -124,10 +130,10 @@ impl<'a> Database<'a> {
         memory: &mut ReplyMemory<'_>,
         mut answer: impl FnMut(Reply),
     ) -> Result<usize> {
-        // If the shard splits, the first command leaves this block and is planned on its own.
-        'program: {
+        // If the commands need another shard, they leave this block and are planned again.
+        let spans_shards = 'program: {
             let Some(strong) = self.as_strong() else {
-                break 'program;
+                break 'program false;
             };
             let unchecked = if self.namespace.policy().auto_split {
                 commands
@@ -135,7 +141,7 @@ impl<'a> Database<'a> {
                 &commands[..1]
             };
             let Some(shard) = only_shard(&strong.sharding(), unchecked, &[]) else {
-                break 'program;
+                break 'program true;
             };
             let is_extended = check_support(strong, commands)?;
             if let [command] = commands
@@ -144,7 +150,9 @@ impl<'a> Database<'a> {
                 let combiner = &self.redis.state.combiner;
                 let ran = Box::pin(combiner.run(strong, context, shard, command, protocol));
                 let reply = match ran.await {
-                    Err(error) if error.is_moved => break 'program,
+                    Err(error) if error.is_moved || error.needs_other_shard => {
+                        break 'program error.needs_other_shard;
+                    }
                     reply => reply?,
                 };
                 if let Some(reply) = reply {
@@ -165,7 +173,9 @@ impl<'a> Database<'a> {
                 notify::prepare(strong, &mut program);
                 let enlarged = match strong.run(current, program, &[]).await {
                     Ok(ran) => break ran.output,
-                    Err(error) if error.is_moved => break 'program,
+                    Err(error) if error.is_moved || error.needs_other_shard => {
+                        break 'program error.needs_other_shard;
+                    }
                     Err(error) => {
                         Box::pin(memory.enlarge(error, &context.deadline, writes(commands)))
                     }
@@ -187,6 +197,13 @@ impl<'a> Database<'a> {
                 answer(Reply::Encoded(reply));
             }
             return Ok(done);
+        };
+        if spans_shards && script::is_call(&commands[0]) {
+            let replies = Box::pin(self.scripts_across_shards(context, commands, memory)).await?;
+            if let done @ 1.. = replies.len() {
+                replies.into_iter().for_each(answer);
+                return Ok(done);
+            }
         }
         let reply = Box::pin(self.run(context, &commands[0], &[], protocol, memory)).await?;
         answer(reply);
@@ -221,6 +238,7 @@ impl<'a> Database<'a> {
             }
         };
         let replies = atomically(
+            self.redis,
             strong,
             context,
             slice::from_ref(command),
@@ -248,7 +266,16 @@ impl<'a> Database<'a> {
         }
         // Without this, a long transaction would run several times until its short replies fit.
         memory.try_cover(commands.len() * SHORT_REPLY_LEN);
-        atomically(strong, context, commands, &watches.keys, protocol, memory).await
+        atomically(
+            self.redis,
+            strong,
+            context,
+            commands,
+            &watches.keys,
+            protocol,
+            memory,
+        )
+        .await
     }
 
     /// Adds `keys` to `watches`.
@@ -310,6 +337,25 @@ impl<'a> Database<'a> {
         Ok(reply.to_bytes(Protocol::Resp2))
     }
 
+    /// Runs scripts from the start of `commands`, and returns their replies. There may be none.
+    async fn scripts_across_shards(
+        &self,
+        context: &RequestContext<'_>,
+        commands: &[Command],
+        memory: &mut ReplyMemory<'_>,
+    ) -> Result<Vec<Reply>> {
+        let strong = self.strong()?;
+        let calls = &commands[..commands
+            .iter()
+            .take_while(|one| script::is_call(one))
+            .count()];
+        check_support(strong, calls)?;
+        let replies =
+            cross_shard::pipeline(self.redis, strong, context, calls, memory.room(strong)).await?;
+        count_keys(strong, &calls[..replies.len()]);
+        Ok(replies)
+    }
+
     /// Returns whether the namespace of the watched keys has been replaced by this one.
     fn was_recreated(&self, watches: &Watches) -> Result<bool> {
         match &watches.namespace {
@@ -326,6 +372,7 @@ impl<'a> Database<'a> {
 
 /// Runs `commands` as one transaction. Returns `None` if a watched key has changed.
 async fn atomically(
+    redis: Redis<'_>,
     strong: Strong<'_>,
     context: &RequestContext<'_>,
     commands: &[Command],
@@ -342,7 +389,7 @@ async fn atomically(
             ..*context
         };
         let sharding = strong.sharding();
-        let ran = match only_shard(&sharding, commands, watched) {
+        let mut ran = match only_shard(&sharding, commands, watched) {
             None => sharded::execute(strong, context, commands, watched, protocol, memory).await,
             Some(shard) => {
                 let room = memory.room(strong);
@@ -358,6 +405,12 @@ async fn atomically(
                 (strong.run(context, program, watched).await).map(|ran| ran.output.map(wrap))
             }
         };
+        if ran.as_ref().is_err_and(|error| error.needs_other_shard) {
+            ran = Box::pin(cross_shard::transaction(
+                redis, strong, context, commands, watched, memory,
+            ))
+            .await;
+        }
         match ran {
             Ok(replies) => return Ok(replies),
             Err(error) if error.is_moved => {
@@ -400,13 +453,6 @@ fn count_keys(strong: Strong<'_>, commands: &[Command]) {
 
 /// Returns the shard that has all the data of `commands` and all `watched` keys, if there is one.
 fn only_shard(sharding: &Sharding, commands: &[Command], watched: &[Watched]) -> Option<ShardId> {
-    if sharding.is_splittable()
-        && commands
-            .iter()
-            .any(|one| sharded::script_spans_groups(sharding, one))
-    {
-        return None;
-    }
     if sharding.count() == 1 {
         return Some(ShardId::new(0));
     }

@@ -49,10 +49,7 @@ pub(super) async fn scan(
         backend.replication.redis.issue(me, namespace, next)
     });
     let is_wanted = |(key, kind): &(Bytes, Kind)| {
-        let type_name = Shape::of(*kind).map_or("string", Shape::name).as_bytes();
-        let wanted = options.type_name.as_ref();
-        wanted.is_none_or(|wanted| wanted.eq_ignore_ascii_case(type_name))
-            && options.pattern.matches(key)
+        options.accepts(key, Shape::of(*kind).map_or("string", Shape::name))
     };
     let keys = keys.into_iter().filter(is_wanted).map(|(key, _)| key);
     Ok(Reply::Array(vec![

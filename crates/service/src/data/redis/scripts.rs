@@ -19,7 +19,7 @@ use tokio::time::timeout_at;
 
 pub(super) use self::registry::Cache;
 use self::registry::Registry;
-use super::{Redis, access, flush};
+use super::{Redis, access, flush, notify};
 use crate::auth::{Extent, Operation, Target, policy};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -71,6 +71,7 @@ impl<'a> Scripts<'a> {
                 memory,
             },
             flush,
+            realm: Some(notify::realm_of(name, context.principal())),
         };
         Ok(Self {
             context,

@@ -19,16 +19,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_env::{Random, SystemRandom};
+use ringwood_node::NodeError;
 use ringwood_protocol::topology::Feature;
 use ringwood_redis::command::Command;
-use ringwood_redis::interpreter;
+use ringwood_redis::interpreter::{self, Surroundings};
 use ringwood_redis::program::{Batch, pack_within};
 use ringwood_redis::pubsub::Emission;
 use ringwood_redis::remote::{Facts, RemoteStore, Request, Setting, Split, Wanted};
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_redis::script;
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
-use ringwood_strong::model::{Error, Limit, OpResult, Operation, Sharding};
+use ringwood_strong::model::{Error, Limit, OpResult, Operation};
 use ringwood_strong::program::{Halt, STEP_WORK};
 use tokio::time::{Instant, sleep};
 
@@ -53,7 +54,8 @@ const SHARD_ROOM_MIN: usize = 4 << 10;
 /// Bounds the memory of the attempts in this process.
 static LARGE_ATTEMPTS: LazyLock<Budget> = LazyLock::new(|| Budget::new(4));
 
-/// Returns one reply for each command, or `None` if a `watched` key has changed.
+/// Returns one reply for each command, or `None` if a `watched` key has changed. A script that needs
+/// several shards fails as it does on a leader.
 pub(super) async fn execute(
     strong: Strong<'_>,
     context: &RequestContext<'_>,
@@ -63,15 +65,6 @@ pub(super) async fn execute(
     memory: &mut ReplyMemory<'_>,
 ) -> Result<Option<Vec<Reply>>> {
     let sharding = strong.sharding();
-    if sharding.is_splittable()
-        && commands
-            .iter()
-            .any(|one| script_spans_groups(&sharding, one))
-    {
-        let detail = "a script runs on one shard, and the shards of this namespace split; keep \
-                      the keys of a script in one routing group";
-        return Err(ServiceError::new(Code::TransactionInvalid, detail));
-    }
     if let Some(split) = Split::new(commands, &sharding) {
         // Each shard gets an equal part of the room, until the room has its maximum size.
         let parts = u32::try_from(split.shards().count())
@@ -114,11 +107,9 @@ pub(super) async fn execute(
         ));
     }
     if commands.iter().any(script::is_call) {
-        let detail = "a script runs on one shard, but its keys, or those of another command of its \
-                      transaction, are in several shards; keep them in one shard";
-        return Err(ServiceError::new(Code::TransactionInvalid, detail));
+        return Err(NodeError::Strong(Error::other_shard()).into());
     }
-    let (mut pause, mut claim) = (FIRST_PAUSE, None);
+    let (mut backoff, mut claim) = (Backoff::default(), None);
     loop {
         let attempt = Attempt {
             strong,
@@ -135,35 +126,73 @@ pub(super) async fn execute(
             Ok(replies) => return Ok(Some(replies)),
             Err(Stop::Watched) => return Ok(None),
             Err(Stop::Failed(error)) => return Err(error),
-            Err(Stop::Conflict) if Instant::now() + pause >= context.deadline.expires_at() => {
-                let detail = "other clients kept changing the keys while the command read them \
-                              from their shards; retry, or keep these keys in one shard";
-                return Err(ServiceError::new(Code::Contended, detail));
-            }
-            Err(Stop::Conflict) => {}
+            Err(Stop::Conflict) => backoff.check(context)?,
         }
         let mut keys = Vec::from_iter(commands.iter().flat_map(Command::keys));
         keys.retain(|key| !key.is_empty());
         claim = strong.claim(&context.deadline, &keys).await;
         if claim.is_none() {
-            sleep(pause * (SystemRandom.next_u64() % 256) as u32 / 256).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            backoff.pause().await;
         }
     }
 }
 
-/// Returns whether `command` calls a script with keys that a split could separate.
-pub(super) fn script_spans_groups(sharding: &Sharding, command: &Command) -> bool {
-    let mut groups = command.keys().map(|key| sharding.routing().group(key));
-    script::is_call(command)
-        && groups
-            .next()
-            .is_some_and(|first| groups.any(|group| group != first))
+/// The growing pause between attempts that conflict with other clients.
+pub(super) struct Backoff(Duration);
+
+impl Default for Backoff {
+    fn default() -> Self {
+        Self(FIRST_PAUSE)
+    }
 }
 
-fn too_many_large() -> ServiceError {
-    let detail = "too many commands are copying large values between shards; retry later";
-    ServiceError::new(Code::Overloaded, detail)
+impl Backoff {
+    /// Fails if the request has no time for another attempt.
+    pub(super) fn check(&self, context: &RequestContext<'_>) -> Result<()> {
+        if Instant::now() + self.0 < context.deadline.expires_at() {
+            return Ok(());
+        }
+        let detail = "other clients kept changing the keys while the command read them from their \
+                      shards; retry, or keep these keys in one shard";
+        Err(ServiceError::new(Code::Contended, detail))
+    }
+
+    pub(super) async fn pause(&mut self) {
+        sleep(self.0 * (SystemRandom.next_u64() % 256) as u32 / 256).await;
+        self.0 = (self.0 * 2).min(PAUSE_MAX);
+    }
+}
+
+/// Waits for one of the permits of the attempts that need much time or memory.
+pub(super) async fn large_permit(
+    strong: Strong<'_>,
+    context: &RequestContext<'_>,
+) -> Result<Reservation> {
+    let permits = LARGE_ATTEMPTS.of(strong.namespace().id().into());
+    permits
+        .take(1, context.deadline.expires_at())
+        .await
+        .ok_or_else(|| {
+            let detail = "too many commands are copying large values between shards; retry later";
+            ServiceError::new(Code::Overloaded, detail)
+        })
+}
+
+/// Returns the setting for a run that starts now.
+pub(super) fn setting(strong: Strong<'_>, seed: u64) -> Setting {
+    let (node, namespace) = (strong.node(), strong.namespace());
+    let time = node.majority_time();
+    Setting {
+        sharding: strong.sharding(),
+        now: time.reached,
+        ttl_start: time.latest,
+        seed,
+        value_len_max: node.value_len_max(namespace),
+        string_len_max: node.string_len_max(namespace) as usize,
+        annotates_heads: node.supports(Feature::AnnotatedHeads),
+        has_long_elements: node.supports(Feature::LongElements),
+        default_ttl_ms: (namespace.policy().default_ttl).map(|ttl| ttl.saturating_mul(1000)),
+    }
 }
 
 /// The reason why an attempt has no replies.
@@ -218,9 +247,12 @@ fn interpret(
     let mut store = RemoteStore::new(facts, setting);
     store.set_budget(budget);
     let mut events = Vec::new();
-    let replies = commands.iter().map(|command| {
-        let events = reports_events.then_some(&mut events);
-        interpreter::execute_on_facts(&mut store, facts, command, events)
+    let around = Surroundings {
+        reports_events,
+        audience: None,
+    };
+    let replies = (commands.iter()).map(|command| {
+        interpreter::execute_on_facts(&mut store, facts, around, command, &mut events)
     });
     let replies = match replies.collect() {
         Ok(replies) => replies,
@@ -237,7 +269,7 @@ impl Attempt<'_> {
             let ran = match self.permit {
                 None => interpret(
                     &self.facts,
-                    self.setting(),
+                    setting(self.strong, self.seed),
                     self.commands,
                     STEP_WORK,
                     notify::reports_events(self.strong),
@@ -246,9 +278,7 @@ impl Attempt<'_> {
             };
             let is_large = |ran: &Ran| ran.is_err() && self.facts.size() > SMALL_LEN_MAX;
             let Some(ran) = ran.filter(|ran| self.permit.is_some() || !is_large(ran)) else {
-                let until = self.context.deadline.expires_at();
-                let permits = LARGE_ATTEMPTS.of(self.strong.namespace().id().into());
-                self.permit = Some(permits.take(1, until).await.ok_or_else(too_many_large)?);
+                self.permit = Some(large_permit(self.strong, self.context).await?);
                 continue;
             };
             match ran {
@@ -270,7 +300,7 @@ impl Attempt<'_> {
     async fn interpret_off_thread(&mut self) -> Result<Option<Ran>, Stop> {
         // The thread keeps the permit even if the client disconnects.
         let (facts, permit) = (mem::take(&mut self.facts), self.permit.take());
-        let (setting, commands) = (self.setting(), self.commands.to_vec());
+        let (setting, commands) = (setting(self.strong, self.seed), self.commands.to_vec());
         let reports_events = notify::reports_events(self.strong);
         let run = move || {
             (
@@ -284,21 +314,6 @@ impl Attempt<'_> {
             .await
             .map_err(|_| ServiceError::unexpected_reply())?;
         Ok(ran?)
-    }
-
-    fn setting(&self) -> Setting {
-        let (node, namespace) = (self.strong.node(), self.strong.namespace());
-        let time = node.majority_time();
-        Setting {
-            sharding: self.strong.sharding(),
-            now: time.reached,
-            ttl_start: time.latest,
-            seed: self.seed,
-            value_len_max: node.value_len_max(namespace),
-            string_len_max: node.string_len_max(namespace) as usize,
-            annotates_heads: node.supports(Feature::AnnotatedHeads),
-            default_ttl_ms: (namespace.policy().default_ttl).map(|ttl| ttl.saturating_mul(1000)),
-        }
     }
 
     /// Fetches as many heads as fit: those of `wanted`, which is sorted, and then those of the commands.

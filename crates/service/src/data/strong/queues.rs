@@ -45,23 +45,31 @@ impl<'a> Strong<'a> {
     /// A claim ends without notice at an election, so transactions must still check what they have
     /// read.
     pub(crate) async fn claim(self, deadline: &Deadline, keys: &[&Bytes]) -> Option<Place<'a>> {
-        let mut place = Place::new(
+        self.claimant(keys).claim(deadline).await
+    }
+
+    /// Like [`claim`](Self::claim), for all keys of the namespace. It needs peer protocol 15.
+    pub(crate) async fn claim_all(self, deadline: &Deadline) -> Option<Place<'a>> {
+        let (mut place, all) = (
+            self.claimant(&[]),
+            vec![Bytes::from_static(Waiter::ALL_KEYS)],
+        );
+        place.keys = self
+            .sharding()
+            .shards()
+            .map(|shard| (shard, all.clone()))
+            .collect();
+        place.claim(deadline).await
+    }
+
+    fn claimant(self, keys: &[&Bytes]) -> Place<'a> {
+        Place::new(
             self.backend,
             self.waiters,
             self.namespace,
             Want::Claim,
             keys,
-        );
-        if !place.begin() {
-            return None;
-        }
-        // ORDER: all claims take their shards in ascending order, so no two wait for each other.
-        for &shard in place.keys.keys() {
-            if !place.wait(shard, deadline.timeout(), deadline).await.ok()? {
-                return None;
-            }
-        }
-        Some(place)
+        )
     }
 }
 
@@ -106,11 +114,15 @@ impl<'a> Place<'a> {
     /// Returns the conditions that let a transaction use this waiter's turn. They always hold.
     pub(crate) fn conditions(&self) -> Vec<Watched> {
         let joined = self.keys.values().filter(|_| self.has_joined);
-        let condition = |keys: &Vec<Bytes>| Watched {
-            key: keys[0].clone(),
+        joined.map(|keys| self.condition(&keys[0])).collect()
+    }
+
+    /// Returns that condition for the shard of `key`.
+    pub(crate) fn condition(&self, key: &Bytes) -> Watched {
+        Watched {
+            key: key.clone(),
             check: Check::OnBehalfOf { waiter: self.id },
-        };
-        joined.map(condition).collect()
+        }
     }
 
     /// Waits until each of the shards has a leader that a majority follows.
@@ -161,6 +173,19 @@ impl<'a> Place<'a> {
             let runtime = &self.backend.replication.strong;
             runtime.detach(&self.namespace, Request::Queue { shard, request });
         }
+    }
+
+    async fn claim(mut self, deadline: &Deadline) -> Option<Self> {
+        if !self.begin() {
+            return None;
+        }
+        // ORDER: all claims take their shards in ascending order, so no two wait for each other.
+        for &shard in self.keys.keys() {
+            if !self.wait(shard, deadline.timeout(), deadline).await.ok()? {
+                return None;
+            }
+        }
+        Some(self)
     }
 
     /// Notes that the waiter is about to join, and returns whether there are queues to join.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ringwood_node::{Node, Strong, StrongReceiver};
-use ringwood_redis::interpreter::Redis;
+use ringwood_redis::interpreter::RedisWith;
 use ringwood_strong::driver::Settings;
 use ringwood_strong::group::DirectReads;
 use tokio::runtime::Handle;
@@ -19,6 +19,7 @@ use super::ClusterLink;
 use super::queue::{self, Sender};
 use super::task::{End, Task};
 use crate::admission::Scheduler;
+use crate::runtime::pubsub::HubAudience;
 
 /// More lanes would only make the batches and the frames smaller.
 const LANES_MAX: usize = 16;
@@ -42,7 +43,10 @@ pub(super) fn start(
     cluster: &Arc<OnceLock<ClusterLink>>,
     started: Instant,
     queue_bytes: usize,
+    audience: HubAudience,
 ) -> LaneHandles {
+    // The lanes need a static interpreter. A node creates only this one.
+    let interpreter: &RedisWith = Box::leak(Box::new(RedisWith(Box::new(audience))));
     let workers = Handle::current().metrics().num_workers();
     let count = NonZeroUsize::new(LANES_MAX.min(workers - 1)).unwrap_or(NonZeroUsize::MIN);
     let create = move || {
@@ -50,7 +54,7 @@ pub(super) fn start(
             mail_len_max: queue_bytes,
             ..Settings::default()
         };
-        settings.group.interpreter = &Redis;
+        settings.group.interpreter = interpreter;
         let mut lanes = Strong::new_lanes(&node, settings, count);
         for lane in &mut lanes {
             lane.offer_reads(direct_reads.clone());

@@ -18,7 +18,12 @@ async fn all_lanes_restart_with_their_data_after_a_panic() {
         ..Policy::default()
     };
     let namespace = node.namespace_admin().create("locks", policy).unwrap();
-    let runtime = StrongRuntime::new(node, Arc::new(Scheduler::new(1, 100)), 1 << 20);
+    let runtime = StrongRuntime::new(
+        node,
+        Arc::new(Scheduler::new(1, 100)),
+        1 << 20,
+        Default::default(),
+    );
     let deadline = Deadline::after(Duration::from_secs(600));
     let write = |n| Operation::put(format!("key{n}").into(), "value".into());
     let mut put = Transaction::of(write(0));

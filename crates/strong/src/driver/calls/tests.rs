@@ -56,6 +56,16 @@ fn calls_2_write_fails_definitely_only_if_no_attempt_can_apply() {
         (Some("i"), vec![lost.clone(), refused], OutcomeUnknown),
         // This view lacks the split, so the call waits for it (`calls-3`).
         (Some("i"), vec![lost.clone(), Some(Error::Moved)], NoLeader),
+        (
+            Some("i"),
+            vec![lost.clone(), Some(Error::Conflict)],
+            Error::Conflict,
+        ),
+        (
+            Some("i"),
+            vec![lost.clone(), Some(Error::other_shard())],
+            Error::other_shard(),
+        ),
         (Some("i"), vec![lost, Some(DiskFull)], OutcomeUnknown),
     ] {
         assert_eq!(outcome(put(key), &errors), expected, "{errors:?}");

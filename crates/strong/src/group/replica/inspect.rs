@@ -66,6 +66,7 @@ impl Replica {
             is_receiving_snapshot: false,
             elections_won: self.elections_won,
             requests: self.requests,
+            is_coupled: self.storage.shard.is_coupled(),
             split: self.storage.shard.split_rows().clone(),
             followers: followers.collect(),
         }

@@ -1,60 +1,103 @@
-//! One step of an [`Eviction`] on a shard.
+//! A shard's part in an [eviction](crate::cache): the census, and the deletion of victims.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::{Draft, deletion_size};
+use super::{Draft, Footprint, deletion_size, usage_change};
+use crate::cache::{Candidate, Census};
 use crate::format::Table;
-use crate::model::{DeleteCause, KeyRange};
-use crate::program::{Eviction, Halt};
+use crate::model::{DeleteCause, KeyRange, large_value_len};
+use crate::program::Halt;
+use crate::shard::view::Found;
 
-/// The maximum number of rows that one step visits, including deleted ones.
-const STEP_ROWS_MAX: usize = 1000;
+/// A page ends after this many rows, including deleted ones, or after this many bytes of keys.
+const PAGE_ROWS_MAX: usize = 1000;
+const PAGE_LEN_MAX: usize = 256 << 10;
 
 impl Draft<'_> {
-    /// Moves the hand over some keys, and returns how many it has deleted.
-    pub(super) fn evict(&mut self, hand: &mut Eviction) -> Result<u64, Halt> {
-        let range = KeyRange {
-            start: hand.from.clone(),
-            end: None,
+    /// Notes that a client has read `key`.
+    #[inline]
+    pub(in crate::shard) fn touch(&self, key: &[u8]) {
+        (self.environment.recency).touch(key, || self.environment.ttl_start);
+    }
+
+    /// Returns the size of the shard, and the page of keys that starts at `from`.
+    pub(super) fn census(&self, from: Option<Bytes>) -> Result<Census, Halt> {
+        let (now, last) = (self.environment.ttl_start, self.environment.last);
+        // The size depends on every entry.
+        self.view.observe(last);
+        let keys = self.view.usage.keys.try_into().unwrap_or(0);
+        let mut census = Census {
+            now,
+            last,
+            keys,
+            bytes: self.view.usage.bytes.try_into().unwrap_or(0),
+            is_warm: self.environment.recency.renew(now, keys),
+            ..Census::default()
         };
-        let (mut candidates, mut next) = (Vec::new(), None);
-        let (mut rows, mut keys_len) = (0, 0);
+        let Some(start) = from else {
+            return Ok(census);
+        };
+        let (range, mut rows, mut len) = (KeyRange { start, end: None }, 0, 0);
         self.view.visit(Table::Keys, &range, false, |key, found| {
-            (rows, keys_len) = (rows + 1, keys_len + key.len());
-            let is_full = deletion_size(rows, keys_len) > self.environment.entry_len_max / 2;
-            if rows > STEP_ROWS_MAX || (rows > 1 && is_full) {
-                next = Some(Bytes::copy_from_slice(key));
+            if rows == PAGE_ROWS_MAX || len >= PAGE_LEN_MAX {
+                census.next = Some(Bytes::copy_from_slice(key));
                 return Ok(ControlFlow::Break(()));
             }
-            // A key with a lease may be a lock. The chunks of a large value are not in the shard.
-            if let Some(record) = found.record(|_| Bytes::new())?
-                && record.lease.is_none()
-                && !record.is_manifest()
-            {
-                hand.observe(record.revision);
-                candidates.push((Bytes::copy_from_slice(key), record.revision));
-            }
+            (rows, len) = (rows + 1, len + key.len());
+            census.page.extend(self.candidate(key, found)?);
             Ok(ControlFlow::Continue(()))
         })?;
-        // The size depends on every entry.
-        self.view.observe(self.environment.last);
-        let mut deleted = 0;
-        for (key, revision) in candidates {
-            let bytes = self.view.usage.bytes + self.tally.usage.bytes;
-            if u64::try_from(bytes).unwrap_or(0) <= hand.bytes_max {
-                next = Some(key);
+        Ok(census)
+    }
+
+    /// Deletes as many `victims` as fit into an entry, and returns their number.
+    pub(super) fn evict(&mut self, victims: &[Candidate]) -> Result<u64, Halt> {
+        let (mut deleted, mut keys_len) = (0, 0);
+        for victim in victims {
+            keys_len += victim.key.len();
+            if deleted > 0 && deletion_size(deleted, keys_len) > self.environment.entry_len_max / 2
+            {
                 break;
             }
-            if hand.pass(revision, self.environment.last)
-                && let Some(record) = self.get(&key)?
+            // INVARIANT eviction-1
+            if self.environment.recency.used_at(&victim.key) <= victim.used_at
+                && let Some(record) = self.get(&victim.key)?
+                && record.revision == victim.revision
             {
-                self.delete(&key, (&record).into(), DeleteCause::Requested)?;
+                self.delete(&victim.key, (&record).into(), DeleteCause::Requested)?;
                 deleted += 1;
             }
         }
-        hand.advance(next);
-        Ok(deleted)
+        Ok(deleted as u64)
+    }
+
+    fn candidate(&self, key: &[u8], found: Found<'_>) -> Result<Option<Candidate>, Halt> {
+        let mut stored_len = 0;
+        let without_value = found.record(|value| {
+            stored_len = value.len();
+            Bytes::new()
+        })?;
+        let Some(record) = without_value else {
+            return Ok(None);
+        };
+        let mut footprint = Footprint::from(&record);
+        footprint.value_len += stored_len;
+        let manifest = match record.is_manifest() {
+            true => found.record(Bytes::copy_from_slice)?,
+            false => None,
+        };
+        Ok(Some(Candidate {
+            key: Bytes::copy_from_slice(key),
+            revision: record.revision,
+            used_at: self.environment.recency.used_at(key),
+            len: usage_change(key, None, Some(footprint))
+                .bytes
+                .unsigned_abs(),
+            chunks_len: manifest.map_or(0, |manifest| large_value_len(&manifest.value)),
+            has_ttl: record.expires_at.is_some(),
+            has_lease: record.lease.is_some(),
+        }))
     }
 }

@@ -15,13 +15,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::undo::{Undo, UndoLog};
 use super::{Draft, Environment, Writes};
+use crate::cache::{Candidate, Census};
 use crate::format::{LeaseRow, Table, lease_of_key};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{
     Collection, CollectionId, DeleteCause, Error, KeyRange, Kind, LeaseId, Limit, Program, Record,
     Usage, limits, parts_len, validate_key,
 };
-use crate::program::{Eviction, Halt, Head, KeyVisitor, ROW_WORK, Store};
+use crate::program::{Halt, Head, KeyVisitor, ROW_WORK, Store};
 use crate::shard::meter::Meter;
 use crate::shard::view::malformed;
 
@@ -33,6 +34,8 @@ const ROW_OVERHEAD: usize = 32;
 const RESERVED_LEN: usize = limits::RECORDED_OUTPUT_LEN_MAX + 1024;
 /// The number of elements that a program remembers. It covers the nodes that a batch of commands changes.
 const RECENT_MAX: usize = 256;
+/// A larger element is not remembered, because no command accounts for that memory.
+const RECENT_LEN_MAX: usize = 16 << 10;
 
 impl Draft<'_> {
     /// Runs `program`, and returns its output.
@@ -43,6 +46,8 @@ impl Draft<'_> {
             draft: self,
             program,
             read_len: 0,
+            marked_read_len: 0,
+            first_key: None,
             keys_visited: 0,
             recent: BTreeMap::new(),
         };
@@ -105,6 +110,10 @@ struct ShardStore<'r, 'a> {
     draft: &'r mut Draft<'a>,
     program: &'r Program,
     read_len: usize,
+    /// The value of `read_len` at the start of the present command.
+    marked_read_len: usize,
+    /// The first key since [`Store::begin_independent`], in a shard that can split.
+    first_key: Option<Bytes>,
     keys_visited: usize,
     /// The stored elements that a writing program has read last. A write needs their sizes again.
     recent: BTreeMap<Bytes, Option<Bytes>>,
@@ -132,6 +141,10 @@ impl Store for ShardStore<'_, '_> {
         (self.program.string_len_max as usize).min(limits::STRING_LEN_MAX)
     }
 
+    fn has_long_elements(&self) -> bool {
+        self.program.has_long_elements
+    }
+
     fn may_join(&self) -> bool {
         self.program.may_join
     }
@@ -146,7 +159,10 @@ impl Store for ShardStore<'_, '_> {
     }
 
     fn get(&mut self, key: &Bytes) -> Result<Option<Head>, Halt> {
-        let head = self.record(key)?.map(Head::from);
+        let head = self
+            .record(key)?
+            .map(Head::from)
+            .inspect(|_| self.draft.touch(key));
         self.count_read(head.as_ref().map(|head| &head.value))?;
         Ok(head)
     }
@@ -308,12 +324,26 @@ impl Store for ShardStore<'_, '_> {
         self.check_len()
     }
 
-    fn evict(&mut self, hand: &mut Eviction) -> Result<u64, Halt> {
+    fn census(&mut self, from: Option<Bytes>) -> Result<Census, Halt> {
+        self.leave_to_leader()?;
+        self.draft.census(from)
+    }
+
+    fn evict(&mut self, victims: &[Candidate]) -> Result<u64, Halt> {
         self.check_writable()?;
-        self.draft.evict(hand)
+        self.draft.evict(victims)
+    }
+
+    fn begin_independent(&mut self) {
+        self.first_key = None;
+    }
+
+    fn written_len(&self) -> usize {
+        self.draft.tally.len
     }
 
     fn mark(&mut self) {
+        self.marked_read_len = self.read_len;
         self.draft.mark();
     }
 
@@ -355,9 +385,13 @@ impl ShardStore<'_, '_> {
         if environment.sharding.of_key(key) != environment.shard
             && !environment.sharding.owns(environment.shard, key)
         {
-            let why = "the script or program used a key of another shard; keep all of its keys in \
-                       one shard";
-            return Err(Error::invalid(why).into());
+            return Err(Error::other_shard().into());
+        }
+        if environment.sharding.is_splittable() && !self.draft.changes.spans_groups {
+            let routing = environment.sharding.routing();
+            let first = self.first_key.get_or_insert_with(|| key.clone());
+            self.draft.changes.spans_groups =
+                first != key && routing.group(first) != routing.group(key);
         }
         self.draft.get_and_keep(key)
     }
@@ -382,7 +416,9 @@ impl ShardStore<'_, '_> {
                 if self.recent.len() == RECENT_MAX {
                     self.recent.clear();
                 }
-                self.recent.insert(row_key.clone(), value.clone());
+                if value.as_ref().map_or(0, Bytes::len) <= RECENT_LEN_MAX {
+                    self.recent.insert(row_key.clone(), value.clone());
+                }
                 Ok(value)
             }
         }
@@ -455,7 +491,7 @@ impl ShardStore<'_, '_> {
         if self.read_len > 2 * SPENT_LEN {
             self.leave_to_leader()?;
         }
-        match self.read_len > limits::READ_LEN_MAX {
+        match self.read_len - self.marked_read_len > limits::READ_LEN_MAX {
             true => Err(Limit::ReadLen.into()),
             false => Ok(()),
         }

@@ -31,6 +31,12 @@ impl Server<'_> {
     pub(super) fn get(&mut self, run: Run, key: &Bytes, mode: ReadMode) -> Result<(), Wait> {
         let hides_overdue = self.committer.is_none() && is_planted(Plant::FollowerExpiresKey);
         let read = self.read(run, mode, |draft| draft.get_value(key))?;
+        // The reclaimer of large values reads without a bound, and must not keep them in a cache.
+        if let Ok(Some(record)) = &read.result
+            && (is_fresh(mode) || !record.is_manifest())
+        {
+            self.turn.touch(key);
+        }
         let (revision, now) = (read.observed, self.turn.context.now.wall);
         let result = read.result.map(|record| ShardResponse::Record {
             record: record.filter(|record| !(hides_overdue && record.is_overdue(now))),

@@ -34,14 +34,15 @@ impl Server<'_> {
         &mut self,
         run: Run,
         transaction: &Transaction,
-        evaluated: &Evaluated<Verdict>,
+        evaluated: &mut Evaluated<Verdict>,
     ) -> Result<(), Wait> {
-        let (now, queues) = (self.turn.context.now, &mut self.turn.tenure.queues);
-        if queues.is_empty() {
+        if self.turn.tenure.queues.is_empty() {
             return Ok(());
         }
+        let is_exempt = self.turn.tenure.screen(transaction, evaluated);
+        let (now, queues) = (self.turn.context.now, &mut self.turn.tenure.queues);
         let waiter = transaction.waiter();
-        let is_admitted = queues.admit(run.ticket, waiter, &evaluated.changes.effects);
+        let is_admitted = is_exempt || queues.admit(run.ticket, waiter, &evaluated.changes.effects);
         let is_final = evaluated.changes.is_write || evaluated.result.is_err();
         match waiter {
             Some(id) if is_admitted && is_final => queues.leave(id),

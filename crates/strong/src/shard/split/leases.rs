@@ -1,8 +1,9 @@
 //! Divides the leases of a parent between its children.
 //!
 //! One entry ends a lease and deletes its keys, so they must stay on one shard. A lease from before the
-//! conversion of its namespace can have keys that are far from the position in its id. If they all belong
-//! to the other child, the lease goes there too, and both children store its new [home](LeaseHome).
+//! conversion of its namespace, or before a change of routing, can have keys that are far from the position
+//! in its id. If they all belong to the other child, the lease goes there too, and both children store
+//! its new [home](LeaseHome).
 //!
 //! A lease may move again in a later split, which only the shards of that split record. Each home lies in
 //! the shard that had the previous one, so a request that follows the homes arrives at the lease.
@@ -13,9 +14,7 @@ use std::ops::ControlFlow;
 use ringwood_wire::Encoded;
 
 use super::standing::Division;
-use crate::format::{
-    Effect, Effects, LeaseCheckpoint, LeaseHome, LeaseKind, LeaseRow, Table, lease_key,
-};
+use crate::format::{Effect, Effects, LeaseCheckpoint, LeaseHome, LeaseRow, Table, lease_key};
 use crate::model::{KeyRange, LeaseId, Revision};
 use crate::program::Halt;
 use crate::shard::view::View;
@@ -36,7 +35,7 @@ impl Homes {
         self.0
             .extend(view.lease_rows::<LeaseHome>(Table::LeaseHomes)?);
         for (lease, row) in view.lease_rows::<LeaseRow>(Table::Leases)? {
-            if row.kind == LeaseKind::OneGroup || row.keys == 0 {
+            if row.keys == 0 {
                 continue;
             }
             let (side, keys) = (

@@ -221,19 +221,15 @@ fn refused_command_is_undone_alone() {
 }
 
 #[test]
-fn eviction_deletes_the_older_keys_until_the_shard_fits() {
+fn eviction_1_victim_that_is_read_after_its_census_stays() {
     let mut shard = Replicas::new();
     for key in ["e", "d", "c", "b", "a"] {
         shard.script(&[&format!("put {key} 0 {}", "v".repeat(1000))]);
     }
     shard.context.is_quota_reached = true;
-    assert_eq!(shard.script(&["evict 6000"]), ["0"]);
-    assert_eq!(shard.script(&["evict 4900"]), ["1"]);
-    assert_eq!(shard.script(&["evict 2900"]), ["2"]);
-    assert_eq!(
-        shard.script(&["count,get c,get d,get e"]),
-        ["2,none,none,none"]
-    );
+    shard.context.now.wall += 1;
+    assert_eq!(shard.script(&["evict a"]), ["4"]);
+    assert_eq!(shard.script(&["count,delete a"]), ["1,true"]);
 }
 
 #[test]
@@ -353,4 +349,21 @@ fn plain_record_keeps_its_encoding() {
         crate::format::record_header(&record, &mut Default::default()),
         [&[1][..], &metadata].concat()
     );
+}
+
+#[test]
+fn leader_is_coupled_while_many_programs_span_routing_groups() {
+    let mut shard = Replicas::new();
+    let sharding = shard.leader.sharding.clone().splittable(false);
+    shard.leader.configure(&sharding);
+    for (line, times, is_coupled) in [
+        ("get a,get a", 150, false),
+        ("get a,get b", 150, true),
+        ("get b", 500, false),
+    ] {
+        for _ in 0..times {
+            shard.script(&[line]);
+        }
+        assert_eq!(shard.leader.is_coupled(), is_coupled, "{line}");
+    }
 }

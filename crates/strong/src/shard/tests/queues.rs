@@ -144,3 +144,31 @@ fn queues_1_claims_and_writes_run_in_order_of_arrival() {
     shard.submit(true, ShardRequest::Queue { request });
     assert_eq!(shard.get("a").unwrap().value, "the last one");
 }
+
+#[test]
+fn optimistic_program_gives_way_to_claims_without_waiting() {
+    let mut shard = Replicas::new();
+    let [first, second] = [1, 2].map(|number| WaiterId::Random { number });
+    let commit = |shard: &mut Replicas, waiter: Option<WaiterId>| {
+        let program = Program {
+            is_optimistic: true,
+            ..Script::program(&["put k 0 v"])
+        };
+        let mut transaction = Transaction::of(Operation::Run { program });
+        if let Some(waiter) = waiter {
+            transaction = transaction.when(bytes("k"), Check::OnBehalfOf { waiter });
+        }
+        shard.transact(transaction).err()
+    };
+    shard.queue(first, Want::Claim, &["k"]);
+    assert_eq!(commit(&mut shard, None), Some(Error::Conflict));
+    assert_eq!(commit(&mut shard, Some(second)), None);
+
+    // A claim on all keys also holds back the claimants of single keys, and plain writes.
+    shard.queue(second, Want::Claim, &[""]);
+    let held = shard.start(put("other", "v"));
+    assert_eq!(commit(&mut shard, Some(first)), Some(Error::Conflict));
+    assert!(shard.response(held).is_none());
+    assert_eq!(commit(&mut shard, Some(second)), None);
+    assert!(shard.response(held).is_some());
+}

@@ -15,7 +15,7 @@ use super::cluster::{PATIENCE, POLL, Urls};
 use crate::http::ask;
 
 /// The number of consecutive ports that a demo cluster uses.
-const PORTS: u16 = 300;
+pub(super) const PORTS: u16 = 300;
 pub(crate) struct Nodes {
     binary: PathBuf,
     base_port: u16,
@@ -38,8 +38,8 @@ impl Nodes {
         options: &[&str],
     ) -> Result<Self> {
         let has_resp = options.contains(&"--resp");
-        // The cluster may double in size.
-        let base_port = ports::free_ports(PORTS + if has_resp { 2 * count + 1 } else { 0 })?;
+        // Each node that joins later takes the next Redis port.
+        let base_port = ports::free_ports(PORTS + if has_resp { PORTS / 2 } else { 0 })?;
         let mut command = Command::new(binary);
         command.args(["demo", "--nodes", &count.to_string()]);
         command.args(["--base-port", &base_port.to_string()]);

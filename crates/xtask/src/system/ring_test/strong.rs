@@ -1,10 +1,11 @@
 //! The strong test: the faults of the ring test, on a cluster with a strong namespace.
 //!
-//! Three kinds of clients send their requests to random nodes:
+//! Four kinds of clients send their requests to random nodes:
 //!
 //! - `bank` transfers amounts between accounts in different shards. The total never changes.
 //! - `counter` increments one key with compare-and-set. No increment is lost or applied twice.
 //! - `watcher` follows all keys, and must see every write once and in order.
+//! - `scripts` runs Redis scripts across the shards, and checks its own history.
 //!
 //! `clients` runs them, and `history` checks strict serializability. `growth` is a separate test with
 //! the same clients.
@@ -15,6 +16,8 @@ mod clients;
 mod counter;
 pub(crate) mod growth;
 mod history;
+mod redis;
+mod scripts;
 mod watcher;
 
 use std::path::Path;
@@ -30,6 +33,8 @@ use crate::{binary, process};
 
 use clients::Clients;
 use history::History;
+use redis::Listeners;
+use scripts::Scripts;
 
 /// The name and the path of the strong namespace.
 const NAME: &str = "strong";
@@ -66,7 +71,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         "strong test: seed {seed}, in {}",
         directory.path().display()
     );
-    let nodes = Nodes::start(&binary, directory.path(), arguments.nodes)?;
+    let nodes = Nodes::start_demo(&binary, directory.path(), arguments.nodes, &["--resp"])?;
     println!("{:#}", trial(nodes, arguments, seed)?);
     process::check_no_panic(directory.path())?;
     // Clean up only on success, so that a failed run can be inspected.
@@ -83,7 +88,8 @@ fn trial(mut nodes: Nodes, arguments: &Arguments, seed: u64) -> Result<Value> {
     urls.create_namespace(NAME, &policy)?;
 
     let mut clients = Clients::open(&urls, seed, arguments.clients, &[])?;
-    let faults = clients.work_during(Vec::new(), |has_failed| {
+    let scripts = Scripts::new(Listeners(urls.clone()));
+    let faults = clients.work_during(scripts.clients(Draw(seed)), |has_failed| {
         let mut faults = Faults::new(&mut nodes, Draw(seed));
         let until = Instant::now() + Duration::from_secs(arguments.seconds);
         while Instant::now() < until && !has_failed() {
@@ -93,6 +99,7 @@ fn trial(mut nodes: Nodes, arguments: &Arguments, seed: u64) -> Result<Value> {
     })?;
     let healed = urls.until_whole()?;
     let mut figures = clients.check(History::default())?;
+    figures["scripts"] = scripts.check()?;
     nodes.stop()?;
 
     figures["seed"] = seed.into();

@@ -143,7 +143,7 @@ impl<'a> Admission<'a> {
             (Division::Impossible | Division::Empty | Division::NoRoom, _) => {
                 return Err(SplitObstacle::Indivisible);
             }
-            (Division::Unknown, _) => None,
+            (Division::Unknown | Division::Coupled, _) => None,
             (Division::At { for_growth, .. }, Cause::Size) if may_be_uneven => Some(for_growth),
             (Division::At { median, .. }, _) => Some(median),
         };

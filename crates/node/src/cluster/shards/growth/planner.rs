@@ -13,7 +13,7 @@ use super::admission::{Admission, Cause, SplitObstacle};
 use super::balance::{self, Change};
 use super::heat::{Heat, WINDOWS};
 use super::merges::Merges;
-use super::report::{LoadReports, LoadRequest};
+use super::report::{Division, LoadReports, LoadRequest};
 use super::survey::Survey;
 
 /// The pause after a failed split doubles this often. Each aborted split uses two of 65,536 ids.
@@ -181,9 +181,10 @@ impl ShardPlanner {
         let &(leader, load) = survey.led.get(&group).filter(|(_, load)| load.keys > 1)?;
         let policy = &survey.policies[&group.namespace];
         let is_large = load.bytes > policy.split_threshold();
+        let is_hot = self.heat.needs_relief(group, leader);
         let causes = [
             (is_large, Cause::Size),
-            (self.heat.needs_relief(group, leader), Cause::Load),
+            (is_hot && load.division != Division::Coupled, Cause::Load),
         ];
         let causes = causes
             .into_iter()

@@ -69,6 +69,9 @@ pub enum Division {
     Empty,
     /// The node has no room for further former shards. It reports this unasked, from protocol 14 on.
     NoRoom,
+    /// The request did not ask for them, and a split would make many requests slower. This needs
+    /// protocol 15.
+    Coupled,
     /// The shard can split.
     At {
         /// Divides the bytes evenly.
@@ -98,6 +101,7 @@ encoded_variants!(Division {
     3 => At { median, for_growth },
     4 => Empty {},
     5 => NoRoom {},
+    6 => Coupled {},
 });
 
 impl RpcRequest for LoadRequest {

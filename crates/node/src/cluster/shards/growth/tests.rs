@@ -299,6 +299,35 @@ fn busy_shard_splits_after_five_minutes_if_a_node_has_capacity() {
 }
 
 #[test]
+fn coupled_shard_splits_for_size_but_not_for_load() {
+    for (bytes, splits) in [(GIB, false), (5 * GIB, true)] {
+        let (mut world, mut commands) = (World::new(3, &auto(1), (bytes, 8000)), Vec::new());
+        while world.seconds < 900 {
+            world.seconds += 10;
+            let mut reports = world.reports();
+            for shard in reports
+                .values_mut()
+                .flat_map(|one| &mut one.lanes[0].shards)
+            {
+                shard.division = Division::Coupled;
+            }
+            let now = Time::ZERO.after(Duration::from_secs(world.seconds));
+            commands.extend(world.planner.plan(now, &world.topology, &reports));
+        }
+        assert_eq!(!commands.is_empty(), splits);
+    }
+}
+
+#[test]
+fn first_split_invalidates_a_planned_change_of_the_policy() {
+    let mut world = World::new(3, &auto(1), (GIB, 0));
+    let revision = |world: &World| world.topology.namespaces().last().unwrap().revision;
+    let before = revision(&world);
+    world.split_all();
+    assert_eq!(revision(&world), before + 1);
+}
+
+#[test]
 fn shard_that_one_group_dominates_splits_only_once() {
     for load in [(60 * GIB, 0), (GIB, 9000)] {
         let mut world = World::new(3, &auto(1), load);

@@ -33,6 +33,7 @@ const WORDING = {
   requests_per_second: { hint: NO_LIMIT },
   bytes_max: { label: "Storage quota in MiB", hint: NO_LIMIT, unit: 1 << 20 },
   evict: { label: "At the quota", states: ["reject puts", "delete old keys"] },
+  evict_volatile: { label: "Keys to evict", states: ["all", "only with a TTL"] },
   history_seconds: { label: "Watch history in seconds" },
   shards_max: { label: "Most shards" },
   split_bytes: { label: "Split size in MiB", unit: 1 << 20 },
@@ -78,7 +79,8 @@ function fieldsOf(policy, withLimits) {
   const scopes = ["all", policy.mode, policy.auto_split && "splitting"];
   const order = [...Object.keys(WORDING), ...POLICY_FIELDS.map(({ name }) => name)];
   // The form omits `auto_split`, which cannot be undone and so needs a confirmation.
-  return POLICY_FIELDS.filter(({ name }) => name !== "auto_split")
+  // It also omits `routing`, which few namespaces can change.
+  return POLICY_FIELDS.filter(({ name }) => name !== "auto_split" && name !== "routing")
     .filter(({ scope, tenant }) => scopes.includes(scope) && (tenant === true || withLimits))
     .sort((one, other) => order.indexOf(one.name) - order.indexOf(other.name));
 }

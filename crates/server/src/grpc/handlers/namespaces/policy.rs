@@ -50,6 +50,7 @@ fn slots(message: &mut pb::NamespacePolicy) -> Vec<(&'static str, Slot<'_>)> {
         shards_max: U32,
         split_bytes: U64,
         protected: Bool,
+        evict_volatile: Bool,
     }
 }
 

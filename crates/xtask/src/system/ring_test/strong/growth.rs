@@ -6,7 +6,7 @@
 //!
 //! - `probe` times writes to all shards, and repeats earlier ones with their idempotency keys.
 //! - `backups` takes one backup after another, and finally restores some.
-//! - `locks` and `queue` use a lock and a Redis queue, in the run by hash.
+//! - `locks` and `queue` use a lock and a Redis queue, in the run by hash. Only that run has scripts.
 //!
 //! A wrong result fails the test. The pause, the balance and the cost of `pages` are only reported.
 
@@ -30,6 +30,8 @@ use serde_json::{Value, json};
 use super::super::nodes::Nodes;
 use super::NAME;
 use super::clients::{Clients, Step};
+use super::redis::Listeners;
+use super::scripts::Scripts;
 use crate::draw::Draw;
 use crate::{binary, process};
 
@@ -132,12 +134,14 @@ fn trial(
     let target = directory.join("backups");
     std::fs::create_dir(&target)?;
     let mut backups = Backups::new(&urls, &target);
-    let (lock, queue) = (Lock::default(), Queue::new(nodes.resp_address(), FOUNDERS));
+    let (lock, queue) = (Lock::default(), Queue::new(Listeners(urls.clone())));
+    let scripts = Scripts::new(Listeners(urls.clone()));
 
     let mut steps: Vec<Step<'_>> = vec![Box::new(|| probe.step()), Box::new(|| backups.step())];
     if is_hashed {
         steps.extend([lock.contender(&urls, draw()), lock.contender(&urls, draw())]);
         steps.extend([queue.producer(draw()), queue.consumer(draw())]);
+        steps.extend(scripts.clients(draw()));
     }
     let began = Instant::now();
     let rounds = clients.work_during(steps, |has_failed| grow(nodes, draw(), has_failed))?;
@@ -160,6 +164,7 @@ fn trial(
     if is_hashed {
         figures["locks"] = lock.check()?.into();
         figures["jobs"] = queue.check()?.into();
+        figures["scripts"] = scripts.check()?;
     }
     figures["replays"] = probe.replays.into();
     figures["backups"] = backups.restore(&rounds, &mut probe.history)?;
