@@ -16,6 +16,7 @@ use std::time::Duration;
 use std::{env, fs, io, thread};
 
 use anyhow::{Context, Result, bail};
+use ringwood_cli_core::os::Caught;
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_cli_core::{interrupt, os};
@@ -122,8 +123,9 @@ fn watch(mut tree: Tree, channel: &Channel<Order>, mut deadlines: Deadlines) -> 
     let (mut is_stopping, mut is_overdue, mut is_announced) = (false, false, false);
     loop {
         let order = match os::take_caught() {
-            Some(_) => Ok(Order::Terminate),
-            None => channel.receive(POLL_INTERVAL),
+            Some(Caught::Sent) => Ok(Order::Terminate),
+            // The terminal can reach the guard just before its `setsid`. `lock` handles that key.
+            Some(Caught::Typed) | None => channel.receive(POLL_INTERVAL),
         };
         is_stopping |= matches!(order, Ok(Order::Interrupt | Order::Terminate));
         match order {

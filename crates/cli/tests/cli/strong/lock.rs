@@ -173,7 +173,9 @@ fn lock_is_held_for_a_background_process_but_not_for_a_daemon() {
 #[test]
 fn interactive_program_reads_the_terminal_and_handles_ctrl_c_and_ctrl_z() {
     let strong = Strong::start("1");
-    strong.file("ask.sh", "trap 'echo yes > caught' INT; echo yes > ready; until read a; do :; done; echo $a > answer");
+    // A shell postpones a trap whose signal arrives just before `read`. The script therefore waits
+    // for Ctrl-C in a loop, and reads only afterwards.
+    strong.file("ask.sh", "trap 'seen=yes' INT; echo yes > ready; until [ $seen ]; do :; done; echo $seen > caught; read a; echo $a > answer");
     strong.file(
         "job.sh",
         "set -m; $RINGWOOD lock l --ttl 15m -- sh ask.sh; echo $? > stopped; fg",
