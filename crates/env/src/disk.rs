@@ -247,7 +247,7 @@ pub trait DiskLock: Debug + Send + Sync {
     /// the process, but not necessarily a power failure.
     fn note(&self, _number: u64) {}
 
-    /// Returns the number last stored with [`note`](Self::note), if any.
+    /// Returns the number last stored with [`note`](Self::note), unless it is lost or damaged.
     fn noted(&self) -> Option<u64> {
         None
     }

@@ -212,6 +212,12 @@ impl FaultyDisk {
         self.shared.machine().quota = bytes;
     }
 
+    /// Makes this disk keep the [note](crate::DiskLock::note) of its lock file, even in a crash. By
+    /// default it keeps none, which is the worst outcome of a power failure.
+    pub fn keep_lock_note(&self) {
+        self.shared.machine().lock_note.get_or_insert(0);
+    }
+
     /// Sets whether opening with [`DirectSync`](crate::OpenMode::DirectSync) fails with
     /// `Unsupported`, as on some file systems. Open files are unaffected.
     pub fn refuse_direct(&self, refuses: bool) {

@@ -12,9 +12,11 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::OnceLock;
 
 use rustix::fs::{FlockOperation, OFlags, flock, statvfs};
 use rustix::process::{Resource, getrlimit};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::disk::{DIRECT_ALIGNMENT, DirEntry, Disk, DiskFile, DiskLock, OpenMode};
 use crate::platform::{self, Access};
@@ -132,7 +134,11 @@ fn lock(path: &Path, how: FlockOperation) -> io::Result<Box<dyn DiskLock>> {
     };
     flock(&file, how)?;
     let path = path.to_owned();
-    Ok(Box::new(RealLock { file, path }))
+    Ok(Box::new(RealLock {
+        seed: OnceLock::new(),
+        file,
+        path,
+    }))
 }
 
 #[derive(Debug)]
@@ -219,6 +225,8 @@ impl DiskFile for RealFile {
 struct RealLock {
     file: File,
     path: PathBuf,
+    /// The seed of the note's checksum.
+    seed: OnceLock<u64>,
 }
 
 impl DiskLock for RealLock {
@@ -241,13 +249,26 @@ impl DiskLock for RealLock {
     }
 
     fn note(&self, number: u64) {
-        let _ = self.file.write_all_at(&number.to_le_bytes(), 0);
+        let note = [number, self.checksum(number)].map(u64::to_le_bytes);
+        let _ = self.file.write_all_at(note.as_flattened(), 0);
     }
 
     fn noted(&self) -> Option<u64> {
-        let mut number = [0; 8];
-        self.file.read_exact_at(&mut number, 0).ok()?;
-        Some(u64::from_le_bytes(number))
+        let mut note = [[0; 8]; 2];
+        self.file.read_exact_at(note.as_flattened_mut(), 0).ok()?;
+        let [number, checksum] = note.map(u64::from_le_bytes);
+        (checksum == self.checksum(number)).then_some(number)
+    }
+}
+
+impl RealLock {
+    /// The file is never synced, so a power failure can leave any bytes in it. The seed also rejects
+    /// the note of another lock file.
+    fn checksum(&self, number: u64) -> u64 {
+        let seed = self
+            .seed
+            .get_or_init(|| self.identity().unwrap_or_default());
+        xxh3_64_with_seed(&number.to_le_bytes(), *seed)
     }
 }
 

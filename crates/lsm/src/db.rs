@@ -3,6 +3,7 @@
 //! Both are thin, reference-counted wrappers around [`Store`]. This module owns the lifetime of the
 //! background threads and of the directory lock.
 
+mod healing;
 mod keys;
 mod latency;
 mod pacing;
@@ -90,7 +91,7 @@ struct Inner {
 /// The resources that closing a store releases, in field order.
 struct Running {
     pool: Pool,
-    lock: Box<dyn DiskLock>,
+    lock: Arc<dyn DiskLock>,
 }
 
 /// The action that the closure of [`Keyspace::update`] requests.
@@ -424,9 +425,7 @@ impl Db {
     /// Checks that the store's directory has not been removed or replaced.
     ///
     /// Writes to a removed directory would be lost even if they were synced. In that case the store
-    /// stops accepting writes, and [`Db::failure`] returns the reason. Otherwise this records the
-    /// last synced sequence number in the lock file, so that the next open can [detect a
-    /// rollback](OpenReport::is_set_back).
+    /// stops accepting writes, and [`Db::failure`] returns the reason.
     ///
     /// The call performs a little blocking I/O. A server should make it about once per second.
     pub fn check_directory(&self) {
@@ -435,11 +434,6 @@ impl Db {
             return;
         };
         if lock.is_in_place() {
-            let synced = self.synced().get();
-            // Skip the write if nothing changed, so that an idle store does not touch the disk.
-            if lock.noted() != Some(synced) && !self.inner.store.options.read_only {
-                lock.note(synced);
-            }
             return;
         }
         let store = &self.inner.store;

@@ -374,6 +374,11 @@ pub enum CorruptionKind {
     /// In an encrypted store, the bytes were altered, or were not encrypted with the store's keys.
     #[error("the bytes were altered, or were not encrypted with this store's keys")]
     Authentication,
+    /// The log ends with a bad record that the lock file notes as synced.
+    #[error(
+        "the last synced record is damaged; if these files were restored from a copy, delete LOCK"
+    )]
+    SyncedTail,
 }
 
 impl Corruption {

@@ -1,7 +1,7 @@
 //! The names and numbers of a store's files.
 //!
 //! ```text
-//! LOCK              locked while a process has the store open
+//! LOCK              locked while a process has the store open; notes the last synced change
 //! CURRENT           the format version and the name of the current manifest
 //! KEYRING           the wrapped data keys of an encrypted store
 //! MANIFEST-000001   the list of tables and log segments
@@ -156,6 +156,15 @@ pub(crate) enum DataFile {
 }
 
 impl DataFile {
+    /// The table or value log at `path`, if it is one.
+    pub(crate) fn of(path: &Path) -> Option<Self> {
+        match FileKind::of(path)? {
+            FileKind::Table(number) => Some(Self::Table(number)),
+            FileKind::ValueLog(number) => Some(Self::ValueLog(number)),
+            _ => None,
+        }
+    }
+
     pub(crate) fn number(self) -> FileNumber {
         match self {
             Self::Table(number) | Self::ValueLog(number) => number,

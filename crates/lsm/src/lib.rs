@@ -28,6 +28,7 @@
 //! | Follow changes | [`ChangeFeed`] |
 //! | Encrypt at rest, rotate keys | [`Encryption`], [`Db::rotate_master_key`], [`Db::rotate_data_key`] |
 //! | Back up, check, salvage | [`Db::checkpoint`], [`verify()`], [`repair()`] |
+//! | Find and remove damage while in use | [`Db::check_next`], [`Db::examine_damage`], [`Db::remove_damage`] |
 //!
 //! # Guarantees
 //!
@@ -59,7 +60,8 @@
 //! | `background`, `compaction` | Job scheduling, flushes, compactions, value log GC |
 //! | `encryption` | The keys of an encrypted store, and its encrypted tables |
 //! | `recovery` | Opening a store and replaying the WAL |
-//! | `admin` | Checkpoint, verify, repair, clock reset |
+//! | `admin` | Checkpoint, verify, repair, healing, clock reset |
+//! | `suspects`, `damage` | The files in which reads have failed, and the damage found in them |
 //! | `memory`, `space`, `time` | The memory budget, full-disk handling, expiry |
 #![allow(rustdoc::private_intra_doc_links)]
 
@@ -70,6 +72,7 @@ mod cache;
 mod compaction;
 mod compat;
 mod cursor;
+mod damage;
 mod db;
 mod encryption;
 mod error;
@@ -94,6 +97,7 @@ mod space;
 mod sstable;
 mod statistics;
 mod store;
+mod suspects;
 mod tables;
 mod time;
 mod util;
@@ -108,6 +112,7 @@ pub use compat::Kind;
 #[allow(deprecated)]
 pub use compat::{USUALLY_AHEAD, give_back_memory};
 pub use cursor::ReadTier;
+pub use damage::{CheckProgress, Damage};
 pub use db::{Db, Keyspace, Update};
 pub use encryption::Encryption;
 pub use error::{Corruption, CorruptionKind, EncryptionProblem, Error, Result, TargetProblem};

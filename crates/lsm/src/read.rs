@@ -123,6 +123,7 @@ impl Store {
     ) -> Result<Option<ValueEntry>> {
         keyspace.check_alive()?;
         let (view, read_point) = self.view_at(|| keyspace.view(), options)?;
+        self.check_snapshot(keyspace, (key, Some(key)), options)?;
         match self.newest_change(view.as_view(), key, &read_point, options)? {
             Some(change) => self.resolve(view.as_view(), change, options),
             None => Ok(None),
@@ -151,6 +152,7 @@ impl Store {
         let mut found: Vec<_> = keys
             .iter()
             .map(|key| {
+                self.check_snapshot(keyspace, (key, Some(key)), options)?;
                 let change = self.newest_change(&view, key, &read_point, &memory);
                 if matches!(change, Err(Error::WouldBlock)) && options.tier == ReadTier::Disk {
                     self.prefetch(&view, key);
@@ -207,6 +209,7 @@ impl Store {
             .filter_map(|sealed| sealed.table.ranges());
         tombstones.extend(sealed.map(|ranges| Arc::clone(&ranges.set)));
         let first = bound_key(lower).unwrap_or_default();
+        self.check_snapshot(keyspace, (first, bound_key(upper)), options)?;
         for run in view.version.runs() {
             let positions = run.positions(first, upper);
             if positions.is_empty() {
@@ -243,6 +246,22 @@ impl Store {
             block_read,
         );
         Ok(Iter::new(MergeCursor::new(sources), seen, Box::new(values)))
+    }
+
+    /// INVARIANT heal-3: fails if the read's snapshot needs changes to `keys` that were removed as damaged.
+    #[inline]
+    fn check_snapshot(
+        &self,
+        keyspace: &OpenKeyspace,
+        keys: (&[u8], Option<&[u8]>),
+        options: &ReadOptions<'_>,
+    ) -> Result<()> {
+        match options.snapshot {
+            Some(snapshot) => self
+                .damage
+                .check_snapshot(snapshot.seq(), &keyspace.name, keys),
+            None => Ok(()),
+        }
     }
 
     /// Loads the view and then the read point. INVARIANT read-1: the order matters.

@@ -28,6 +28,7 @@ pub use self::unlock::master_key_id;
 pub(crate) use self::unlock::{Purpose, Unlocked, unlock};
 use crate::batch::{BatchReader, StoreTag};
 use crate::cache::BlockCache;
+use crate::damage::KnownDamage;
 use crate::encryption::data_len;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::{self, DataFile, FileKind, FileNumber};
@@ -122,15 +123,20 @@ impl From<TornTail> for TornLog {
 /// Sequence numbers skipped after a crash. This exceeds the number of changes that a log can hold.
 pub(crate) const SEQ_GAP: u64 = 1 << 32;
 
+/// The note that keeps a store reported as set back until its next synced write, in which the
+/// application can record that fact.
+const SET_BACK: u64 = u64::MAX;
+
 /// Opens the store that `options` describe. The directory stays locked until the returned lock is
 /// dropped.
 pub(crate) fn open(
     options: Options,
     has_log_thread: bool,
     time: TimeSource,
-) -> Result<(Arc<Store>, Box<dyn DiskLock>, OpenReport)> {
+) -> Result<(Arc<Store>, Arc<dyn DiskLock>, OpenReport)> {
     options.validate()?;
     let lock = enter_directory(&LatchedDisk::new(Arc::clone(&options.disk)), &options)?;
+    let lock = Arc::<dyn DiskLock>::from(lock);
     let mut unlocked = unlock(&options, Purpose::of(&options))?;
     let options = unlocked.options.clone();
     let disk = Arc::new(LatchedDisk::new(Arc::clone(&options.disk)));
@@ -177,11 +183,21 @@ pub(crate) fn open(
         &mut segments,
         &mut report,
     )?;
-    let after_log = recovered.next_seq.unwrap_or(SeqNo::new(1));
-    report.last_change = report.last_change.max(SeqNo::new(after_log.get() - 1));
+    check_tail(&state, &recovered, lock.noted())?;
+    if let Some(torn) = &report.torn_tail {
+        tracing::warn!(
+            ?torn,
+            "a crash tore off the end of the log; the incomplete records were discarded"
+        );
+    }
+    report.last_change = last_change(&state, &recovered);
     report.is_set_back = lock
         .noted()
         .is_some_and(|noted| noted > report.last_change.get());
+    if report.is_set_back && !options.read_only {
+        // ORDER: the manifest is about to skip past the noted change.
+        lock.note(SET_BACK);
+    }
     let next_seq = next_seq(&options, report.last_change, &recovered);
     if time == TimeSource::Store {
         clock.raise(report.known_time);
@@ -270,6 +286,8 @@ pub(crate) fn open(
         snapshots: Arc::default(),
         jobs: Jobs::new(options.threads > 0),
         counters: Counters::default(),
+        damage: KnownDamage::default(),
+        lock_file: Arc::downgrade(&lock),
         checkpointing: Mutex::default(),
         rotation,
         options,
@@ -279,6 +297,7 @@ pub(crate) fn open(
     if store.options.read_only {
         return Ok((store, lock, report));
     }
+
     store.free_logs(store.manifest(), state.all_logs());
     store.measure_reserve();
     store.check_space();
@@ -590,13 +609,24 @@ fn replay_log(
     report.clean = recovered.clean_close || state.logs.is_empty();
     report.healed.extend(recovered.corrected.iter().cloned());
     report.torn_tail = recovered.torn.clone().map(TornLog::from);
-    if let Some(torn) = &report.torn_tail {
-        tracing::warn!(
-            ?torn,
-            "a crash tore off the end of the log; the incomplete records were discarded"
-        );
-    }
     Ok(recovered)
+}
+
+/// INVARIANT wal-8: fails if the log ends with a bad frame that the lock file has `noted` as synced.
+pub(crate) fn check_tail(state: &State, recovered: &Recovered, noted: Option<u64>) -> Result<()> {
+    match &recovered.torn {
+        Some(torn)
+            if noted != Some(SET_BACK) && noted > Some(last_change(state, recovered).get()) =>
+        {
+            Err(Corruption::new(&torn.file, torn.offset, CorruptionKind::SyncedTail).into())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn last_change(state: &State, recovered: &Recovered) -> SeqNo {
+    let logged = recovered.next_seq.map_or(0, |next| next.get() - 1);
+    state.last_seq.max(SeqNo::new(logged))
 }
 
 /// Fails if the log refers to a keyspace that the manifest never had, which means that the manifest

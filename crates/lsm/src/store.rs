@@ -18,9 +18,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::Path;
+use std::sync::Weak;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use ringwood_env::DiskLock;
 use ringwood_env::encryption::TAG_LEN;
 use ringwood_env::{Clock, Disk, LatchedDisk};
 
@@ -28,6 +30,7 @@ pub(crate) use self::contents::Contents;
 pub(crate) use self::limits::Limits;
 pub(crate) use self::log::Log;
 use crate::batch::{Batch, BatchReader, KeyspaceId, KeyspaceNumber, MalformedBatch, StoreTag};
+use crate::damage::KnownDamage;
 use crate::error::{Error, Result};
 use crate::files::FileNumber;
 use crate::key::{InternalKey, SeqNo};
@@ -64,6 +67,9 @@ pub(crate) struct Store {
     pub(crate) expiry: Expiry,
     pub(crate) jobs: Jobs,
     pub(crate) counters: Counters,
+    pub(crate) damage: KnownDamage,
+    /// The lock of the directory, while the store is open.
+    pub(crate) lock_file: Weak<dyn DiskLock>,
     /// Held while a checkpoint captures its list of files.
     pub(crate) checkpointing: Mutex<()>,
     /// `None` if the store is not encrypted.
@@ -151,7 +157,15 @@ impl Store {
         self.check_writable()?;
         self.sync_log()?;
         self.commit.mark_all_synced(&leader);
+        self.note_synced(self.commit.synced());
         Ok(())
+    }
+
+    /// INVARIANT wal-8: leaves evidence that the log is durable through the change `seq`.
+    pub(crate) fn note_synced(&self, seq: SeqNo) {
+        if let Some(file) = self.lock_file.upgrade() {
+            file.note(seq.get());
+        }
     }
 
     /// Rejects a batch that cannot be written, before it is queued.
@@ -362,6 +376,9 @@ impl CommitTarget for Store {
             let took = self.clock.monotonic().saturating_sub(begin);
             self.counters.log_sync.record(took);
             self.counters.slow_writes.end(begin, took);
+            if result.is_ok() {
+                self.note_synced(first_seq);
+            }
         }
         result
     }

@@ -23,6 +23,7 @@ use crate::iter::Run;
 use crate::manifest::{FileMeta, LiveFile, SortedRun, Table, ValueLog};
 use crate::memory::budget::{Consumer, MemoryBudget, Reservation};
 use crate::sstable::{Block, TableCursor, TableMeta, TableReader, ValueLogReader};
+use crate::suspects::Suspects;
 use crate::util::locks::lock;
 
 /// Opens tables on first use, and closes the least recently used when too many are open.
@@ -32,6 +33,7 @@ pub(crate) struct TableCache {
     blocks: Arc<BlockCache<Block>>,
     limits: Limits,
     opened: Mutex<Opened>,
+    pub(crate) suspects: Arc<Suspects>,
 }
 
 /// Keeps a reader open. Hold it only for one read: these guards become slower if a thread holds
@@ -93,6 +95,7 @@ impl TableCache {
         Arc::new(Self {
             disk,
             directory: directory.to_owned(),
+            suspects: Arc::default(),
             blocks,
             limits: Limits {
                 tables: open_max,
@@ -121,13 +124,13 @@ impl TableCache {
             let blocks = Arc::clone(&self.blocks);
             let mut reader = TableReader::open(&*self.disk, &path, table.number, blocks)?;
             reader.check_not_foreign(table.meta())?;
+            let unshared = Arc::get_mut(&mut reader).expect("the reader is new");
+            unshared.report_to(&self.suspects);
             // Pinned filters may use half of the limit. The rest is for the memory that every open
             // table needs, because reopening a table costs far more than a filter in the block
             // cache.
-            if lock(&self.opened).memory.bytes() + reader.memory_used() > self.limits.bytes / 2 {
-                Arc::get_mut(&mut reader)
-                    .expect("nobody else has it yet")
-                    .leave_filter_to_cache();
+            if lock(&self.opened).memory.bytes() + unshared.memory_used() > self.limits.bytes / 2 {
+                unshared.leave_filter_to_cache();
             }
             reader.will_read_at_random();
             Ok((reader.memory_used(), reader))
@@ -143,7 +146,8 @@ impl TableCache {
     ) -> Result<OpenFile<ValueLogReader>> {
         self.reader_of(log, tier, || {
             let path = value_log_path(&self.directory, log.number);
-            let reader = ValueLogReader::open(&*self.disk, &path, log.number)?;
+            let mut reader = ValueLogReader::open(&*self.disk, &path, log.number)?;
+            reader.report_to(&self.suspects);
             Ok((
                 size_of::<ValueLogReader>() + path.capacity(),
                 Arc::new(reader),
@@ -234,7 +238,7 @@ impl TableCache {
         file: &Arc<LiveFile<M>>,
         open: impl FnOnce() -> Result<(usize, Arc<M::Reader>)>,
     ) -> Result<Arc<M::Reader>> {
-        let (memory, reader) = open()?;
+        let (memory, reader) = open().inspect_err(|_| self.suspects.add(file.name().number()))?;
         // If two threads open the same file concurrently, the second uses the first one's reader.
         if let Some(first) = file.set_reader(&reader) {
             return Ok(first);

@@ -362,6 +362,17 @@ impl DiskLock for FaultyLock {
     fn identity(&self) -> Option<u64> {
         Some(self.shared.machine().medium ^ self.handle.inode.0)
     }
+
+    fn note(&self, number: u64) {
+        let mut machine = self.shared.machine();
+        if machine.held(&self.handle).is_ok() {
+            machine.lock_note = machine.lock_note.map(|_| number);
+        }
+    }
+
+    fn noted(&self) -> Option<u64> {
+        self.shared.machine().lock_note.filter(|&number| number > 0)
+    }
 }
 
 impl Drop for FaultyLock {

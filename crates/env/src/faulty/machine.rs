@@ -92,6 +92,8 @@ pub(super) struct Machine {
     pub(super) boot: u64,
     /// Identifies this disk as opposed to its file-by-file copies.
     pub(super) medium: u64,
+    /// The note of the lock file, or `None` if this disk keeps none.
+    pub(super) lock_note: Option<u64>,
     /// The number of open handles of each file in this boot.
     holders: BTreeMap<InodeId, u32>,
     files_made: u64,
@@ -113,6 +115,7 @@ impl Machine {
             trace: VecDeque::new(),
             boot: 0,
             medium: seed << 32,
+            lock_note: None,
             holders: BTreeMap::new(),
             files_made: 0,
             power: Power::On,
@@ -131,6 +134,7 @@ impl Machine {
             files_made: self.files_made,
             power: self.power,
             medium: self.medium,
+            lock_note: self.lock_note,
             ..Self::new(seed)
         }
     }

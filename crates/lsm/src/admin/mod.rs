@@ -3,6 +3,7 @@
 
 pub(crate) mod checkpoint;
 pub(crate) mod collect_stats;
+mod heal;
 pub(crate) mod repair;
 pub(crate) mod reset_clock;
 pub(crate) mod verify;

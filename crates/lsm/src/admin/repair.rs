@@ -109,7 +109,7 @@ pub struct KeyRange {
 /// again.
 pub fn repair(options: &Options) -> Result<RepairReport> {
     options.validate()?;
-    let _lock = lock_store(&*options.disk, options)?;
+    let lock_file = lock_store(&*options.disk, options)?;
     let unlocked = unlock(options, Purpose::Inspect)?;
     let options = &unlocked.options;
     let disk = Arc::new(LatchedDisk::new(Arc::clone(&options.disk))) as Arc<dyn Disk>;
@@ -121,7 +121,7 @@ pub fn repair(options: &Options) -> Result<RepairReport> {
     } else {
         tables::rebuild(&mut context, &catalog.state)?
     };
-    logs::repair(&mut context, &catalog, &mut state)?;
+    logs::repair(&mut context, &catalog, &mut state, lock_file.noted())?;
     if context.report.problems.is_empty() {
         return Ok(context.report);
     }

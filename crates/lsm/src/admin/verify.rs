@@ -73,7 +73,7 @@ impl VerifyReport {
 /// missing, or no file descriptor is available.
 /// Corruption is listed in the report and is not an error.
 pub fn verify(options: &Options) -> Result<VerifyReport> {
-    let _lock = recovery::lock_to_read(&*options.disk, options)?;
+    let lock_file = recovery::lock_to_read(&*options.disk, options)?;
     let unlocked = recovery::unlock(options, Purpose::Inspect)?;
     let (options, disk) = (&unlocked.options, Arc::clone(&unlocked.options.disk));
     let mut check = Check::new(&*disk, options);
@@ -92,7 +92,7 @@ pub fn verify(options: &Options) -> Result<VerifyReport> {
         Err(error) => check.problem(error)?,
     }
     let live = recovery::live_segments(options, &reading.state);
-    check.logs(&reading.state, &live)?;
+    check.logs(&reading.state, &live, lock_file.noted())?;
     check.tables(&reading.state)?;
     Ok(check.report)
 }
@@ -100,6 +100,28 @@ pub fn verify(options: &Options) -> Result<VerifyReport> {
 impl Store {
     /// Like [`verify`], for an open store. Concurrent writes may not be covered.
     pub(crate) fn verify(&self) -> Result<VerifyReport> {
+        let report = self.verify_with(|check, state| check.tables(state))?;
+        lock(&self.counters.damage_verified).clone_from(&report.problems);
+        for file in report
+            .problems
+            .iter()
+            .filter_map(|one| files::DataFile::of(&one.file))
+        {
+            self.tables.suspects.add(file.number());
+        }
+        Ok(report)
+    }
+
+    /// Returns the corruption in the keyring, the manifest and the log, even if it is correctable.
+    pub(crate) fn verify_metadata(&self) -> Result<Vec<Corruption>> {
+        let report = self.verify_with(|_, _| Ok(()))?;
+        Ok([report.problems, report.healed].concat())
+    }
+
+    fn verify_with(
+        &self,
+        check_tables: impl FnOnce(&mut Check<'_>, &State) -> Result<()>,
+    ) -> Result<VerifyReport> {
         let mut check = Check::new(&*self.disk, &self.options);
         let (reading, _pinned) = {
             // While the manifest is locked, the views list the same tables as the manifest.
@@ -115,11 +137,11 @@ impl Store {
             Ok(reading) => {
                 check.manifest(&reading);
                 self.verify_logs(&mut check)?;
-                check.tables(&reading.state)?;
+                check_tables(&mut check, &reading.state)?;
             }
             Err(error) => check.problem(error)?,
         }
-        lock(&self.counters.damage_verified).clone_from(&check.report.problems);
+
         Ok(check.report)
     }
 
@@ -132,7 +154,7 @@ impl Store {
             let written = self.log().position();
             let state = self.manifest().state().clone();
             let live = recovery::written_segments(&self.options, &state, written);
-            check.logs(&state, &live)?;
+            check.logs(&state, &live, None)?;
             let is_current = self.manifest().state().min_log == state.min_log;
             if is_current || check.report.problems.len() == report.problems.len() {
                 return Ok(());
@@ -339,7 +361,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn logs(&mut self, state: &State, live: &[LiveSegment]) -> Result<()> {
+    fn logs(&mut self, state: &State, live: &[LiveSegment], noted: Option<u64>) -> Result<()> {
         let (disk, options) = (self.disk, self.options);
         for segment in live {
             self.log_header(segment);
@@ -355,7 +377,7 @@ impl<'a> Check<'a> {
             report.log_entries += batches.clone().count() as u64;
             recovery::check_keyspaces_known(options, state, batches)
         });
-        match read {
+        match read.and_then(|log| recovery::check_tail(state, &log, noted).map(|()| log)) {
             Ok(recovered) => {
                 self.report.torn_tail = recovered.torn.map(TornLog::from);
                 self.report.healed.extend(recovered.corrected);

@@ -356,13 +356,13 @@ impl Store {
         read_points
     }
 
-    fn new_files(
+    pub(crate) fn new_files(
         &self,
         keyspace: &OpenKeyspace,
         version: &Arc<Version>,
         is_bottom: bool,
         drained: References,
-    ) -> Separating<impl FnMut() -> FileNumber> {
+    ) -> Separating<impl FnMut() -> FileNumber + use<>> {
         let numbers = Arc::clone(&self.contents.numbers);
         let owner = TableOwner {
             id: keyspace.id,

@@ -304,7 +304,7 @@ fn exclude_corrupt_file(job_state: &mut JobState, work: &Work, error: &Error) {
         && (plan.drained.contains(number) || plan.tables().any(|table| table.number == number))
         && let Some(running) = job_state.compacting.get_mut(&keyspace.id)
     {
-        tracing::error!(%damage, "compactions will skip a corrupt file; run a repair to salvage its intact data");
+        tracing::error!(%damage, "compactions will skip a corrupt file");
         running.set_aside(number, damage);
     }
 }

@@ -138,6 +138,11 @@ impl<'a> Picker<'a> {
         let is_free = |at: &usize| !self.running.is_busy(tables[*at].1);
         let cuts = cuts(tables.iter().map(|(_, table)| *table));
         let begin = (0..tables.len()).find(|at| cuts[*at] && is_free(at))?;
+        // A damaged table can block the way down for good. L0 must then stay shallow at any size.
+        let len_max = match self.running.obstacle() {
+            Some(_) => self.space_left.unwrap_or(u64::MAX),
+            None => self.len_max(),
+        };
         // Choose the end of the range that writes the fewest bytes per sublevel removed.
         let (mut len, mut depth) = (0, BTreeSet::new());
         let mut best = None;
@@ -145,7 +150,7 @@ impl<'a> Picker<'a> {
             let (sublevel, table) = tables[at];
             len += table.len;
             depth.insert(sublevel);
-            if len > self.len_max() {
+            if len > len_max {
                 break;
             }
             if cuts[at + 1] && depth.len() >= INTRA_DEPTH_MIN {

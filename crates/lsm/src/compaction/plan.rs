@@ -206,7 +206,7 @@ pub(crate) struct JobId(u64);
 pub(crate) struct InProgress {
     jobs: Vec<(JobId, CompactionPlan)>,
     busy: BTreeSet<FileNumber>,
-    /// Corrupt tables and value logs, excluded from compactions until the store is reopened.
+    /// Corrupt tables and value logs, which compactions avoid.
     damaged: BTreeMap<FileNumber, Corruption>,
     /// Tables whose compaction unexpectedly ran out of space, with the time of the failure.
     too_large: BTreeMap<FileNumber, u64>,
@@ -277,6 +277,21 @@ impl InProgress {
     /// Excludes a corrupt file from future compactions, which would all fail.
     pub(crate) fn set_aside(&mut self, table: FileNumber, damage: Corruption) {
         self.damaged.insert(table, damage);
+    }
+
+    /// Ends the exclusion of a file that has proved intact or was removed.
+    pub(crate) fn take_back(&mut self, file: FileNumber) {
+        self.damaged.remove(&file);
+        self.quiet = Default::default();
+    }
+
+    /// Keeps compactions from a table until its [release](Self::release). Returns `false` if one is using it.
+    pub(crate) fn claim(&mut self, table: &Table) -> bool {
+        self.busy.insert(table.number)
+    }
+
+    pub(crate) fn release(&mut self, table: &Table) {
+        self.busy.remove(&table.number);
     }
 
     /// Records that a plan ran out of space because its output was underestimated. For a while its

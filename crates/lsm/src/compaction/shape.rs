@@ -145,7 +145,13 @@ pub(crate) fn pressure(version: &Version, options: &KeyspaceOptions) -> WritePre
         unit.saturating_mul(DEBT_SLOW),
         unit.saturating_mul(DEBT_SLOWEST),
     );
-    let pressed = by_sublevels.max(by_debt);
+    // No delay lets compactions pay a debt that a damaged table causes.
+    let is_blocked = by_debt > 0.0 && version.tables().any(|(_, table)| table.is_damaged());
+    let pressed = if is_blocked {
+        by_sublevels
+    } else {
+        by_sublevels.max(by_debt)
+    };
     if pressed <= 0.0 {
         return WritePressure::None;
     }

@@ -48,6 +48,7 @@ pub(crate) struct LiveFile<M: FileMeta> {
     /// The CLOCK reference bit: whether the reader was used since the cache last checked.
     used: AtomicBool,
     obsolete: AtomicBool,
+    damaged: AtomicBool,
     obsolete_files: Arc<ObsoleteFiles>,
 }
 
@@ -58,6 +59,7 @@ impl<M: FileMeta> LiveFile<M> {
             reader: ArcSwapOption::empty(),
             used: AtomicBool::new(false),
             obsolete: AtomicBool::new(false),
+            damaged: AtomicBool::new(false),
             obsolete_files,
         })
     }
@@ -101,6 +103,15 @@ impl<M: FileMeta> LiveFile<M> {
     /// The file's metadata.
     pub(crate) fn meta(&self) -> &Arc<M> {
         &self.meta
+    }
+
+    /// Whether the last examination has found damage in the file.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.damaged.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_damaged(&self, is_damaged: bool) {
+        self.damaged.store(is_damaged, Ordering::Relaxed);
     }
 
     /// Records that the manifest has durably released the file. It is deleted after its last use.

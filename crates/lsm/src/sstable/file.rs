@@ -18,6 +18,7 @@ use crate::cursor::ReadTier;
 use crate::encryption::{altered_page, open_data};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
+use crate::suspects::Suspects;
 
 /// The largest block that a memory-only read takes from the page cache. Copying and decompressing a
 /// larger one is too slow for a thread that must not block.
@@ -30,6 +31,8 @@ pub(super) struct TableFile {
     pub(super) path: PathBuf,
     pub(super) number: FileNumber,
     pub(super) len: u64,
+    /// The list to which a failed read adds this file.
+    pub(super) suspects: Option<Arc<Suspects>>,
 }
 
 impl TableFile {
@@ -44,11 +47,20 @@ impl TableFile {
             path: path.to_owned(),
             number,
             len,
+            suspects: None,
         })
     }
 
     pub(super) fn corrupt(&self, offset: u64, kind: CorruptionKind) -> Error {
+        self.report_failure();
         Corruption::new(&self.path, offset, kind).into()
+    }
+
+    #[cold]
+    fn report_failure(&self) {
+        if let Some(suspects) = &self.suspects {
+            suspects.add(self.number);
+        }
     }
 
     /// The error for bytes that match their checksum but cannot be decoded.
@@ -78,6 +90,7 @@ impl TableFile {
             return Ok(());
         }
         bytes.clear();
+        self.report_failure();
         match read {
             Ok(_) => Err(self.corrupt(offset, CorruptionKind::Truncated)),
             Err(error) => Err(match altered_page(&error) {
@@ -101,10 +114,13 @@ impl TableFile {
             self.read_into(bytes, range.start, len)
                 .map(|()| range.start)
         };
+        let has_neighbours = wanted != needed;
         match read(wanted) {
             Err(Error::Corruption(damage)) if damage.kind == CorruptionKind::Authentication => {
                 read(needed)
             }
+            // A bad sector must not fail the reads of its neighbours.
+            Err(Error::Io { .. }) if has_neighbours => read(needed),
             outcome => outcome,
         }
     }

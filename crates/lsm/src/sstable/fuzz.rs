@@ -46,6 +46,7 @@ pub(super) fn owner() -> TableOwner {
 /// Reads `bytes` as the file of table 1, in every way there is. True: without any error.
 pub(crate) fn table(bytes: &[u8]) -> bool {
     let file = |bytes: &[u8]| TableFile {
+        suspects: None,
         file: Arc::new(Bytes(bytes.to_vec())),
         path: PathBuf::from("fuzz.sst"),
         number: NUMBER,

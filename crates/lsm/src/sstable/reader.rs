@@ -26,6 +26,7 @@ use crate::files::FileNumber;
 use crate::key::{InternalKey, Kind, SeqNo};
 use crate::memory::slice::Slice;
 use crate::range_tombstone::{RangeTombstones, Readers};
+use crate::suspects::Suspects;
 
 /// Bytes read from the end of the file at open. This usually covers all the metadata.
 const TAIL_LEN: u64 = 16 << 10;
@@ -109,6 +110,11 @@ impl TableReader {
             filter: Some(OnceLock::new()),
             index_is_asked_for: Once::new(),
         }))
+    }
+
+    /// Makes failed reads add this file to `suspects`.
+    pub(crate) fn report_to(&mut self, suspects: &Arc<Suspects>) {
+        self.file.suspects = Some(Arc::clone(suspects));
     }
 
     /// Fails unless this is the table that the manifest lists. A table of another store has valid

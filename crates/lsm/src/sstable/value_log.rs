@@ -26,6 +26,7 @@ use crate::error::{CorruptionKind, Result};
 use crate::files::FileNumber;
 use crate::memory::slice::Slice;
 use crate::options::Compression;
+use crate::suspects::Suspects;
 
 /// The initial and the maximum read-ahead of a scan in one value log.
 const WINDOW_LEN_MIN: u64 = 4 << 10;
@@ -121,6 +122,11 @@ impl ValueLogReader {
         let file = TableFile::open(disk, path, number)?;
         file.file.will_read_at_random();
         Ok(Self { file })
+    }
+
+    /// Makes failed reads add this file to `suspects`.
+    pub(crate) fn report_to(&mut self, suspects: &Arc<Suspects>) {
+        self.file.suspects = Some(Arc::clone(suspects));
     }
 
     /// Reads one value, without read-ahead.

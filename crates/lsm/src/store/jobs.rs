@@ -325,6 +325,11 @@ impl Jobs {
         if !Arc::ptr_eq(&self.job_state, &job.claim.job_state) {
             return Err(Error::OfAnotherStore { what: "job" });
         }
+        self.enter()
+    }
+
+    /// Registers work that changes files. Fails if the store is closed.
+    pub(crate) fn enter(&self) -> Result<Running<'_>> {
         let mut job_state = self.lock();
         if job_state.closed {
             return Err(Error::Closed);

@@ -32,6 +32,9 @@
 //!    the byte and an independent hash agrees. A crash can leave such a frame too; it is then an
 //!    unacknowledged write that is recovered intact. Without this rule, corruption of the last
 //!    frame could not be distinguished from a torn write.
+//! 8. `wal-8` No later frame has a watermark for the last one. The lock file therefore notes each
+//!    synced frame before its writes are acknowledged, and a torn tail below that note is corruption.
+//!    The note is not synced, so it can be too low after a power failure, but never too high.
 
 mod cipher;
 mod crc_correct;

@@ -21,6 +21,7 @@ mod expiry;
 mod feed;
 mod full_disk;
 mod handles;
+mod healing;
 mod log_room;
 mod memtables_go;
 mod model;

@@ -29,6 +29,7 @@ pub(super) fn repair(
     context: &mut RepairContext<'_>,
     catalog: &Catalog,
     state: &mut State,
+    noted: Option<u64>,
 ) -> Result<()> {
     let segments = if catalog.is_trusted {
         let live = recovery::live_segments(context.options, &catalog.state);
@@ -42,7 +43,29 @@ pub(super) fn repair(
         });
         match read {
             Ok(sound) => {
-                context.report.healed.extend(sound.corrected);
+                let Err(error) = recovery::check_tail(&catalog.state, &sound, noted) else {
+                    context.report.healed.extend(sound.corrected);
+                    return Ok(());
+                };
+                let damage = corruption_of(error)?;
+                context.problem(damage.clone());
+                replay(context, &live, state)?;
+                // A salvage takes the bad frame for a torn write, which is no loss.
+                if !context
+                    .report
+                    .lost
+                    .iter()
+                    .any(|lost| lost.file == damage.file)
+                {
+                    let skipped = sound
+                        .torn
+                        .map(|torn| torn.offset..torn.offset + torn.skipped_bytes);
+                    context.report.lost.push(DataLoss {
+                        file: damage.file,
+                        bytes: Vec::from_iter(skipped),
+                        ..DataLoss::default()
+                    });
+                }
                 return Ok(());
             }
             Err(error) => context.problem(corruption_of(error)?),
