@@ -213,6 +213,45 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'ringwood_healing_file{job="ringwood", instance="n1", file="7.sst", stage="copying"}', values: _x31 1x30}
+    alert_rule_test:
+      - {alertname: RingwoodHealing, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodHealing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1, file: 7.sst, stage: copying}
+            exp_annotations:
+              summary: "7.sst on n1 is damaged. Stage: copying."
+              runbook: docs/operations/alerts.md#ringwoodhealing
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_damage_found_total{job="ringwood", instance="n1"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: RingwoodDamageFound, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodDamageFound
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "n1 has found damaged data."
+              runbook: docs/operations/alerts.md#ringwooddamagefound
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_damage_recent{job="ringwood", instance="n1"}', values: 2x30 3x30}
+    alert_rule_test:
+      - {alertname: RingwoodRepeatedDamage, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodRepeatedDamage
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "n1 has found damage 3 times in 30 days. Replace its disk."
+              runbook: docs/operations/alerts.md#ringwoodrepeateddamage
+
+  - interval: 1m
+    input_series:
       - {series: 'ringwood_write_stalls_total{job="ringwood", instance="n1"}', values: 0x27 50x2 60+10x29}
     alert_rule_test:
       - {alertname: RingwoodWriteStalls, eval_time: 30m, exp_alerts: []}

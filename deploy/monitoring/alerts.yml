@@ -137,10 +137,32 @@ groups:
 
       - alert: RingwoodCorruption
         expr: ringwood_damaged_tables > 0
+        for: 15m
         labels: {severity: critical}
         annotations:
           summary: "Corrupt files on {{ $labels.instance }}: {{ $value }}."
           runbook: docs/operations/alerts.md#ringwoodcorruption
+
+      - alert: RingwoodHealing
+        expr: ringwood_healing_file > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.file }} on {{ $labels.instance }} is damaged. Stage: {{ $labels.stage }}."
+          runbook: docs/operations/alerts.md#ringwoodhealing
+
+      - alert: RingwoodDamageFound
+        expr: increase(ringwood_damage_found_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged data."
+          runbook: docs/operations/alerts.md#ringwooddamagefound
+
+      - alert: RingwoodRepeatedDamage
+        expr: ringwood_damage_recent >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damage {{ $value }} times in 30 days. Replace its disk."
+          runbook: docs/operations/alerts.md#ringwoodrepeateddamage
 
       - alert: RingwoodWriteStalls
         expr: rate(ringwood_write_stalls_total[5m]) > 0

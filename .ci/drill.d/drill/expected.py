@@ -9,9 +9,6 @@ from dataclasses import dataclass
 PROCEDURE = "procedure"
 STATUS = "status"
 
-QUEUES = ("celery", "bullmq", "rq", "dramatiq", "streams")
-REDIS = (*QUEUES, "cache", "limiter", "subscribers")
-
 
 @dataclass(frozen=True)
 class ExpectedFailure:
@@ -21,11 +18,6 @@ class ExpectedFailure:
 
 
 FAILURES = [
-    ExpectedFailure(
-        ("damaged-disk",),
-        (STATUS, *REDIS, "gunicorn", "transfers", "election", "timeline"),
-        "A shard's leader with a damaged table keeps leading, and `status` may not report it.",
-    ),
     ExpectedFailure(
         ("lost-quorum",),
         ("celery",),

@@ -18,6 +18,7 @@ mod client;
 mod cluster;
 mod cost;
 mod grpc;
+mod healing;
 mod http;
 mod load;
 mod speed;
@@ -58,6 +59,8 @@ enum What {
     Cost(cost::Arguments),
     /// How many requests fail, and how long others take, when one node is killed, stopped, or has a slow disk.
     Availability(availability::Arguments),
+    /// The time and the traffic that it takes to heal one damaged block.
+    Healing(healing::Arguments),
 }
 
 fn main() -> Result<()> {
@@ -70,6 +73,7 @@ fn main() -> Result<()> {
         What::Neighbours(what) => {
             targets::neighbours::measure(&what, &arguments.binary, data.path())
         }
+        What::Healing(what) => healing::measure(&what, &arguments.binary, data.path()),
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),
         What::Cost(what) => cost::measure(&what, &arguments.binary, data.path()),
         What::Availability(what) => availability::measure(&what, &arguments.binary, data.path()),

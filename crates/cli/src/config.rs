@@ -86,6 +86,8 @@ pub(crate) struct Config {
     pub(crate) command_bytes: usize,
     /// `None` for a standalone node.
     pub(crate) member: Option<MemberConfig>,
+    /// Whether a member with a damaged store rebuilds itself.
+    pub(crate) auto_rebuild: bool,
     /// The audit log, which the server opens when it starts.
     pub(crate) audit: Option<AuditConfig>,
     /// The file from which the server reloads its tokens.
@@ -409,6 +411,7 @@ impl Loaded {
         node.engine.memory_budget = storage.memory_budget.len();
         node.partitions = self.partitions()?;
         node.hold_upgrade = self.raw.cluster.hold_upgrade;
+        node.check_interval = storage.check_interval.into();
         node.engine.memtable_len = memtable_len(storage);
         node.engine.threads = storage.background_threads;
         node.engine.background_rate = Some(storage.background_rate.0).filter(|rate| *rate > 0);
@@ -469,6 +472,7 @@ impl Loaded {
         let tls = self.tls(&mut warnings)?;
         server.tls = tls.clients;
         Ok(Config {
+            auto_rebuild: self.raw.cluster.auto_rebuild,
             node,
             server,
             command_bytes: limits.command_bytes.len(),

@@ -108,6 +108,7 @@ pub struct Cluster {
     clock_skew: ClockSkew,
     view_publisher: ViewPublisher,
     moves: Moves,
+    renewals: moves::Renewals,
     pacer: Pacer,
     admission: Admission,
     reconciler: Reconciler,
@@ -263,6 +264,8 @@ impl Cluster {
             .tick(cx, now, self.registration.is_leader(cx));
         if self.registration.is_registered() {
             FeatureGate::propose_configured_hold(cx, now);
+            self.renewals
+                .tick(cx, now, self.registration.boot_ids().current());
         }
         if self.registration.is_leader(cx) {
             self.feature_gate.tick(cx, now, own_version);

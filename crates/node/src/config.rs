@@ -112,6 +112,9 @@ pub struct NodeConfig {
     /// The maximum time by which another node's clock may be ahead of this node's clock. Default:
     /// 500 ms.
     pub clock_skew_max: Duration,
+    /// The time in which the [`Healer`](crate::Healer) checks all stored data once. Zero turns the check
+    /// off. Default: 7 days.
+    pub check_interval: Duration,
     /// The switch of the default disk that [`Node::set_small_syncs`](crate::Node::set_small_syncs) sets.
     pub small_syncs: Arc<AtomicBool>,
 }
@@ -147,6 +150,7 @@ impl NodeConfig {
             parked_scans_time: Duration::from_secs(10),
             on_idle: || {},
             clock_skew_max: Duration::from_millis(500),
+            check_interval: Duration::from_hours(7 * 24),
         }
     }
 

@@ -351,6 +351,9 @@ impl NodeError {
         match self {
             // If the engine had started to write the record, it would report `OutcomeUnknown`.
             Self::Engine(error) if error.is_disk_full() => Outcome::NotApplied,
+            Self::Engine(lsm::Error::Io {
+                operation: "read", ..
+            }) => Outcome::NotApplied,
             Self::Engine(lsm::Error::OutcomeUnknown { .. } | lsm::Error::Io { .. }) => {
                 Outcome::Unknown
             }
@@ -520,8 +523,8 @@ pub enum OpenError {
 
     /// The node is a cluster member, and an offline repair of its directory lost data.
     #[error(
-        "this data directory lost data in a repair and cannot rejoin its cluster. Start the node with an \
-         empty data directory and the same name and address; the other nodes then rebuild it. Keep this \
+        "this data directory lost data in a repair and cannot rejoin its cluster. The other nodes must \
+         rebuild the node in an empty data directory, under the same name and address. Keep this \
          directory until they have finished. If they cannot, combine all remaining directories with \
          `ringwood backup rescue`"
     )]
@@ -566,3 +569,26 @@ pub enum OpenError {
         why: &'static str,
     },
 }
+
+impl OpenError {
+    /// Returns whether stored data is damaged, as opposed to a wrong setting, key or permission.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Engine(lsm::Error::Io {
+                operation, source, ..
+            }) => *operation == "read" && source.raw_os_error() == Some(EIO),
+            Self::Engine(lsm::Error::Encryption { problem, .. }) => {
+                *problem == lsm::EncryptionProblem::KeyringCorrupt
+            }
+            Self::Engine(lsm::Error::Corruption(_))
+            | Self::DamagedSystemRecord { .. }
+            | Self::LostEntries
+            | Self::LostIdentity { .. } => true,
+            _ => false,
+        }
+    }
+}
+
+/// The error number of a failed device on Linux and macOS.
+const EIO: i32 = 5;

@@ -81,6 +81,14 @@ pub enum Plant {
     LagResetByDroppedHint,
     /// A replica whose queue for another region was lost reports the lag of its new queue.
     LagResetByLostDisk,
+    /// A replica drops a damaged block while it is in sync.
+    DamageDroppedEarly,
+    /// A replica keeps its seen-clock when it drops a damaged block, as if a crash had lost the reset.
+    ClockOutlivesDamage,
+    /// The source of a comparison treats its unreadable keys as absent.
+    DamagedSourceOmitsKeys,
+    /// A node votes although its lock file shows that the end of its log is lost.
+    VotesAfterKnownLoss,
     /// A restarted member accepts the tokens of its stored topology before its boot is registered.
     StoredTokensAccepted,
     /// The manifest of a large value is written before a quorum has its chunks.

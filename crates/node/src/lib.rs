@@ -41,6 +41,7 @@ mod cursor;
 mod dispatch;
 mod error;
 mod eventual;
+mod healing;
 mod identity;
 mod injected_bugs;
 pub mod large;
@@ -71,6 +72,7 @@ pub use cursor::CursorError;
 pub use deprecated::*;
 pub use dispatch::{Blocking, Execution};
 pub use error::{NodeError, OpenError, Outcome, QuorumError, QuorumFailure};
+pub use healing::{Healer, Notice, Witnesses, rebuild_obstacle};
 pub use identity::Identity;
 pub use identity::watermark::DurableWatermark;
 pub use local::PendingWrite;
@@ -82,6 +84,7 @@ pub use namespace::{
     Namespace, Partitioning, Policy, PolicyChange, PolicyField, TTL_SECONDS_MAX,
 };
 pub use node::Node;
+pub use node::healing_state::{DamageReport, HealingStage};
 pub use node::hot_cache::CacheMiss;
 pub use node::maintenance::Maintenance;
 pub use node::namespace_admin::NamespaceAdmin;

@@ -6,6 +6,7 @@
 
 mod arrivals;
 mod features;
+pub(crate) mod healing_state;
 pub(crate) mod hot_cache;
 mod idle;
 pub(crate) mod intent_state;
@@ -109,6 +110,8 @@ pub(crate) struct NodeInner {
     /// The hints stored for other nodes.
     pub(crate) hints: HintStore,
     pub(crate) intents: IntentState,
+    pub(crate) healing: healing_state::HealingState,
+    check_interval: Duration,
     pub(crate) arrivals: Arrivals,
     /// The latest known topology. `None` without a cluster, or until the first view arrives.
     pub(crate) view: ArcSwapOption<View>,
@@ -360,10 +363,12 @@ impl Node {
     pub fn close(self) -> Result<(), NodeError> {
         self.shared.parked.clear();
         let (db, system) = (self.shared.store.db(), self.shared.store.system());
-        if BootIds::exist(system).map_err(NodeError::from)? {
-            self.shared.disk_marks.save(db, system)?;
-        }
-        Ok(db.clone().close()?)
+        // The engine must release its directory even if the records are damaged.
+        let saved = BootIds::exist(system).and_then(|is_member| match is_member {
+            true => self.shared.disk_marks.save(db, system),
+            false => Ok(()),
+        });
+        Ok(saved.and(db.clone().close())?)
     }
 }
 
@@ -377,6 +382,18 @@ impl NodeInner {
     pub(crate) fn is_sole_replica(&self, partition: PartitionId) -> bool {
         let is_sole = |view: &View| view.is_sole_replica(partition, self.identity.node);
         self.is_standalone() || self.view.load().as_deref().is_some_and(is_sole)
+    }
+
+    /// Like [`Self::check_still_held`], and also fails if the replica may have dropped damaged rows
+    /// since the read passed its fence.
+    pub(crate) fn check_still_readable(&self, partition: PartitionId) -> Result<(), Rejection> {
+        if self.healing.has_dropped_rows.load(Acquire)
+            && let Some(view) = &*self.view.load()
+            && !view.replicas(partition).is_reader(self.identity.node)
+        {
+            return Err(Rejection::Fenced(view.replicas(partition).epoch()));
+        }
+        self.check_still_held(partition)
     }
 
     /// Checks that this node is still a replica of a partition.

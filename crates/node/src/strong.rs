@@ -168,6 +168,11 @@ impl Strong {
         }
         self.next_quota_check = now.after(QUOTA_INTERVAL);
         let has_changed = |(one, was): &(Arc<Namespace>, bool)| is_quota_reached(one) != *was;
+        if self.driver.has_health_orders() {
+            // The answer must stay true until the next `reconfigure`.
+            self.source = None;
+            return true;
+        }
         self.quotas.iter().any(has_changed) || self.retry_at.is_some_and(|at| at <= now)
     }
 
@@ -221,7 +226,12 @@ impl Strong {
             is_rolled_back: directory == Some(Directory::Copied),
             protocol: (self.node.view()).map_or(standalone_protocol, |view| view.protocol()),
         };
-        if let Err(error) = self.driver.configure(self.now(now), &configuration) {
+        let configured = self.driver.configure(self.now(now), &configuration);
+        shared
+            .healing
+            .set_shard_store(self.driver.store(), configured.is_err());
+        self.driver.review_health();
+        if let Err(error) = configured {
             tracing::error!(%error, "cannot open the shards of strong namespaces; retrying");
             self.retry_at = Some(now.after(RETRY_PAUSE));
         } else if let Some(directory) = directory {

@@ -6,6 +6,7 @@
 //! chunks of large values that are no longer used. `eviction` keeps caches within their quota.
 
 mod eviction;
+mod healing;
 pub(crate) mod history;
 pub(crate) mod reclaim;
 
@@ -31,6 +32,7 @@ pub(crate) async fn run(backend: &Backend) {
     };
     tokio::select! {
         () = sweep(backend) => {}
+        () = healing::run(backend) => {}
         () = share_quotas => {}
         () = eviction::run(backend) => {}
         () = plan_growth(backend) => {}

@@ -27,7 +27,7 @@ pub(crate) use diagnostics::Diagnostics;
 pub use diagnostics::DiagnosticsRequest;
 pub use disk_threads::{DiskJobError, DiskThreads};
 pub use faults::Fault;
-pub use member::{JoinError, Joining, Member, MemberConfig};
+pub use member::{JoinError, Joining, Member, MemberConfig, Rebuild};
 pub(crate) use pubsub::{Hub, Mailbox};
 pub(crate) use redis_listener::{RedisListener, RedisRequest, RosterRequest};
 pub use replication::ReplicationDriver;

@@ -1,5 +1,6 @@
 //! Targeted configurations for injected bugs that random seeds rarely trigger.
 
+mod damage;
 mod strong;
 
 use ringwood_node::ConflictPolicy;
@@ -16,6 +17,9 @@ impl Plant {
     /// The caller must still set the `plant` field to inject the bug.
     #[must_use]
     pub fn aimed_at(self, seed: u64) -> Mix {
+        if let Some(mix) = damage::aimed_at(self, seed) {
+            return mix;
+        }
         let mut mix = Mix::draw(seed);
         match self {
             // These two bugs are in the simulator's path for single requests.

@@ -62,6 +62,9 @@ struct Arguments {
     /// to five or six nodes and 30 seconds.
     #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "progress", "large"])]
     ownerless_siblings: bool,
+    /// Also flip bits and fail reads, which the nodes must heal. This limits the faults to 30 seconds.
+    #[arg(long, conflicts_with_all = ["progress", "long_leases", "recover"])]
+    damage: bool,
     /// Also create and revoke tokens.
     #[arg(long, conflicts_with = "strong")]
     tokens: bool,
@@ -106,6 +109,9 @@ impl Arguments {
         if self.regions {
             mix = mix.with_regions();
         }
+        if self.damage {
+            mix = mix.with_damage();
+        }
         mix.tokens = self.tokens;
         mix.recovers = self.recover;
         mix.faults_for = self.seconds.map_or(mix.faults_for, |count| count * SECOND);
@@ -129,6 +135,7 @@ fn main() -> ExitCode {
     let Arguments { seed, count, .. } = arguments;
     let (mut failed, mut lived) = (Vec::new(), 0);
     let (mut splits, mut merges, mut aborted) = (0, 0, 0);
+    let (mut damaged, mut healed, mut rebuilt) = (0, 0, 0);
     let mut reached = [0; CoverageProbe::ALL.len()];
     for seed in seed..seed + count {
         let lived_through = catch_unwind(|| arguments.world(seed).live());
@@ -142,6 +149,9 @@ fn main() -> ExitCode {
                 }
                 lived += report.lived;
                 splits += report.splits;
+                damaged += report.files_damaged;
+                healed += report.files_healed;
+                rebuilt += report.rebuilt;
                 merges += report.merges;
                 aborted += report.splits_aborted;
             }
@@ -157,6 +167,9 @@ fn main() -> ExitCode {
     }
     if arguments.splits {
         println!("{splits} splits and {merges} merges finished, {aborted} aborted");
+    }
+    if arguments.damage {
+        println!("{damaged} files damaged, {healed} healed, {rebuilt} nodes rebuilt");
     }
     if !failed.is_empty() {
         println!("seeds that fail: {failed:?}");

@@ -1,5 +1,6 @@
 //! A simulated machine: its disk, its clock and, while it is up, its `Node` and `Cluster`.
 
+mod damage;
 mod strong;
 
 use std::collections::BTreeMap;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDisk};
 use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::{Batch, Durability, Ticket};
+use ringwood_node::Healer;
 use ringwood_node::{
     Cluster, ClusterParams, Deferred, Node, NodeConfig, NodeError, NodeInfo, OfflineMember,
     OpenError, PeerReply, ReplicaStatus, reset_clock,
@@ -65,6 +67,9 @@ pub(crate) struct Member {
     pub(crate) is_outgrown: bool,
     /// Whether bits were flipped in its SSTables.
     pub(crate) is_rotten: bool,
+    /// Whether the node runs a healer.
+    heals: bool,
+    pub(crate) injected: damage::Injected,
     /// Whether the disk returns I/O errors until the machine is rebooted.
     pub(crate) disk_fails: bool,
     /// Whether the disk was ever full, corrupt or failing, or a record was damaged on purpose.
@@ -126,6 +131,7 @@ pub(crate) struct Up {
     /// When the cluster state machine is woken next.
     pub(crate) wakes: Option<Moment>,
     pub(crate) strong: Option<StrongHost>,
+    pub(crate) healer: Option<Healer>,
 }
 
 /// Committed cluster state that waits to be applied. Only the latest view is needed.
@@ -193,6 +199,8 @@ impl Member {
             strong_settings: None,
             is_outgrown: false,
             is_rotten: false,
+            heals: false,
+            injected: damage::Injected::default(),
             disk_fails: false,
             may_fail: false,
             leap_ms: 0,
@@ -223,18 +231,17 @@ impl Member {
         self.newcomer = None;
         self.is_spare = false;
         let resets = self.was_far_ahead && self.leap_ms >= 0 && joins.is_none();
-        if resets
-            && self
-                .unless_faulty(reset_clock(&self.config.engine))
-                .is_none()
-        {
+        if resets && self.opened(reset_clock(&self.config.engine)).is_none() {
             return;
         }
         if resets {
             self.minted_up_to = Hlc::ZERO;
         }
         self.config.joins = joins;
-        let Some(node) = self.unless_faulty(Node::open(self.config.clone())) else {
+        if self.heals {
+            self.disk.keep_lock_note();
+        }
+        let Some(node) = self.opened(Node::open(self.config.clone())) else {
             return;
         };
         // The workload allows them in the runs that have `Mix::ownerless_siblings`.
@@ -244,7 +251,7 @@ impl Member {
             founded.expect("faults have not begun");
         }
         let cluster = Cluster::open(&node, self.site.clone(), Time::from_micros(now));
-        let Some(cluster) = self.unless_faulty(cluster) else {
+        let Some(cluster) = self.opened(cluster) else {
             return;
         };
         self.was_off_time |= self.generations.last() >= Some(&(self.clock.wall() / 1000));
@@ -253,12 +260,19 @@ impl Member {
         let strong = (self.strong_settings)
             .map(|settings| StrongHost::new(&node, settings, random.next_u64()));
         self.up = Some(Up {
+            healer: self.heals.then(|| Healer::new(&node)),
             node,
             cluster,
             news: News::default(),
             wakes: None,
             strong,
         });
+    }
+
+    /// Like [`Self::unless_faulty`], and notes whether damage keeps the node from starting.
+    fn opened<T>(&mut self, step: Result<T, OpenError>) -> Option<T> {
+        self.injected.cannot_open = step.as_ref().is_err_and(OpenError::is_damage);
+        self.unless_faulty(step)
     }
 
     /// Makes the next start found a cluster with the previous protocol version. `founders` begins
@@ -285,7 +299,7 @@ impl Member {
     /// Simulates a power failure. `mode` determines which unsynced writes are lost.
     pub(crate) fn crash(&mut self, mode: CrashMode) {
         self.disk_fails = false;
-        self.disk.set_plan(FaultPlan::default());
+        self.disk.set_plan(self.injected.plan());
         self.disk.crash(mode);
         self.up = None;
         self.persisting.clear();
@@ -327,7 +341,7 @@ impl Member {
 
     /// Saves a copy of the disk as it would be after a power failure.
     pub(crate) fn copy_disk(&mut self, seed: u64) {
-        if self.is_up() && !self.is_rotten {
+        if self.is_up() && !self.is_rotten && !self.injected.remains {
             let copy = self.disk.image(seed);
             copy.set_capacity(None);
             copy.crash(CrashMode::LoseAll);
@@ -350,6 +364,7 @@ impl Member {
         self.disk = disk;
         (self.is_rotten, self.is_outgrown) = (false, false);
         self.said.clear();
+        self.injected = damage::Injected::default();
         self.minted_up_to = Hlc::ZERO;
         self.on_other_disks = self.generations.len();
     }
@@ -392,11 +407,14 @@ impl Member {
             *random.pick(&[Class::Writes, Class::Syncs]),
             1 + random.below(3),
         );
-        self.disk
-            .set_plan(FaultPlan::fail(match random.chance(0.5) {
-                true => Failure::once(on, nth, Fault::Io),
-                false => Failure::for_good(on, nth, Fault::Io),
-            }));
+        let failure = match random.chance(0.5) {
+            true => Failure::once(on, nth, Fault::Io),
+            false => Failure::for_good(on, nth, Fault::Io),
+        };
+        self.disk.set_plan(FaultPlan {
+            failures: vec![failure],
+            ..self.injected.plan()
+        });
     }
 
     /// Flushes the memtables and flips a bit in some of the SSTables.

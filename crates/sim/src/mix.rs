@@ -3,6 +3,7 @@
 //! Each fault is enabled independently from the seed (swarm testing), so some runs have a single
 //! kind of fault and others have many. Durations are in microseconds unless stated otherwise.
 
+mod damage;
 mod regions;
 mod strong;
 
@@ -11,6 +12,7 @@ use ringwood_node::ConflictPolicy;
 
 use crate::queue::{MILLI, Moment, SECOND};
 
+pub use damage::DamageMix;
 pub(crate) use regions::{REPLICAS_PER_REGION, SITES};
 pub use regions::{RegionLoss, RegionMix};
 pub use strong::{
@@ -144,6 +146,8 @@ pub struct Mix {
     /// Whether the clients use large values. It is never drawn from the seed; see
     /// [`Mix::with_large_values`].
     pub large: bool,
+    /// The damage that nodes must heal, if any. See [`Mix::with_damage`].
+    pub damage: Option<DamageMix>,
     /// The regions, if any. They are never drawn from the seed; see [`Mix::with_regions`].
     pub regions: Option<RegionMix>,
     /// A rare event to provoke. Only tests set it; it is never drawn from the seed.
@@ -200,6 +204,7 @@ impl Mix {
             self.death_every,
             self.given_up_after,
         ] == [0; 6]
+            && self.damage.is_none()
             && self.regions.is_none()
     }
 
@@ -407,6 +412,7 @@ impl Mix {
             tokens: false,
             strong: None,
             large: false,
+            damage: None,
             regions: None,
             aim: None,
             #[cfg(feature = "plant")]

@@ -39,6 +39,12 @@ pub struct Report {
     pub disk_failed: u64,
     /// Disks with bit flips in their SSTables.
     pub rotten: u64,
+    /// Files that were damaged for a node to heal.
+    pub files_damaged: u64,
+    /// Tables and value logs that a node has healed.
+    pub files_healed: u64,
+    /// Nodes that have set their store aside and were rebuilt.
+    pub rebuilt: u64,
     /// Clock jumps.
     pub leaps: u64,
     /// Partial faults in a run with a strong namespace.

@@ -134,6 +134,8 @@ pub(crate) enum Event {
     Reboot { member: usize },
     /// A node's disk is copied or, if a copy exists, rolled back to it.
     CopyOrRestore { member: usize },
+    /// The healers take a step, and a disk may be damaged.
+    Heal,
     /// The operator corrects all clocks.
     SetClocks,
     /// The operator replaces a corrupt disk with an empty one.
@@ -418,6 +420,7 @@ impl World {
             Event::FreeSpace { member } => cx.sim.nodes[member].fill_disk(false),
             Event::CopyOrRestore { member } => copy_or_restore_disk(cx.sim, cx.control, member),
             Event::SetClocks => set_clocks(cx.sim),
+            Event::Heal => faults::damage::tick(cx.sim, cx.control),
             Event::ReplaceDisk { member } => replace_disk(cx.sim, cx.control, member),
             Event::Cancel => cx.control.propose(cx.sim, Command::Cancel { from: None }),
             Event::Stay { node } => cx.control.propose(cx.sim, Command::Stay { node }),

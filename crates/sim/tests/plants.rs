@@ -282,6 +282,25 @@ fn bugs_under_partial_faults_are_detected() {
     assert_detected(Plant::Strong, cases);
 }
 
+#[test]
+fn bugs_in_healing_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Plant::Node(Node::DamageDroppedEarly), ANY, 30, 0),
+        (Plant::Node(Node::ClockOutlivesDamage), ANY, 30, 0),
+        (Plant::Node(Node::DamagedSourceOmitsKeys), ANY, 30, 0),
+        (Plant::Node(Node::VotesAfterKnownLoss), &[46], 30, 0),
+        (
+            Plant::Node(Node::Topology(Topology::ReplicasGiveUpTogether)),
+            ANY,
+            30,
+            0,
+        ),
+        (Plant::Strong(Strong::HealingDropsEntries), ANY, 30, 0),
+        (Plant::Strong(Strong::DamageReachesClient), &[46], 30, 0),
+    ];
+    assert_detected(identity, cases);
+}
+
 fn assert_detected<Bug: Copy>(to_plant: fn(Bug) -> Plant, cases: &[Case<Bug>]) {
     let wanted = std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap());
     let selected = std::env::var("RINGWOOD_SIM_BUG").unwrap_or_default();

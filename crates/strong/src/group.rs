@@ -83,6 +83,8 @@ pub struct Group {
     receiving: Option<Receiving>,
     /// The slots to delete with the next batch.
     garbage: Vec<Slot>,
+    /// The slots that the batch in flight deletes.
+    deleting: Vec<Slot>,
     /// Whether the batch in flight has changes of this group.
     is_writing: bool,
 }
@@ -124,6 +126,7 @@ impl Group {
             failed_at: None,
             receiving: None,
             garbage: Vec::new(),
+            deleting: Vec::new(),
             is_writing: false,
         }
     }
@@ -221,6 +224,11 @@ impl Group {
     /// Gives up the leadership, for example because the disk has stalled. A sole voter keeps it.
     pub fn step_down(&mut self, now: Now, out: &mut Output) {
         self.with_replica(now, out, Replica::step_down);
+    }
+
+    /// Acts on the damage and on the comparisons that the node's healer has noted in the store.
+    pub fn review_health(&mut self, now: Now, out: &mut Output) {
+        self.with_replica(now, out, Replica::review_health);
     }
 
     /// Makes a follower that knows its leader refuse the requests that wait here.

@@ -206,6 +206,10 @@ pub enum Plant {
     WatchSkipsParentTail,
     /// A watch that has read one parent of a merge skips the last events of the other.
     WatchSkipsOtherParent,
+    /// A damaged copy takes a snapshot that lacks entries which it has acknowledged.
+    HealingDropsEntries,
+    /// A request that meets damage on the leader is not repeated on its successor.
+    DamageReachesClient,
     /// A shard merges although it has keys.
     MergeDropsKeys,
     /// A shard merges although it has idempotency records.

@@ -22,6 +22,7 @@
 //!   only after it has replayed the entries whose changes a crash has lost.
 
 mod command;
+mod damage;
 mod history;
 mod lost;
 mod record;
@@ -29,9 +30,9 @@ mod row;
 mod unflushed;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use ringwood_lsm::{
     Batch, Compression, Db, Iter, Keyspace, KeyspaceOptions, ReadOptions, ValueLogOptions,
@@ -45,6 +46,7 @@ use crate::shard::StateStore;
 
 pub(crate) use crate::format::Command;
 pub(crate) use command::{ENTRY_OVERHEAD, data_of, entry_len};
+pub use damage::{DamagedSlots, Mismatch};
 pub(crate) use history::{History, Retention};
 pub use record::{Applied, CopyRecord, Member, Position, Unflushed};
 pub(crate) use row::Row;
@@ -100,7 +102,7 @@ pub struct Store {
     pub(crate) db: Db,
     pub(crate) state: Keyspace,
     pub(crate) log: Keyspace,
-    last_slot: Arc<AtomicU64>,
+    slots: Arc<Mutex<damage::Slots>>,
 }
 
 impl Store {
@@ -114,15 +116,16 @@ impl Store {
             db,
             state,
             log,
-            last_slot: Arc::default(),
+            slots: Arc::default(),
         };
         // An offline repair can lose a record and keep its rows. No new copy may inherit them.
         let with_rows = [&store.state, &store.log]
             .into_iter()
             .filter_map(last_slot_in);
-        let with_record = store.copies()?.pop().map(|record| record.slot.get());
-        let last = with_rows.chain(with_record).max();
-        store.last_slot.store(last.unwrap_or(0), Ordering::Relaxed);
+        let in_use = BTreeSet::from_iter(store.copies()?.iter().map(|record| record.slot));
+        let last = with_rows.chain(in_use.last().map(|slot| slot.get())).max();
+        store.slots().last = last.unwrap_or(0);
+        store.slots().in_use = in_use;
         Ok(store)
     }
 
@@ -143,7 +146,16 @@ impl Store {
 
     /// Returns an empty slot.
     pub(crate) fn allocate(&self) -> Slot {
-        Slot::new(self.last_slot.fetch_add(1, Ordering::Relaxed) + 1)
+        let mut slots = self.slots();
+        slots.last += 1;
+        let slot = Slot::new(slots.last);
+        slots.in_use.insert(slot);
+        slot
+    }
+
+    /// Notes that the deletion of a slot is stored.
+    pub(crate) fn release(&self, slot: Slot) {
+        self.slots().in_use.remove(&slot);
     }
 
     pub(crate) fn record(

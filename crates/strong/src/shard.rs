@@ -70,6 +70,7 @@ pub use job::{Job, JobResult};
 pub use request::{RequestId, ShardRequest, ShardResponse};
 pub(crate) use split::{Report, Role, SplitSettings, Standing};
 pub(crate) use state::DecodedEntry;
+pub(crate) use state::digest::{Digest, DigestStep};
 
 use std::sync::Arc;
 
@@ -362,7 +363,12 @@ impl Shard {
     /// # Errors
     /// [`Error::Storage`].
     pub fn digest(&self) -> Result<u64, Error> {
-        self.state.digest().map_err(Halt::into_error)
+        self.start_digest().finish()
+    }
+
+    /// Freezes the applied state, so that jobs can compute its [digest](Self::digest).
+    pub(crate) fn start_digest(&self) -> Box<Digest> {
+        self.state.start_digest()
     }
 
     /// Returns a reader of the rows that the engine holds.

@@ -120,6 +120,8 @@ kinds! {
     133 RedisResponse, Requests, since 12: "That address or position, if the node has it.";
     140 LoadRequest => LoadReport, Background, since 13: "A request for the load of the shards that a node leads.";
     141 LoadReport, Background, since 13: "The size and the load of those shards, and the free space of the node.";
+    170 RebuildRequest => RebuildVerdict, Background, since 15: "A node that cannot open its store asks whether its data exists elsewhere.";
+    171 RebuildVerdict, Background, since 15: "The obstacle to its rebuild, if there is one.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -386,6 +388,8 @@ mod tests {
         133 RedisResponse Requests 12
         140 LoadRequest Background 13
         141 LoadReport Background 13
+        170 RebuildRequest Background 15
+        171 RebuildVerdict Background 15
     ";
 
     #[test]

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from drill.apps.storage import Bystander
-from drill.checks import require
+from drill.checks import eventually, require, retry
 from drill.events.growth import split, strong_namespaces
 from drill.site.node import Node
 from drill.stage import Stage
@@ -72,15 +72,21 @@ def damaged_disk(stage: Stage) -> None:
     cluster, node = stage.cluster, victim(stage)
     # The compaction writes all data into tables that are not in the block cache yet.
     cluster.cli("compact", node)
-    tables = list(node.data.rglob("*.sst"))
+    # A third finding would leave the advice to replace the disk in `status`.
+    tables = sorted(node.data.glob("*.sst"), key=size_of)[-2:]
     require(tables, f"{node.name} has no table to damage")
     for table in tables:
-        flip_bit(table)
-    cluster.cli("cluster repair")
-    stage.expect_status(node, "corrupt|cannot read")
+        flip_bits(table)
     stage.await_progress()
-    node.kill()
-    cluster.rebuild(node)
+
+    def check() -> None:
+        # This stands for the weekly check, in case no application reads a damaged block.
+        report = cluster.request(node, "/v1/cluster/nodes/self/verify", method="POST")
+        eventually(report.json().get("problems") == [], f"{node.name} reports {report.data!r}")
+        events = str(cluster.get(cluster.others(node)[0], "/v1/cluster/events"))
+        eventually(f"{node.name} has healed the damage" in events, "no event reports the healing")
+
+    retry(check, stage.options.limit, pause=2)
 
 
 def lost_disk(stage: Stage) -> None:
@@ -102,10 +108,18 @@ def endure_absence(stage: Stage, node: Node) -> None:
     stage.await_progress()
 
 
-def flip_bit(path: Path) -> None:
-    offset = path.stat().st_size // 3
-    with path.open("r+b") as file:
-        file.seek(offset)
-        [byte] = file.read(1)
-        file.seek(offset)
-        file.write(bytes([byte ^ 1]))
+def size_of(table: Path) -> int:
+    try:
+        return table.stat().st_size
+    except FileNotFoundError:
+        return 0
+
+
+def flip_bits(table: Path) -> None:
+    """Damages about every other block in the first half of a table."""
+    with table.open("r+b") as file:
+        for offset in range(1000, size_of(table) // 2, 8192):
+            file.seek(offset)
+            [byte] = file.read(1)
+            file.seek(offset)
+            file.write(bytes([byte ^ 1]))

@@ -140,12 +140,18 @@ class Cluster:
         return result.stdout
 
     def request(
-        self, node: Node, path: str, *, token: str | None = None, timeout: float = 20
+        self,
+        node: Node,
+        path: str,
+        *,
+        method: str = "GET",
+        token: str | None = None,
+        timeout: float = 20,
     ) -> urllib3.BaseHTTPResponse:
-        """Sends one GET request, without retries."""
+        """Sends one request, without retries."""
         headers = {"Authorization": f"Bearer {token or self.token}"}
         try:
-            return self._http.request("GET", node.url + path, headers=headers, timeout=timeout)
+            return self._http.request(method, node.url + path, headers=headers, timeout=timeout)
         except urllib3.exceptions.HTTPError as error:
             raise NotYet(f"{node.name} does not respond: {error}") from error
 

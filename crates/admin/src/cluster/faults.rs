@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ringwood_api::json::{FaultKind, FaultRow};
+use ringwood_node::{DamageReport, HealingStage};
 use ringwood_protocol::topology::Feature;
 use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::internals::Backend;
@@ -36,7 +37,15 @@ pub(super) async fn collect(backend: &Backend, snapshot: &ClusterSnapshot) -> Ve
 
 /// Both ends report a cut link, and an expired certificate fails the handshakes with all peers.
 fn without_repeats(mut rows: Vec<FaultRow>) -> Vec<FaultRow> {
-    let key = |row: &FaultRow| (row.kind, row.node.clone(), row.peer.clone());
+    let key = |row: &FaultRow| {
+        let is_of_file = matches!(row.kind, FaultKind::Damage | FaultKind::Healing);
+        (
+            row.kind,
+            row.node.clone(),
+            row.peer.clone(),
+            is_of_file.then(|| row.message.clone()),
+        )
+    };
     rows.sort_by_cached_key(key);
     rows.dedup_by_key(|row| key(row));
     let expired = rows
@@ -50,6 +59,20 @@ fn without_repeats(mut rows: Vec<FaultRow>) -> Vec<FaultRow> {
 pub(crate) fn describe(snapshot: &ClusterSnapshot, reporter: NodeId, fault: Fault) -> FaultRow {
     let (mut node, mut other_end) = (snapshot.name(reporter), None);
     let (kind, message) = match fault {
+        Fault::Damage { file, stage } => return describe_damage(node, &file, stage),
+        Fault::StoreAside => (
+            FaultKind::StoreAside,
+            format!(
+                "{node} has set its damaged store aside, and has started again with an empty one"
+            ),
+        ),
+        Fault::RepeatedDamage { count } => (
+            FaultKind::RepeatedDamage,
+            format!(
+                "{node} has found damage {count} times in {} days",
+                DamageReport::RECENT_DAYS
+            ),
+        ),
         Fault::DiskHung { millis } => (
             FaultKind::DiskHung,
             format!(
@@ -101,6 +124,42 @@ pub(crate) fn describe(snapshot: &ClusterSnapshot, reporter: NodeId, fault: Faul
     }
 }
 
+fn describe_damage(node: String, file: &str, stage: HealingStage) -> FaultRow {
+    let healing = |progress: String| (FaultKind::Healing, progress, action(FaultKind::Healing));
+    let stuck = |progress: &str, action| (FaultKind::Damage, progress.to_owned(), action);
+    let (kind, progress, action) = match stage {
+        HealingStage::Rewriting => healing("the node is replacing the file".to_owned()),
+        HealingStage::Waiting => {
+            healing("the node waits for the other replicas to be in sync".to_owned())
+        }
+        HealingStage::Copying { left } => healing(format!(
+            "partitions or shards left to copy from other nodes: {left}"
+        )),
+        HealingStage::NeedsUpgrade => stuck(
+            "healing waits for the end of the upgrade",
+            "Upgrade all nodes, and run `ringwood cluster upgrade finish` if the upgrade is held.",
+        ),
+        HealingStage::NeedsRebuild => stuck(
+            "the whole node needs a rebuild",
+            "With cluster.auto_rebuild, the node does that once the others are running and intact. If this \
+             lasts, see its log and docs/operations/damage.md.",
+        ),
+        HealingStage::Stalled => stuck(
+            "healing has made no progress for ten minutes",
+            "Check that all nodes are running and have free disk space. If other nodes are damaged too, see \
+             \"Without another copy\" in docs/operations/damage.md.",
+        ),
+        HealingStage::NoOtherCopy => stuck("no other node has its data", action(FaultKind::Damage)),
+    };
+    FaultRow {
+        kind,
+        message: format!("The file {file} of {node} is damaged; {progress}"),
+        node,
+        peer: None,
+        action: action.to_owned(),
+    }
+}
+
 const fn action(kind: FaultKind) -> &'static str {
     match kind {
         FaultKind::DiskHung => {
@@ -124,6 +183,14 @@ const fn action(kind: FaultKind) -> &'static str {
         FaultKind::LinkCut => {
             "Both nodes are running, and a third one relays between them. Check the routes and \
              firewalls between their peer addresses, in both directions."
+        }
+        FaultKind::Damage => "See \"Without another copy\" in docs/operations/damage.md.",
+        FaultKind::Healing => "No action is needed. If this lasts, see docs/operations/damage.md.",
+        FaultKind::StoreAside => {
+            "Check its disk. Once the node is rebuilt, delete damaged-N from its data directory."
+        }
+        FaultKind::RepeatedDamage => {
+            "Replace the disk once all damage has healed, and rebuild one node at a time. Also check its memory."
         }
         FaultKind::Unknown => "See the node's log.",
     }

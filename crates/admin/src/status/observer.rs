@@ -113,6 +113,10 @@ fn of_node(backend: &Backend, snapshot: &ClusterSnapshot, name: &str, is_stallin
     facts.add("node", "start", started).about(name);
     let peers = backend.member().map(|member| &**member.peers());
     for fault in Fault::find(&backend.node, disk, peers) {
+        // The healer records its own events, because most damage is gone before an observation.
+        if matches!(fault, Fault::Damage { .. }) {
+            continue;
+        }
         let row = faults::describe(snapshot, backend.node.identity().node, fault);
         let subject = format!("{:?}", (row.kind, &row.node, &row.peer));
         let ending = format!("Ended: {}", row.message);
@@ -137,10 +141,6 @@ fn of_node(backend: &Backend, snapshot: &ClusterSnapshot, name: &str, is_stallin
         (
             is_stalling,
             "delays writes, because flushes or compactions are behind",
-        ),
-        (
-            !disk.latest().damaged_tables.is_empty(),
-            "has corrupt files",
         ),
     ];
     for (_, problem) in problems.into_iter().filter(|&(holds, _)| holds) {

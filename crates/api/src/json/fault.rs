@@ -44,10 +44,18 @@ pub struct BlockedRow {
 pub enum FaultKind {
     /// The node's disk has stopped completing writes.
     DiskHung,
+    /// A file of the node is damaged, and the node cannot heal it at present.
+    Damage,
     /// The certificate of the node's peer port has expired.
     CertificateExpired,
     /// The node's clock differs from those of its peers, or has jumped.
     ClockWrong,
+    /// A file of the node is damaged, and the node is healing it.
+    Healing,
+    /// The node has found damage so often that its disk should be replaced.
+    RepeatedDamage,
+    /// The node has rebuilt itself, and still has its damaged store.
+    StoreAside,
     /// The node's disk syncs slowly.
     DiskSlow,
     /// The TLS handshake between two nodes fails for another reason than an expired certificate.

@@ -188,8 +188,8 @@ impl Verify {
         }
         output::info(
             format,
-            "help: stop the server, copy the directory, then run `ringwood repair` to salvage the \
-             intact data",
+            "help: a cluster member heals itself while it runs. On a standalone node, stop the server, \
+             copy the directory, then run `ringwood repair` to salvage the intact data",
         );
         Ok(Outcome::Error)
     }
@@ -266,8 +266,8 @@ impl Repair {
         member.mark_lost_entries()?;
         Ok(Some(format!(
             "help: {name} is in a cluster with {others}, which can restore the lost data. The node \
-             will not start from this directory; move it aside, and start the node with an empty \
-             data directory and the same name and address. If the other nodes cannot rebuild it, \
+             will not use this directory again. Its next start sets these files aside for a rebuild, \
+             unless cluster.auto_rebuild is off. If the other nodes cannot rebuild it, \
              combine all remaining directories with `ringwood backup rescue`"
         )))
     }

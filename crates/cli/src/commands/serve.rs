@@ -6,6 +6,7 @@
 
 mod full_disk;
 mod log;
+mod rebuild;
 mod reload;
 mod systemd;
 
@@ -22,7 +23,7 @@ use ringwood_cli_core::{interrupt, memory};
 use ringwood_node::{Cluster, DEFAULT_NAMESPACE, Mode, Node, NodeConfig};
 use ringwood_server::{BindError, BoundListener, ServerConfig};
 use ringwood_service::audit::AuditLog;
-use ringwood_service::runtime::{Joining, MemberConfig};
+use ringwood_service::runtime::{Joining, MemberConfig, Rebuild};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
@@ -168,7 +169,16 @@ fn serve(
     };
     runtime.spawn(reloader.run(hangups));
     let schemes = schemes(&config.server);
+    let rebuild = config
+        .member
+        .as_ref()
+        .map(|member| Rebuild::new(member, &config.node.engine));
+    let rebuild = rebuild
+        .transpose()
+        .context("cannot set the damaged store aside")?;
+    let mut is_rebuild_confirmed = false;
     config.node.engine = config.keys.unlock(config.node.engine)?;
+    let refusal = rebuild::refusal(config.auto_rebuild, &config.node.engine);
     let data_dir = config.node.engine.path.clone();
     let node = runtime.block_on(async {
         tokio::pin!(stop);
@@ -188,7 +198,21 @@ fn serve(
             &mut stop,
         );
         let opened = opening.await.map_err(bind_error)?;
-        let Some((node, joining)) = opened? else {
+        let opened = match (opened, &rebuild) {
+            (Err(failure), Some(rebuild)) => {
+                let confirmation = rebuild::confirm(rebuild, refusal, failure);
+                tokio::select! {
+                    () = &mut stop => {}
+                    answer = door.answer_probes_during(confirmation) => {
+                        answer.map_err(bind_error)??;
+                        is_rebuild_confirmed = true;
+                    }
+                }
+                None
+            }
+            (opened, _) => opened?,
+        };
+        let Some((node, joining)) = opened else {
             return anyhow::Ok(None);
         };
         let founds = joining.as_ref().and_then(Joining::bootstrap_address);
@@ -234,6 +258,12 @@ fn serve(
                 None => std::future::pending().await,
             }
         };
+        let is_beyond_healing = async {
+            match member.as_ref().zip(rebuild.as_ref()) {
+                Some((member, rebuild)) => rebuild.watch(member, config.auto_rebuild).await,
+                None => std::future::pending().await,
+            }
+        };
         let mut outcome = Ok(());
         server
             .serve(async {
@@ -241,8 +271,12 @@ fn serve(
                     () = &mut stop => {}
                     why = stopped => outcome = Err(why.into()),
                     Err(error) = ready => outcome = Err(error),
+                    () = is_beyond_healing => is_rebuild_confirmed = true,
                 }
-                systemd.stopping();
+                // systemd must not expect the end of a process that restarts itself.
+                if !is_rebuild_confirmed {
+                    systemd.stopping();
+                }
             })
             .await;
         outcome?;
@@ -254,10 +288,14 @@ fn serve(
     if let Some(audit_log) = audit_log {
         audit_log.close();
     }
-    let Some(node) = node? else {
+    let closed = node?.map(Node::close);
+    if let Some(rebuild) = rebuild.filter(|_| is_rebuild_confirmed) {
+        match rebuild::restart(&rebuild)? {}
+    }
+    let Some(closed) = closed else {
         return Ok(Outcome::Done);
     };
-    node.close().context(
+    closed.context(
         "the node did not shut down cleanly; it will recover its data at the next start",
     )?;
     output::info(format, "stopped");
@@ -386,12 +424,19 @@ fn has_store(data_dir: &Path) -> Result<bool> {
             || Joining::FILES.contains(&name)
             || ringwood_lsm::is_fresh_volume_entry(name)
     };
-    let mut foreign = Vec::new();
+    let (mut foreign, mut is_rebuilding) = (Vec::new(), false);
     for entry in entries {
         let name = entry?.file_name();
         match name.to_str().map(ringwood_lsm::is_store_file) {
             // A store exists or was partly created. Other files beside it are allowed.
             Some(true) => return Ok(true),
+            // This is a data directory whose store was set aside. It may have other files too.
+            _ if name
+                .to_string_lossy()
+                .starts_with(Rebuild::DIRECTORY_PREFIX) =>
+            {
+                is_rebuilding = true
+            }
             _ if name.to_str().is_some_and(is_harmless) => {}
             _ => foreign.push(name.to_string_lossy().into_owned()),
         }
@@ -400,7 +445,7 @@ fn has_store(data_dir: &Path) -> Result<bool> {
     let shown = foreign.iter().take(FOREIGN_SHOWN).cloned();
     let shown = shown.collect::<Vec<_>>().join(", ");
     let message = match foreign.len() {
-        0 => return Ok(false),
+        count if count == 0 || is_rebuilding => return Ok(false),
         1..=FOREIGN_SHOWN => shown,
         more => format!("{shown} and {} more", more - FOREIGN_SHOWN),
     };

@@ -92,6 +92,9 @@ pub(crate) struct RawCluster {
     /// applies to a standalone node. Release 0.16.0 refuses this key in a file, and ignores its
     /// environment variable.
     pub(super) hold_upgrade: bool,
+    /// Whether a member that cannot open its store, or whose own records are damaged, sets the store
+    /// aside and is rebuilt by the other nodes.
+    pub(super) auto_rebuild: bool,
     /// Name of the node: up to 63 lower-case letters, digits, `.`, `_` and `-`, starting with a
     /// letter or a digit. The default is derived from the host name if
     /// `cluster.bootstrap_expect` is set, and otherwise from the node's id.
@@ -168,6 +171,8 @@ pub(crate) struct RawStorage {
     pub(super) background_threads: usize,
     /// Combined write rate of flushes and compactions, such as `20MiB/s`. 0 means no limit.
     pub(super) background_rate: ByteRate,
+    /// Time in which all stored data is checked for damage once. 0 turns the check off.
+    pub(super) check_interval: Span,
     /// Rate at which files are rewritten when a directory is encrypted in place or gets a new data
     /// key. 0 means no limit.
     pub(super) encryption_rewrite_rate: ByteRate,
@@ -412,6 +417,7 @@ impl Default for RawCluster {
             partitions: 0,
             merge_after: Span(600_000),
             hold_upgrade: false,
+            auto_rebuild: true,
             name: OptionalText::default(),
             zone: OptionalText::default(),
             region: OptionalText::default(),
@@ -434,6 +440,7 @@ impl Default for RawStorage {
             memtable_len: Bytes(0),
             background_threads: 2,
             background_rate: ByteRate(0),
+            check_interval: Span(7 * 86_400_000),
             encryption_rewrite_rate: ByteRate(64 << 20),
             block_len: Bytes(4 << 10),
             compression: "lz4".into(),

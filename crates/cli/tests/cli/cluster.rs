@@ -396,7 +396,13 @@ fn copied_directory_serves_only_after_the_rollback_check() {
         let copied = Command::new("cp").arg("-a").args([from, to]).status();
         assert!(copied.unwrap().success());
     };
-    copy_to(&data, &copy);
+    // Under the newer lock file, a copy that ends within a record would count as damaged.
+    wait_until("the copy ends with a whole record", || {
+        std::fs::remove_dir_all(&copy).unwrap_or_default();
+        copy_to(&data, &copy);
+        let report = run(ringwood(&["-o", "json", "verify"]).arg(&copy));
+        report.code == 0 && report.json()["torn_tail"].is_null()
+    });
     // A copy must not displace the running node.
     let second_copy = directory.path().join("another");
     copy_to(&data, &second_copy);
@@ -404,7 +410,7 @@ fn copied_directory_serves_only_after_the_rollback_check() {
         .args(["--peer-listen=127.0.0.1:0", "--data-dir"])
         .arg(&second_copy));
     refused.assert_exit(1, "node running at");
-    // The node writes its watermark to the lock file about once per second. The first update may
+    // The node notes each synced write in the lock file. The first update may
     // still describe the copy, but the second is beyond it.
     let lock_file = || std::fs::read(data.join("LOCK")).unwrap();
     for _ in 0..2 {
@@ -515,6 +521,7 @@ fn member_refuses_a_repaired_directory_with_lost_entries() {
         "serve",
         "--name=n2",
         "--listen=127.0.0.1:0",
+        "--set=cluster.auto_rebuild=false",
         "--peer-listen=127.0.0.1:0",
     ];
     let refused = run(ringwood(&member).arg("--data-dir").arg(&data));

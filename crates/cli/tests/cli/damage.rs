@@ -137,6 +137,8 @@ fn torn_log_tail_is_recovered_and_reported() {
     let mut bytes = fs::read(&log).unwrap();
     bytes[place + 40..].fill(0);
     fs::write(&log, bytes).unwrap();
+    // The lock file would show that the record was complete.
+    fs::write(data.join("LOCK"), "").unwrap();
     let reported = verify(&data);
     assert_eq!(reported.code, 0, "a torn tail is no damage: {reported:?}");
     assert_eq!(reported.json()["torn_tail"]["file"], log.to_str().unwrap());

@@ -20,6 +20,7 @@ mod deployment;
 mod encryption;
 mod exit_codes;
 mod hangup;
+mod healing;
 mod hot_key;
 mod import_export;
 mod input_files;

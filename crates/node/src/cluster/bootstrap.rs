@@ -206,6 +206,7 @@ impl Cluster {
             clock_skew: ClockSkew::new(now),
             view_publisher: ViewPublisher::default(),
             moves: Moves::new(node),
+            renewals: Default::default(),
             pacer: Pacer::new(node.identity().ring.partitions()),
             admission: Admission::default(),
             reconciler: Reconciler::default(),

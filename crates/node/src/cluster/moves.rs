@@ -9,6 +9,7 @@
 
 mod next_step;
 mod pacer;
+mod renewal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::anti_entropy::streaming::ReplicaStatus;
 use crate::node::Node;
 
 pub(super) use pacer::Pacer;
+pub(super) use renewal::Renewals;
 
 use next_step::{NextStep, Planner, Statuses};
 
@@ -84,6 +86,10 @@ impl Moves {
         cx.schedule(scheduler, now, scheduler::Input::Moving(&moving));
         let mut wanted = BTreeMap::<NodeId, BTreeSet<PartitionId>>::new();
         for partition in moving {
+            // INVARIANT renewal-2
+            if renewal::is_quarantined(cx, partition) {
+                continue;
+            }
             let before = scheduler.inbound().since(partition);
             cx.schedule(scheduler, now, scheduler::Input::Stream(partition));
             if scheduler.inbound().since(partition) != before {

@@ -344,6 +344,15 @@ impl Registration {
                 _ => self.request_readmission(cx, now),
             };
         }
+        // INVARIANT older-2. `ringwood vouch` can still overrule this, because nothing is stored.
+        if self.boot_ids.has_lost_tail() && !self.was_readmitted && !cx.is_sole_voter() {
+            tracing::warn!(
+                "the log lacks writes that were synced, so this node does not vote. It will be readmitted \
+                 and rebuilt once enough voters are reachable"
+            );
+            self.check.finish();
+            return self.request_readmission(cx, now);
+        }
         if !self.check.poll(cx, now, self.boot_ids.disk()) {
             return;
         }

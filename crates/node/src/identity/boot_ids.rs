@@ -21,12 +21,15 @@ use ringwood_lsm::{Batch, Db, Durability, Keyspace};
 use ringwood_wire::{Encoded, encoded_fields};
 
 use crate::error::OpenError;
+use crate::injected_bugs::{Plant, is_planted};
 
 const KEY: &[u8] = b"starts";
 /// The maximum number of boot ids that are kept while none of them can be registered.
 const GENERATED_MAX: usize = 1000;
 /// A directory id that matches no directory. It marks files that were restored over newer ones.
 const NO_DIRECTORY: Option<u64> = Some(0);
+/// Like [`NO_DIRECTORY`], for a log that ends abruptly before a change that was synced.
+const LOST_TAIL: Option<u64> = Some(1);
 
 /// The boots of a node, including the current one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -111,8 +114,8 @@ impl BootIds {
             return Ok(());
         };
         let (before, found) = (ids.clone(), db.open_report());
-        if found.is_set_back {
-            ids.directory_id = NO_DIRECTORY;
+        if found.is_set_back && !is_planted(Plant::VotesAfterKnownLoss) {
+            ids.directory_id = if found.clean { NO_DIRECTORY } else { LOST_TAIL };
         }
         if ids.last_change.is_none() {
             // Another program that opened and closed a copy has advanced its sequence number, so
@@ -133,6 +136,12 @@ impl BootIds {
     /// obtains an id on this file system would take every directory for a copy.
     pub(crate) fn is_copied(&self, db: &Db) -> bool {
         self.directory_id.is_some() && self.directory_id != db.open_report().place
+    }
+
+    /// Returns whether the log is known to lack synced changes. No peer need know of them: a leader
+    /// acknowledges a write to its client before it sends its next watermark.
+    pub(crate) fn has_lost_tail(&self) -> bool {
+        self.directory_id == LOST_TAIL
     }
 
     /// Returns a warning if [`Self::is_copied`] cannot recognize a copy.

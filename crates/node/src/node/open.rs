@@ -120,6 +120,8 @@ impl Node {
             shared: Arc::new(NodeInner {
                 hints: HintStore::open(db.clone(), hints)?,
                 intents: IntentState::default(),
+                healing: Default::default(),
+                check_interval: config.check_interval,
                 arrivals: Arrivals::default(),
                 store: PartitionStore::new(
                     db,

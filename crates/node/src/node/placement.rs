@@ -307,5 +307,6 @@ fn replica_state(view: &View, partition: PartitionId, node: NodeId) -> ReplicaSt
         incarnation: view.incarnation(partition, node),
         is_in_sync: replicas.minters().as_slice().contains(&node),
         is_sole_replica: view.is_sole_replica(partition, node),
+        is_quarantined: false,
     }
 }

@@ -23,6 +23,7 @@
 //! orders in a queue are greater than `since`. The keys under node id 0 belong to the child module
 //! `intents`. The child module `regions` has a keyspace of its own.
 
+mod damage;
 mod intents;
 pub(crate) mod regions;
 mod reserve;

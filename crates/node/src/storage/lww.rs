@@ -129,7 +129,7 @@ impl PartitionStore {
         let (guard, namespace, writes) = (&mut batch.guard, item.namespace, item.writes);
         let partition = writes.first().ok_or(Rejection::Malformed)?.partition;
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
-        check_epoch(item.epoch, guard.replica_state(partition).epoch)?;
+        check_epoch(item.epoch, guard.replica_state(partition))?;
         namespace.check_alive()?;
         self.check_lag()?;
         for write in writes {
@@ -385,6 +385,7 @@ mod tests {
             incarnation,
             is_in_sync: true,
             is_sole_replica: false,
+            is_quarantined: false,
         }
     }
 

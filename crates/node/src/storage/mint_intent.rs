@@ -60,7 +60,7 @@ impl PartitionStore {
         let partition = writes.first().ok_or(Rejection::Malformed)?.partition;
         let mut guard = self.allocator.lock(&[partition]);
         // INVARIANT serve-1.
-        check_epoch(epoch, guard.replica_state(partition).epoch)?;
+        check_epoch(epoch, guard.replica_state(partition))?;
         namespace.check_alive()?;
         // ORDER: the floor is read under the partition lock. A status that reports a higher floor
         // therefore includes these dots.

@@ -495,6 +495,7 @@ mod tests {
                 incarnation: Some(node.identity().incarnation),
                 is_in_sync: true,
                 is_sole_replica,
+                is_quarantined: false,
             };
             node.shared
                 .store

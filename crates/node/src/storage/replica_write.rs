@@ -18,6 +18,7 @@ use ringwood_types::{
 use super::partition_store::PartitionStore;
 use super::stored_key::StoredKey;
 use super::versioning::PartitionGuard;
+use super::versioning::ReplicaState;
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
@@ -73,10 +74,12 @@ pub(super) fn is_near(time: Hlc, held: Hlc, skew: SkewTooLarge) -> bool {
 }
 
 /// Checks that a request to assign a version has the partition's current epoch (`serve-1`).
-pub(super) fn check_epoch(epoch: Epoch, current: Epoch) -> Result<(), Rejection> {
+pub(super) fn check_epoch(epoch: Epoch, replica: ReplicaState) -> Result<(), Rejection> {
+    let current = replica.epoch;
     match epoch.cmp(&current) {
         Ordering::Less if is_planted(Plant::FenceIgnored) => Ok(()),
         Ordering::Less => Err(Rejection::Fenced(current)),
+        Ordering::Equal if replica.is_quarantined => Err(Rejection::WrongRole),
         Ordering::Equal => Ok(()),
         Ordering::Greater => Err(Rejection::UnknownEpoch),
     }
@@ -174,9 +177,16 @@ impl PartitionStore {
     ) -> Result<(), Rejection> {
         let partition = arrival.partition;
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
-        let current = guard.replica_state(partition).epoch;
+        let ReplicaState {
+            epoch: current,
+            is_quarantined,
+            ..
+        } = guard.replica_state(partition);
         if epoch < current && !is_planted(Plant::FenceIgnored) {
             return Err(Rejection::Fenced(current));
+        }
+        if is_quarantined {
+            return Err(Rejection::WrongRole);
         }
         guard.expect_epoch(partition, epoch);
         namespace.check_alive()?;

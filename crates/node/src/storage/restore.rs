@@ -1,8 +1,8 @@
-//! Restores versions that a scrub found missing on this replica.
+//! Restores versions that this replica has lost, silently or in a damaged file.
 //!
 //! Normal replication skips a version whose dot is in the seen-clock, so it cannot repair a version
 //! that was seen and then lost. This module is the only path that writes such a version again
-//! (`docs/internals/causality.md`, rule 23).
+//! (`docs/internals/causality.md`, rule 23). After damage it resets the seen-clock instead (rule 12).
 //!
 //! # Invariants
 //! - `mend-1` (10): a version is not restored if the replica has purged anything since the scrub
@@ -10,6 +10,7 @@
 
 use bytes::Bytes;
 use ringwood_lsm::{Batch, Durability, ReadTier};
+use ringwood_types::Epoch;
 use ringwood_types::{Object, PartitionId, Record};
 
 use super::export::PartitionStatus;
@@ -20,6 +21,26 @@ use crate::error::NodeError;
 use crate::namespace::Namespace;
 
 impl PartitionStore {
+    /// Starts or ends the quarantine of a replica. Returns the latest epoch for which it may have
+    /// acknowledged a write.
+    pub(crate) fn set_quarantined(&self, partition: PartitionId, is_quarantined: bool) -> Epoch {
+        self.allocator
+            .lock(&[partition])
+            .set_quarantined(partition, is_quarantined)
+    }
+
+    /// Makes a quarantined replica forget which dots it has seen. Durable after the next sync.
+    pub(crate) fn reset_clocks(&self, partition: PartitionId) -> ringwood_lsm::Result<()> {
+        let (mut guard, mut batch) = (self.allocator.lock(&[partition]), Batch::new());
+        let seen = guard.seen(partition);
+        let known = seen.known().after_damage();
+        known.write(&self.system, partition, &mut batch)?;
+        seen.set_known(known);
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Buffered)?;
+        drop(guard);
+        self.db.wait_for(ticket).map(drop)
+    }
+
     /// Returns all stored versions of a key, or none if its record is corrupt. Blocks on disk I/O.
     pub(crate) fn stored_versions(
         &self,

@@ -307,6 +307,13 @@ impl KnownClocks {
         }
     }
 
+    /// Like [`Self::emptied`], for a replica that keeps its readable versions (rule 12).
+    pub(super) fn after_damage(&self) -> Self {
+        let mut reset = self.emptied();
+        reset.clocks.closed_mut().clone_from(self.clocks.closed());
+        reset
+    }
+
     /// Starts a stream session whose first page came with the clocks in `first`.
     pub(super) fn begin_stream(&self, first: &Session) -> Self {
         let mut beginning = self.clone();

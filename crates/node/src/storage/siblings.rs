@@ -71,7 +71,7 @@ impl PartitionStore {
     ) -> Result<DraftOutcome, Rejection> {
         let mut guard = self.allocator.lock(&[partition]);
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
-        check_epoch(epoch, guard.replica_state(partition).epoch)?;
+        check_epoch(epoch, guard.replica_state(partition))?;
         namespace.check_alive()?;
         if is_manifest(Some(&draft.sibling.content_type)) {
             self.check_upload_open(

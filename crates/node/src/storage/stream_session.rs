@@ -222,6 +222,7 @@ mod tests {
                 incarnation,
                 is_in_sync: true,
                 is_sole_replica: false,
+                is_quarantined: false,
             };
             store.set_replica_state(partition, replica).unwrap();
         };

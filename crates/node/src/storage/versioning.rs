@@ -122,6 +122,8 @@ pub(crate) struct ReplicaState {
     /// Whether there is no other replica, current or pending, and no write of a former replica can
     /// arrive any more.
     pub(crate) is_sole_replica: bool,
+    /// Whether the replica accepts no versions, because it is about to drop damaged rows.
+    pub(crate) is_quarantined: bool,
 }
 
 /// A high-water mark, with its durable value and the raises that are still in flight.
@@ -200,6 +202,7 @@ impl VersionAllocator {
                     incarnation: Some(incarnation),
                     is_in_sync: true,
                     is_sole_replica,
+                    is_quarantined: false,
                 };
                 let logged = Dot {
                     incarnation,
@@ -295,7 +298,10 @@ impl VersionAllocator {
         if let Some(incarnation) = replica.incarnation.filter(|one| *one != present) {
             self.begin_incarnation(db, partition, &mut state, (incarnation, replica.is_in_sync))?;
         }
-        state.replica = replica;
+        state.replica = ReplicaState {
+            is_quarantined: state.replica.is_quarantined,
+            ..replica
+        };
         self.replicated.set(partition, !replica.is_sole_replica);
         Ok(())
     }

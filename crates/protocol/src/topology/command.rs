@@ -174,6 +174,16 @@ pub enum Command {
         /// The affected partitions, or `None` for all.
         partitions: Option<Vec<PartitionId>>,
     },
+    /// Lets a running node rebuild its damaged replicas under new incarnations (rule 12). It is refused
+    /// unless the other replicas of every partition can supply the data.
+    RenewReplicas {
+        /// The node.
+        node: NodeId,
+        /// The current boot id.
+        start: u64,
+        /// The partitions.
+        partitions: Vec<PartitionId>,
+    },
     /// Marks a rebuilding replica as in sync (rule 11).
     Rebuilt {
         /// The partition.

@@ -344,6 +344,7 @@ encoded_variants!(Command {
     9 => Start { node, previous, start },
     10 => UncleanStart { node, previous, start },
     11 => NewIncarnation { node, start, partitions },
+    120 => RenewReplicas { node, start, partitions },
     12 => Rebuilt { partition, incarnation, compared, fence },
     13 => AcceptLoss { partitions },
     14 => ApplyPlan { based_on, wanted },

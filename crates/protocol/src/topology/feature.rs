@@ -112,6 +112,8 @@ features! {
     35 => StrongDefault, protocol 15, "a strong default namespace";
     /// A report of the slow log names the client of each request.
     36 => SlowLogClients, protocol 15, "naming clients in the slow log";
+    /// A node replaces its damaged partitions and shards, and the copies of a shard compare digests.
+    37 => SelfHealing, protocol 15, "healing damaged data";
     /// A Redis script uses the keys of several shards, and counts the subscribers of its messages.
     40 => ScriptsAcrossShards, protocol 15, "a script with keys of several shards";
     /// A strong namespace with one shard changes its routing.

@@ -8,6 +8,8 @@ pub enum Plant {
     ZonesIgnored,
     /// Placement does not balance the load.
     Unbalanced,
+    /// A damaged replica gives up its copy although the others cannot supply the data.
+    ReplicasGiveUpTogether,
     /// A wiped disk keeps its incarnation.
     IncarnationKept,
     /// A lost replica is rebuilt from a single source, regardless of the quorum.

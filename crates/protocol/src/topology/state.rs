@@ -227,6 +227,11 @@ impl Topology {
                 previous,
                 start,
             } => self.unclean_start(*node, *previous, *start),
+            Command::RenewReplicas {
+                node,
+                start,
+                partitions,
+            } => self.renew_replicas(*node, *start, partitions),
             Command::NewIncarnation {
                 node,
                 start,

@@ -28,7 +28,7 @@ pub(super) const fn needed_room(error: &Error) -> Option<NonZeroU32> {
     }
 }
 
-pub(super) const fn code_of(error: &Error) -> Code {
+pub(super) fn code_of(error: &Error) -> Code {
     match error {
         Error::Invalid { .. } => Code::TransactionInvalid,
         Error::OverLimit { limit } => match limit {
@@ -64,6 +64,7 @@ pub(super) const fn code_of(error: &Error) -> Code {
         Error::Overloaded => Code::Overloaded,
         Error::TimedOut => Code::DeadlineExceeded,
         Error::OutcomeUnknown => Code::WriteUnconfirmed,
+        Error::Storage { .. } if error.is_corruption() => Code::CorruptData,
         Error::Storage { .. } => Code::IoError,
     }
 }

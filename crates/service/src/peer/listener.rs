@@ -102,6 +102,15 @@ pub trait RpcHandler: Send + Sync + 'static {
         ready(None)
     }
 
+    /// Like [`Self::handle_request`], for the [`Kind::RebuildRequest`] of a node without an open store.
+    fn handle_rebuild_request(
+        &self,
+        payload: Vec<u8>,
+    ) -> impl Future<Output = Option<Vec<u8>>> + Send {
+        let _ = payload;
+        ready(None)
+    }
+
     /// Like [`Self::handle_request`], for the [`Kind::BootstrapPoll`] of a new node. Must not block.
     fn handle_bootstrap_poll(&self, payload: &[u8]) -> Option<Vec<u8>> {
         let _ = payload;
@@ -305,6 +314,7 @@ async fn serve_join<O: RpcHandler>(
     let is_request = !head.is_answer && head.request != 0;
     let answer = match kind {
         Kind::Join if is_request => handler.handle_join(&peer.identity, payload).await,
+        Kind::RebuildRequest if is_request => handler.handle_rebuild_request(payload).await,
         Kind::BootstrapPoll if is_request => handler.handle_bootstrap_poll(&payload),
         Kind::AskPartitions if is_request => handler.partitions().map(|count| count.to_vec()),
         _ => return Err(ConnectionError::Unexpected(kind)),

@@ -120,6 +120,10 @@ impl<H: RpcHandler> RpcHandler for Relay<H> {
         self.inner.handle_disconnect(from);
     }
 
+    async fn handle_rebuild_request(&self, payload: Vec<u8>) -> Option<Vec<u8>> {
+        self.inner.handle_rebuild_request(payload).await
+    }
+
     async fn handle_join(&self, newcomer: &Identity, payload: Vec<u8>) -> Option<Vec<u8>> {
         self.inner.handle_join(newcomer, payload).await
     }

@@ -12,10 +12,12 @@
 //! Fault          1 disk hung, 2 disk slow, 3 clock ahead, 4 clock behind: milliseconds varint
 //!                | 5 certificate expired: node u64, Unix seconds varint
 //!                | 6 TLS rejected: peer u64, text | 7 link cut: peer u64
+//!                | 8 damage: file text, HealingStage | 9 repeated damage: count varint | 10 store aside
 //! ```
 
 use std::time::Duration;
 
+use ringwood_node::HealingStage;
 use ringwood_node::Node;
 use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_variants};
@@ -29,6 +31,8 @@ const AHEAD_MAX_MS: u64 = 500;
 const BEHIND_MAX_MS: u64 = 5_000;
 /// Frequent restarts can advance a store's time this far beyond a correct clock.
 const RESTART_LEAD_MAX_MS: u64 = 60_000;
+/// A failing disk can have thousands of damaged files. Reports name only this many.
+const DAMAGED_FILES_MAX: usize = 10;
 
 /// A fault that a node reports. It concerns that node, unless it names another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +52,12 @@ pub enum Fault {
     TlsRejected { peer: NodeId, why: String },
     /// `peer` responds only through a third node.
     LinkCut { peer: NodeId },
+    /// The file with this name is damaged.
+    Damage { file: String, stage: HealingStage },
+    /// The node has recently found damage this many times.
+    RepeatedDamage { count: u64 },
+    /// The node has rebuilt itself, and still has its damaged store.
+    StoreAside,
 }
 
 encoded_variants!(Fault {
@@ -58,6 +68,9 @@ encoded_variants!(Fault {
     5 => CertificateExpired { node, at },
     6 => TlsRejected { peer, why },
     7 => LinkCut { peer },
+    8 => Damage { file, stage },
+    9 => RepeatedDamage { count },
+    10 => StoreAside {},
 });
 
 impl Fault {
@@ -65,6 +78,16 @@ impl Fault {
     pub fn find(node: &Node, disk: &DiskMonitor, peers: Option<&Peers>) -> Vec<Self> {
         let own = [Self::of_disk(disk), Self::of_clock(node, disk)];
         let mut faults: Vec<Self> = own.into_iter().flatten().collect();
+        faults.extend(node.has_store_aside().then_some(Self::StoreAside));
+        let damage = node.damage();
+        let files = damage.files.iter().take(DAMAGED_FILES_MAX);
+        faults.extend(files.map(|(file, &stage)| Self::Damage {
+            file: file.clone(),
+            stage,
+        }));
+        faults.extend(damage.is_repeated().then_some(Self::RepeatedDamage {
+            count: damage.recent,
+        }));
         if let Some(peers) = peers {
             let expired = peers
                 .tls()
@@ -74,6 +97,14 @@ impl Fault {
             faults.extend(peers.broken_links().into_iter().map(Self::of_link));
         }
         faults
+    }
+
+    /// Returns whether only members with `Feature::SelfHealing` can decode this fault.
+    pub(super) const fn needs_healing_feature(&self) -> bool {
+        matches!(
+            self,
+            Self::Damage { .. } | Self::RepeatedDamage { .. } | Self::StoreAside
+        )
     }
 
     fn of_disk(disk: &DiskMonitor) -> Option<Self> {

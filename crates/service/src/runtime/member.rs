@@ -40,7 +40,7 @@ use tokio::time::{Instant, timeout};
 use crate::network::AllowList;
 use crate::peer::Peers;
 
-pub use join::{JoinError, Joining, MemberConfig};
+pub use join::{JoinError, Joining, MemberConfig, Rebuild};
 
 use command::{BackupCall, ClusterCommand};
 

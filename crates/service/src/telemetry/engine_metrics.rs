@@ -8,6 +8,7 @@ use super::{capacity_metrics, clock_metrics, large_metrics};
 
 /// Writes the metrics of the node, its engine and its clock.
 pub fn render(node: &Node, engine: &Statistics, page: &mut Page) {
+    render_healing(node, page);
     render_node(&node.statistics(), page);
     page.family(
         "ringwood_quorum_failures_total",
@@ -390,7 +391,7 @@ fn render_tables(engine: &Statistics, page: &mut Page) {
     page.single(
         "ringwood_damaged_tables",
         "gauge",
-        "Files in use in which a compaction or the last verification found corruption.",
+        "Files in use in which a read, a compaction or a check has found corruption.",
         engine.damaged_tables.len(),
     );
     page.family("ringwood_tables", "gauge", "Number of SSTables.");
@@ -466,4 +467,36 @@ fn render_background(engine: &Statistics, page: &mut Page) {
     ] {
         page.single(name, "counter", help, value);
     }
+}
+
+fn render_healing(node: &Node, page: &mut Page) {
+    /// Bounds the number of series on a failing disk.
+    const FILES_MAX: usize = 10;
+    let damage = node.damage();
+    page.family("ringwood_healing_file", "gauge", "1 for each of up to ten damaged files, by `file` and `stage`, until its data has been replaced.");
+    for (file, stage) in damage.files.iter().take(FILES_MAX) {
+        page.sample(
+            "",
+            &format!("file=\"{file}\",stage=\"{}\"", stage.name()),
+            1,
+        );
+    }
+    page.single(
+        "ringwood_damage_found_total",
+        "counter",
+        "Damaged files and differing copies of shards that this node has found.",
+        damage.found,
+    );
+    page.single(
+        "ringwood_damage_recent",
+        "gauge",
+        "Findings of damage in the last 30 days, also before a restart.",
+        damage.recent,
+    );
+    page.single(
+        "ringwood_check_timestamp_seconds",
+        "gauge",
+        "Start of the last complete check of all files, or 0 if there was none.",
+        damage.checked_at.unwrap_or(0) / 1000,
+    );
 }

@@ -82,7 +82,7 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
 }
 
 /// Returns a run on three nodes without faults, whose only clients run transactions.
-fn quiet_run(seed: u64) -> (Mix, StrongMix) {
+pub(super) fn quiet_run(seed: u64) -> (Mix, StrongMix) {
     let mix = Mix {
         members: 3,
         spares: 1,

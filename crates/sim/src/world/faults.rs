@@ -3,6 +3,7 @@
 //! The faults are crashes, pauses, network partitions, clock jumps, and disks that are lost, rolled
 //! back, full, corrupt or failing.
 
+pub(super) mod damage;
 pub(super) mod membership;
 
 use ringwood_env::Random;
@@ -85,6 +86,9 @@ impl Workload for Faults {
         for kind in FaultKind::ALL {
             schedule_fault(sim, kind);
         }
+        if sim.mix.damage.is_some() {
+            sim.schedule(0, Event::Heal);
+        }
         if sim.mix.isolates_holder() {
             isolate_holder(sim);
         }
@@ -154,6 +158,7 @@ impl World {
         set_clocks(&mut self.sim);
         (0..self.sim.nodes.len()).for_each(|member| reboot(&mut self.sim, member));
         self.sim.healing = true;
+        damage::end(&mut self.sim);
         self.sim.network.restore_all();
         for member in 0..self.sim.nodes.len() {
             self.sim.nodes[member].paused_until = 0;

@@ -38,6 +38,14 @@ pub(super) fn health_problem(sim: &Sim) -> Option<String> {
     if let Some(at) = sim.nodes.iter().position(|one| one.is_rotten) {
         return Some(format!("n{at} has damaged tables"));
     }
+    if let Some(at) = sim
+        .nodes
+        .iter()
+        .position(|one| one.injected.remains && !one.is_spare)
+    {
+        let known = sim.nodes.running_node(at).map(|node| node.damage());
+        return Some(format!("n{at} has not healed, and reports {known:?}"));
+    }
     let epoch = topology.epoch();
     for (at, member) in sim.nodes.iter().enumerate() {
         let view = member.serving().and_then(Node::view);

@@ -31,6 +31,7 @@ use super::health::{health_problem, pending_change};
 use super::state::{Sim, Stop};
 use super::workload::{Context, Workload};
 use super::{Event, World};
+use crate::mix::DamageMix;
 use crate::mix::StrongMix;
 use crate::queue::{Moment, SECOND};
 use crate::report::Report;
@@ -138,6 +139,9 @@ impl World {
     pub(super) fn run_strong(&mut self, strong: StrongMix) -> Result<Report, Broken> {
         self.form()?;
         self.strong.start(&mut self.sim);
+        if self.sim.mix.damage == Some(DamageMix::Alone) {
+            self.strong.expect_success(true);
+        }
         if strong.rolls_back_founder {
             let delay = self.sim.random.below(3 * SECOND);
             schedule_strong(&mut self.sim, delay, Step::RollBackFounder);

@@ -11,6 +11,7 @@ const BUDGETS: &[(&str, u64, u64)] = &[
     ("REGION", 3, 3),
     ("LARGE", 6, 6),
     ("LARGE_REGION", 2, 2),
+    ("DAMAGE", 4, 4),
     ("BOOTSTRAP", 2000, 2000),
 ];
 

@@ -46,6 +46,8 @@ use crate::shard::{RequestId, ShardRequest, ShardResponse};
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The number of refusals after which a call pauses before each further attempt.
 const REDIRECTS_MAX: u32 = 2;
+/// The number of attempts, about three seconds' worth, after which a call reports unreadable data.
+const UNREADABLE_MAX: u8 = 150;
 /// The bounds of the pause before an unanswered, repeatable request is sent again to its replica.
 const RESEND_PAUSE_MIN: Duration = Duration::from_millis(500);
 const RESEND_PAUSE_MAX: Duration = Duration::from_secs(4);
@@ -109,6 +111,8 @@ pub(super) struct Call {
     pub(super) attempt: Option<Attempt>,
     /// Whether an attempt other than the current one may take effect.
     is_uncertain: bool,
+    /// The number of attempts that a replica could not read its data for.
+    unreadable: u8,
     /// The error if the deadline passes: the reason for the latest retry or pause.
     pub(super) obstacle: &'static Error,
 }
@@ -141,6 +145,19 @@ impl Call {
     pub(super) fn needs_transfer(&self) -> bool {
         *self.len.get_or_init(|| self.request.size()) > limits::TRANSACTION_LEN_MAX
             && matches!(&*self.request, ShardRequest::Transact { transaction } if transaction.may_be_large())
+    }
+
+    /// Counts an attempt that has met unreadable data. Returns whether another replica may serve the
+    /// call soon.
+    #[cold]
+    fn may_outwait_damage(&mut self, groups: &Groups) -> bool {
+        self.unreadable = self.unreadable.saturating_add(1);
+        groups
+            .get(self.group)
+            .is_some_and(|group| group.hosts.len() > 1)
+            && self.unreadable < UNREADABLE_MAX
+            && !is_planted(Plant::DamageReachesClient)
+            && !is_planted(Plant::ReadNotRetriedElsewhere)
     }
 
     /// Returns the time that a replica gets for an attempt that starts `now`.
@@ -205,6 +222,7 @@ impl Calls {
             failed_at: None,
             attempt: None,
             is_uncertain: false,
+            unreadable: 0,
             obstacle: &Error::TimedOut,
         };
         self.calls.insert(key, call);
@@ -363,6 +381,11 @@ impl Calls {
                     && !is_planted(Plant::ReadNotRetriedElsewhere) =>
             {
                 self.retry(now, key, from);
+            }
+            // A damaged leader hands over as soon as its node has examined the file.
+            Err(Error::Storage { .. }) if call.may_outwait_damage(&self.groups) => {
+                (call.failures, call.failed_at) = (call.failures.saturating_add(1), None);
+                self.park(now, key, &Error::TimedOut);
             }
             result => self.finish(key, result),
         }

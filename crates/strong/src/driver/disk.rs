@@ -1,4 +1,4 @@
-//! The driver's reactions to a disk that is slow or hangs.
+//! The driver's reactions to a disk that is slow, hangs or is damaged.
 //!
 //! | Condition | Reaction |
 //! |---|---|
@@ -6,6 +6,7 @@
 //! | Batches are slow | The node reports its latency, and `balance` moves the leaders |
 //! | A batch stalls | Leaders hand over, and step down if that fails |
 //! | A read stalls | Leaders hand over, and followers redirect all requests |
+//! | A file is damaged | The copies in it stop serving, and ask for snapshots |
 
 use std::time::Duration;
 
@@ -16,12 +17,36 @@ use super::links::Health;
 use super::lock;
 use crate::group::Group;
 use crate::injected_bugs::{Plant, is_planted};
+use crate::log::Store;
 use crate::message::Item;
 
 /// The time that a stalled leader has for a handover, which is quicker than an election.
 const HANDOVER_WAIT: Duration = Duration::from_millis(300);
 
 impl Driver {
+    /// Returns the storage of this node's groups, once it is open.
+    #[must_use]
+    pub fn store(&self) -> Option<&Store> {
+        self.hosted.store()
+    }
+
+    /// Returns whether the node's healer has orders that [`review_health`](Self::review_health) has not seen.
+    #[must_use]
+    pub fn has_health_orders(&self) -> bool {
+        self.store()
+            .is_some_and(|store| store.orders() != self.hosted.orders_seen)
+    }
+
+    /// Lets the groups act on the orders of the node's healer. Call this after [`configure`](Self::configure).
+    pub fn review_health(&mut self) {
+        if self.has_health_orders() {
+            self.hosted.orders_seen = self.store().map_or(0, Store::orders);
+            for group in self.hosted.iter().map(Group::id).collect::<Vec<_>>() {
+                self.hosted.with(group, Group::review_health);
+            }
+        }
+    }
+
     /// Returns whether a batch or a read has [stalled](super::Settings::stall).
     #[must_use]
     pub fn has_stalled_disk(&self) -> bool {

@@ -47,6 +47,8 @@ pub(super) struct Hosted {
     problem: Option<Error>,
     /// Whether the engine has failed, so that the problem lasts until a restart.
     has_failed: bool,
+    /// The last of the healer's orders that the groups have reviewed.
+    pub(super) orders_seen: u64,
     /// The seed of the latest group.
     last_seed: u64,
     /// The configuration that the groups have.
@@ -111,6 +113,7 @@ impl Hosted {
             direct_reads: DirectReads::default(),
             problem: None,
             has_failed: false,
+            orders_seen: 0,
             // Any lane may open the stored groups of all lanes, so their seeds must not overlap.
             last_seed: lane.all.boot.wrapping_add((lane.index as u64) << 48),
             configuration: None,

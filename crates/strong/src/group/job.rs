@@ -39,6 +39,7 @@ pub(super) enum Done {
     /// The next entry to apply.
     Decoded(Result<Box<DecodedEntry>, Error>),
     Replayed(Result<Box<Step>, Error>),
+    Hashed(shard::DigestStep),
     /// The entries for a follower and the term of the entry before them, or `None` if the history
     /// has dropped them.
     Entries {

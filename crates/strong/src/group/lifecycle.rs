@@ -319,10 +319,10 @@ impl Group {
         if !is_member || !self.needs(&record) || store.db.is_disk_full() {
             return None;
         }
-        let slot = store.allocate();
         self.abandon_snapshot();
         let group = &self.config.as_ref()?.group;
         let permit = self.host.receiving.acquire(group, member.host())?;
+        let slot = self.host.store.allocate();
         let incoming = Incoming::new(now.monotonic, chunk, CopyRecord { slot, ..record }, permit);
         self.receiving = Some(Receiving { incoming, route });
         Some(())
@@ -364,6 +364,7 @@ impl Group {
         }
         for slot in mem::take(&mut self.garbage) {
             self.host.store.delete_slot(batch, slot);
+            self.deleting.push(slot);
         }
     }
 
@@ -371,7 +372,11 @@ impl Group {
         if let Copy::Starting(start) = &mut self.copy
             && start.written()
         {
+            self.deleting.extend(start.replaces());
             self.copy = Copy::Closed(Box::new(start.record().clone()));
+        }
+        while let Some(slot) = self.deleting.pop() {
+            self.host.store.release(slot);
         }
         if let Some(Receiving { incoming, route }) = &mut self.receiving
             && let Some(receipt) = incoming.written()

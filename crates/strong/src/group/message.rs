@@ -5,6 +5,7 @@ use ringwood_protocol::topology::Generation;
 use ringwood_types::NodeId;
 use ringwood_wire::{encoded_fields, encoded_variants};
 
+use crate::log::Position;
 use crate::log::{Entry, Member, entry_len};
 use crate::snapshot;
 
@@ -50,6 +51,12 @@ pub(super) enum Body {
     Chunk { chunk: snapshot::Chunk },
     /// The response to a chunk.
     Receipt { receipt: snapshot::Receipt },
+    /// The follower's copy is damaged, and needs a snapshot that includes its `last` entry.
+    Damaged { last: Position },
+    /// The leader asks for a digest of the state at `index`.
+    Compare { index: Index },
+    /// The digest of the sender's state at `index`.
+    Digest { index: Index, digest: u64 },
 }
 
 encoded_variants!(Body {
@@ -61,6 +68,9 @@ encoded_variants!(Body {
     6 => Busy {},
     7 => Chunk { chunk },
     8 => Receipt { receipt },
+    9 => Damaged { last },
+    10 => Compare { index },
+    11 => Digest { index, digest },
 });
 
 impl GroupMessage {

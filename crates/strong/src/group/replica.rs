@@ -3,9 +3,12 @@
 //! `storage` holds the log and the shard, and decides what each batch contains. `serve` routes
 //! requests, `peers` handles the messages of other members, `leadership` has the duties of a leader,
 //! `bulk_link` chooses the link for its appends, `split` connects a split to the view, and `inspect`
-//! describes the copy.
+//! describes the copy. `healing` replaces a damaged copy, and
+//! `comparison` finds one that differs from the others.
 
 mod bulk_link;
+mod comparison;
+mod healing;
 mod inspect;
 mod leadership;
 mod peers;
@@ -97,6 +100,9 @@ pub(super) struct Replica {
     elections_won: u64,
     requests: u64,
     snapshots_started: u64,
+    /// Whether the slot has unreadable rows, or the copy is outvoted.
+    is_damaged: bool,
+    comparison: Option<Box<comparison::Comparison>>,
     /// The error that ends this opening of the copy.
     failure: Option<Error>,
 }
@@ -138,6 +144,8 @@ impl Replica {
         }
         let shard = open_shard(&host.store, config.sharding.clone(), &record, applied.index)?;
         Ok(Self {
+            is_damaged: host.store.is_damaged(record.slot),
+            comparison: None,
             storage: Storage::open(host, record, rows, shard, now)?,
             host: Arc::clone(host),
             token: mix(seed, 1),
@@ -185,11 +193,12 @@ impl Replica {
         self.failure.take()
     }
 
-    /// Returns whether this member is so far behind that it should take the snapshot `new`. A log
+    /// Returns whether this member is so far behind or so damaged that it should take the snapshot `new`. A log
     /// that reaches the snapshot must stay, because its later entries may have been acknowledged.
     pub(super) fn needs(&self, new: &CopyRecord) -> bool {
-        self.raft.hard_state().commit < new.floor.index
-            && self.raft.term_at(new.last.index) != Some(new.last.term)
+        let is_behind = self.raft.hard_state().commit < new.floor.index
+            && self.raft.term_at(new.last.index) != Some(new.last.term);
+        is_behind || self.is_healed_by(new)
     }
 
     /// Notes that the entry at `position` is committed.
@@ -283,6 +292,7 @@ impl Replica {
                 }
             }
             Done::Replayed(_) => {}
+            Done::Hashed(step) => self.on_hashed(step, turn),
             Done::Preloaded => {
                 if let Some(leadership) = &mut self.leadership {
                     leadership.preload = Preload::Done;
@@ -325,7 +335,11 @@ impl Replica {
     fn raft_deadline(&self) -> Option<Time> {
         let needs_timer = self.leadership.is_none() || !self.is_alone();
         let deadline = self.raft.next_deadline().filter(|_| needs_timer)?;
-        self.clock.when(deadline.after(self.election_backoff()))
+        let mut delay = self.election_backoff();
+        if self.is_damaged && self.leadership.is_none() && !self.is_alone() {
+            delay += healing::CAMPAIGN_DELAY * self.host.settings.election;
+        }
+        self.clock.when(deadline.after(delay))
     }
 
     /// Returns the extra time for the present election. An election needs two syncs in a row, so on
@@ -445,6 +459,9 @@ impl Replica {
             self.check(watched);
             if let Some(leadership) = &mut self.leadership {
                 leadership.on_applied(&entry);
+            }
+            if self.comparison.is_some() {
+                self.freeze_if_due(turn);
             }
         }
         if let Some(decode) = self.storage.start_decoding() {

@@ -198,6 +198,12 @@ impl Error {
         }
     }
 
+    /// Returns whether the cause is corrupt data. Only the engine's message crosses the network.
+    #[must_use]
+    pub fn is_corruption(&self) -> bool {
+        matches!(self, Self::Storage { why } if why.contains(" is corrupt at byte "))
+    }
+
     /// Returns whether a write that failed with this error may still take effect.
     #[must_use]
     pub const fn is_outcome_unknown(&self) -> bool {

@@ -9,27 +9,27 @@
 //! The leader evaluates against all three layers, so a request never waits for the commit of the one
 //! before it. Other replicas read the lower two.
 
+pub(super) mod digest;
+
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_lsm::{Batch, ReadTier};
 use ringwood_wire::{Encoded, Writer};
-use xxhash_rust::xxh3::Xxh3;
 
 use super::deletions::Deletions;
 use super::interface::StateStore;
 use super::overlay::{EntryRows, Overlay, Row, Truncation};
 use super::pins::{Marker, Pins};
-use super::view::{Extent, Found, Frozen, View, malformed};
+use super::view::{Extent, Frozen, View, malformed};
 use crate::commit::LockSet;
 use crate::format::{
     Command, Effect, Effects, Origin, PreparedRow, Progress, Seal, Slot, SplitRows, Stage, Table,
     record_header,
 };
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{CollectionId, Error, KeyRange, Revision, Usage};
+use crate::model::{Error, KeyRange, Revision, Usage};
 use crate::program::Halt;
 
 #[derive(Debug)]
@@ -408,44 +408,6 @@ impl State {
     pub(super) fn mark_written(&mut self) {
         self.written = self.writing;
         self.unwritten.clear_through(self.written);
-    }
-
-    pub(super) fn digest(&self) -> Result<u64, Halt> {
-        let view = self.view(Through::Applied, ReadTier::Disk);
-        let mut hash = Xxh3::new();
-        hash.update(&self.usage.to_vec());
-        // The usage row lags behind `self.usage` until the state is written.
-        for table in Table::ALL
-            .into_iter()
-            .filter(|&table| table != Table::Usage)
-        {
-            view.visit(table, &KeyRange::ALL, false, |key, found| {
-                let row = match table {
-                    Table::Keys => found
-                        .record(Bytes::copy_from_slice)?
-                        .map(|row| row.to_vec()),
-                    Table::Elements
-                        if self.is_dropped(key) && matches!(found, Found::Stored(_)) =>
-                    {
-                        None
-                    }
-                    _ => found.encoded().map(<[u8]>::to_vec),
-                };
-                if let Some(row) = row {
-                    hash.update(&(table, (key.len() as u64, row.len() as u64)).to_vec());
-                    hash.update(key);
-                    hash.update(&row);
-                }
-                Ok(ControlFlow::Continue(()))
-            })?;
-        }
-        Ok(hash.digest())
-    }
-
-    /// Returns whether the stored element `row_key` awaits the deletion of its collection.
-    fn is_dropped(&self, row_key: &[u8]) -> bool {
-        let dropped = self.unwritten.dropped();
-        CollectionId::of_row_key(row_key).is_some_and(|(id, _)| dropped.contains_key(&id))
     }
 }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use ringwood_node::OpenError;
-use ringwood_service::runtime::JoinError;
 
 /// The explanation for the log and for clients.
 pub(super) const REASON: &str = "the disk is full, so this node cannot record its start and serves \
@@ -19,11 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Returns whether a start has failed for lack of disk space.
 pub(super) fn is_cause(error: &anyhow::Error) -> bool {
-    let open_error = match error.downcast_ref() {
-        Some(JoinError::Open(error)) => Some(error),
-        _ => error.downcast_ref::<OpenError>(),
-    };
-    matches!(open_error, Some(OpenError::Engine(cause)) if cause.is_disk_full())
+    matches!(super::rebuild::open_error(error), Some(OpenError::Engine(cause)) if cause.is_disk_full())
 }
 
 /// Repeats `open` while the disk is full. Returns `None` if `stop` completes between two attempts.

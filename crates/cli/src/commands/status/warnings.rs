@@ -108,7 +108,9 @@ fn full(now: &Reading) -> Option<Warning> {
 fn damaged(now: &Reading) -> Option<Warning> {
     let tables = now.integer("ringwood_damaged_tables");
     let read = now.errors().get("CORRUPT_DATA").copied().unwrap_or(0.0);
-    (tables > 0 || read > 0.0).then(|| Warning {
+    // A server that heals names each file among its faults, and failed requests do not outlast them.
+    let is_reported = now.integer("ringwood_damage_recent") > 0;
+    (!is_reported && (tables > 0 || read > 0.0)).then(|| Warning {
         severe: true,
         message: format!(
             "Data on disk is corrupt. Files affected: {tables}. Requests affected: {}.",

@@ -50,6 +50,9 @@ impl Streaming<'_> {
         let store = self.store;
         let status = store.status(partition);
         let destination = status.replica.incarnation.ok_or(Failure::NoReplica)?;
+        if status.replica.is_quarantined {
+            return Err(Failure::Destination);
+        }
         let run = store
             .stream_session(partition)
             .map_err(|error| failure_of(&error.into()))?;

@@ -18,6 +18,7 @@ use ringwood_types::{DotSet, Object, RecordHead, Sibling};
 use super::Streaming;
 use super::message::{PullRequest, PullResponse, PulledChunk, StreamEntry};
 use crate::error::NodeError;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
 use crate::storage::{PREFIX_LEN, PartitionKey, PartitionStatus};
 
@@ -151,8 +152,13 @@ impl Streaming<'_> {
             Ok(ControlFlow::Break(()))
         };
         let after = pull.after.as_ref();
-        self.store
-            .walk(&namespaces, pull.partition, after, &snapshot, visit)?;
+        let walked = self
+            .store
+            .walk(&namespaces, pull.partition, after, &snapshot, visit);
+        // A chunk that left out unreadable keys would make its destination delete them.
+        if !is_planted(Plant::DamagedSourceOmitsKeys) {
+            walked?;
+        }
         Ok(chunk)
     }
 }

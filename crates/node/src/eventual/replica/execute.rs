@@ -369,7 +369,7 @@ impl Executor<'_> {
         let store = &self.shared.store;
         let found = store.record(namespace.id(), partition, key, self.tier)?;
         if found.is_none() {
-            self.shared.check_still_held(partition)?;
+            self.shared.check_still_readable(partition)?;
         }
         if let (Some(found), Some(known)) = (&found, known)
             && let Ok(RecordHead { version, .. }) = RecordHead::decode(&found.value)

@@ -95,7 +95,7 @@ pub(super) fn read(
     fill_part(shared, &namespace, &mut part, merge, request, now)?;
     partitions
         .into_iter()
-        .try_for_each(|one| shared.check_still_held(one))?;
+        .try_for_each(|one| shared.check_still_readable(one))?;
     Ok(part)
 }
 

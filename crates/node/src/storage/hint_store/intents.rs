@@ -302,6 +302,12 @@ impl IntentStore {
         Ok(())
     }
 
+    /// Stores the marks again, because their record may be damaged. Durable on return.
+    pub(super) fn rewrite_marks(&self) -> Result<(), Error> {
+        let _raising = self.raising.lock().unwrap_or_else(PoisonError::into_inner);
+        write_marks(&self.db, &self.keyspace, self.marks())
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

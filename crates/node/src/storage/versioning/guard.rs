@@ -209,6 +209,18 @@ impl<'a> PartitionGuard<'a> {
         state.expected_epoch = state.expected_epoch.max(epoch);
     }
 
+    /// Starts or ends the quarantine of a locked partition. Returns the latest epoch for which the
+    /// replica may have acknowledged a write.
+    pub(in crate::storage) fn set_quarantined(
+        &mut self,
+        partition: PartitionId,
+        is_quarantined: bool,
+    ) -> Epoch {
+        let state = &mut self.locked(partition).state;
+        state.replica.is_quarantined = is_quarantined;
+        state.replica.epoch.max(state.expected_epoch)
+    }
+
     /// Returns whether this node is not a replica of a locked partition, and has not received a
     /// write for a later epoch in which it is one.
     pub(in crate::storage) fn is_removed(&mut self, partition: PartitionId) -> bool {

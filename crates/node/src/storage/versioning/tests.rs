@@ -53,6 +53,7 @@ fn replica_is_removed_only_after_applying_the_epoch_of_its_last_write() {
             incarnation: None,
             is_in_sync: false,
             is_sole_replica: false,
+            is_quarantined: false,
         };
         store.set_replica_state(PARTITION, none).unwrap();
         assert_eq!(guard().is_removed(PARTITION), is_over);

@@ -90,6 +90,7 @@ impl Command {
             | Self::GroupMembers { .. }
             | Self::ForceGroup { .. } => Some(Feature::StrongNamespaces),
             Self::DropUnchangedNamespace { .. } => Some(Feature::ProtectedNamespaces),
+            Self::RenewReplicas { .. } => Some(Feature::SelfHealing),
             Self::Stage { .. } => Some(Feature::StagedRestores),
             Self::CreateToken { .. } | Self::RevokeToken { .. } => Some(Feature::Tokens),
             Self::BeginSplit { .. }

@@ -75,6 +75,67 @@ impl Topology {
         Ok(changed)
     }
 
+    pub(super) fn renew_replicas(
+        &mut self,
+        id: NodeId,
+        start: u64,
+        partitions: &[PartitionId],
+    ) -> Change {
+        for &partition in partitions {
+            self.check_dispensable(self.find_partition(partition)?, id, |_| true)?;
+        }
+        self.new_incarnation(id, start, Some(partitions))
+    }
+
+    /// Checks that `node` may give up its copy of a partition (invariant 21). No other replica may be
+    /// rebuilding, and those for which `is_available` holds must suffice as its sources.
+    ///
+    /// # Errors
+    /// [`Refused::TooFewWitnesses`].
+    pub fn check_dispensable(
+        &self,
+        partition: &Partition,
+        node: NodeId,
+        is_available: impl Fn(NodeId) -> bool,
+    ) -> Result<(), Refused> {
+        // A joining replica that is still streaming is not read, so it has nothing to give up.
+        let stage = partition.transition.as_ref().map(|moves| moves.stage);
+        let is_streaming = matches!(stage, Some(Stage::Join | Stage::Streamed))
+            && partition.joiner().is_some_and(|joiner| joiner.node == node);
+        let is_in_sync = !is_streaming
+            && partition
+                .members()
+                .any(|one| one.node == node && !one.rebuilding);
+        if !is_in_sync || self.planted.has(Plant::ReplicasGiveUpTogether) {
+            return Ok(());
+        }
+        let others = || partition.members().filter(|one| one.node != node);
+        enough(
+            others().filter(|one| !one.rebuilding).count(),
+            others().count(),
+        )?;
+        self.check_sources(partition, node, is_available)
+    }
+
+    /// Checks that the replicas for which `is_available` holds suffice to rebuild that of `node`.
+    ///
+    /// # Errors
+    /// [`Refused::TooFewWitnesses`].
+    pub fn check_sources(
+        &self,
+        partition: &Partition,
+        node: NodeId,
+        is_available: impl Fn(NodeId) -> bool,
+    ) -> Result<(), Refused> {
+        let can_supply = |other: NodeId| other != node && self.lives(other) && is_available(other);
+        self.sources(partition, node)
+            .iter()
+            .try_for_each(|sources| {
+                let suppliers = sources.among.iter().filter(|one| can_supply(one.node));
+                enough(suppliers.count(), sources.needed.max(1))
+            })
+    }
+
     /// Returns whether the boot id `start` is already registered. Fails if `previous` is not the
     /// last registered boot id.
     fn registered(&self, id: NodeId, previous: u64, start: u64) -> Result<bool, Refused> {

@@ -6,11 +6,13 @@
 //! starts the tasks.
 //!
 //! `discovery` runs the bootstrap election and sends the join request. It reaches other nodes
-//! through `seeds`, and keeps its progress in `record_file`.
+//! through `seeds`, and keeps its progress in `record_file`. `rebuild` lets a member with a
+//! damaged store start again as an empty node.
 
 mod config;
 mod discovery;
 mod error;
+mod rebuild;
 mod record_file;
 mod seeds;
 
@@ -50,6 +52,7 @@ use crate::tls::PeerTls;
 
 pub use config::MemberConfig;
 pub use error::JoinError;
+pub use rebuild::Rebuild;
 
 use discovery::Discovery;
 use record_file::{Progress, RecordFile};
@@ -78,7 +81,7 @@ pub struct Joining {
 
 impl Joining {
     /// The files that a node keeps in its data directory before it has a store.
-    pub const FILES: [&str; 2] = record_file::NAMES;
+    pub const FILES: [&str; 4] = record_file::NAMES;
 
     /// Binds the peer port. If the node has no store yet (`is_new`), also joins through the seed
     /// nodes, or is elected to found a cluster. `clients` is the address on which the node serves
@@ -89,7 +92,7 @@ impl Joining {
     /// # Errors
     /// [`JoinError`] if the settings are invalid, the port cannot be bound, or the join fails.
     pub async fn begin(
-        config: MemberConfig,
+        mut config: MemberConfig,
         clients: SocketAddr,
         store: &NodeConfig,
         is_new: bool,
@@ -108,6 +111,11 @@ impl Joining {
             None => seeds.own_address(expect).await,
         };
         let file = RecordFile::new(&store.engine);
+        // A former member must return to its cluster under its name, even if it was the founder.
+        if let Some(former) = is_new.then(|| file.load_membership()).flatten() {
+            config.name.get_or_insert(former.name);
+            seeds.add(former.peers);
+        }
         let discovers = is_new && !seeds.is_empty();
         let _lock = discovers.then(|| file.lock()).transpose()?;
         let mut progress = file.load()?.unwrap_or_else(|| Progress {
@@ -276,7 +284,19 @@ impl Joining {
         let (backup_sender, backup_requests) = mpsc::unbounded_channel();
         let shipping = ShippingDriver::new(node.clone(), Arc::clone(&peers));
         spawn(shipping.clone().run(stopped.clone()));
+        let member = Member {
+            allow_from: self.listener.allow_list().clone(),
+            merge_after: self.merge_after,
+            node: node.clone(),
+            commands: sender.clone(),
+            peers: Arc::clone(&peers),
+            stopped: stopped.clone(),
+            has_topology: applier.has_topology(),
+            backup_requests: Arc::new(tokio::sync::Mutex::new(backup_requests)),
+            started,
+        };
         let inner = MemberRpcHandler {
+            member: member.clone(),
             peers: Arc::clone(&peers),
             shipping,
             backup_requests: backup_sender,
@@ -302,7 +322,6 @@ impl Joining {
             waiting: PendingReplies::default(),
         };
         spawn(self.seeds.announce(config.clone(), applier.has_topology()));
-        let allow_from = self.listener.allow_list().clone();
         spawn(self.listener.serve(config, Arc::new(handler)));
         spawn(Arc::clone(&applier).run());
         spawn(run_intent_tasks(
@@ -322,17 +341,7 @@ impl Joining {
             let generation = watched_peers.replaced().await;
             let _ = replaced.send(ClusterCommand::Input(Input::Superseded { generation }));
         });
-        Ok(Member {
-            allow_from,
-            merge_after: self.merge_after,
-            node: node.clone(),
-            commands: sender,
-            peers,
-            stopped,
-            has_topology: applier.has_topology(),
-            backup_requests: Arc::new(tokio::sync::Mutex::new(backup_requests)),
-            started,
-        })
+        Ok(member)
     }
 }
 

@@ -9,11 +9,13 @@ use ringwood_node::{
     PullRequest, ReportRequest, ScrubRequest, ShardsRequest, StatusRequest,
 };
 use ringwood_protocol::scheduling::Work;
+use ringwood_protocol::topology::Feature;
 use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
 use tokio::sync::{mpsc, oneshot};
 
+use super::Member;
 use super::anti_entropy::apply_hints;
 use super::command::{BackupCall, ClusterCommand};
 use super::shipping::ShippingDriver;
@@ -25,6 +27,7 @@ use crate::task::spawn_blocking;
 /// The [`RpcHandler`] of a cluster member.
 pub(super) struct MemberRpcHandler {
     pub(super) node: Node,
+    pub(super) member: Member,
     pub(super) peers: Arc<Peers>,
     pub(super) driver: Arc<ReplicationDriver>,
     pub(super) shipping: ShippingDriver,
@@ -122,7 +125,10 @@ impl MemberRpcHandler {
             }
             Kind::FaultsRequest => {
                 FaultsRequest::decode(&payload).ok()?;
-                let faults = Fault::find(&self.node, &self.driver.disk_monitor, Some(&self.peers));
+                let mut faults =
+                    Fault::find(&self.node, &self.driver.disk_monitor, Some(&self.peers));
+                let is_upgraded = self.node.supports(Feature::SelfHealing);
+                faults.retain(|fault| is_upgraded || !fault.needs_healing_feature());
                 Some(Encoded::to_vec(&faults))
             }
             Kind::AskReport => {
@@ -258,6 +264,16 @@ impl RpcHandler for MemberRpcHandler {
 
     fn partitions(&self) -> Option<PartitionCount> {
         Some(self.node.identity().ring.partitions())
+    }
+
+    async fn handle_rebuild_request(&self, payload: Vec<u8>) -> Option<Vec<u8>> {
+        let request = Encoded::decode(&payload).ok()?;
+        Some(
+            self.member
+                .judge_rebuild(request, &self.driver)
+                .await?
+                .to_vec(),
+        )
     }
 
     async fn handle_join(&self, _: &Identity, payload: Vec<u8>) -> Option<Vec<u8>> {

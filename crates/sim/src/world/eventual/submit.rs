@@ -30,6 +30,7 @@ pub(super) fn submit(sim: &Sim, node: &Node, id: OpId, request: Request) -> Resu
 }
 
 pub(crate) fn told(error: &NodeError) -> Told {
+    tracing::debug!(%error, "a request fails");
     let contended = QuorumFailure::Write(write::WriteFailure::Contended);
     match error.outcome() {
         Outcome::NotApplied => Told::NotApplied,

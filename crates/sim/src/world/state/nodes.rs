@@ -58,6 +58,9 @@ impl Nodes {
             if mix.page_skips_max > 0 {
                 member.limit_page_skips(mix.page_skips_max);
             }
+            if mix.damage.is_some() {
+                member.prepare_for_damage(random);
+            }
             let has_wan = mix.regions.is_some();
             member.strong_settings = mix.strong.map(|strong| strong.settings(at, has_wan));
             member

@@ -15,6 +15,7 @@ use ringwood_strong::model::{Error, Operation};
 use super::homes::is_safe_at_home;
 use super::{NAMESPACE, Step, Strong, StrongEvent, schedule_strong, strong_mix};
 use crate::interpreter::route_programs;
+use crate::mix::DamageMix;
 use crate::queue::{MILLI, Moment, SECOND};
 use crate::strong::invariant::{LIVENESS, TRUE_OUTCOMES};
 use crate::strong::{Broken, Command, Counts, Phase, Workload, requested_wait};
@@ -284,6 +285,12 @@ fn violated_by(sim: &Sim, error: &Error, in_flight: &InFlight) -> Option<u8> {
         _ if strong_mix(sim).splits.is_some() && split_explains(error, &in_flight.request) => None,
         Error::LeaseNotFound { .. } | Error::HistoryCompacted { .. } | Error::PinLost => None,
         Error::LeaseOfOtherShard { .. } if strong_mix(sim).leaseholders > 0 => None,
+        Error::Storage { why }
+            if sim.mix.damage == Some(DamageMix::Minority)
+                && (error.is_corruption() || why.starts_with("cannot read")) =>
+        {
+            Some(46)
+        }
         Error::DiskFull | Error::Storage { .. } if !has_disk_faults => Some(TRUE_OUTCOMES),
         Error::DiskFull
         | Error::Storage { .. }

@@ -60,7 +60,10 @@ pub(super) struct Leadership {
     pub(super) bulk_link: BulkLink,
     /// The followers whose disk is full, with Raft's time at which that knowledge expires.
     pub(super) full: BTreeMap<Member, Time>,
+    /// The members whose copies cannot be opened.
     pub(super) damaged: BTreeSet<Member>,
+    /// The followers whose running copies are damaged.
+    pub(super) patients: BTreeMap<Member, Patient>,
 
     /// Whether the configuration equalled the target at the last check.
     pub(super) is_on_target: bool,
@@ -89,6 +92,13 @@ pub(super) enum Preload {
 pub(super) struct Pause {
     pub(super) until: Time,
     pub(super) beat_at: Time,
+}
+
+/// The time since which a follower has reported damage, and the time at which its last report expires.
+#[derive(Debug)]
+pub(super) struct Patient {
+    pub(super) since: Time,
+    pub(super) until: Time,
 }
 
 impl Leadership {
@@ -152,7 +162,14 @@ impl Replica {
         let members = self.raft.members();
         let mut receivers = Vec::new();
         if leadership.paused.len() + leadership.full.len() + leadership.snapshots.len() > 0 {
-            leadership.paused.retain(|_, pause| now < pause.until);
+            // An entry that overtakes its snapshot would make a damaged follower reject that snapshot.
+            let is_receiving = |to: &Member| leadership.snapshots.contains_key(to);
+            leadership
+                .patients
+                .retain(|to, one| now < one.until || is_receiving(to));
+            leadership.paused.retain(|to, pause| {
+                now < pause.until || (is_receiving(to) && leadership.patients.contains_key(to))
+            });
             leadership.full.retain(|_, until| raft_now < *until);
             (leadership.snapshots).retain(|&to, one| members.contains(to) && !one.is_over(now));
             receivers.extend(leadership.snapshots.keys().copied());
@@ -188,6 +205,9 @@ impl Replica {
         }
         if steers {
             self.steer(turn);
+        }
+        if self.is_damaged {
+            self.hand_over(turn);
         }
     }
 
@@ -343,7 +363,12 @@ impl Replica {
         let (Some(to), Some(leadership)) = (target, &mut self.leadership) else {
             return false;
         };
-        if (leadership.transferred_at).is_some_and(|at| now.since(at) < TRANSFER_INTERVAL) {
+        if leadership
+            .patients
+            .get(&to)
+            .is_some_and(|one| now < one.until)
+            || (leadership.transferred_at).is_some_and(|at| now.since(at) < TRANSFER_INTERVAL)
+        {
             return false;
         }
         leadership.transferred_at = Some(now);

@@ -38,6 +38,11 @@ impl Replica {
                 }
             }
             (Body::Wake, _) => drop(self.clock.wake(now)),
+            (Body::Damaged { last }, Some(_)) if is_known => self.on_damaged(from, last, turn),
+            (Body::Compare { index }, None) if is_known => self.on_compare(index, turn),
+            (Body::Digest { index, digest }, _) if is_known => {
+                self.on_digest(from, (index, digest), turn)
+            }
             (Body::Missing { is_damaged: true }, Some(leadership)) if is_known => {
                 leadership.damaged.insert(from);
                 self.wake(turn);
@@ -72,6 +77,7 @@ impl Replica {
         match message.body {
             // A group never sends a snapshot through Raft.
             raft::Body::Snapshot { .. } => return,
+            raft::Body::TimeoutNow if self.is_damaged => return,
             // The response to the last heartbeat must not end the rest that follows it.
             raft::Body::AppendReply {
                 ok: true, index, ..
@@ -106,6 +112,9 @@ impl Replica {
         self.handle(Input::Received { from, message }, turn);
         if is_of_leader && self.raft.leader() == Some(from) {
             self.leader_heard = Some(self.clock.read(turn.time()));
+            if self.is_damaged {
+                self.ask_for_snapshot(from, turn);
+            }
         }
     }
 
@@ -215,7 +224,7 @@ impl Replica {
         }
     }
 
-    fn send(&self, to: Member, body: Body, turn: &mut Turn<'_>) {
+    pub(super) fn send(&self, to: Member, body: Body, turn: &mut Turn<'_>) {
         turn.out.messages.push(self.route(to).carry(body));
     }
 

@@ -25,6 +25,9 @@ const WAITING_MAX: usize = 16_384;
 
 impl Replica {
     pub(in super::super) fn request(&mut self, request: Request, turn: &mut Turn<'_>) {
+        if self.is_damaged && self.follows_leader() {
+            return turn.out.responses.push((request.id, Err(Error::NotLeader)));
+        }
         let needs_leader = request.body.needs_leader();
         let may_serve = match &self.leadership {
             _ if !needs_leader => self.is_fresh_enough(&request.body, turn.time()),

@@ -27,7 +27,7 @@ pub(super) fn detect(now: &Reading, has_clock_warning: bool) -> Vec<Warning> {
     let warning = |fault: &FaultRow| Warning {
         severe: matches!(
             fault.kind,
-            FaultKind::DiskHung | FaultKind::CertificateExpired
+            FaultKind::DiskHung | FaultKind::CertificateExpired | FaultKind::Damage
         ),
         message: format!("{}.", fault.message),
         action: fault.action.clone(),

@@ -1,9 +1,11 @@
 //! The operations with which the shipper routes, reads, trims and flags the queues of region hints.
 
+use std::ops::RangeInclusive;
 use std::sync::MutexGuard;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use ringwood_env::UnixMillis;
+use ringwood_lsm::Ticket;
 use ringwood_lsm::{Batch, Durability, Error};
 use ringwood_protocol::topology::RegionId;
 use ringwood_types::PartitionId;
@@ -117,7 +119,7 @@ impl RegionQueues {
         let run = match queue::read_run(&self.keyspace, id, (start, end), len_max) {
             Err(Error::Corruption(damage)) => {
                 tracing::warn!(%damage, "dropping corrupt region hints; repair delivers their writes");
-                return self.drop_all(id).map(|()| None);
+                return self.drop_all(id).map(|_| None);
             }
             run => run?,
         };
@@ -178,8 +180,27 @@ impl RegionQueues {
         ended.unwrap_or(Ok(()))
     }
 
+    /// Replaces each queue that reaches into the damaged `ranges` by its repair flag. Durable on return.
+    pub(crate) fn give_up(&self, ranges: &[RangeInclusive<Vec<u8>>]) -> Result<(), Error> {
+        for partition in &self.partitions {
+            let ids = Vec::from_iter(lock(partition).iter().map(|queue| queue.id));
+            for id in ids {
+                let (first, last) = (format::flag_key(id), format::hint_key(id, u64::MAX));
+                if ranges
+                    .iter()
+                    .any(|keys| keys.start()[..] <= last[..] && first[..] <= keys.end()[..])
+                {
+                    self.drop_all(id)?
+                        .map(|ticket| self.db.wait_for(ticket))
+                        .transpose()?;
+                }
+            }
+        }
+        self.db.sync()
+    }
+
     /// Replaces all hints of a queue by its repair flag.
-    fn drop_all(&self, id: QueueId) -> Result<(), Error> {
+    fn drop_all(&self, id: QueueId) -> Result<Option<Ticket>, Error> {
         let dropped = self.with(id, |queue| {
             let state = queue.state();
             let loss = RepairFlag {
@@ -189,13 +210,13 @@ impl RegionQueues {
             let mut batch = Batch::new().allow_on_full_disk();
             self.delete_all(id, &mut batch)?;
             self.put_flag(id, state.flag.merge(loss), &mut batch)?;
-            drop(self.db.submit(&batch, Durability::Buffered)?);
+            let ticket = self.db.submit(&batch, Durability::Buffered)?;
             queue.raise(loss);
             self.count_dropped(id, state.count);
             self.release(id, queue.advance(queue.end()));
-            Ok(())
+            Ok(ticket)
         });
-        dropped.unwrap_or(Ok(()))
+        dropped.transpose()
     }
 
     pub(super) fn count_dropped(&self, id: QueueId, count: u64) {

@@ -111,6 +111,7 @@ fn journal_1_dropped_partition_regains_no_dots() {
         incarnation: None,
         is_in_sync: false,
         is_sole_replica: false,
+        is_quarantined: false,
     };
     replica.store().set_replica_state(FIRST, removed).unwrap();
     let namespaces = slice::from_ref(&replica.namespace);

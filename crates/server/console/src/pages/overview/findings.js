@@ -136,7 +136,7 @@ function* outages({
  */
 export function faultFindings({ faults = [] }) {
   return faults.slice(0, 5).map(({ kind, message, action }) => ({
-    tone: kind === "disk_hung" || kind === "certificate_expired" ? "bad" : "warning",
+    tone: ["disk_hung", "certificate_expired", "damage"].includes(kind) ? "bad" : "warning",
     title: message,
     advice: action,
   }));

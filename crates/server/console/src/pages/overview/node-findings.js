@@ -32,13 +32,6 @@ const GAUGES = [
     "The disk of @ is full",
     "Puts resume once you delete keys or free disk space.",
   ],
-  [
-    "ringwood_damaged_tables",
-    0,
-    "bad",
-    "@ has corrupt data on disk",
-    "`ringwood verify` lists the files.",
-  ],
   ["ringwood_audit_log_failing", 0, "warning", "@ cannot write its audit log", SEE_LOG],
   [
     'ringwood_tls_reload_failing{port="client"}',

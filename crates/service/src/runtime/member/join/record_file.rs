@@ -1,4 +1,5 @@
-//! The file in which a new node keeps its votes and its join response until it has a store.
+//! The files that a node needs while it has no usable store: its votes and its join response, and the
+//! way back to its cluster.
 //!
 //! A store cannot be created before the cluster's parameters are known. This file lets a node that
 //! is killed earlier resume under the same id. It is replaced atomically.
@@ -6,7 +7,8 @@
 //! # Format
 //! The file `BOOTSTRAP` in the data directory: `format u8 = 1 | Record | flag, [BootstrapState]`.
 //! The join response has a secret, so an encrypted node writes `format u8 = 2 | sealed bytes of
-//! format 1`, with its master key.
+//! format 1`, with its master key. A plain node writes
+//! `format u8 = 3 | XXH3 u64 | bytes of format 1`. The file `MEMBER` has that envelope around a [`Membership`].
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -16,18 +18,21 @@ use ringwood_env::{Disk, DiskLock, OpenMode};
 use ringwood_lsm::{Encryption, EncryptionKey, Options};
 use ringwood_node::BootstrapState;
 use ringwood_protocol::bootstrap::{Phase, Record};
+use ringwood_types::{ClusterId, NodeId};
 use ringwood_wire::{Encoded, encoded_fields};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::JoinError;
 use crate::task::spawn_blocking;
 
 const NAME: &str = "BOOTSTRAP";
-const TEMPORARY_NAME: &str = "BOOTSTRAP.tmp";
-pub(super) const NAMES: [&str; 2] = [NAME, TEMPORARY_NAME];
+const MEMBER_NAME: &str = "MEMBER";
+pub(super) const NAMES: [&str; 4] = [NAME, "BOOTSTRAP.tmp", MEMBER_NAME, "MEMBER.tmp"];
 /// The storage engine's lock file. Sharing it also excludes a process that opens a store here.
 const LOCK_NAME: &str = "LOCK";
 const FORMAT: u8 = 1;
 const SEALED_FORMAT: u8 = 2;
+const CHECKED_FORMAT: u8 = 3;
 /// The largest file that is read, in bytes.
 const LEN_MAX: u64 = 16 << 20;
 
@@ -40,6 +45,23 @@ pub(super) struct Progress {
 }
 
 encoded_fields!(Progress { record, welcome });
+
+/// The facts with which a member finds its cluster if it cannot open its store. They are no secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Membership {
+    pub(super) cluster: ClusterId,
+    pub(super) node: NodeId,
+    pub(super) name: String,
+    /// The peer addresses of some other members.
+    pub(super) peers: Vec<String>,
+}
+
+encoded_fields!(Membership {
+    cluster,
+    node,
+    name,
+    peers
+});
 
 impl Progress {
     /// Returns whether the node can create its store.
@@ -93,7 +115,7 @@ impl RecordFile {
     /// Replaces the file. It is durable on return.
     pub(super) async fn store(&self, progress: &Progress) -> Result<(), JoinError> {
         let (file, bytes) = (self.clone(), self.seal((FORMAT, progress.clone()).to_vec()));
-        let written = spawn_blocking(move || file.write(&bytes)).await;
+        let written = spawn_blocking(move || file.write(NAME, &bytes)).await;
         let written = written.unwrap_or_else(|ended| Err(io::Error::other(ended)));
         written.map_err(|error| self.error(error))
     }
@@ -107,12 +129,30 @@ impl RecordFile {
         removed.map_err(|error| self.error(error))
     }
 
-    fn read(&self) -> io::Result<Progress> {
-        let file = self.disk.open(&self.directory.join(NAME), OpenMode::Read)?;
+    /// Reads the membership. A missing or damaged file gives `None`.
+    pub(super) fn load_membership(&self) -> Option<Membership> {
+        Membership::decode(checked(&self.read_bytes(MEMBER_NAME).ok()?)?).ok()
+    }
+
+    /// Durably replaces the membership, unless it is stored already. This waits for the disk.
+    pub(super) fn store_membership(&self, membership: &Membership) -> io::Result<()> {
+        match self.load_membership().as_ref() == Some(membership) {
+            true => Ok(()),
+            false => self.write(MEMBER_NAME, &with_checksum(&membership.to_vec())),
+        }
+    }
+
+    fn read_bytes(&self, name: &str) -> io::Result<Vec<u8>> {
+        let file = self.disk.open(&self.directory.join(name), OpenMode::Read)?;
         let len = usize::try_from(file.len()?.min(LEN_MAX)).map_err(io::Error::other)?;
         let mut bytes = vec![0; len];
         let len = file.read_at(&mut bytes, 0)?;
-        match <(u8, Progress)>::decode(&self.unseal(&bytes[..len])?) {
+        bytes.truncate(len);
+        Ok(bytes)
+    }
+
+    fn read(&self) -> io::Result<Progress> {
+        match <(u8, Progress)>::decode(&self.unseal(&self.read_bytes(NAME)?)?) {
             Ok((FORMAT, progress)) => Ok(progress),
             _ => Err(io::Error::other(
                 "the file is damaged or from a later release; empty the data directory and start \
@@ -124,13 +164,13 @@ impl RecordFile {
     fn seal(&self, plain: Vec<u8>) -> Vec<u8> {
         match self.keys.first() {
             Some(key) => [vec![SEALED_FORMAT], key.seal(NAME.as_bytes(), &plain)].concat(),
-            None => plain,
+            None => with_checksum(&plain),
         }
     }
 
     fn unseal(&self, stored: &[u8]) -> io::Result<Vec<u8>> {
         let [SEALED_FORMAT, sealed @ ..] = stored else {
-            return Ok(stored.to_vec());
+            return Ok(checked(stored).unwrap_or(stored).to_vec());
         };
         let open = |key: &EncryptionKey| key.open(NAME.as_bytes(), sealed).ok();
         self.keys.iter().find_map(open).ok_or_else(|| {
@@ -141,13 +181,14 @@ impl RecordFile {
         })
     }
 
-    fn write(&self, bytes: &[u8]) -> io::Result<()> {
-        let temporary = self.directory.join(TEMPORARY_NAME);
-        self.remove_if_present(TEMPORARY_NAME)?;
+    fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let temporary = format!("{name}.tmp");
+        self.remove_if_present(&temporary)?;
+        let temporary = self.directory.join(temporary);
         let file = self.disk.open(&temporary, OpenMode::CreateNew)?;
         file.write_at(bytes, 0)?;
         file.sync()?;
-        self.disk.rename(&temporary, &self.directory.join(NAME))?;
+        self.disk.rename(&temporary, &self.directory.join(name))?;
         self.disk.sync_dir(&self.directory)
     }
 
@@ -180,6 +221,18 @@ impl RecordFile {
         let path = self.directory.join(NAME);
         JoinError::Record { path, source }
     }
+}
+
+fn with_checksum(bytes: &[u8]) -> Vec<u8> {
+    [&[CHECKED_FORMAT][..], &xxh3_64(bytes).to_le_bytes(), bytes].concat()
+}
+
+/// Returns the contents of an envelope, if its checksum matches.
+fn checked(stored: &[u8]) -> Option<&[u8]> {
+    let (checksum, bytes) = stored
+        .strip_prefix(&[CHECKED_FORMAT])?
+        .split_first_chunk()?;
+    (*checksum == xxh3_64(bytes).to_le_bytes()).then_some(bytes)
 }
 
 #[cfg(test)]

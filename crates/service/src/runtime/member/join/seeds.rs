@@ -60,6 +60,11 @@ impl Seeds {
         }
     }
 
+    pub(super) fn add(&mut self, mut names: Vec<String>) {
+        names.retain(|name| !self.names.contains(name));
+        self.names.append(&mut names);
+    }
+
     pub(super) const fn is_empty(&self) -> bool {
         self.names.is_empty()
     }

@@ -1,0 +1,103 @@
+//! Obtains new incarnations for this node's damaged replicas. `healing::partitions` has the protocol.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::topology::{Command, Topology};
+use ringwood_types::{Epoch, PartitionId};
+
+use super::PROPOSAL_INTERVAL;
+use crate::cluster::context::Context;
+use crate::node::healing_state::Renewal;
+
+/// Without a grant in this time, the replicas accept writes again for as long.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The timers of the current renewal.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct Renewals {
+    next_proposal: Time,
+    give_up_at: Time,
+}
+
+impl Renewals {
+    /// Takes the next step. `start` is the registered boot id.
+    pub(in crate::cluster) fn tick(&mut self, cx: &mut Context, now: Time, start: u64) {
+        let (Some(topology), shared) = (cx.metadata.topology(), &cx.node.shared) else {
+            return;
+        };
+        let mut renewal = shared.healing.renewal();
+        if let Renewal::Wanted(files) = &*renewal
+            && self.next_proposal <= now
+        {
+            let is_ready = |file: &&BTreeSet<_>| file.iter().all(|&id| may_renew(cx, topology, id));
+            let ready = files.iter().filter(is_ready).flatten();
+            let epochs =
+                BTreeMap::from_iter(ready.map(|&id| (id, shared.store.set_quarantined(id, true))));
+            if !epochs.is_empty() {
+                (*renewal, self.give_up_at) = (Renewal::Proposed(epochs), now.after(PATIENCE));
+            }
+        }
+        let Renewal::Proposed(epochs) = &*renewal else {
+            return;
+        };
+        let old = epochs
+            .iter()
+            .filter(|&(&id, &after)| !is_renewed(cx, topology, id, after));
+        let partitions = Vec::from_iter(old.map(|(&id, _)| id));
+        if partitions.is_empty() {
+            if epochs.keys().all(|&id| is_applied(cx, topology, id)) {
+                *renewal = Renewal::Granted(epochs.keys().copied().collect());
+            }
+        } else if self.give_up_at <= now
+            || !partitions.iter().all(|&id| may_renew(cx, topology, id))
+        {
+            // A late commit is harmless: the replica is then rebuilt without having dropped a row.
+            for &id in epochs.keys() {
+                shared.store.set_quarantined(id, false);
+            }
+            (*renewal, self.next_proposal) = (Renewal::default(), now.after(PATIENCE));
+        } else if self.next_proposal <= now {
+            self.next_proposal = now.after(PROPOSAL_INTERVAL);
+            let node = cx.me;
+            cx.outbox.propose(
+                now,
+                Command::RenewReplicas {
+                    node,
+                    start,
+                    partitions,
+                },
+            );
+        }
+    }
+}
+
+pub(super) fn is_quarantined(cx: &Context, id: PartitionId) -> bool {
+    match &*cx.node.shared.healing.renewal() {
+        Renewal::Wanted(_) => false,
+        Renewal::Proposed(epochs) => epochs.contains_key(&id),
+        Renewal::Granted(partitions) => partitions.contains(&id),
+    }
+}
+
+fn may_renew(cx: &Context, topology: &Topology, id: PartitionId) -> bool {
+    let is_healthy = |node| !cx.health.is_unhealthy(node);
+    let partition = topology.partition(id);
+    partition.is_some_and(|at| topology.check_dispensable(at, cx.me, is_healthy).is_ok())
+}
+
+/// INVARIANT renewal-1: returns whether this node has no replica from the epoch `after` or before.
+fn is_renewed(cx: &Context, topology: &Topology, id: PartitionId, after: Epoch) -> bool {
+    let mut replicas = topology
+        .partition(id)
+        .into_iter()
+        .flat_map(|at| at.members());
+    topology.epoch() >= after && replicas.all(|one| one.node != cx.me || one.since > after)
+}
+
+/// Returns whether the data path has durably applied the present state of the partition.
+fn is_applied(cx: &Context, topology: &Topology, id: PartitionId) -> bool {
+    let applied = cx.node.view().map(|view| view.replicas(id).epoch());
+    applied == topology.partition(id).map(|at| at.epoch)
+}

@@ -1,0 +1,325 @@
+//! Self-healing: replaces the data of damaged files from other replicas, and removes those files.
+//!
+//! The engine reports the key ranges of a file's unreadable changes. A read of them fails and is never
+//! wrong, so damage is harmless to consistency for as long as it stays on the disk. The danger lies in
+//! its removal, which uncovers older values. [`Healer`] therefore first makes the owners of those keys
+//! independent of them:
+//!
+//! | Keyspace | Preparation |
+//! |---|---|
+//! | User keys and chunks | The replicas get new incarnations and are rebuilt (`partitions`) |
+//! | The state and the logs of shards | The copies move to fresh slots |
+//! | Hints and the queues for other regions | They are dropped and flagged for repair |
+//! | The node's own records | None is possible, so the whole node is rebuilt (`rebuild`) |
+//!
+//! `check` reads all files at a low rate, and `record` keeps its progress across restarts.
+//! `docs/internals/healing.md` gives the reasons.
+
+mod check;
+mod partitions;
+mod rebuild;
+mod record;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use ringwood_lsm::Damage;
+use ringwood_lsm::{CorruptionKind, Error};
+use ringwood_protocol::topology::Feature;
+use ringwood_strong::format::STATE_KEYSPACE;
+use ringwood_strong::log::{DamagedSlots, LOG_KEYSPACE};
+use ringwood_types::PartitionId;
+
+use self::check::Check;
+use self::partitions::Round;
+pub use self::rebuild::{Witnesses, rebuild_obstacle};
+use self::record::Record;
+use crate::node::healing_state::{DamageReport, HealingStage};
+use crate::node::{DATA, HINTS, Node};
+use crate::storage::hint_store::regions;
+
+/// The pause after a failed attempt to remove a file.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// A read error must last this long before the node gives up data that may exist nowhere else.
+const READ_ERROR_PATIENCE: Duration = Duration::from_secs(5);
+/// Healing counts as stalled after this time without progress.
+const PROGRESS_PATIENCE: Duration = Duration::from_secs(600);
+
+/// Heals the damage on one node. Its owner calls [`step`](Self::step) a few times per second while it
+/// [has work](Self::has_work), and then lets the lanes of strong namespaces run a turn.
+#[derive(Debug)]
+pub struct Healer {
+    node: Node,
+    record: Record,
+    check: Check,
+    /// The damaged files by name.
+    cases: BTreeMap<String, Case>,
+    found: u64,
+    notices: Vec<Notice>,
+}
+
+/// An event for operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notice {
+    /// Whether the event is bad news.
+    pub is_warning: bool,
+    /// A sentence about the node, without its subject.
+    pub message: String,
+}
+
+/// One damaged file, until its data has been replaced.
+#[derive(Debug)]
+struct Case {
+    /// `None` once the file is gone.
+    damage: Option<Damage>,
+    stage: HealingStage,
+    partitions: BTreeSet<PartitionId>,
+    slots: Option<DamagedSlots>,
+    /// The monotonic times of the finding and of the last change of `stage`.
+    found_at: Duration,
+    advanced_at: Duration,
+    /// The monotonic time before which no removal is tried.
+    retry_at: Duration,
+}
+
+impl Healer {
+    /// Resumes the work of the node's last run. This may wait for the disk.
+    #[must_use]
+    pub fn new(node: &Node) -> Self {
+        let record = Record::load(node);
+        for name in &record.files {
+            node.engine().suspect_file(Path::new(name));
+        }
+        Self {
+            check: Check::new(node),
+            node: node.clone(),
+            record,
+            cases: BTreeMap::new(),
+            found: 0,
+            notices: Vec::new(),
+        }
+    }
+
+    /// Returns whether a step is due. Never blocks.
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        self.node.engine().may_have_damage()
+            || !self.cases.is_empty()
+            || !self.record.outvoted.is_empty()
+            || self.check.is_due(&self.node)
+            || !Round::is_idle(&self.node)
+    }
+
+    /// Advances the check and all healing, and publishes [`Node::damage`]. This waits for the disk.
+    pub fn step(&mut self) -> Vec<Notice> {
+        let before = self.record.clone();
+        for finding in self.check.step(&self.node, &mut self.record) {
+            self.count_finding(finding);
+        }
+        self.update_cases();
+        let (mut cases, mut round) = (std::mem::take(&mut self.cases), Round::begin(&self.node));
+        cases.retain(|name, case| {
+            let stage = case.stage;
+            let is_open = self.treat(case, &mut round);
+            if case.stage != stage {
+                case.advanced_at = self.node.shared.clock.monotonic();
+            }
+            if !is_open {
+                self.notify(false, format!("has healed the damage in {name}"));
+            }
+            is_open
+        });
+        round.end(&self.node);
+        self.cases = cases;
+        self.publish();
+        if self.record != before {
+            self.record.store(&self.node);
+        }
+        std::mem::take(&mut self.notices)
+    }
+
+    /// Matches the cases with the engine's present knowledge.
+    fn update_cases(&mut self) {
+        let known = self.node.engine().examine_damage().into_iter();
+        let now = self.node.shared.clock.monotonic();
+        let known = BTreeMap::from_iter(known.map(|one| (file_name(&one.corruption.file), one)));
+        for (name, case) in &mut self.cases {
+            if case.damage.as_ref() != known.get(name) {
+                (case.damage, case.slots) = (known.get(name).cloned(), None);
+            }
+        }
+        for (name, damage) in known {
+            if !self.record.files.contains(&name) {
+                let (offset, kind) = (damage.corruption.offset, damage.corruption.kind);
+                self.count_finding(format!(
+                    "has found damage in {name} at byte {offset}: {kind}"
+                ));
+            }
+            self.cases.entry(name).or_insert(Case {
+                damage: Some(damage),
+                stage: HealingStage::Waiting,
+                partitions: BTreeSet::new(),
+                slots: None,
+                found_at: now,
+                advanced_at: now,
+                retry_at: Duration::ZERO,
+            });
+        }
+    }
+
+    /// Takes the next step for one file. Returns whether work remains.
+    fn treat(&mut self, case: &mut Case, round: &mut Round) -> bool {
+        if let Some(damage) = case.damage.take() {
+            let now = self.node.shared.clock.monotonic();
+            case.stage = self.stage_of(&damage, case, round);
+            let is_due = case.stage == HealingStage::Rewriting && case.retry_at <= now;
+            let removed = is_due.then(|| self.remove(&damage, case));
+            if let Some(Err(error)) = &removed {
+                tracing::warn!(%error, "cannot replace a damaged file; retrying");
+                case.retry_at = now + RETRY_PAUSE;
+            }
+            if !matches!(removed, Some(Ok(()))) {
+                // Further damage may need other partitions, and those wait for the end of this grant.
+                if !matches!(removed, Some(Err(Error::Corruption(_)))) {
+                    round.keep(&case.partitions);
+                }
+                case.damage = Some(damage);
+                return true;
+            }
+            case.slots = None;
+        }
+        let left = partitions::rebuilding(&self.node, &case.partitions);
+        case.stage = HealingStage::Copying { left };
+        left > 0
+    }
+
+    /// Asks the owners of the damaged keys to give them up. Returns `Rewriting` once they have.
+    fn stage_of(&self, damage: &Damage, case: &mut Case, round: &mut Round) -> HealingStage {
+        let (node, healing) = (&self.node, &self.node.shared.healing);
+        let may_pass = damage.corruption.kind == CorruptionKind::Unreadable
+            && node.shared.clock.monotonic() < case.found_at + READ_ERROR_PATIENCE;
+        let stage = match (&*damage.keyspace, healing.shard_store.get()) {
+            (name, _) if may_pass && ![STATE_KEYSPACE, LOG_KEYSPACE].contains(&name) => {
+                HealingStage::Waiting
+            }
+            _ if damage.keys.is_empty() => HealingStage::Rewriting,
+            (HINTS | regions::KEYSPACE, _) => HealingStage::Rewriting,
+            (DATA, _) => {
+                case.partitions = partitions::affected(node, damage);
+                round.ask(node, &case.partitions)
+            }
+            (STATE_KEYSPACE | LOG_KEYSPACE, Some(store)) => {
+                match store.copies_in(case.slots.get_or_insert_with(|| store.slots_of(damage))) {
+                    0 => HealingStage::Rewriting,
+                    left => HealingStage::Copying { left: left as u64 },
+                }
+            }
+            (STATE_KEYSPACE | LOG_KEYSPACE, None)
+                if !healing.are_shards_unreadable.load(SeqCst) =>
+            {
+                HealingStage::Waiting
+            }
+            _ => HealingStage::NeedsRebuild,
+        };
+        match stage {
+            HealingStage::Rewriting | HealingStage::NoOtherCopy => stage,
+            _ if node.is_standalone()
+                || node.view().is_some_and(|view| view.nodes().len() == 1) =>
+            {
+                HealingStage::NoOtherCopy
+            }
+            _ if node.view().is_some() && !node.supports(Feature::SelfHealing) => {
+                HealingStage::NeedsUpgrade
+            }
+            stage => stage,
+        }
+    }
+
+    /// Durably records that the damaged keys are given up, and then replaces the file.
+    fn remove(&mut self, damage: &Damage, case: &Case) -> ringwood_lsm::Result<()> {
+        let (shared, mut may_lose_intents) = (&self.node.shared, false);
+        match (&*damage.keyspace, shared.store.region_hints.queues()) {
+            _ if damage.keys.is_empty() => {}
+            (DATA, _) => partitions::reset_clocks(&self.node, &case.partitions)?,
+            (HINTS, _) => may_lose_intents = shared.hints.give_up(&damage.keys)?,
+            (regions::KEYSPACE, Some(queues)) => queues.give_up(&damage.keys)?,
+            _ => {}
+        }
+        if let Some((store, slots)) = shared.healing.shard_store.get().zip(case.slots.as_ref()) {
+            store.cover(slots)?;
+        }
+        self.node.engine().remove_damage(damage)?;
+        if may_lose_intents {
+            let loss = "may have lost ownerless writes; those at level `one` had no other holder";
+            self.notify(true, loss.to_owned());
+        }
+        Ok(())
+    }
+
+    fn publish(&mut self) {
+        let (healing, now) = (
+            &self.node.shared.healing,
+            self.node.shared.clock.monotonic(),
+        );
+        if let Some(store) = healing.shard_store.get() {
+            self.record.outvoted = store.merge_outvoted(&self.record.outvoted);
+            store.set_damaged(
+                self.cases
+                    .values()
+                    .filter_map(|one| one.slots.clone())
+                    .collect(),
+            );
+        }
+        self.record.files = self.cases.keys().cloned().collect();
+        healing.report.store(Arc::new(DamageReport {
+            files: self
+                .cases
+                .iter()
+                .map(|(name, one)| (name.clone(), one.reported_stage(now)))
+                .collect(),
+            found: self.found,
+            recent: self.record.recent_findings(self.node.now()),
+            checked_at: self.record.checked_at,
+        }));
+    }
+
+    fn count_finding(&mut self, message: String) {
+        self.found += 1;
+        self.record.add_finding(self.node.now());
+        self.notify(true, message);
+    }
+
+    fn notify(&mut self, is_warning: bool, message: String) {
+        match is_warning {
+            true => tracing::error!("this node {message}"),
+            false => tracing::info!("this node {message}"),
+        }
+        self.notices.push(Notice {
+            is_warning,
+            message,
+        });
+    }
+}
+
+impl Case {
+    fn reported_stage(&self, now: Duration) -> HealingStage {
+        match self.stage {
+            HealingStage::Waiting | HealingStage::Rewriting | HealingStage::Copying { .. }
+                if now >= self.advanced_at + PROGRESS_PATIENCE =>
+            {
+                HealingStage::Stalled
+            }
+            stage => stage,
+        }
+    }
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned()
+}

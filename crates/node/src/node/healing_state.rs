@@ -1,0 +1,160 @@
+//! The state that the [`Healer`](crate::Healer) shares with the control plane, the lanes and the
+//! reports for operators.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use arc_swap::ArcSwap;
+use ringwood_env::UnixMillis;
+use ringwood_strong::log::Store;
+use ringwood_types::{Epoch, PartitionId};
+use ringwood_wire::encoded_variants;
+
+/// The damage on a node's disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DamageReport {
+    /// The damaged files by name, until their data has been replaced.
+    pub files: BTreeMap<String, HealingStage>,
+    /// The number of findings since the node started.
+    pub found: u64,
+    /// The number of findings within [`DamageReport::RECENT_DAYS`], also before a restart.
+    pub recent: u64,
+    /// The start of the last complete check of all files.
+    pub checked_at: Option<UnixMillis>,
+}
+
+/// The progress of healing one file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HealingStage {
+    /// The node is replacing the file by its intact part.
+    Rewriting,
+    /// The other replicas cannot supply the data at present.
+    Waiting,
+    /// The node is copying data from other replicas.
+    Copying {
+        /// The number of unfinished partitions or shards.
+        left: u64,
+    },
+    /// Healing needs all members to use this release.
+    NeedsUpgrade,
+    /// The node's own records are damaged, so only a rebuild of the whole node helps.
+    NeedsRebuild,
+    /// No other node has the data.
+    NoOtherCopy,
+    /// Healing has made no progress for ten minutes.
+    Stalled,
+}
+
+encoded_variants!(HealingStage {
+    1 => Rewriting {},
+    2 => Waiting {},
+    3 => Copying { left },
+    4 => NeedsUpgrade {},
+    5 => NeedsRebuild {},
+    6 => NoOtherCopy {},
+    7 => Stalled {},
+});
+
+/// The steps by which damaged replicas get new incarnations. See `healing::partitions`.
+#[derive(Debug)]
+pub(crate) enum Renewal {
+    /// The healer lists the partitions of each damaged file.
+    Wanted(Vec<BTreeSet<PartitionId>>),
+    /// The control plane has quarantined these replicas, each after the given epoch.
+    Proposed(BTreeMap<PartitionId, Epoch>),
+    /// These replicas are quarantined, and their incarnations are new. The healer may drop rows.
+    Granted(BTreeSet<PartitionId>),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct HealingState {
+    pub(crate) report: ArcSwap<DamageReport>,
+    renewal: Mutex<Renewal>,
+    /// Whether a replica has dropped damaged rows since the node started.
+    pub(crate) has_dropped_rows: AtomicBool,
+    has_store_aside: AtomicBool,
+    pub(crate) shard_store: OnceLock<Store>,
+    /// Whether the last attempt to open the records of the shards has failed.
+    pub(crate) are_shards_unreadable: AtomicBool,
+}
+
+impl DamageReport {
+    /// The number of days for which a finding counts as recent.
+    pub const RECENT_DAYS: u64 = 30;
+
+    /// Returns whether damage is so frequent that the disk should be replaced.
+    #[must_use]
+    pub const fn is_repeated(&self) -> bool {
+        self.recent >= 3
+    }
+
+    /// Returns whether only a rebuild of the whole node can remove the damage.
+    #[must_use]
+    pub fn needs_rebuild(&self) -> bool {
+        self.files
+            .values()
+            .any(|&stage| stage == HealingStage::NeedsRebuild)
+    }
+}
+
+impl HealingStage {
+    /// Returns the name of the stage in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Rewriting => "rewriting",
+            Self::Waiting => "waiting",
+            Self::Copying { .. } => "copying",
+            Self::NeedsUpgrade => "needs_upgrade",
+            Self::NeedsRebuild => "needs_rebuild",
+            Self::NoOtherCopy => "no_other_copy",
+            Self::Stalled => "stalled",
+        }
+    }
+}
+
+impl Default for Renewal {
+    fn default() -> Self {
+        Self::Wanted(Vec::new())
+    }
+}
+
+impl HealingState {
+    /// Locks the renewal. The holder must not write to the disk, because the control plane waits.
+    pub(crate) fn renewal(&self) -> MutexGuard<'_, Renewal> {
+        self.renewal.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_shard_store(&self, store: Option<&Store>, has_failed: bool) {
+        if let Some(store) = store {
+            self.shard_store.get_or_init(|| store.clone());
+        }
+        self.are_shards_unreadable.store(has_failed, SeqCst);
+    }
+}
+
+impl super::Node {
+    /// Returns the damage that the node's [`Healer`](crate::Healer) knows of. Never blocks.
+    #[must_use]
+    pub fn damage(&self) -> Arc<DamageReport> {
+        self.shared.healing.report.load_full()
+    }
+
+    /// Returns whether the data directory holds a damaged store from before a rebuild.
+    #[must_use]
+    pub fn has_store_aside(&self) -> bool {
+        self.shared.healing.has_store_aside.load(SeqCst)
+    }
+
+    /// Sets the result of [`Self::has_store_aside`].
+    pub fn note_store_aside(&self, exists: bool) {
+        self.shared.healing.has_store_aside.store(exists, SeqCst);
+    }
+
+    /// Returns the time in which the [`Healer`](crate::Healer) checks all data once, or zero for never.
+    #[must_use]
+    pub fn check_interval(&self) -> std::time::Duration {
+        self.shared.check_interval
+    }
+}

@@ -1,0 +1,67 @@
+//! The configuration of runs in which disks are damaged and nodes heal themselves.
+
+use super::{Mix, StrongMix};
+use crate::queue::{MILLI, SECOND};
+
+/// How far the damage of a run goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DamageMix {
+    /// Running nodes get damaged users' data, one node at a time. There is no other fault, so every
+    /// request must succeed.
+    Alone,
+    /// Any file of a running or stopped node is damaged, one node at a time, beside the other faults.
+    Minority,
+    /// Several nodes have damaged tables at once, so requests may fail. The remaining damage is undone
+    /// at the end of the faults.
+    Majority,
+}
+
+impl Mix {
+    /// Returns this configuration with damage of the extent that the seed selects. Call this last.
+    #[must_use]
+    pub fn with_damage(self) -> Self {
+        let extent = match self.seed % 4 {
+            0 if self.regions.is_none() && !self.ownerless_siblings => DamageMix::Alone,
+            1 => DamageMix::Majority,
+            _ => DamageMix::Minority,
+        };
+        self.with_damage_of(extent)
+    }
+
+    /// Like [`Self::with_damage`], with a given extent.
+    #[must_use]
+    pub fn with_damage_of(mut self, extent: DamageMix) -> Self {
+        if extent == DamageMix::Alone {
+            self = Self {
+                batches: self.batches,
+                streams: self.streams,
+                coalesces: self.coalesces,
+                drop: 0.0,
+                straggle: 0.0,
+                slow_disk: 0.0,
+                delay_max: self.delay_max.min(5 * MILLI),
+                strong: self.strong.map(|strong| StrongMix {
+                    leader_fault_every: 0,
+                    ..strong
+                }),
+                ..self.without_faults()
+            };
+        }
+        Self {
+            damage: Some(extent),
+            // Healing needs the newest protocol, and a rebuild needs three voters.
+            auto_rebalance: true,
+            members: self.members.max(3),
+            reshapes: false,
+            rot_every: 0,
+            faults_for: self.faults_for.min(30 * SECOND),
+            healing_for: self.healing_for + 60 * SECOND,
+            strong: self.strong.map(|strong| StrongMix {
+                starts_alone: false,
+                rolls_back_founder: false,
+                ..strong
+            }),
+            ..self
+        }
+    }
+}

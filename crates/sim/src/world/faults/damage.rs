@@ -1,0 +1,172 @@
+//! Damages disks, and runs each node's healer as the server does. No operator helps.
+
+use ringwood_node::{Witnesses, rebuild_obstacle};
+use ringwood_protocol::topology::NodeState;
+
+use super::{can_lose, crash};
+use crate::history::Told;
+use crate::member::Member;
+use crate::mix::DamageMix;
+use crate::queue::{MILLI, Moment, SECOND};
+use crate::world::Event;
+use crate::world::checks::contents::check_contents;
+use crate::world::control::ControlPlane;
+use crate::world::state::Sim;
+
+const TICK: Moment = 200 * MILLI;
+
+/// Runs one step of every healer, and perhaps injects damage.
+pub(in crate::world) fn tick(sim: &mut Sim, control: &mut ControlPlane) {
+    // Without a pause, one request could meet the old damage of one node and the new damage of another.
+    let pauses = sim.mix.damage == Some(DamageMix::Alone)
+        && sim.nodes.iter().any(|one| one.injected.remains);
+    for at in 0..sim.nodes.len() {
+        if sim.nodes[at].paused_until <= sim.now && !sim.nodes[at].is_spare {
+            run_healer(sim, at);
+            check_identity(sim, at);
+            rebuild_if_confirmed(sim, control, at);
+        }
+    }
+    let at = sim.random.index(sim.nodes.len());
+    if !sim.healing
+        && let Some(node) = sim.node(at)
+    {
+        // Frequent flushes leave older values of a key below the damaged ones.
+        sim.nodes[at].unless_faulty(node.engine().flush());
+        sim.nodes[at].work();
+        if !pauses && sim.random.chance(0.4) {
+            strike(sim, at);
+        }
+    }
+    sim.schedule(TICK, Event::Heal);
+}
+
+/// Ends the damage of a run that the nodes need not heal, and checks the clients of one without other faults.
+pub(super) fn end(sim: &mut Sim) {
+    match sim.mix.damage {
+        Some(DamageMix::Majority) => sim.nodes.iter_mut().for_each(Member::undo_damage),
+        Some(DamageMix::Alone) => {
+            // The first requests may precede their namespaces.
+            let mut ops = sim
+                .history
+                .ops
+                .iter()
+                .filter(|op| op.began > sim.began + SECOND);
+            if let Some(op) =
+                ops.find(|op| matches!(op.told, Told::Unknown | Told::NotApplied | Told::Refused))
+            {
+                sim.violate(
+                    46,
+                    format!("a client notices the damage of one node: {op:?}"),
+                );
+            }
+        }
+        Some(DamageMix::Minority) | None => {}
+    }
+}
+
+fn strike(sim: &mut Sim, at: usize) {
+    let is_minority = sim.mix.damage == Some(DamageMix::Minority);
+    let spreads = sim.mix.damage == Some(DamageMix::Majority)
+        && sim.nodes.iter().any(|one| one.injected.remains);
+    if !spreads && !can_lose(sim, at) {
+        return;
+    }
+    let identity = sim
+        .node(at)
+        .and_then(|node| node.groups())
+        .map(|groups| groups.me);
+    let is_stopped = is_minority && sim.random.chance(0.4);
+    if is_stopped {
+        crash(sim, at, sim.random.below(2 * SECOND));
+    }
+    for _ in 0..=sim.random.below(3) {
+        let member = &mut sim.nodes[at];
+        let done = if is_stopped && sim.random.chance(0.2) {
+            member.injected.erased_under = identity;
+            member.damage_log_tail(sim.random.chance(0.5))
+        } else {
+            member.damage_file(&sim.random, is_minority && sim.random.chance(0.3))
+        };
+        if let Some(done) = done {
+            sim.report.files_damaged += 1;
+            sim.lose_disk();
+            sim.log(|| format!("n{at} {done}"));
+        }
+    }
+}
+
+fn run_healer(sim: &mut Sim, at: usize) {
+    let Some(node) = sim.node(at) else {
+        return;
+    };
+    let healer = sim.nodes[at].up.as_mut().and_then(|up| up.healer.as_mut());
+    let Some(healer) = healer.filter(|healer| healer.has_work()) else {
+        return;
+    };
+    for notice in healer.step() {
+        sim.log(|| format!("n{at} {}", notice.message));
+        sim.report.files_healed += u64::from(!notice.is_warning);
+        if notice.message.contains("differs") {
+            sim.violate(30, format!("n{at} {}", notice.message));
+        }
+    }
+    let member = &mut sim.nodes[at];
+    if member.injected.remains {
+        member.work();
+        let is_quiet = node.damage().files.is_empty() && member.serving().is_some();
+        member.injected.remains = !(is_quiet && member.is_intact());
+        check_contents(sim, at);
+    }
+    sim.request_turn(at);
+}
+
+/// Invariant 46: a node that knows of a lost log frame never votes under its old identity.
+fn check_identity(sim: &Sim, at: usize) {
+    let member = &sim.nodes[at];
+    if let Some((node, old)) = member.serving().zip(member.injected.erased_under)
+        && node.engine().open_report().is_set_back
+        && node.groups().is_some_and(|groups| groups.me == old)
+    {
+        sim.violate(
+            46,
+            format!("n{at} votes although it has lost the end of its log"),
+        );
+    }
+}
+
+fn rebuild_if_confirmed(sim: &mut Sim, control: &mut ControlPlane, at: usize) {
+    let member = &sim.nodes[at];
+    let running = member.up.as_ref();
+    if !running.map_or(member.injected.cannot_open, |up| {
+        up.node.damage().needs_rebuild()
+    }) {
+        return;
+    }
+    let Some((topology, leader)) = sim.nodes.topology().zip(sim.nodes.leader()) else {
+        return;
+    };
+    let witness = |one: &Member| {
+        let node = one
+            .serving()
+            .filter(|node| node.damage().files.is_empty())?;
+        let strong = one.up.as_ref()?.strong.as_ref();
+        Some((
+            node.identity().node,
+            strong.map_or(Some(Default::default()), |host| host.report())?,
+        ))
+    };
+    let witnesses: Witnesses = sim.nodes.iter().filter_map(witness).collect();
+    let named = topology
+        .nodes()
+        .filter(|node| node.name == member.site.name);
+    let mut present = named.filter(|node| node.state != NodeState::Removed);
+    // A node that was removed meanwhile joins as a new one.
+    if present.all(|node| {
+        rebuild_obstacle(topology, leader.members.voters(), node.id, &witnesses).is_none()
+    }) {
+        drop(present);
+        sim.report.rebuilt += 1;
+        control.wipe_and_join(sim, at);
+    }
+}

@@ -1,0 +1,30 @@
+//! Simulation runs in which disks are damaged and no operator helps (invariant 46).
+
+mod budget;
+
+use ringwood_sim::{Mix, Report, World};
+
+fn run(mix: Mix) -> Report {
+    let result = World::new(mix.with_damage()).live();
+    result.unwrap_or_else(|violation| panic!("{violation}"))
+}
+
+fn assert_heals(mix: fn(u64) -> Mix) {
+    let reports = (0..budget::seeds("DAMAGE")).map(mix).map(run);
+    assert!(reports.map(|report| report.files_healed).sum::<u64>() > 0);
+}
+
+#[test]
+fn damaged_partitions_heal() {
+    assert_heals(Mix::draw);
+}
+
+#[test]
+fn damaged_shards_heal() {
+    assert_heals(|seed| Mix::draw(seed).with_strong());
+}
+
+#[test]
+fn run_with_damage_is_determined_by_its_seed() {
+    assert_eq!(run(Mix::draw(2)), run(Mix::draw(2)));
+}

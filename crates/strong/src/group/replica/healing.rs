@@ -1,0 +1,130 @@
+//! Replaces a damaged copy while it remains a member of its group.
+//!
+//! Entries set rows without reading them, so a damaged copy can still vote and store the log. It only
+//! stops serving: a leader hands over, and a follower redirects its requests. The follower answers
+//! each heartbeat with the end of its log. The leader withholds further entries, and sends a snapshot
+//! as soon as its stored state includes that end. The member thus loses no vote and no entry, and two
+//! damaged copies can heal from one intact copy at the same time.
+//!
+//! # Invariants
+//! - `healing-1` (1): a snapshot replaces a damaged copy only if it includes every entry of that copy
+//!   that may be committed.
+
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::topology::Feature;
+
+use super::leadership::{Patient, Pause};
+use super::{Replica, Turn};
+use crate::group::message::Body;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::log::{CopyRecord, Member, Position};
+
+/// A damaged copy campaigns this many election timeouts later than the others. It wins only if they
+/// lack entries or are damaged too.
+pub(super) const CAMPAIGN_DELAY: u32 = 4;
+/// While its snapshot cannot start, a follower gets entries for the last third of each such period.
+/// The leader may need the follower to commit the entries that the snapshot must include.
+const WAITING_PERIOD: Duration = Duration::from_secs(3);
+
+impl Replica {
+    pub(in super::super) fn review_health(&mut self, turn: &mut Turn<'_>) {
+        let (store, record) = (&self.host.store, self.record());
+        let is_due = store.take_comparison(record.group);
+        self.is_damaged = store.is_damaged(record.slot);
+        if self.is_damaged {
+            self.stay_awake(turn);
+            self.redirect_requests(turn);
+        } else if is_due {
+            self.start_comparison(turn);
+        }
+    }
+
+    /// Offers the leadership to the first voter that can take it.
+    #[cold]
+    pub(super) fn hand_over(&mut self, turn: &mut Turn<'_>) {
+        // The group must not rest, because a transfer can fail.
+        self.clock.wake(turn.time());
+        for voter in self.raft.members().voters().to_vec() {
+            if self.transfer(voter.node, turn) {
+                break;
+            }
+        }
+    }
+
+    #[cold]
+    pub(super) fn ask_for_snapshot(&mut self, leader: Member, turn: &mut Turn<'_>) {
+        if self.host.supports(Feature::SelfHealing) {
+            self.clock.wake(turn.time());
+            self.send(
+                leader,
+                Body::Damaged {
+                    last: self.log_end(),
+                },
+                turn,
+            );
+        }
+    }
+
+    /// INVARIANT healing-1. If a committed entry has a later term than the end of this log, no entry
+    /// here beyond it can be committed.
+    pub(super) fn is_healed_by(&self, new: &CopyRecord) -> bool {
+        let (own, new) = (self.log_end(), new.last);
+        let is_included = (own.term, own.index) <= (new.term, new.index);
+        self.is_damaged && (is_included || is_planted(Plant::HealingDropsEntries))
+    }
+
+    /// On the leader, handles the request of a damaged follower whose log ends at `last`.
+    pub(super) fn on_damaged(&mut self, from: Member, last: Position, turn: &mut Turn<'_>) {
+        let (now, stored) = (turn.time(), self.storage.stored());
+        let until = now.after(self.host.settings.election);
+        self.clock.wake(now);
+        let Some(leadership) = &mut self.leadership else {
+            return;
+        };
+        let patient = leadership
+            .patients
+            .entry(from)
+            .or_insert(Patient { since: now, until });
+        patient.until = until;
+        let can_heal =
+            leadership.is_serving && !self.is_damaged && !leadership.full.contains_key(&from);
+        if !leadership.snapshots.contains_key(&from)
+            && !(can_heal && is_withholding(patient.since, now))
+        {
+            leadership.paused.remove(&from);
+            return;
+        }
+        if is_planted(Plant::HealingDropsEntries) {
+            return self.start_snapshot(from, turn);
+        }
+        let pause = leadership.paused.entry(from).or_insert(Pause {
+            until,
+            beat_at: now,
+        });
+        pause.until = until;
+        if last.index <= stored || (last.term < leadership.term && leadership.inherited < stored) {
+            self.start_snapshot(from, turn);
+            // Without a permit to send, there is no reason to withhold entries.
+            if let Some(leadership) = self
+                .leadership
+                .as_mut()
+                .filter(|one| !one.snapshots.contains_key(&from))
+            {
+                leadership.paused.remove(&from);
+            }
+        }
+    }
+
+    fn log_end(&self) -> Position {
+        let index = self.raft.last();
+        let term = self.raft.term_at(index).unwrap_or(self.hard_state().term);
+        Position { index, term }
+    }
+}
+
+fn is_withholding(since: Time, now: Time) -> bool {
+    let period = WAITING_PERIOD.as_millis();
+    now.since(since).as_millis() % period < period / 3 * 2
+}
