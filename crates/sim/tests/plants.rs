@@ -288,7 +288,7 @@ fn bugs_in_healing_are_detected() {
         (Plant::Node(Node::DamageDroppedEarly), ANY, 30, 0),
         (Plant::Node(Node::ClockOutlivesDamage), ANY, 30, 0),
         (Plant::Node(Node::DamagedSourceOmitsKeys), ANY, 30, 0),
-        (Plant::Node(Node::VotesAfterKnownLoss), &[46], 30, 0),
+        (Plant::Node(Node::VotesAfterKnownLoss), &[46], 60, 5),
         (
             Plant::Node(Node::Topology(Topology::ReplicasGiveUpTogether)),
             ANY,
@@ -296,7 +296,7 @@ fn bugs_in_healing_are_detected() {
             0,
         ),
         (Plant::Strong(Strong::HealingDropsEntries), ANY, 30, 0),
-        (Plant::Strong(Strong::DamageReachesClient), &[46], 30, 0),
+        (Plant::Strong(Strong::DamageReachesClient), &[27], 30, 1),
     ];
     assert_detected(identity, cases);
 }

@@ -23,10 +23,14 @@ pub(super) fn aimed_at(bug: Plant, seed: u64) -> Option<Mix> {
     };
     let strong = |extent| {
         let (mix, strong) = quiet_run(seed);
-        let strong = Some(StrongMix { keys: 32, ..strong });
+        let strong = Some(StrongMix {
+            keys: 32,
+            compares_every_turn: bug == Plant::Strong(Strong::HealingDropsEntries),
+            ..strong
+        });
         Some(
             Mix {
-                faults_for: 15 * SECOND,
+                faults_for: 8 * SECOND,
                 strong,
                 ..mix
             }
@@ -40,10 +44,10 @@ pub(super) fn aimed_at(bug: Plant, seed: u64) -> Option<Mix> {
         Plant::Node(
             Node::DamagedSourceOmitsKeys | Node::Topology(Topology::ReplicasGiveUpTogether),
         ) => eventual(DamageMix::Majority),
-        Plant::Node(Node::VotesAfterKnownLoss) | Plant::Strong(Strong::HealingDropsEntries) => {
-            strong(DamageMix::Minority)
+        Plant::Node(Node::VotesAfterKnownLoss) => strong(DamageMix::ErasedLog),
+        Plant::Strong(Strong::DamageReachesClient | Strong::HealingDropsEntries) => {
+            strong(DamageMix::Alone)
         }
-        Plant::Strong(Strong::DamageReachesClient) => strong(DamageMix::Alone),
         _ => None,
     }
 }

@@ -1,6 +1,6 @@
 //! The configuration of runs in which disks are damaged and nodes heal themselves.
 
-use super::{Mix, StrongMix};
+use super::{Mix, RegionMix, StrongMix};
 use crate::queue::{MILLI, SECOND};
 
 /// How far the damage of a run goes.
@@ -11,6 +11,8 @@ pub enum DamageMix {
     Alone,
     /// Any file of a running or stopped node is damaged, one node at a time, beside the other faults.
     Minority,
+    /// Like `Minority`, but the damage always erases the last page of a log.
+    ErasedLog,
     /// Several nodes have damaged tables at once, so requests may fail. The remaining damage is undone
     /// at the end of the faults.
     Majority,
@@ -20,8 +22,11 @@ impl Mix {
     /// Returns this configuration with damage of the extent that the seed selects. Call this last.
     #[must_use]
     pub fn with_damage(self) -> Self {
+        let splits = self.strong.is_some_and(|strong| strong.splits.is_some());
+        let brings_faults =
+            self.regions.is_some() || self.ownerless_siblings || self.backups || splits;
         let extent = match self.seed % 4 {
-            0 if self.regions.is_none() && !self.ownerless_siblings => DamageMix::Alone,
+            0 if !brings_faults => DamageMix::Alone,
             1 => DamageMix::Majority,
             _ => DamageMix::Minority,
         };
@@ -54,6 +59,10 @@ impl Mix {
             members: self.members.max(3),
             reshapes: false,
             rot_every: 0,
+            regions: self.regions.map(|regions| RegionMix {
+                only_wan_faults: false,
+                ..regions
+            }),
             faults_for: self.faults_for.min(30 * SECOND),
             healing_for: self.healing_for + 60 * SECOND,
             strong: self.strong.map(|strong| StrongMix {

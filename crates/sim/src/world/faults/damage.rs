@@ -4,7 +4,7 @@ use ringwood_node::{Witnesses, rebuild_obstacle};
 use ringwood_protocol::topology::NodeState;
 
 use super::{can_lose, crash};
-use crate::history::Told;
+use crate::history::{Kind, Told};
 use crate::member::Member;
 use crate::mix::DamageMix;
 use crate::queue::{MILLI, Moment, SECOND};
@@ -51,7 +51,9 @@ pub(super) fn end(sim: &mut Sim) {
                 .history
                 .ops
                 .iter()
-                .filter(|op| op.began > sim.began + SECOND);
+                .filter(|op| op.began > sim.began + SECOND)
+                // Only one replica can apply an increment with an id, so its client must retry.
+                .filter(|op| !matches!((op.kind, op.told), (Kind::Count, Told::NotApplied)));
             if let Some(op) =
                 ops.find(|op| matches!(op.told, Told::Unknown | Told::NotApplied | Told::Refused))
             {
@@ -61,7 +63,7 @@ pub(super) fn end(sim: &mut Sim) {
                 );
             }
         }
-        Some(DamageMix::Minority) | None => {}
+        Some(DamageMix::Minority | DamageMix::ErasedLog) | None => {}
     }
 }
 
@@ -76,15 +78,16 @@ fn strike(sim: &mut Sim, at: usize) {
         .node(at)
         .and_then(|node| node.groups())
         .map(|groups| groups.me);
-    let is_stopped = is_minority && sim.random.chance(0.4);
+    let erases = sim.mix.damage == Some(DamageMix::ErasedLog);
+    let is_stopped = erases || (is_minority && sim.random.chance(0.4));
     if is_stopped {
         crash(sim, at, sim.random.below(2 * SECOND));
     }
     for _ in 0..=sim.random.below(3) {
         let member = &mut sim.nodes[at];
-        let done = if is_stopped && sim.random.chance(0.2) {
+        let done = if erases || (is_stopped && sim.random.chance(0.2)) {
             member.injected.erased_under = identity;
-            member.damage_log_tail(sim.random.chance(0.5))
+            member.damage_log_tail(erases || sim.random.chance(0.5))
         } else {
             member.damage_file(&sim.random, is_minority && sim.random.chance(0.3))
         };

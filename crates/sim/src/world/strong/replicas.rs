@@ -10,6 +10,7 @@ use ringwood_strong::group::{CopyState, Group, Status};
 use ringwood_strong::model::Revision;
 
 use super::{Strong, strong_mix};
+use crate::mix::DamageMix;
 use crate::queue::{Moment, SECOND};
 use crate::strong::invariant::{EQUAL_REPLICAS, LIVENESS};
 use crate::world::state::Sim;
@@ -182,6 +183,9 @@ impl Strong {
     fn inspect_member(&mut self, sim: &Sim, member: usize) {
         let observations = &mut self.observations;
         let violation = sim.nodes.copies_on(member).find_map(|copy| {
+            if let Some(what) = lost_entries(sim, &copy, observations) {
+                return Some((1, what));
+            }
             let differs = compare(sim, &copy, observations);
             let differs = differs.or_else(|| observations.second_leader(&copy));
             let differs = differs.map(|what| (EQUAL_REPLICAS, what));
@@ -210,6 +214,21 @@ fn compare(sim: &Sim, copy: &Replica<'_>, observations: &mut Observations) -> Op
         .or_insert((digest, member));
     (first != digest)
         .then(|| format!("{id} differs on n{member} and n{other} at revision {applied}"))
+}
+
+/// Describes a copy whose log has lost applied entries. Without other faults, only healing replaces a copy.
+fn lost_entries(sim: &Sim, copy: &Replica<'_>, observations: &Observations) -> Option<String> {
+    let &(_, applied) = observations.compared.get(&(copy.id, copy.member))?;
+    let last = copy.status.last;
+    (sim.mix.damage == Some(DamageMix::Alone)
+        && copy.status.state == CopyState::Running
+        && last < applied)
+        .then(|| {
+            format!(
+                "the log of {} on n{} ends at {last}, after it had applied {applied}",
+                copy.id, copy.member
+            )
+        })
 }
 
 fn stalled_leader(sim: &Sim, copy: &Replica<'_>) -> Option<String> {
