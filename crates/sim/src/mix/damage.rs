@@ -47,6 +47,9 @@ impl Mix {
                 delay_max: self.delay_max.min(5 * MILLI),
                 strong: self.strong.map(|strong| StrongMix {
                     leader_fault_every: 0,
+                    // These two make a second voter slow.
+                    has_stubborn_node: false,
+                    tiny_limits: false,
                     ..strong
                 }),
                 ..self.without_faults()

@@ -57,6 +57,13 @@ impl Situation<'_> {
         if let Some(&host) = hosts.find(|&&host| !is_present(host)) {
             return Step::Change(Change::AddLearner(Member::new(host, self.next_index)));
         }
+        // A copy that was reported as damaged can recover and win an election. Its replacement on the
+        // same disk can get a snapshot only from another leader.
+        if learners.iter().any(|one| one.host() == self.leader.host()) {
+            return self
+                .successor_of(self.leader)
+                .map_or(Step::Wait, Step::Transfer);
+        }
         let candidates = learners.iter().filter(|&&one| self.should_vote(one));
         let (ready, unready): (Vec<Member>, Vec<Member>) =
             candidates.partition(|one| self.healthy.contains(one));
@@ -184,6 +191,23 @@ mod tests {
         assert_eq!(step(&[1], &[2, 3], &[1, 2, 3], &[2, 3]), Step::Change(both));
         let one = Change::Promote(member(2));
         assert_eq!(step(&[1], &[2, 9], &[1, 2, 9], &[2]), Step::Change(one));
+    }
+
+    #[test]
+    fn a_leader_whose_own_copy_is_being_replaced_hands_over() {
+        let voters = [1, 2, 3].map(member);
+        let replacement = Member::new(voters[0].host(), Index::ZERO.next());
+        let situation = Situation {
+            leader: voters[0],
+            members: &Members::from_parts(voters, [replacement], []),
+            target: &voters.map(Member::host),
+            learners: &[],
+            next_index: Index::ZERO,
+            healthy: &voters[1..],
+            damaged: &BTreeSet::new(),
+            lost: &BTreeSet::new(),
+        };
+        assert_eq!(situation.next_step(), Step::Transfer(voters[1]));
     }
 
     #[test]
