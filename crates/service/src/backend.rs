@@ -62,7 +62,7 @@ pub struct Backend {
     health: Health,
     /// Whether the driver of strong namespaces has left its latest probe unanswered.
     pub is_driver_blocked: AtomicBool,
-    /// Whether the Redis listener sends its clients away, because this node reaches no quorum.
+    /// Whether the Redis listener reaches no quorum, and too few nodes for any eventual namespace.
     pub is_cut_off: AtomicBool,
     /// The number of keys that this node has evicted from caches.
     pub(crate) evicted_keys: AtomicU64,

@@ -70,6 +70,10 @@ fn list_files(path: &Path) -> Result<Vec<PathBuf>> {
             .map(|entry| Ok(entry?.path()))
             .collect::<Result<Vec<_>>>()?;
         found.retain(|one| is_manifest(one));
+        ensure!(
+            !found.is_empty(),
+            "the directory has no manifest; name the server's `appendonlydir`, or its single .aof file"
+        );
         let [manifest] = &found[..] else {
             bail!(
                 "the directory has {} files that end in .manifest; name one",

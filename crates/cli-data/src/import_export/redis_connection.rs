@@ -175,8 +175,12 @@ impl Connection {
             Response::Error(text) if TEMPORARY.iter().any(|start| text.starts_with(start)) => {
                 Err(Broken(format!("{}: {text}", self.address)).into())
             }
+            Response::Error(text) if text.starts_with("NOAUTH") => Err(anyhow!(
+                "{} needs a password; set REDISCLI_AUTH for the source, or --token-file for Ringwood",
+                self.address
+            )),
             Response::Error(text)
-                if ["NOAUTH", "NOPERM", "OOM"]
+                if ["NOPERM", "OOM"]
                     .iter()
                     .any(|start| text.starts_with(start)) =>
             {

@@ -1,7 +1,7 @@
 //! The `import redis` command, which acts as a replica of a running Redis or Valkey.
 //!
 //! It loads the source's snapshot, applies the commands that follow, and compares both sides while the
-//! source is still in use. A broken connection starts all of that again from the stored position.
+//! source is still in use. A broken replication stream starts all of that again from the stored position.
 //!
 //! | Module | Contents |
 //! |---|---|
@@ -25,7 +25,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{env, fs, io, thread};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use ringwood_cli_core::client::{Client, ClientError, ErrorExt};
 use ringwood_cli_core::interrupt::Interrupts;
@@ -37,6 +37,7 @@ use serde::Serialize;
 
 use self::compare::Comparison;
 use self::replica::Replica;
+use self::target::POSITION_KEY;
 use super::rdb_import::{DatabaseArgs, Importer};
 use super::redis_connection::{Broken, Endpoint};
 
@@ -145,19 +146,25 @@ impl Job<'_> {
     fn run(&mut self) -> Result<u64> {
         let (began, mut retries) = (Instant::now(), 0);
         while let Err(error) = Replica::start(self).and_then(follow) {
-            let is_temporary = error.is::<Broken>()
-                || error
-                    .downcast_ref()
-                    .is_some_and(ClientError::is_worth_waiting);
-            if !is_temporary || !self.has_connected || self.patience.is_over(began) {
-                return Err(error);
-            }
-            output::warn(self.format, &format!("{error:#}; connecting again"));
-            thread::sleep(INTERVAL);
+            self.pause_after(error, began)?;
             self.check_interrupts()?;
             retries += 1;
         }
         Ok(retries)
+    }
+
+    /// Waits for the next attempt. Returns `error` if it is permanent, or has lasted too long.
+    fn pause_after(&self, error: anyhow::Error, began: Instant) -> Result<()> {
+        let is_temporary = error.is::<Broken>()
+            || error
+                .downcast_ref()
+                .is_some_and(ClientError::is_worth_waiting);
+        if !is_temporary || !self.has_connected || self.patience.is_over(began) {
+            return Err(error);
+        }
+        output::warn(self.format, &format!("{error:#}; connecting again"));
+        thread::sleep(INTERVAL);
+        Ok(())
     }
 
     fn is_interrupted(&self) -> bool {
@@ -240,7 +247,16 @@ fn finish(mut replica: Replica<'_, '_>, mut comparison: Comparison) -> Result<()
         if replica.has_seen_write {
             bail!("stopped while the source still gets writes; the same command resumes");
         }
+    } else if !comparison.settle(&mut replica)? {
+        replica.job.progress.equal = false;
+        output::warn(
+            replica.job.format,
+            "recently written keys may differ; use --follow for a source that is in use",
+        );
     }
     replica.job.report()?;
-    replica.target.release()
+    // The new error is permanent. A restart would refuse or flush the databases that are released.
+    replica.retrying(|replica| replica.target.release()).map_err(|error| {
+        anyhow!("the copy is complete, but you must delete the key {POSITION_KEY} in each database: {error:#}")
+    })
 }

@@ -276,7 +276,7 @@ pub(crate) struct RawResp {
     /// primary then sees each key once per node.
     pub(super) spread_slots: bool,
     /// During an outage, replies with `LOADING`. A node without a quorum also closes its Redis
-    /// connections and fails `/readyz`. If off, the node only replies with `TRYAGAIN`.
+    /// connections and may fail `/readyz`. If off, the node only replies with `TRYAGAIN`.
     pub(super) shed_clients: bool,
 }
 

@@ -103,6 +103,12 @@ impl Roster {
         2 * voters.filter(responds).count() > all
     }
 
+    /// Returns whether any peer has reported within `ticks`.
+    #[must_use]
+    pub fn reaches_peer(&self, ticks: u32) -> bool {
+        self.peers.values().any(|peer| peer.age < ticks)
+    }
+
     /// Updates the choice of the primary. `own` is this node's listener, if it accepts clients.
     pub fn choose(&mut self, own: Option<Listener>) {
         self.own.listener = own;

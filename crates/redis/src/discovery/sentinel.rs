@@ -14,7 +14,7 @@ pub const REALM: Realm = Realm {
 };
 
 /// The channels and patterns to which libraries subscribe on a sentinel.
-const TOPICS: [&str; 11] = [
+const TOPICS: [&str; 12] = [
     "+switch-master",
     "switch-master",
     "+sdown",
@@ -26,6 +26,7 @@ const TOPICS: [&str; 11] = [
     "+sentinel",
     "+slave",
     "+slave-reconf-done",
+    "+replica-reconf-done",
 ];
 
 /// Returns whether `command` subscribes only to the events of Sentinel.

@@ -28,7 +28,12 @@ pub(super) fn dump(db: &Db<'_>, key: &Bytes) -> Outcome {
             }
         }
         Some(Some(shape)) => {
-            for element in db.open(key, shape)?.all()? {
+            let elements = db.open(key, shape)?.all()?;
+            // An imported hash can outlive its fields while it waits for a further part.
+            if elements.is_empty() {
+                return Ok(Reply::Null);
+            }
+            for element in elements {
                 encoder.push(Item::Element(shape, element));
             }
         }

@@ -264,8 +264,7 @@ impl Database {
         {
             return Ok(());
         }
-        command
-            .keys()
+        written_keys(command)
             .try_for_each(|key| self.give_up(key, &command.spec().name.to_uppercase()))
     }
 
@@ -363,6 +362,25 @@ impl Database {
         }
         Ok(())
     }
+}
+
+/// Returns the keys of `command` without those that it only reads.
+fn written_keys(command: &Command) -> impl Iterator<Item = &Bytes> {
+    let (skipped, count) = match command.spec().id {
+        Id::BitOp
+        | Id::GeoSearchStore
+        | Id::PfMerge
+        | Id::SDiffStore
+        | Id::SInterStore
+        | Id::SUnionStore
+        | Id::ZDiffStore
+        | Id::ZInterStore
+        | Id::ZRangeStore
+        | Id::ZUnionStore => (0, 1),
+        Id::Copy | Id::GeoRadius | Id::GeoRadiusByMember | Id::Sort => (1, 1),
+        _ => (0, usize::MAX),
+    };
+    command.keys().skip(skipped).take(count)
 }
 
 impl From<Halt> for Error {

@@ -68,6 +68,10 @@ fn replay_has_the_result_of_the_server() {
             "json.set j . 1; expire j 5; arset a 0 x; del a",
             "0 j a result of JSON.SET",
         ),
+        (
+            "mset a 1 b 2; bitop diff d a b; copy a d replace",
+            "0 d a result of BITOP; 0 a 1; 0 b 2",
+        ),
     ] {
         assert_eq!(replay(&log(commands)).unwrap(), expected);
     }

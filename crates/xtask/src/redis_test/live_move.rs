@@ -26,6 +26,7 @@ use crate::server::Server;
 use crate::server::resp::{Connection, Value};
 
 const TIME_LIMIT: Duration = Duration::from_secs(3600);
+const REPAIR_LIMIT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Changes of the key `@`, most of which are not idempotent. Those for another type fail on the source.
@@ -197,6 +198,10 @@ fn find_differences(
     )?;
     source.call(&["client", "kill", "type", "replica"])?;
     import.until(|line| line["equal"] == true && line["recopied"].as_u64() >= Some(2))?;
+    write_to_expired_key(source, target)?;
+    // The import must replace both of its ordinary connections, also during the switch.
+    target.call(&["client", "kill", "type", "normal"])?;
+    source.call(&["client", "kill", "type", "normal"])?;
     // Ringwood has no `MOVE`, so the import must copy the key.
     must(
         source,
@@ -212,6 +217,23 @@ fn find_differences(
     )?;
     ensure!(import.process.stop()?.success(), "the import has failed");
     Ok(())
+}
+
+/// Checks that the import repairs a key that is gone when a write to it arrives, as after its expiry.
+fn write_to_expired_key(source: &mut Connection, target: &mut Connection) -> Result<()> {
+    let arrives = |target: &mut Connection, expected: &str| {
+        wait::retry(REPAIR_LIMIT, PAUSE, || {
+            let found = target.call(&["get", "limiter"])?.text();
+            ensure!(found == expected, "the counter is {found}, not {expected}");
+            Ok(())
+        })
+    };
+    source.call(&["select", "0"])?;
+    source.call(&["set", "limiter", "5"])?;
+    arrives(target, "5")?;
+    target.call(&["del", "limiter"])?;
+    source.call(&["incr", "limiter"])?;
+    arrives(target, "6")
 }
 
 /// Waits until the append-only files are complete, and closes them.

@@ -22,6 +22,8 @@ const STEP_KEYS_MAX: usize = 1000;
 const STEP_LEN: usize = 1 << 20;
 /// The difference that is tolerated between the clocks, in milliseconds.
 const CLOCK_TOLERANCE_MS: u64 = 1000;
+/// A source that is in use keeps adding suspects, so their last comparison ends after this many rounds.
+const LAST_ROUNDS: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Comparison {
@@ -83,11 +85,21 @@ impl Comparison {
         Ok(has_suspects || replica.suspects.are_all || !self.tasks.is_empty())
     }
 
+    /// Compares the remaining suspects. Returns false if new ones keep arriving.
+    pub(super) fn settle(&mut self, replica: &mut Replica<'_, '_>) -> Result<bool> {
+        let mut rounds = 0;
+        while rounds < LAST_ROUNDS && self.step(replica)? {
+            replica.job.check_interrupts()?;
+            rounds += usize::from(self.tasks.is_empty());
+        }
+        Ok(rounds < LAST_ROUNDS)
+    }
+
     fn begin(&mut self, replica: &mut Replica<'_, '_>) -> Result<()> {
         replica.job.progress.equal = false;
         replica.suspects.keys.clear();
         let replies = replica
-            .source
+            .source(0)?
             .pipeline(&[words(&["pexpiretime", POSITION_KEY])])?;
         self.has_only_ttls = matches!(replies[..], [Response::Error(_)]);
         let scans = |database| {
@@ -117,24 +129,21 @@ impl Comparison {
         database: u64,
         cursor: &[u8],
     ) -> Result<()> {
-        replica.source.call(&["select", &database.to_string()])?;
-        let server = match side {
-            Side::Source => &mut replica.source,
-            Side::Target => replica.target.in_database(database)?,
+        let count = STEP_KEYS_MAX.to_string();
+        let scan = [b"scan", cursor, b"count", count.as_bytes()];
+        let page = match side {
+            Side::Source => replica.source(database)?.call(&scan)?,
+            Side::Target => {
+                replica.retrying(|replica| replica.target.in_database(database)?.call(&scan))?
+            }
         };
-        let page = server.call(&[
-            b"scan",
-            cursor,
-            b"count",
-            STEP_KEYS_MAX.to_string().as_bytes(),
-        ])?;
         let [Response::Text(next), keys] = page.items() else {
-            bail!("{} sent an invalid reply to SCAN", server.address)
+            bail!("the reply to SCAN in database {database} is invalid")
         };
         let mut keys = keys.strings();
         if let Side::Target = side {
             let tests = Vec::from_iter(keys.iter().map(|key| vec!["exists".into(), key.clone()]));
-            let mut found = replica.source.pipeline(&tests)?.into_iter();
+            let mut found = replica.source(database)?.pipeline(&tests)?.into_iter();
             keys.retain(|_| found.next() != Some(Response::Integer(1)));
         }
         if next != "0" {
@@ -151,10 +160,11 @@ impl Comparison {
         database: u64,
         keys: &[Bytes],
     ) -> Result<()> {
-        let (info, expected) = self.read_source(&mut replica.source, database, keys)?;
+        let (info, expected) = self.read_source(replica.source(database)?, keys)?;
         replica.advance_to(&info)?;
         replica.own(database)?;
-        let found = read_target(replica.target.in_database(database)?, keys)?;
+        let found =
+            replica.retrying(|replica| read_target(replica.target.in_database(database)?, keys))?;
         let (now, mut differing) = (now_ms() + CLOCK_TOLERANCE_MS, Vec::new());
         let tolerance = if self.has_only_ttls {
             CLOCK_TOLERANCE_MS
@@ -190,13 +200,9 @@ impl Comparison {
     fn read_source(
         &self,
         source: &mut Connection,
-        database: u64,
         keys: &[Bytes],
     ) -> Result<(Response, Vec<State>)> {
-        let start = [
-            words(&["select", &database.to_string()]),
-            words(&["info", "replication"]),
-        ];
+        let start = [words(&["info", "replication"])];
         let (time, base) = if self.has_only_ttls {
             ("pttl", now_ms())
         } else {
@@ -204,7 +210,7 @@ impl Comparison {
         };
         let reply = source.transaction(start.into_iter().chain(reads(keys, time)))?;
         match reply.items() {
-            [_, info, rest @ ..]
+            [info, rest @ ..]
                 if rest.len() == 2 * keys.len()
                     && !rest.iter().any(|one| matches!(one, Response::Error(_))) =>
             {

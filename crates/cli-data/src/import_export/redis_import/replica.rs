@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufReader;
+use std::mem;
+use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
@@ -42,7 +44,7 @@ pub(super) struct Suspects {
 pub(super) struct Replica<'j, 'a> {
     pub(super) job: &'j mut Job<'a>,
     /// An ordinary connection to the source.
-    pub(super) source: Connection,
+    source: Connection,
     pub(super) target: Target,
     pub(super) suspects: Suspects,
     /// Set by every change that is not possibly an expiry.
@@ -100,13 +102,45 @@ impl<'j, 'a> Replica<'j, 'a> {
             replica.load(&file)?;
         }
         replica.position.history = Some(replica.link.history.clone());
-        replica.apply(replica.target.home, Vec::new())?;
+        replica.apply(replica.target.home, &[])?;
         Ok(replica)
+    }
+
+    /// Returns the ordinary connection to the source, with `database` selected. A source with a `timeout`
+    /// closes that connection while it is idle.
+    pub(super) fn source(&mut self, database: u64) -> Result<&mut Connection> {
+        let select = ["select", &database.to_string()];
+        if self.source.call(&select).is_err() {
+            self.source = self.job.source.connect()?;
+            self.source.call(&select)?;
+        }
+        Ok(&mut self.source)
+    }
+
+    /// Repeats `work` on a new connection after each temporary error of Ringwood. A restart of the
+    /// import would lose the waiting commands, which the source's backlog may no longer have.
+    pub(super) fn retrying<T>(
+        &mut self,
+        mut work: impl FnMut(&mut Self) -> Result<T>,
+    ) -> Result<T> {
+        let (began, mut result) = (Instant::now(), work(self));
+        while let Err(error) = result {
+            self.job.pause_after(error, began)?;
+            // Once both sides are equal, a signal asks for the switch.
+            if !self.job.progress.equal {
+                self.job.check_interrupts()?;
+            }
+            result = Target::open(self.job).and_then(|target| {
+                self.target = target;
+                work(self)
+            });
+        }
+        result
     }
 
     /// Returns the databases that either side has.
     pub(super) fn databases(&mut self) -> Result<BTreeSet<u64>> {
-        let info = self.source.call(&["info", "keyspace"])?;
+        let info = self.source(0)?.call(&["info", "keyspace"])?;
         Ok(&databases_in(&info, self.job) | &self.target.owned)
     }
 
@@ -122,7 +156,7 @@ impl<'j, 'a> Replica<'j, 'a> {
 
     /// Applies all commands that the source has run so far.
     pub(super) fn catch_up(&mut self) -> Result<()> {
-        let info = self.source.call(&["info", "replication"])?;
+        let info = self.source(0)?.call(&["info", "replication"])?;
         self.advance_to(&info)
     }
 
@@ -167,7 +201,7 @@ impl<'j, 'a> Replica<'j, 'a> {
             self.position.offset = self.link.offset();
             let last = batch.remove(&self.target.home).unwrap_or_default();
             for (database, commands) in batch.into_iter().chain([(self.target.home, last)]) {
-                self.apply(database, commands)?;
+                self.apply(database, &commands)?;
             }
             self.link.acknowledge();
         }
@@ -177,10 +211,10 @@ impl<'j, 'a> Replica<'j, 'a> {
 
     /// Takes over `database` unless the import owns it already.
     pub(super) fn own(&mut self, database: u64) -> Result<()> {
-        match self.target.owned.contains(&database) {
+        self.retrying(|replica| match replica.target.owned.contains(&database) {
             true => Ok(()),
-            false => self.target.reset(database, &self.position),
-        }
+            false => replica.target.reset(database, &replica.position),
+        })
     }
 
     fn load(&mut self, snapshot: &File) -> Result<()> {
@@ -214,8 +248,6 @@ impl<'j, 'a> Replica<'j, 'a> {
         });
         job.progress.snapshots += 1;
         job.patience.note_progress();
-        // The ordinary connections may have broken during a long load, which must not be repeated.
-        self.target = Target::open(job)?;
         Ok(())
     }
 
@@ -251,7 +283,7 @@ impl<'j, 'a> Replica<'j, 'a> {
             Change::Functions(command) => self.change_functions(&command)?,
             Change::Unknown(args) => {
                 let keys = self
-                    .source
+                    .source(0)?
                     .pipeline(&[[words(&["command", "getkeys"]), args].concat()])?[0]
                     .strings();
                 self.has_seen_write = true;
@@ -264,10 +296,11 @@ impl<'j, 'a> Replica<'j, 'a> {
 
     /// Libraries are outside of any transaction. A repeated change fails, or has no further effect.
     fn change_functions(&mut self, command: &Command) -> Result<()> {
-        let replies = self
-            .target
-            .in_database(self.target.home)?
-            .pipeline(&[command.args().to_vec()])?;
+        let replies = self.retrying(|Self { target, .. }| {
+            target
+                .in_database(target.home)?
+                .pipeline(&[command.args().to_vec()])
+        })?;
         if let [Response::Error(text)] = &replies[..] {
             output::warn(
                 self.job.format,
@@ -278,7 +311,18 @@ impl<'j, 'a> Replica<'j, 'a> {
     }
 
     /// Applies those of `commands` that `database` lacks, and stores the position.
-    fn apply(&mut self, database: u64, mut commands: Vec<(u64, Command)>) -> Result<()> {
+    fn apply(&mut self, database: u64, commands: &[(u64, Command)]) -> Result<()> {
+        let mut is_repeated = false;
+        self.retrying(|replica| {
+            // The failed attempt may have been applied, and its replies are lost.
+            if mem::replace(&mut is_repeated, true) {
+                replica.find_suspects(database, commands, Vec::new());
+            }
+            replica.try_apply(database, commands)
+        })
+    }
+
+    fn try_apply(&mut self, database: u64, commands: &[(u64, Command)]) -> Result<()> {
         // INVARIANT follow-1
         let reached = self.target.begin(database)?;
         if reached > self.position.offset {
@@ -288,33 +332,48 @@ impl<'j, 'a> Replica<'j, 'a> {
                 .call(&["unwatch"])
                 .map(drop);
         }
-        commands.retain(|(offset, _)| *offset > reached);
-        let requests = commands
-            .iter()
-            .flat_map(|(_, one)| probe(one).into_iter().chain([one.args().to_vec()]));
-        let mut replies = match self.target.commit(requests, &self.position)? {
-            Ok(replies) => replies.into_iter(),
+        let commands = &commands[commands.partition_point(|(offset, _)| *offset <= reached)..];
+        let requests = commands.iter().flat_map(|(_, one)| {
+            probe(one)
+                .map(|(args, _)| args)
+                .into_iter()
+                .chain([one.args().to_vec()])
+        });
+        let replies = match self.target.commit(requests, &self.position)? {
+            Ok(replies) => replies,
             Err(error) if commands.is_empty() => {
                 return Err(anyhow!("cannot store the position: {error}"));
             }
             // The batch has exceeded a limit. Its keys are copied instead.
             Err(_) => {
-                self.apply(database, Vec::new())?;
-                Vec::new().into_iter()
+                self.try_apply(database, &[])?;
+                Vec::new()
             }
         };
-        for (_, command) in &commands {
-            let had_no_ttl =
-                probe(command).is_some() && replies.next().is_none_or(|times| lacks_ttl(&times));
+        self.find_suspects(database, commands, replies);
+        self.job.progress.commands += commands.len() as u64;
+        Ok(())
+    }
+
+    /// Checks the `replies` to `commands` and their probes. A missing reply counts as a failure.
+    fn find_suspects(
+        &mut self,
+        database: u64,
+        commands: &[(u64, Command)],
+        replies: Vec<Response>,
+    ) {
+        let mut replies = replies.into_iter();
+        for (_, command) in commands {
+            let may_have_expired = probe(command).is_some_and(|(_, least)| {
+                replies.next().is_none_or(|reply| is_below(&reply, least))
+            });
             let has_failed = matches!(replies.next(), None | Some(Response::Error(_)));
             self.suspects.are_all |= has_failed && command.spec().id == Id::FlushDb;
-            if had_no_ttl || has_failed || self.may_spread_difference(database, command) {
+            if may_have_expired || has_failed || self.may_spread_difference(database, command) {
                 self.suspect(database, command.keys());
             }
             self.has_seen_write |= !matches!(command.spec().id, Id::Del | Id::Unlink | Id::HDel);
         }
-        self.job.progress.commands += commands.len() as u64;
-        Ok(())
     }
 
     /// Returns whether `command` may move data from a key that differs to one that was found equal.
@@ -344,31 +403,41 @@ impl<'j, 'a> Replica<'j, 'a> {
     }
 }
 
-/// For a command that may prolong a key or fields, returns the command that reads their TTLs. If one has
-/// none, it may have expired here while it was still alive on the source.
-fn probe(command: &Command) -> Option<Vec<Bytes>> {
+/// Returns a read that runs before `command`, and the least number that it should return. After a lower
+/// one, a key or a field may have expired here while it was still alive on the source.
+fn probe(command: &Command) -> Option<(Vec<Bytes>, i64)> {
     let args = command.args();
     match command.spec().id {
         Id::Expire | Id::ExpireAt | Id::PExpire | Id::PExpireAt | Id::Persist => {
-            Some(vec!["pttl".into(), args[1].clone()])
+            Some((vec!["pttl".into(), args[1].clone()], 0))
         }
         Id::HPExpireAt | Id::HPersist => {
             let fields = args[2..]
                 .iter()
                 .skip_while(|arg| !arg.eq_ignore_ascii_case(b"fields"));
-            Some(
-                ["hpttl".into(), args[1].clone()]
-                    .into_iter()
-                    .chain(fields.cloned())
-                    .collect(),
-            )
+            let start = ["hpttl".into(), args[1].clone()];
+            Some((start.into_iter().chain(fields.cloned()).collect(), 0))
         }
-        _ => None,
+        // The result of these commands does not depend on the old value.
+        Id::Del | Id::Unlink | Id::MSet | Id::Restore => None,
+        Id::Set
+            if !args[3..]
+                .iter()
+                .any(|arg| arg.eq_ignore_ascii_case(b"keepttl")) =>
+        {
+            None
+        }
+        _ => {
+            let keys = Vec::from_iter(command.keys().cloned());
+            let count = i64::try_from(keys.len()).ok().filter(|&count| count > 0)?;
+            Some(([words(&["exists"]), keys].concat(), count))
+        }
     }
 }
 
-fn lacks_ttl(times: &Response) -> bool {
-    matches!(times, Response::Integer(..0)) || times.items().iter().any(lacks_ttl)
+fn is_below(reply: &Response, least: i64) -> bool {
+    matches!(reply, Response::Integer(number) if *number < least)
+        || reply.items().iter().any(|item| is_below(item, least))
 }
 
 fn is_wanted(job: &Job<'_>, database: u64) -> bool {

@@ -156,7 +156,7 @@ impl Target {
     }
 
     /// Removes the positions. A later import then treats the data as the application's.
-    pub(super) fn release(mut self) -> Result<()> {
+    pub(super) fn release(&mut self) -> Result<()> {
         for database in self.owned.clone() {
             self.in_database(database)?.call(&["del", POSITION_KEY])?;
         }

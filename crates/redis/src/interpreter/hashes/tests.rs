@@ -2,6 +2,7 @@
 
 use ringwood_strong::program::MemoryStore;
 
+use crate::collection::lifetime;
 use crate::interpreter::tests::check;
 
 #[test]
@@ -96,4 +97,13 @@ fn random_choice_reaches_exactly_the_live_fields() {
         store,
         &[("hrandfield h 19", "*19 "), ("hrandfield h -200", "*200 ")],
     );
+}
+
+#[test]
+fn hash_that_outlives_its_fields_has_no_dump() {
+    let store = &mut MemoryStore::new(1000);
+    check(store, &[("hsetex h px 1 fields 1 f v", ":1")]);
+    lifetime::set_expiry(store, &"h".into(), None, 9000).unwrap();
+    store.set_time(2000);
+    check(store, &[("dump h", "$-1")]);
 }

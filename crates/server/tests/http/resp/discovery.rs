@@ -95,8 +95,12 @@ async fn sentinels_agree_and_announce_the_successor_of_a_dead_primary() {
             slots.contains("[5461 10921 ")
         })
         .await;
+        // go-redis subscribes to both channels at once.
         redis
-            .expect(&[("SUBSCRIBE +switch-master", "[subscribe +switch-master 1]")])
+            .expect(&[(
+                "SUBSCRIBE +switch-master +replica-reconf-done",
+                "[subscribe +switch-master 1]",
+            )])
             .await;
         subscribers.push(redis);
     }
@@ -142,6 +146,36 @@ async fn node_without_a_quorum_sheds_its_clients_until_the_quorum_returns() {
         .await;
     drop(frozen);
     until_readiness(&node, 200).await;
+}
+
+#[tokio::test]
+async fn lone_node_stays_ready_for_level_one_and_never_replies_loading_after_a_write() {
+    let voter = Whole::start("n1", None).await;
+    let namespace =
+        json!({"name": "local", "policy": {"read_consistency": "one", "write_consistency": "one"}});
+    Client::connect(voter.address)
+        .await
+        .create_namespace(&namespace)
+        .await;
+    let node = Whole::with(members::config("n2", Some(&voter)), config()).await;
+    let mut subscriber = Redis::connect(node.resp_address).await;
+    until(&mut subscriber, "SUBSCRIBE news", |reply| {
+        !reply.starts_with('-')
+    })
+    .await;
+    let mut redis = Redis::connect(node.resp_address).await;
+    until(&mut redis, "SELECT local", |reply| reply == "OK").await;
+    let _frozen = voter.freeze().await;
+    assert_eq!(subscriber.reply().await, "closed");
+    until_readiness(&node, 200).await;
+    // Any write counts. This one needs no replica, which the new node may not have yet.
+    redis
+        .expect(&[
+            ("SET k v INVALID", "-ERR"),
+            ("SELECT 0", "OK"),
+            ("INCR n", "-TRYAGAIN"),
+        ])
+        .await;
 }
 
 #[tokio::test]

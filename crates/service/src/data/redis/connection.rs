@@ -66,6 +66,7 @@ pub struct Connection<'a> {
     shown: usize,
     /// The error with which the store has failed the running batch.
     error: OnceLock<Code>,
+    received: shedding::Received,
 }
 
 /// What the adapter does after [`Connection::execute`].
@@ -105,6 +106,7 @@ impl<'a> Connection<'a> {
             alone: 0,
             shown: 0,
             error: OnceLock::new(),
+            received: shedding::Received::default(),
         };
         connection.find_tenant();
         connection
@@ -171,7 +173,9 @@ impl<'a> Connection<'a> {
             self.window
         };
         output.is_muted = self.session.is_muted();
-        if self.redis.state.discovery.is_shedding() && self.is_shed(requests) {
+        if !self.received.begin_batch(requests)
+            || (self.redis.state.discovery.is_shedding() && self.is_shed(requests))
+        {
             return self.send_away(requests, output);
         }
         let trace = self.redis.backend.replication.tracer.begin(None, false);
@@ -259,6 +263,9 @@ impl<'a> Connection<'a> {
             self.finish_trace(&trace, &caller, first, (started, took));
         }
         self.batch.clear();
+        let has_run = self.session.queued_len() == 0 && !matches!(flow, Flow::Blocked(_));
+        self.received.has_written |= writes > 0 && has_run;
+        self.received.is_drained = requests.is_empty();
         if self.error.get() == Some(&Code::WriteUnconfirmed) {
             Box::pin(self.redis.state.discovery.await_verdict()).await;
         }
@@ -295,7 +302,10 @@ impl<'a> Connection<'a> {
         if matches!(&result, Some(Err(error)) if error.code() == Code::WriteUnconfirmed) {
             self.redis.state.discovery.await_verdict().await;
         }
-        result.map(|result| self.conclude(blocked.pass.take(), result, blocked.writes()))
+        let result = result?;
+        let reply = self.conclude(blocked.pass.take(), result, blocked.writes());
+        self.received.has_written |= blocked.writes();
+        Some(reply)
     }
 
     /// Returns the signals that other connections send to this one.

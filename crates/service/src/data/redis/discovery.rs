@@ -14,6 +14,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ringwood_api::error::Code;
 use ringwood_api::json::NodeState;
+use ringwood_node::DefaultLevel;
 use ringwood_protocol::topology::{Feature, ViewNode};
 use ringwood_redis::command::{Command, Group};
 use ringwood_redis::discovery::{
@@ -109,7 +110,7 @@ pub(super) fn answer(redis: Redis<'_>, command: &Command, local: SocketAddr) -> 
         return Err(refusal());
     }
     let node = redis.backend.node.identity().node.get();
-    let directory = redis
+    let mut directory = redis
         .backend
         .replication
         .redis
@@ -127,6 +128,11 @@ pub(super) fn answer(redis: Redis<'_>, command: &Command, local: SocketAddr) -> 
                 },
             ))
         });
+    if !knows_health_of_peers(redis)
+        && let Some(own) = directory.listeners.iter().find(|one| one.node == node)
+    {
+        directory.primary = own.clone();
+    }
     Ok(match is_cluster {
         true => cluster::answer(command, &directory, options.spread_slots),
         false => sentinel::answer(command, &directory, &options.sentinel_names),
@@ -199,7 +205,7 @@ pub(super) async fn follow_peers(redis: Redis<'_>) {
 
 async fn poll(redis: Redis<'_>, member: &Member, peer: ViewNode) -> Option<(u64, Report)> {
     let (peers, until) = (member.peers(), Instant::now() + POLL_TIMEOUT);
-    let report = match redis.backend.node.supports(Feature::ListenerReports) {
+    let report = match knows_health_of_peers(redis) {
         true => peers
             .call(peer.id, &RosterRequest::Report, until)
             .await
@@ -231,17 +237,20 @@ fn review(redis: Redis<'_>, own: &Listener, voters: &[NodeId]) {
     let old = primary(&roster);
     roster.choose((is_healthy && !is_cut_off && !backend.is_leaving()).then(|| own.clone()));
     let (new, has_alternative) = (primary(&roster), roster.listeners().next().is_some());
+    let has_peer = roster.reaches_peer(DOUBT_TICKS);
     drop(roster);
 
     state.is_cut_off.store(is_cut_off, Relaxed);
-    backend
-        .is_cut_off
-        .store(is_cut_off && options.shed_clients, Relaxed);
+    backend.is_cut_off.store(
+        is_cut_off && options.shed_clients && !may_serve_eventual(redis, has_peer),
+        Relaxed,
+    );
     // A starting node fails each command by itself, and must serve as soon as it is ready.
     let is_broken = !is_healthy && has_alternative && backend.node.placement().is_known();
     set_shedding(redis, options.shed_clients && (is_cut_off || is_broken));
     state.may_shed_soon.store(may_shed_soon, Relaxed);
-    for name in options.sentinel_names.iter().filter(|_| old != new) {
+    let has_switched = old != new && knows_health_of_peers(redis);
+    for name in options.sentinel_names.iter().filter(|_| has_switched) {
         for event in sentinel::switch_events(name, &old, &new) {
             redis.hub().deliver(&event);
         }
@@ -286,6 +295,21 @@ fn reaches_quorum(redis: Redis<'_>, roster: &Roster, voters: &[NodeId], ticks: u
         })
 }
 
+/// Returns whether an eventual namespace may still work at its default levels without a Raft quorum.
+fn may_serve_eventual(redis: Redis<'_>, has_peer: bool) -> bool {
+    let namespaces = redis.backend.node.namespace_admin().all();
+    namespaces.iter().map(|one| one.policy()).any(|policy| {
+        let levels = [policy.read_consistency, policy.write_consistency];
+        !policy.is_strong() && (has_peer || levels.contains(&Some(DefaultLevel::One)))
+    })
+}
+
+/// Returns whether the peers report more than their address. Until they do, each node names itself as
+/// the primary.
+fn knows_health_of_peers(redis: Redis<'_>) -> bool {
+    redis.backend.node.supports(Feature::ListenerReports)
+}
+
 fn is_healthy(redis: Redis<'_>) -> bool {
     matches!(
         redis.backend.state().0,
@@ -293,9 +317,18 @@ fn is_healthy(redis: Redis<'_>) -> bool {
     ) && !redis.backend.is_driver_blocked.load(Relaxed)
 }
 
-/// Describes a listener. If it is `bound` to all addresses, it has the host of the node's HTTP API.
+/// Describes a listener. If it is `bound` to all addresses, it has the host of the node's HTTP API, or
+/// its peer host if that API is only on loopback.
 fn listener_of(node: &ViewNode, bound: SocketAddr) -> Listener {
-    let host = match node.client_address.rsplit_once(':') {
+    let is_loopback = node
+        .client_address
+        .parse()
+        .is_ok_and(|http: SocketAddr| http.ip().is_loopback());
+    let public = match is_loopback {
+        true => &node.peer_address,
+        false => &node.client_address,
+    };
+    let host = match public.rsplit_once(':') {
         Some((host, _)) if bound.ip().is_unspecified() => host.replace(['[', ']'], ""),
         _ => bound.ip().to_string(),
     };

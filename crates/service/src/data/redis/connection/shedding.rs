@@ -1,14 +1,50 @@
 //! Ends the connections of a node that [cannot serve](crate::data::redis::discovery) them.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use ringwood_redis::command::{Id, Spec};
+use ringwood_redis::command::{Command, Id, Spec};
 use ringwood_redis::resp::{ErrorReply, Output, Reply};
 use ringwood_redis::session::Request;
 
 use super::{Connection, Flow};
 use crate::data::redis::{discovery, errors};
 use crate::error::ServiceError;
+
+/// The state of the requests that have arrived together.
+///
+/// Some libraries repeat a whole pipeline if any reply is `LOADING`. That reply therefore never follows
+/// a write, and no write follows it.
+#[derive(Default)]
+pub(super) struct Received {
+    pub(super) has_written: bool,
+    /// Whether the latest batch has taken the last of the requests.
+    pub(super) is_drained: bool,
+    has_replied_loading: AtomicBool,
+}
+
+impl Received {
+    /// Returns false if the remaining `requests` must be refused.
+    #[inline]
+    pub(super) fn begin_batch(&mut self, requests: &VecDeque<Request>) -> bool {
+        if self.is_drained {
+            *self = Self::default();
+        }
+        let mut specs = requests.iter().flatten().map(Command::spec);
+        !(*self.has_replied_loading.get_mut()
+            && specs.any(|spec| spec.writes() || spec.id == Id::Exec))
+    }
+
+    fn describe(&self, error: &ServiceError, writes: bool) -> ErrorReply {
+        if self.has_written && !self.has_replied_loading.load(Relaxed) {
+            return errors::to_reply(error, writes);
+        }
+        let reply = errors::to_shedding_reply(error, writes);
+        self.has_replied_loading
+            .fetch_or(reply.text().starts_with("LOADING"), Relaxed);
+        reply
+    }
+}
 
 impl<'a> Connection<'a> {
     /// Returns whether a node that sheds its clients refuses the first of `requests`.
@@ -57,7 +93,7 @@ impl<'a> Connection<'a> {
     /// Returns the reply for an error of the store.
     pub(super) fn describe(&self, error: &ServiceError, writes: bool) -> ErrorReply {
         match self.redis.options().shed_clients {
-            true => errors::to_shedding_reply(error, writes),
+            true => self.received.describe(error, writes),
             false => errors::to_reply(error, writes),
         }
     }
