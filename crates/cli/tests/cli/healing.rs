@@ -52,8 +52,11 @@ impl Site {
     /// Gives all keys new values that do not compress.
     fn write(&mut self, through: usize, round: u64) {
         let random = SeededRandom::new(round);
-        let text =
-            |len| String::from_iter((0..len).map(|_| char::from(b'a' + random.below(26) as u8)));
+        let text = |len| {
+            String::from_iter(
+                (0..len).map(|_| char::from(b'a' + u8::try_from(random.below(26)).unwrap())),
+            )
+        };
         let len = |number| if number < 4 { 20_000 } else { 1200 };
         self.values = (0..60)
             .map(|number| (format!("k{number}"), text(len(number))))

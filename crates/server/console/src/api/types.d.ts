@@ -120,7 +120,6 @@ export type CounterReply = { value: number };
 export type Damage = { file: string; offset: number; what: string };
 export type DropReply = { name: string; status: string };
 export type Element = {
-  expires_at?: number | null;
   field?: string | null;
   score?: string | null;
   stream?: null | StreamRecord;
@@ -180,8 +179,11 @@ export type FailedItem = {
 };
 export type FaultKind =
   | "disk_hung"
+  | "damage"
   | "certificate_expired"
   | "clock_wrong"
+  | "healing"
+  | "repeated_damage"
   | "disk_slow"
   | "tls_rejected"
   | "link_cut"
@@ -350,7 +352,6 @@ export type NodeReply = {
   failure?: string | null;
   limits: LimitsReply;
   node: string;
-  resp_port?: number | null;
   started_at: number;
   state: NodeState;
   state_since: number;
@@ -432,7 +433,6 @@ export type Policy = {
   default_ttl?: number | null;
   durability: string;
   evict?: boolean | null;
-  evict_volatile?: boolean | null;
   history_seconds?: number | null;
   keyspace_events?: string | null;
   mode: string;

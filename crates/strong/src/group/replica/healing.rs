@@ -90,9 +90,8 @@ impl Replica {
         patient.until = until;
         let can_heal =
             leadership.is_serving && !self.is_damaged && !leadership.full.contains_key(&from);
-        if !leadership.snapshots.contains_key(&from)
-            && !(can_heal && is_withholding(patient.since, now))
-        {
+        let awaits_snapshot = can_heal && is_withholding(patient.since, now);
+        if !leadership.snapshots.contains_key(&from) && !awaits_snapshot {
             leadership.paused.remove(&from);
             return;
         }

@@ -88,7 +88,10 @@ mod tests {
         let (path, options) = (directory.path(), Options::new(directory.path()));
         fs::create_dir(path.join(PARTIAL)).unwrap();
         for name in ["damaged-partial/CURRENT", "000007.sst", "notes.txt"] {
-            fs::write(path.join(name), name).unwrap();
+            options
+                .disk
+                .open(&path.join(name), ringwood_env::OpenMode::CreateNew)
+                .unwrap();
         }
         resume(&options).unwrap();
         for name in ["damaged-1/CURRENT", "damaged-1/000007.sst", "notes.txt"] {
