@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ringwood_strong::model::limits::LARGE_PROGRAM_LEN_MAX;
 use ringwood_strong::model::{Error, Program, ShardId, Sharding};
-use ringwood_strong::program::{Halt, STEP_WORK};
+use ringwood_strong::program::{Halt, STEP_WORK, Store};
 
 use crate::command::Command;
 use crate::interpreter::{Surroundings, exceeded_limit, execute_on_facts, size};
@@ -46,7 +46,7 @@ const FETCH_READS_MAX: usize = 8192;
 pub struct Calls {
     /// The commands, whose scripts are bound.
     pub commands: Vec<Command>,
-    /// The maximum size of their replies, in bytes.
+    /// The maximum size of their replies and messages, in bytes.
     pub room: usize,
 }
 
@@ -67,6 +67,8 @@ pub struct Speculation {
     facts: Facts,
     /// The reads that their shards have answered in this attempt.
     confirmed: BTreeSet<Read>,
+    /// The number of declared keys to fetch ahead when a run next lacks one.
+    prefetch_count: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -132,14 +134,27 @@ impl Speculation {
         self.confirmed.clear();
     }
 
-    /// Runs the commands from the start.
+    /// Returns an empty output for each client of a shared speculation, so that its commands run on their own.
+    /// Returns `None` for a transaction.
     #[must_use]
-    pub fn run(&self, setting: Setting, around: Surroundings<'_>) -> Run {
+    pub fn dissolve(&self) -> Option<Vec<Output>> {
+        let outputs = self.clients.iter().map(|_| Output::default());
+        (self.mode == Mode::Shared).then(|| outputs.collect())
+    }
+
+    /// Runs the commands from the start. No further command starts once `is_cancelled` returns true.
+    #[must_use]
+    pub fn run(
+        &self,
+        setting: Setting,
+        around: Surroundings<'_>,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Run {
         let sharding = setting.sharding.clone();
         let (mut store, mut outputs) = (RemoteStore::speculative(&self.facts, setting), Vec::new());
         let stop = self.clients.iter().find_map(|calls| {
             let mut output = Output::default();
-            let stop = self.run_client(&mut store, around, calls, &mut output);
+            let stop = self.run_client(&mut store, around, calls, &mut output, is_cancelled);
             outputs.push(output);
             stop
         });
@@ -156,8 +171,9 @@ impl Speculation {
     pub fn fetches(&mut self, run: &Run) -> Vec<Fetch> {
         let open = Vec::from_iter(run.footprint.reads.difference(&self.confirmed).cloned());
         let neighbours = self.neighbours(&open);
+        let declared = self.declared_heads(&open);
         let mut shards = BTreeMap::<ShardId, Vec<Read>>::new();
-        for read in open.into_iter().chain(neighbours) {
+        for read in open.into_iter().chain(neighbours).chain(declared) {
             shards
                 .entry(read.shard(&run.sharding))
                 .or_default()
@@ -246,6 +262,7 @@ impl Speculation {
         around: Surroundings<'_>,
         calls: &Calls,
         output: &mut Output,
+        is_cancelled: &dyn Fn() -> bool,
     ) -> Option<(usize, Halt)> {
         let mut used = 0;
         for (at, command) in calls.commands.iter().enumerate() {
@@ -253,6 +270,10 @@ impl Speculation {
             if self.mode == Mode::Shared && used > calls.room - calls.room / 4 {
                 break;
             }
+            if is_cancelled() {
+                return Some((at, Error::TimedOut.into()));
+            }
+            let emitted = output.emissions.len();
             store.begin_command(if self.is_long() {
                 usize::MAX
             } else {
@@ -260,7 +281,8 @@ impl Speculation {
             });
             match execute_on_facts(store, &self.facts, around, command, &mut output.emissions) {
                 Ok(reply) => {
-                    used += size(&reply);
+                    let emissions = output.emissions[emitted..].iter();
+                    used += size(&reply) + emissions.map(Emission::size).sum::<usize>();
                     output.replies.push(reply);
                 }
                 // The run will be repeated. The later commands show which data it needs then.
@@ -270,8 +292,35 @@ impl Speculation {
             if used > calls.room {
                 return Some((at, exceeded_limit(used).into()));
             }
+            let held = self.facts.size() + store.written_len() + used;
+            if let Err(error) = self.facts.memory.cover(held) {
+                return Some((at, error.into()));
+            }
         }
         None
+    }
+
+    /// Returns the heads of further declared keys, if the ascending `reads` include an unknown one.
+    ///
+    /// A script that computes with each value fails at the first unknown key, and would need one run for each.
+    /// The number of heads grows from zero, because other scripts declare large values and never read them.
+    fn declared_heads(&mut self, reads: &[Read]) -> Vec<Read> {
+        if reads.is_empty() {
+            return Vec::new();
+        }
+        let commands = self.clients.iter().flat_map(|calls| &calls.commands);
+        let (needed, mut others): (Vec<_>, Vec<_>) = commands
+            .flat_map(Command::keys)
+            .filter(|key| is_valid(key))
+            .map(|key| Read::Head { key: key.clone() })
+            .filter(|read| self.facts.get(read).is_none() && !self.confirmed.contains(read))
+            .partition(|read| reads.binary_search(read).is_ok());
+        if needed.is_empty() {
+            return Vec::new();
+        }
+        others.truncate(self.prefetch_count);
+        self.prefetch_count = (4 * self.prefetch_count + 1).min(FETCH_READS_MAX);
+        others
     }
 
     /// Returns the rows around one unknown row of each collection in `reads`.
@@ -300,16 +349,22 @@ impl Speculation {
 }
 
 impl Run {
-    /// Returns the keys that the run has used, or `None` if it has listed or counted keys.
+    /// Returns whether the run has listed or counted keys.
     #[must_use]
-    pub fn keys(&self) -> Option<BTreeSet<&Bytes>> {
+    pub fn has_listed(&self) -> bool {
+        self.footprint.reads.iter().any(|read| read.key().is_none())
+    }
+
+    /// Returns the keys that the run has read or written.
+    #[must_use]
+    pub fn keys(&self) -> BTreeSet<&Bytes> {
         let written = self
             .footprint
             .writes
             .values()
             .flat_map(|writes| valid_keys(writes));
-        (self.footprint.reads.iter().map(Read::key))
-            .chain(written.map(Some))
+        (self.footprint.reads.iter().filter_map(Read::key))
+            .chain(written)
             .collect()
     }
 

@@ -6,8 +6,8 @@
 //!
 //! # Invariants
 //! - `eviction-1`: a shard keeps a candidate that has been written or read since its census.
-//! - `eviction-2`: the evictor counts only the sizes that shards have just reported. An unavailable shard
-//!   therefore cannot make it delete from a cache that fits.
+//! - `eviction-2`: the evictor counts only the shards that have just responded. An unavailable shard
+//!   therefore cannot make it delete from a cache that fits. The sizes of large values can be one lap old.
 
 mod evictor;
 mod recency;

@@ -78,7 +78,6 @@ impl<'a> SortOptions<'a> {
         Ok(parsed)
     }
 
-    /// Members with equal numbers are ordered by their bytes. Those with equal texts keep their order.
     /// Returns the members within `LIMIT`, in the order of the result.
     fn select(&self, db: &Db<'_>, mut source: Open<'_>) -> Outcome<Vec<Bytes>> {
         let limit = self.limit.unwrap_or(usize::MAX);
@@ -106,6 +105,7 @@ impl<'a> SortOptions<'a> {
         Ok(members.into_iter().skip(offset).take(limit).collect())
     }
 
+    /// Members with equal numbers are ordered by their bytes. Those with equal texts keep their order.
     fn sort(&self, db: &Db<'_>, members: Vec<Bytes>) -> Outcome<Vec<Bytes>> {
         let weights = look_up(db, self.by.unwrap_or(b"#"), &members)?;
         let mut rows = Vec::with_capacity(members.len());

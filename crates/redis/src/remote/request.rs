@@ -268,7 +268,11 @@ impl Write {
             Self::Update { key, value } => update(store, &key, value),
             Self::SetExpiry { key, time } => store.set_expiry(&key, time).map(drop),
             Self::Delete { key } => store.delete(&key).map(drop),
-            Self::Rename { key, to } => store.rename(&key, &to).map(drop),
+            Self::Rename { key, to } => match store.rename(&key, &to)? {
+                true => Ok(()),
+                // The source has expired on the way to this shard, but it still replaces the target.
+                false => store.delete(&to).map(drop),
+            },
             // An earlier write has set an expiry time that has passed on the way to this shard.
             Self::SetElement { key, .. } if store.get(&key)?.is_none() => Ok(()),
             Self::SetElement { key, row, value } => store.set_element(&key, &row, value),

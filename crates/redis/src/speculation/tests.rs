@@ -1,5 +1,6 @@
 //! Simulates nodes that run scripts on the same four shards, and compares them with one store.
 
+use std::cell::Cell;
 use std::mem;
 
 use ringwood_env::SeededRandom;
@@ -11,6 +12,10 @@ use crate::remote::tests::{NOW, Shards, command, encode, random_command};
 use crate::script::{self, Caller, Code, Limits};
 
 fn eval(source: &str, args: &[Bytes]) -> Command {
+    bound(source, [command("EVAL _ 0").args(), args].concat())
+}
+
+fn bound(source: &str, args: Vec<Bytes>) -> Command {
     let caller = Caller {
         prefix: Bytes::new(),
         is_resp3: false,
@@ -27,7 +32,7 @@ fn eval(source: &str, args: &[Bytes]) -> Command {
         digest: script::digest(source.as_bytes()),
         function: None,
     };
-    let mut call = Command::parse([command("EVAL _ 0").args(), args].concat()).unwrap();
+    let mut call = Command::parse(args).unwrap();
     script::bind(&mut call, code, &caller);
     call
 }
@@ -47,10 +52,11 @@ struct Node {
 impl Node {
     fn step(&mut self, shards: &mut Shards) -> Option<Result<(Vec<Output>, Facts), Error>> {
         let Some(run) = &self.run else {
-            self.run = Some(
-                self.speculation
-                    .run(shards.setting(), Surroundings::default()),
-            );
+            self.run = Some(self.speculation.run(
+                shards.setting(),
+                Surroundings::default(),
+                &|| false,
+            ));
             self.runs += 1;
             return None;
         };
@@ -238,4 +244,67 @@ fn long_loops_need_few_runs_and_a_small_commit() {
             node.commit_len
         );
     }
+}
+
+#[test]
+fn script_that_computes_with_its_declared_keys_needs_few_runs() {
+    let (mut node, shards) = (Node::default(), &mut Shards::new());
+    node.eval(shards, "for i = 1, 300 do redis.call('set', i, 1) end")
+        .unwrap();
+    let keys = Vec::from_iter((1..=300).map(|key| key.to_string())).join(" ");
+    let call = command(&format!("EVAL _ 300 {keys}"));
+    let sum = "local n = 0 for _, k in ipairs(KEYS) do n = n + redis.call('get', k) end return n";
+    let mut speculation = Speculation::atomic(vec![bound(sum, call.args().to_vec())]);
+    speculation.mode = Mode::Long;
+    let (outputs, _) = node.complete(shards, speculation).unwrap();
+    assert_eq!(encode(&outputs[0].replies), [":300\r\n"]);
+    assert!(node.runs <= 7, "{} runs", node.runs);
+}
+
+#[test]
+fn rename_replaces_its_target_even_if_the_ttl_ends_before_the_commit() {
+    let sharding = Shards::new().setting().sharding;
+    let shard = sharding.of_key(b"to");
+    let from = (0..100)
+        .map(|key| key.to_string())
+        .find(|key| sharding.of_key(key.as_bytes()) == shard)
+        .unwrap();
+    for (last, expected) in [("EXISTS to", "$-1\r\n"), ("PERSIST to", "$3\r\nnew\r\n")] {
+        let (mut node, shards) = (Node::default(), &mut Shards::new());
+        node.eval(shards, "redis.call('set', 'to', 'old')").unwrap();
+        shards.stores.get_mut(&shard).unwrap().set_time(NOW + 10);
+        let commands = vec![
+            command(&format!("SET {from} new PX 5")),
+            command(&format!("RENAME {from} to")),
+            command(last),
+        ];
+        node.complete(shards, Speculation::atomic(commands))
+            .unwrap();
+        let value = node.eval(shards, "return redis.call('get', 'to')");
+        assert_eq!(value.unwrap(), expected);
+    }
+}
+
+#[test]
+fn messages_count_towards_the_room() {
+    let publish = eval("redis.call('publish', 'c', ('x'):rep(4e5))", &[]);
+    let mut speculation = Speculation::shared(vec![calls(vec![publish; 3])], Facts::default());
+    speculation.mode = Mode::Long;
+    let result = Node::default().complete(&mut Shards::new(), speculation);
+    assert!(matches!(result, Err(Error::OverLimit { .. })));
+}
+
+#[test]
+fn cancelled_run_starts_no_further_command_and_writes_nothing() {
+    let speculation = Speculation::atomic(vec![command("INCR n"); 3]);
+    let has_started = Cell::new(false);
+    let is_cancelled = || has_started.replace(true);
+    let run = speculation.run(
+        Shards::new().setting(),
+        Surroundings::default(),
+        &is_cancelled,
+    );
+    assert_eq!(run.outputs[0].replies.len(), 1);
+    assert!(speculation.commit(&run).iter().all(|one| one.is_read_only));
+    assert_eq!(speculation.finish(run).unwrap_err(), Error::TimedOut);
 }

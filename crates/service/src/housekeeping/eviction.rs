@@ -92,7 +92,11 @@ async fn keep_within_quota(
                     .next(backend, &cache.without_rate_limit(), &sharding, duty)
                     .await
             }
-            None => false,
+            None => {
+                // Another node may evict meanwhile, which outdates the sizes of large values.
+                rounds = Rounds::default();
+                false
+            }
         };
         if !is_behind {
             sleep(INTERVAL * sharding.count().div_ceil(SHARDS_PER_INTERVAL)).await;

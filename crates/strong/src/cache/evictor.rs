@@ -230,10 +230,12 @@ impl Search {
         self.is_fruitless = ranks.is_empty();
         ranks.retain(|&rank| Some(rank) > self.evicted);
         ranks.sort_unstable();
-        self.cutoff = ranks
-            .get(ranks.len() / OLDEST_DIVISOR)
-            .copied()
-            .or(self.evicted);
+        // If few keys may be deleted, the pool has them all in order, and they need no further lap.
+        let cutoff = match self.seen <= self.pool.len() as u64 {
+            true => ranks.last(),
+            false => ranks.get(ranks.len() / OLDEST_DIVISOR),
+        };
+        self.cutoff = cutoff.copied().or(self.evicted);
         (self.seen, self.halvings) = (0, 0);
         self.hands.clear();
     }

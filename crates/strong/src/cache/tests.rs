@@ -170,6 +170,20 @@ fn volatile_cache_keeps_leased_keys_and_those_without_a_ttl() {
 }
 
 #[test]
+fn volatile_cache_with_few_ttls_finds_its_victims_in_one_lap() {
+    let mut cache = Cache::new(1020);
+    cache.goal.is_volatile = true;
+    cache.fill("kept{tag}", 1000);
+    for number in 0..100 {
+        let age = if number < 80 { "old" } else { "new" };
+        cache.get(&format!("{age}{number}")).has_ttl = true;
+    }
+    let rounds = (0..1000).take_while(|_| cache.round()).count();
+    assert!(rounds < 2 * 1000 / PAGE_KEYS, "{rounds} rounds");
+    assert_eq!([cache.count("old"), cache.count("new")], [0, 20]);
+}
+
+#[test]
 fn large_value_displaces_small_ones_and_is_evicted_in_its_turn() {
     let mut cache = Cache::new(100);
     cache.goal.has_chunks = true;

@@ -78,9 +78,20 @@ impl WriteLog {
     fn compact(&mut self) {
         let mut later = BTreeMap::<Bytes, Replaced>::new();
         self.writes.reverse();
-        self.writes.retain_mut(|write| match write.key().cloned() {
-            Some(key) => later.entry(key).or_default().leaves_visible(write),
-            None => true,
+        self.writes.retain_mut(|write| {
+            if let Write::Rename { key, to } = write {
+                // The earlier writes move to the target, so a later expiry time of the target replaces theirs.
+                let expiry = later.get(to).is_some_and(|target| target.expiry);
+                later.insert(
+                    key.clone(),
+                    Replaced {
+                        expiry,
+                        ..Replaced::default()
+                    },
+                );
+            }
+            let key = write.key().cloned();
+            key.is_none_or(|key| later.entry(key).or_default().leaves_visible(write))
         });
         self.writes.reverse();
         self.len = self.writes.iter().map(size).sum();
@@ -92,11 +103,7 @@ impl Replaced {
     /// Adds the preceding `write` of the key, and returns whether it still has an effect.
     fn leaves_visible(&mut self, write: &mut Write) -> bool {
         match write {
-            // The earlier writes move to another key.
-            Write::Rename { .. } => {
-                *self = Self::default();
-                true
-            }
+            Write::Rename { .. } => true,
             _ if self.all => false,
             Write::Put { expires_at, .. } => {
                 // A time that passes before the commit would delete the key.

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::try_join_all;
 use ringwood_api::error::Code;
 use ringwood_env::{Random, SystemRandom};
@@ -27,6 +26,7 @@ use ringwood_redis::resp::Reply;
 use ringwood_redis::script;
 use ringwood_redis::speculation::{Calls, Output, Run, Speculation};
 use ringwood_strong::model::Error;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::reply_memory::ReplyMemory;
@@ -40,8 +40,10 @@ use crate::error::{Result, ServiceError};
 use crate::task::spawn_blocking;
 use crate::telemetry::Page;
 
-/// Scripts with more keys than this claim the whole namespace.
+/// Scripts with more keys than this claim the whole namespace, unless their token has a prefix.
 const CLAIMED_KEYS_MAX: usize = 2000;
+/// A claim does not hold back expiry, so a script fails after this many claims of the whole namespace.
+const NAMESPACE_CLAIMS_MAX: usize = 8;
 /// A claim lapses after a second, so a longer attempt renews it.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -165,6 +167,7 @@ impl<'a> Driver<'a> {
             permit: None,
         };
         let (mut backoff, mut claim, mut keys) = (Backoff::default(), None, BTreeSet::new());
+        let mut namespace_claims = 0;
         loop {
             let run = tokio::select! {
                 run = self.prepare(&mut work) => run?,
@@ -182,8 +185,25 @@ impl<'a> Driver<'a> {
                 Err(error) => return Err(error),
             }
             self.state.conflicts.fetch_add(1, Relaxed);
+            let used = run.keys();
+            let needs_namespace = run.has_listed() || used.len() > CLAIMED_KEYS_MAX;
+            // The clients of a batch have different rights, so each must make such a claim on its own.
+            if needs_namespace && let Some(outputs) = work.speculation.dissolve() {
+                return Ok(Some((outputs, Facts::default())));
+            }
             backoff.pause().await;
-            claim = self.claim(&run, &mut keys).await;
+            claim = if needs_namespace && self.may_claim_namespace() {
+                namespace_claims += 1;
+                if namespace_claims > NAMESPACE_CLAIMS_MAX {
+                    return Err(keys_keep_changing());
+                }
+                self.strong.claim_all(&self.context.deadline).await
+            } else {
+                keys.extend(used.into_iter().take(CLAIMED_KEYS_MAX).cloned());
+                self.strong
+                    .claim(&self.context.deadline, &Vec::from_iter(&keys))
+                    .await
+            };
         }
     }
 
@@ -209,12 +229,16 @@ impl<'a> Driver<'a> {
             notify::reports_events(self.strong),
             self.strong.hub().audience(),
         );
+        // The channel closes when the request is dropped.
+        let (request, _waiting) = oneshot::channel::<()>();
+        let due = self.context.deadline.expires_at();
+        let is_cancelled = move || request.is_closed() || Instant::now() >= due;
         let thread = spawn_blocking(move || {
             let around = Surroundings {
                 reports_events,
                 audience: Some(&audience),
             };
-            (moved.speculation.run(setting, around), moved)
+            (moved.speculation.run(setting, around, &is_cancelled), moved)
         });
         let run;
         (run, *work) = thread.await.map_err(|_| ServiceError::unexpected_reply())?;
@@ -264,14 +288,9 @@ impl<'a> Driver<'a> {
             .is_some())
     }
 
-    /// Adds the keys of `run` to those of earlier attempts, and claims them all.
-    async fn claim(&self, run: &Run, keys: &mut BTreeSet<Bytes>) -> Option<Place<'a>> {
-        let deadline = &self.context.deadline;
-        let Some(used) = run.keys().filter(|used| used.len() <= CLAIMED_KEYS_MAX) else {
-            return self.strong.claim_all(deadline).await;
-        };
-        keys.extend(used.into_iter().cloned());
-        self.strong.claim(deadline, &Vec::from_iter(&*keys)).await
+    /// A token with a prefix must not hold back the writers of other keys.
+    fn may_claim_namespace(&self) -> bool {
+        self.context.principal().prefix_scope().is_none()
     }
 
     async fn renew(&self, claim: &mut Option<Place<'_>>) -> Infallible {
@@ -296,4 +315,10 @@ impl<'a> Driver<'a> {
         notify::emit(self.strong, self.context.principal(), output.emissions);
         output.replies
     }
+}
+
+fn keys_keep_changing() -> ServiceError {
+    let detail = "keys kept expiring or changing while the script read them from their shards; \
+                  run SCAN in the client, and pass fewer keys to each script";
+    ServiceError::new(Code::Contended, detail)
 }

@@ -125,7 +125,7 @@ impl<'a> Database<'a> {
     pub(super) async fn pipeline(
         &self,
         context: &RequestContext<'_>,
-        commands: &[Command],
+        mut commands: &[Command],
         protocol: Protocol,
         memory: &mut ReplyMemory<'_>,
         mut answer: impl FnMut(Reply),
@@ -174,6 +174,13 @@ impl<'a> Database<'a> {
                 let enlarged = match strong.run(current, program, &[]).await {
                     Ok(ran) => break ran.output,
                     Err(error) if error.is_moved || error.needs_other_shard => {
+                        // The commands before the first script can still share a program.
+                        if error.needs_other_shard
+                            && let Some(count @ 1..) = commands.iter().position(script::is_call)
+                        {
+                            commands = &commands[..count];
+                            continue;
+                        }
                         break 'program error.needs_other_shard;
                     }
                     Err(error) => {
