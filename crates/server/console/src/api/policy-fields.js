@@ -12,6 +12,7 @@ export const POLICY_FIELDS = [
     tenant: true,
   },
   { name: "evict", type: "boolean", scope: "strong" },
+  { name: "evict_volatile", type: "boolean", scope: "strong" },
   { name: "history_seconds", type: "integer", fallback: 300, min: 0, scope: "strong" },
   { name: "protected", type: "boolean", scope: "all" },
   {
@@ -23,6 +24,7 @@ export const POLICY_FIELDS = [
     tenant: true,
   },
   { name: "requests_per_second", type: "integer", clearable: true, min: 1, scope: "all" },
+  { name: "routing", type: "string", scope: "all" },
   { name: "shards_max", type: "integer", fallback: 256, min: 1, scope: "splitting" },
   { name: "sloppy", type: "boolean", scope: "eventual", tenant: true },
   { name: "split_bytes", type: "integer", fallback: 4294967296, min: 1024, scope: "splitting" },

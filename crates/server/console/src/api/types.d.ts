@@ -120,6 +120,7 @@ export type CounterReply = { value: number };
 export type Damage = { file: string; offset: number; what: string };
 export type DropReply = { name: string; status: string };
 export type Element = {
+  expires_at?: number | null;
   field?: string | null;
   score?: string | null;
   stream?: null | StreamRecord;
@@ -184,6 +185,7 @@ export type FaultKind =
   | "clock_wrong"
   | "healing"
   | "repeated_damage"
+  | "store_aside"
   | "disk_slow"
   | "tls_rejected"
   | "link_cut"
@@ -352,6 +354,7 @@ export type NodeReply = {
   failure?: string | null;
   limits: LimitsReply;
   node: string;
+  resp_port?: number | null;
   started_at: number;
   state: NodeState;
   state_since: number;
@@ -433,6 +436,7 @@ export type Policy = {
   default_ttl?: number | null;
   durability: string;
   evict?: boolean | null;
+  evict_volatile?: boolean | null;
   history_seconds?: number | null;
   keyspace_events?: string | null;
   mode: string;
