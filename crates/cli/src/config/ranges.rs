@@ -54,6 +54,7 @@ pub(super) fn numbers(raw: &mut Raw) -> Vec<Number<'_>> {
         key("cluster.merge_after", &mut cluster.merge_after, SECOND..=365 * DAY).or_zero(),
         key("cluster.weight", &mut cluster.weight, 1..=MILLION),
         key("storage.memory_budget", &mut s.memory_budget, MIB..=TIB).clamps(MIB..=u64::MAX),
+        key("storage.check_interval", &mut s.check_interval, SECOND..=365 * DAY).or_zero(),
         key("storage.memtable_len", &mut s.memtable_len, 256 * KIB..=2 * GIB).or_zero(),
         key("storage.background_threads", &mut s.background_threads, 1..=256).clamps(ANY),
         key("storage.background_rate", &mut s.background_rate, 64 * KIB..=TIB)

@@ -115,14 +115,25 @@ impl Site {
         self.directory.path().join(format!("n{at}"))
     }
 
-    /// Writes a node's data into files, and damages all of them. Returns their paths.
+    /// Writes a node's data into files, and returns their paths.
+    fn flush_user_data(&self, at: usize) -> Vec<PathBuf> {
+        let [mut tables, mut logs] = [Vec::new(), Vec::new()];
+        // A shard writes its rows some time after it has applied them.
+        wait_until("both namespaces have tables and value logs", || {
+            must(&self.nodes[at], "compact");
+            [tables, logs] = [".sst", ".vlog"].map(|kind| {
+                let mut paths = files(&self.data(at), kind);
+                paths.retain(|path| len_of(path) > OWN_RECORDS_LEN_MAX);
+                paths
+            });
+            tables.len() >= 2 && logs.len() >= 3
+        });
+        [tables, logs].concat()
+    }
+
+    /// Damages all files with users' data on a node, and returns their paths.
     fn damage_user_data(&self, at: usize) -> Vec<PathBuf> {
-        must(&self.nodes[at], "compact");
-        let mut paths = [".sst", ".vlog"]
-            .map(|kind| files(&self.data(at), kind))
-            .concat();
-        paths.retain(|path| len_of(path) > OWN_RECORDS_LEN_MAX);
-        assert!(paths.len() >= 4, "{paths:?}");
+        let paths = self.flush_user_data(at);
         for path in &paths {
             spoil(path, len_of(path) / 2);
         }
@@ -302,7 +313,7 @@ fn copy_with_a_wrong_value_and_right_checksums_is_replaced() {
     wait_until("the follower has the value", || {
         read_locally(&site) == value
     });
-    must(&site.nodes[at], "compact");
+    site.flush_user_data(at);
     site.nodes[at].kill();
 
     let db = Db::open(Options::new(site.data(at))).unwrap();

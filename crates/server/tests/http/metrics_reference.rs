@@ -43,8 +43,11 @@ const RENAMED: [(&str, &str); 2] = [
     ),
 ];
 
+/// A member heals between two scrapes, so the sample of this metric comes from the standalone node.
+const HEALING: &str = "ringwood_healing_file";
+
 /// One metric family of a scrape.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Family {
     kind: String,
     help: String,
@@ -64,9 +67,13 @@ async fn reference_page_lists_every_metric() {
         collect_metric_names(&crates.join(name).join("src"), &mut names);
     }
     let standalone = Running::with(TestCa::new().server(Mode::Optional)).await;
-    let on_standalone = scrape(standalone.address).await;
+    let on_standalone = scrape_with_damage(&standalone).await;
     standalone.stop().await;
-    let on_member = scrape_member(&names).await;
+    let mut on_member = scrape_member(&names).await;
+    on_member
+        .get_mut(HEALING)
+        .unwrap()
+        .clone_from(&on_standalone[HEALING]);
 
     assert!(on_member.keys().eq(&names), "a name is not a plain literal");
     for (old, new) in RENAMED {
@@ -125,6 +132,28 @@ fn collect_metric_names(directory: &Path, names: &mut BTreeSet<String>) {
     }
 }
 
+/// Damages the first block of all tables, and scrapes the node once it has reported that.
+#[allow(clippy::disallowed_methods)] // the damage must bypass the engine
+async fn scrape_with_damage(standalone: &Running) -> Families {
+    let engine = standalone.node.engine();
+    engine.flush().unwrap();
+    for entry in fs::read_dir(standalone.directory.path()).unwrap() {
+        let path = entry.unwrap().path();
+        if path.extension().is_some_and(|end| end == "sst") {
+            let mut bytes = fs::read(&path).unwrap();
+            bytes[60] ^= 1;
+            fs::write(&path, bytes).unwrap();
+            engine.suspect_file(&path);
+        }
+    }
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while standalone.node.damage().files.is_empty() {
+        assert!(Instant::now() < deadline, "the damage is not reported");
+        sleep(Duration::from_millis(50)).await;
+    }
+    scrape(standalone.address).await
+}
+
 /// Runs a cluster of two nodes until one of them has a sample of every metric in `names`.
 async fn scrape_member(names: &BTreeSet<String>) -> Families {
     let (ca, mut member) = (TestCa::new(), members::config("n1", None));
@@ -155,7 +184,10 @@ async fn scrape_member(names: &BTreeSet<String>) -> Families {
         client.put("/kv/key?w=3", b"value").await;
         let families = scrape(first.address).await;
         let has_sample = |name: &String| families.get(name).is_some_and(|one| one.value.is_some());
-        let missing: Vec<_> = names.iter().filter(|name| !has_sample(name)).collect();
+        let missing: Vec<_> = names
+            .iter()
+            .filter(|&name| name != HEALING && !has_sample(name))
+            .collect();
         if missing.is_empty() {
             return families;
         }
