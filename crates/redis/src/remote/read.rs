@@ -15,7 +15,7 @@ const PAGE_LEN_MAX: usize = 1 << 20;
 /// The memory of a key in a page apart from its bytes.
 const LISTED_OVERHEAD: usize = size_of::<(Bytes, Kind)>();
 
-/// A hash of an [`Answer`].
+/// A hash of an answer.
 pub type Digest = u128;
 
 /// A read that has the same answer as long as the data is the same.
