@@ -43,7 +43,7 @@ const RENAMED: [(&str, &str); 2] = [
     ),
 ];
 
-/// A member heals between two scrapes, so the sample of this metric comes from the standalone node.
+/// A member heals between two scrapes, so the labels of this metric come from the standalone node.
 const HEALING: &str = "ringwood_healing_file";
 
 /// One metric family of a scrape.
@@ -184,10 +184,7 @@ async fn scrape_member(names: &BTreeSet<String>) -> Families {
         client.put("/kv/key?w=3", b"value").await;
         let families = scrape(first.address).await;
         let has_sample = |name: &String| families.get(name).is_some_and(|one| one.value.is_some());
-        let missing: Vec<_> = names
-            .iter()
-            .filter(|&name| name != HEALING && !has_sample(name))
-            .collect();
+        let missing: Vec<_> = names.iter().filter(|name| !has_sample(name)).collect();
         if missing.is_empty() {
             return families;
         }

@@ -473,7 +473,10 @@ fn render_healing(node: &Node, page: &mut Page) {
     /// Bounds the number of series on a failing disk.
     const FILES_MAX: usize = 10;
     let damage = node.damage();
-    page.family("ringwood_healing_file", "gauge", "1 for each of up to ten damaged files, by `file` and `stage`, until its data has been replaced.");
+    page.family("ringwood_healing_file", "gauge", "1 for each of up to ten damaged files, by `file` and `stage`, until its data has been replaced. 0 without labels if there is none.");
+    if damage.files.is_empty() {
+        page.sample("", "", 0);
+    }
     for (file, stage) in damage.files.iter().take(FILES_MAX) {
         page.sample(
             "",
