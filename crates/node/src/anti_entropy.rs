@@ -6,11 +6,9 @@
 //! - `streaming` copies the versions that a replica lacks from another replica. Repair, partition
 //!   moves and rebuilds all use it.
 //! - `scrub` compares stored data by Merkle tree, and so finds losses that the seen-clocks hide.
-//! - `healing` replaces the data of damaged files, in both kinds of namespace.
 //! - `scheduler` decides when to stream, repair, scrub, purge tombstones and deliver hints.
 //! - `progress` holds the figures that a node reports about this work.
 
-pub(crate) mod healing;
 pub(crate) mod progress;
 pub(crate) mod scheduler;
 pub(crate) mod scrub;

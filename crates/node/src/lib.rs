@@ -41,6 +41,7 @@ mod cursor;
 mod dispatch;
 mod error;
 mod eventual;
+mod healing;
 mod identity;
 mod injected_bugs;
 pub mod large;
@@ -64,7 +65,6 @@ pub mod plant {
 
 mod deprecated;
 
-pub use anti_entropy::healing::{Healer, Notice, Witnesses, rebuild_obstacle};
 pub use bootstrap_state::BootstrapState;
 pub use config::{ClusterParams, NodeConfig};
 pub use coverage::CoverageProbe;
@@ -72,6 +72,7 @@ pub use cursor::CursorError;
 pub use deprecated::*;
 pub use dispatch::{Blocking, Execution};
 pub use error::{NodeError, OpenError, Outcome, QuorumError, QuorumFailure};
+pub use healing::{Healer, Notice, Witnesses, rebuild_obstacle};
 pub use identity::Identity;
 pub use identity::watermark::DurableWatermark;
 pub use local::PendingWrite;
