@@ -36,11 +36,13 @@ def check_monitoring(nodes: list[Container], ca: Path, folder: Path) -> None:
     config = folder / "prometheus.yml"
     config.write_text(config.read_text().replace("15s", "1s"))
     flags = [f"--config.file={config}", f"--web.listen-address={ADDRESS}"]
+    # Debian's default folder is shared by all runs, and the alerts would see their samples.
+    flags.append(f"--storage.tsdb.path={folder / 'samples'}")
     with server(folder / "prometheus.log", "prometheus", *flags, cwd=folder):
         prepare(nodes[0])
         cause_redis_error(nodes[0], ca)
         count = expect_data(nodes[0], dashboard_queries() | alert_selectors())
-        wait_until("no alert is active on a healthy cluster", lambda: not active_alerts())
+        expect_no_alert()
         nodes[2].stop()
         wait_until("the alerts notice a stopped node", lambda: active_alerts() >= AFTER_A_STOP)
     print(f"Prometheus: {count} queries of the dashboard and the alerts return data")
@@ -112,6 +114,13 @@ def expect_data(node: Container, queries: Iterable[str]) -> int:
 
 def has_data(query: str) -> bool:
     return any(math.isfinite(float(sample["value"][1])) for sample in evaluate(query))
+
+
+def expect_no_alert() -> None:
+    deadline = time.monotonic() + PATIENCE
+    while active := get("alerts").json()["data"]["alerts"]:
+        assert time.monotonic() < deadline, f"alerts are active on a healthy cluster: {active}"
+        time.sleep(0.1)
 
 
 def active_alerts() -> set[str]:
