@@ -36,6 +36,7 @@ pub(crate) struct Cluster {
     commands: Vec<Command>,
     /// Where clients reach each.
     addresses: Vec<SocketAddr>,
+    peers: Vec<SocketAddr>,
 }
 
 impl Cluster {
@@ -52,39 +53,47 @@ impl Cluster {
         nodes: usize,
         flags: &[&str],
     ) -> Result<Self> {
-        let addresses = free_addresses(nodes)?;
-        let peers = free_addresses(nodes)?;
+        let mut addresses = free_addresses(2 * nodes)?;
         let mut cluster = Self {
             program,
             nodes: Vec::new(),
             commands: Vec::new(),
+            peers: addresses.split_off(nodes),
             addresses,
         };
-        for at in 0..nodes {
-            let mut command = Command::new(binary);
-            match program {
-                Program::Ringwood => {
-                    ringwood(&mut command, at, &cluster.addresses, &peers, directory)
-                }
-                Program::Single => {
-                    command.args(["serve", "--listen", &cluster.addresses[at].to_string()]);
-                    command.arg("--data-dir").arg(directory.join("single"));
-                }
-                Program::Etcd => etcd(&mut command, at, &cluster.addresses, &peers, directory),
-                Program::Valkey => {
-                    valkey::configure(&mut command, at, &cluster.addresses, directory)?
-                }
-                Program::Kvrocks => {
-                    valkey::configure_kvrocks(&mut command, cluster.addresses[at], directory)?
-                }
-            }
-            command.args(flags);
-            let log = directory.join(format!("{program:?}-{at}.log"));
-            cluster.nodes.push(Process::logged(&mut command, &log)?);
-            cluster.commands.push(command);
+        for _ in 0..nodes {
+            cluster.spawn_next(binary, directory, flags)?;
         }
         cluster.until_whole()?;
         Ok(cluster)
+    }
+
+    /// Starts one more node of Ringwood, without waiting for it.
+    pub(crate) fn add(&mut self, binary: &Path, directory: &Path, flags: &[&str]) -> Result<()> {
+        let free = free_addresses(2)?;
+        self.addresses.push(free[0]);
+        self.peers.push(free[1]);
+        self.spawn_next(binary, directory, flags)
+    }
+
+    fn spawn_next(&mut self, binary: &Path, directory: &Path, flags: &[&str]) -> Result<()> {
+        let (at, clients, peers) = (self.nodes.len(), &self.addresses, &self.peers);
+        let mut command = Command::new(binary);
+        match self.program {
+            Program::Ringwood => ringwood(&mut command, at, clients, peers, directory),
+            Program::Single => {
+                command.args(["serve", "--listen", &clients[at].to_string()]);
+                command.arg("--data-dir").arg(directory.join("single"));
+            }
+            Program::Etcd => etcd(&mut command, at, clients, peers, directory),
+            Program::Valkey => valkey::configure(&mut command, at, clients, directory)?,
+            Program::Kvrocks => valkey::configure_kvrocks(&mut command, clients[at], directory)?,
+        }
+        command.args(flags);
+        let log = directory.join(format!("{:?}-{at}.log", self.program));
+        self.nodes.push(Process::logged(&mut command, &log)?);
+        self.commands.push(command);
+        Ok(())
     }
 
     pub(crate) fn connect(&self, node: usize, patience: Duration) -> Result<Client> {

@@ -5,6 +5,7 @@
 //! $ cargo run --release -- clients
 //! $ cargo run --release -- security
 //! $ cargo run --release -- neighbours
+//! $ cargo run --release -- bulk
 //! $ cargo run --release -- speed
 //! $ cargo run --release -- cost
 //! $ cargo run --release -- availability
@@ -53,6 +54,8 @@ enum What {
     Security(targets::security::Arguments),
     /// The latency of a light client beside heavy work, and the throughput under overload.
     Neighbours(targets::neighbours::Arguments),
+    /// The rate and the cost of imports, exports, rebuilds, backups, splits, restores, uploads and joins.
+    Bulk(targets::bulk::Arguments),
     /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
     Speed(speed::Arguments),
     /// What a put takes of the processors: alone, replicated, and over ten times the memory.
@@ -73,6 +76,7 @@ fn main() -> Result<()> {
         What::Neighbours(what) => {
             targets::neighbours::measure(&what, &arguments.binary, data.path())
         }
+        What::Bulk(what) => targets::bulk::measure(&what, &arguments.binary, data.path()),
         What::Healing(what) => healing::measure(&what, &arguments.binary, data.path()),
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),
         What::Cost(what) => cost::measure(&what, &arguments.binary, data.path()),

@@ -8,9 +8,11 @@
 //! `connection`s. `swap` encodes the compare-and-set load. `clients` uses the same parts to compare
 //! client protocols. `redis` runs the Redis loads on single servers, after the clusters have stopped.
 
+pub(crate) mod bulk;
 pub(crate) mod clients;
 mod connection;
 mod generator;
+mod light;
 pub(crate) mod neighbours;
 mod redis;
 mod requests;
@@ -37,6 +39,8 @@ use crate::cluster::Program;
 
 /// The size of the clusters of etcd and Valkey, and by default of Ringwood's.
 const MAIN_NODES: usize = 3;
+/// The node that loses its disk when a rebuild is measured.
+const REBUILT_NODE: usize = MAIN_NODES - 1;
 const PAGE_CONNECTIONS: usize = 6;
 
 #[derive(clap::Args)]

@@ -8,29 +8,20 @@ mod work;
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::ValueEnum;
 use ringwood_bench_report::cluster::RINGWOOD;
-use ringwood_bench_report::neighbours::{Latency, Light, Overload, Rate, Row, Run};
+use ringwood_bench_report::neighbours::{Light, Overload, Rate, Row, Run};
 use ringwood_bench_report::{commit, machine, number};
 
 use self::work::Site;
-use super::MAIN_NODES;
-use super::generator::{self, Options, Pace};
-use super::requests::{BATCH_KEYS, Operation, Requests};
+use super::generator::Pace;
+use super::requests::{BATCH_KEYS, Operation};
 use super::rounds::Rounds;
-use super::system::System;
-
-/// The light client has one namespace in each mode, which is named after the mode.
-const MODES: [&str; 2] = ["eventual", "strong"];
-/// Requests per second in each mode.
-const LIGHT_RATE: f64 = 200.0;
-const LIGHT_KEYS: u64 = 200;
-const LIGHT_CONNECTIONS: usize = 60;
+use super::{MAIN_NODES, light};
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
@@ -122,7 +113,7 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
     for round in 0..arguments.rounds.count.get() {
         let round_began = Instant::now();
         site.system.cpu_time_at_rest()?;
-        let (light, ()) = beside_light(&site.system, MAIN_NODES, || thread::sleep(duration))?;
+        let (light, ()) = light::beside(&site.system, MAIN_NODES, || thread::sleep(duration))?;
         run.rest.push(light);
         for (&neighbour, row) in neighbours.iter().zip(&mut run.neighbours) {
             for number in round..round + 3 {
@@ -162,7 +153,7 @@ fn turn(site: &mut Site<'_>, neighbour: Neighbour, light: Option<&mut Vec<Light>
         Some(rounds) => {
             // Clients avoid the node that has just lost its disk.
             let nodes = MAIN_NODES - usize::from(neighbour == Neighbour::Rebuild);
-            let (light, rate) = beside_light(&site.system, nodes, || site.run(neighbour))?;
+            let (light, rate) = light::beside(&site.system, nodes, || site.run(neighbour))?;
             eprint!(
                 "p99 {} ms, ",
                 light.map(|one| number(one.p99_ms)).join(" and ")
@@ -175,43 +166,6 @@ fn turn(site: &mut Site<'_>, neighbour: Neighbour, light: Option<&mut Vec<Light>
     eprintln!("{}/s", number(rate.per_second));
     site.clean_up(neighbour)?;
     Ok(rate)
-}
-
-/// Runs `work` while the light client sends requests to the first `nodes`.
-fn beside_light<T>(system: &System, nodes: usize, work: impl FnOnce() -> T) -> Result<(Light, T)> {
-    let end = OnceLock::new();
-    let options = Options {
-        nodes: Some(nodes),
-        end: Some(&end),
-        reconnects: true,
-        tls: None,
-    };
-    thread::scope(|scope| {
-        let clients = MODES.map(|mode| scope.spawn(move || light_client(system, mode, options)));
-        let result = work();
-        end.get_or_init(Instant::now);
-        let [eventual, strong] = clients.map(|one| one.join().expect("the client does not panic"));
-        Ok(([eventual?, strong?], result))
-    })
-}
-
-fn light_client(system: &System, mode: &'static str, options: Options<'_>) -> Result<Latency> {
-    let mut requests = Requests::random(Operation::Get, LIGHT_KEYS, 1);
-    (requests.namespace, requests.put_one_in) = (Some(mode), Some(2));
-    let pace = Pace::Fixed(LIGHT_RATE, Duration::MAX);
-    let tally = generator::run_with(&system.cluster, LIGHT_CONNECTIONS, requests, pace, options)?;
-    tally.report_failures()?;
-    let succeeded = tally.latencies.len();
-    ensure!(
-        succeeded > 0,
-        "the neighbour ended before the first request; raise --keys"
-    );
-    Ok(Latency {
-        p50_ms: tally.percentile_ms(50),
-        p99_ms: tally.percentile_ms(99),
-        succeeded,
-        failed: tally.failed,
-    })
 }
 
 /// Finds the peak rate of puts with few and with many connections, and then offers three times that.

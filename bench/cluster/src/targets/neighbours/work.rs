@@ -12,20 +12,19 @@ use ringwood_bench_report::neighbours::Rate;
 use ringwood_testkit::{ports, wait};
 use serde_json::{Value, json};
 
-use super::{Arguments, LIGHT_CONNECTIONS, LIGHT_KEYS, MODES, Neighbour};
+use super::{Arguments, Neighbour};
 use crate::cluster::Program;
 use crate::load::{self, PATIENCE};
-use crate::targets::MAIN_NODES;
 use crate::targets::generator::{self, Options, Pace, Tally};
 use crate::targets::requests::{Operation, Requests};
 use crate::targets::system::System;
+use crate::targets::{MAIN_NODES, REBUILT_NODE, light};
 use crate::{http, valkey};
 
 const SCAN_CLIENTS: usize = 16;
 /// The namespace of an upload or a restore, which is dropped after the turn.
 const SCRATCH: &str = "scratch";
 const REDIS_NODE: usize = 1;
-const REBUILT_NODE: usize = MAIN_NODES - 1;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const JOB_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -56,11 +55,7 @@ impl<'a> Site<'a> {
             site.fill_sets()?;
         }
         site.system.fill(arguments.keys)?;
-        for mode in MODES {
-            site.system
-                .create_namespace(mode, &json!({ "mode": mode }))?;
-        }
-        site.fill_light()?;
+        light::create(&site.system)?;
         if arguments.runs(Neighbour::Restore) && !arguments.runs(Neighbour::Backup) {
             site.run(Neighbour::Backup)?;
         }
@@ -81,7 +76,7 @@ impl<'a> Site<'a> {
                         .join(format!("n{REBUILT_NODE}")),
                 )?;
                 // This waits for an election if the node led the light client's shard.
-                self.fill_light()?;
+                light::fill(&self.system)?;
                 self.system.cluster.restart(REBUILT_NODE, &[])?;
                 wait::until(PATIENCE, POLL_INTERVAL / 4, "the rebuild starts", || {
                     self.is_rebuilding()
@@ -182,26 +177,6 @@ impl<'a> Site<'a> {
             generator::run_with(&self.system.cluster, connections, requests, pace, options)?;
         tally.report_failures()?;
         Ok(tally)
-    }
-
-    /// Writes all keys of the light client, through the nodes that are never rebuilt.
-    fn fill_light(&self) -> Result<()> {
-        let (cluster, pace) = (&self.system.cluster, Pace::Count(LIGHT_KEYS));
-        let options = Options {
-            nodes: Some(REBUILT_NODE),
-            ..Options::default()
-        };
-        let fill = |mode| {
-            let mut requests = Requests::sequential(Operation::Put, LIGHT_KEYS);
-            requests.namespace = Some(mode);
-            let tally = generator::run_with(cluster, LIGHT_CONNECTIONS, requests, pace, options)?;
-            tally
-                .first_failure
-                .map_or(Ok(()), |failure| bail!("cannot fill {mode}: {failure}"))
-        };
-        wait::retry(PATIENCE, POLL_INTERVAL, || {
-            MODES.into_iter().try_for_each(fill)
-        })
     }
 
     /// Opens a Redis port, and stores two disjoint sorted sets and their union.

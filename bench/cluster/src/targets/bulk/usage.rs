@@ -1,0 +1,71 @@
+//! Reads the resources that the nodes and the commands have used from `/proc`.
+
+use std::fs;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use ringwood_testkit::usage::{peak_rss_kib, processor_time};
+
+use crate::targets::system::System;
+
+/// The nodes are at rest if they use less than these amounts during one interval.
+const INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_CPU: Duration = Duration::from_millis(130);
+const IDLE_WRITTEN: u64 = 700_000;
+/// The scrub of a large store can keep the nodes busy for hours. They also count as resting once they
+/// have hardly written for this long.
+const READ_ONLY_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Usage {
+    /// The CPU time of the running nodes.
+    pub(super) cpu: Duration,
+    /// The CPU time of the child processes that have ended.
+    pub(super) command_cpu: Duration,
+    /// The bytes that the running nodes have written to the disk.
+    pub(super) written: u64,
+    /// The highest resident memory that any running node has had.
+    pub(super) peak_kib: u64,
+}
+
+impl Usage {
+    /// Waits for the end of all compactions, and returns the usage at that time.
+    pub(super) fn at_rest(system: &System) -> Result<Self> {
+        let mut before = Self::of(system)?;
+        let (mut after_writes, mut wrote_at) = (before, Instant::now());
+        while wrote_at.elapsed() < READ_ONLY_MAX {
+            sleep(INTERVAL);
+            let now = Self::of(system)?;
+            if now.written - before.written >= IDLE_WRITTEN {
+                (after_writes, wrote_at) = (now, Instant::now());
+            } else if now.cpu - before.cpu < IDLE_CPU {
+                return Ok(before);
+            }
+            before = now;
+        }
+        Ok(after_writes)
+    }
+
+    fn of(system: &System) -> Result<Self> {
+        let mut usage = Self::default();
+        for pid in (0..system.nodes).map(|node| system.cluster.pid(node)) {
+            let io = fs::read_to_string(format!("/proc/{pid}/io"))?;
+            let written = io
+                .lines()
+                .find_map(|line| line.strip_prefix("write_bytes: "));
+            usage.written += written
+                .context("the kernel counts no I/O")?
+                .parse::<u64>()?;
+            usage.cpu += processor_time(pid)?;
+            usage.peak_kib = usage.peak_kib.max(peak_rss_kib(pid)?);
+        }
+        let stat = fs::read_to_string("/proc/self/stat")?;
+        let (_, fields) = stat.rsplit_once(") ").context("the process has no name")?;
+        // The user time and the system time of the children, in ticks of 10 ms.
+        for ticks in fields.split(' ').skip(13).take(2) {
+            usage.command_cpu += Duration::from_millis(10) * ticks.parse::<u32>()?;
+        }
+        Ok(usage)
+    }
+}
