@@ -71,6 +71,8 @@ def start_writers(cluster: Cluster, mode: str, token: str) -> list[Process]:
     }
     if mode == "sentinel":
         commands["event-follower"] = [*python, "events"]
+    else:
+        commands["slot-follower"] = [*python, "slots"]
     arguments = [mode, token, str(REDIS_PORT), *(node.address for node in cluster.nodes)]
     variables = dict.fromkeys(["NODE_EXTRA_CA_CERTS", "SSL_CERT_FILE"], str(cluster.ca))
     return [

@@ -1,6 +1,6 @@
 """Writes with redis-py, and prints the time in milliseconds at which each successful write began.
 
-Usage: python -m drill.workers.writer library|events sentinel|cluster TOKEN PORT HOST...
+Usage: python -m drill.workers.writer library|events|slots sentinel|cluster TOKEN PORT HOST...
 """
 
 import sys
@@ -9,10 +9,10 @@ import time
 from contextlib import suppress
 from typing import Any
 
-from redis import Redis, RedisError, Sentinel
+from redis import Redis, RedisError, ResponseError, Sentinel
 from redis.backoff import NoBackoff
 from redis.cluster import ClusterNode, RedisCluster
-from redis.exceptions import RedisClusterException
+from redis.exceptions import BusyLoadingError, RedisClusterException
 from redis.retry import Retry
 
 
@@ -43,12 +43,42 @@ class EventFollower:
             time.sleep(1)
 
 
+class SlotFollower:
+    """Reads the slots again only after two broken connections in one call, as Jedis does."""
+
+    def __init__(self, nodes: list[tuple[str, int]], access: dict[str, Any]) -> None:
+        options = {"retry": Retry(NoBackoff(), 0), "socket_timeout": 2, **access}
+        self._nodes = {host: Redis(host, port, **options) for host, port in nodes}
+        self._read_slots()
+
+    def set(self, key: str, value: int) -> None:
+        for _ in range(2):
+            try:
+                self._primary.set(key, value)
+            except (BusyLoadingError, ResponseError):
+                raise
+            except RedisError:
+                continue
+            return
+        self._read_slots()
+        self._primary.set(key, value)
+
+    def _read_slots(self) -> None:
+        for node in self._nodes.values():
+            with suppress(RedisError):
+                slots: Any = node.execute_command("CLUSTER", "SLOTS")
+                self._primary: Redis = self._nodes[slots[0][2][0].decode()]
+                return
+
+
 def main(follows: str, mode: str, token: str, port: str, *hosts: str) -> None:
     access: dict[str, Any] = {"password": token, "ssl": True}
     nodes = [(host, int(port)) for host in hosts]
-    client: Redis | RedisCluster | EventFollower
+    client: Redis | RedisCluster | EventFollower | SlotFollower
     if follows == "events":
         client = EventFollower(nodes, access)
+    elif follows == "slots":
+        client = SlotFollower(nodes, access)
     elif mode == "sentinel":
         client = Sentinel(nodes, sentinel_kwargs=access).master_for("mymaster", **access)
     else:

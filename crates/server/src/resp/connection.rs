@@ -9,6 +9,7 @@
 //! registers no timer of its own.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -42,6 +43,8 @@ const SHARE_EXHAUSTED: ErrorReply = ErrorReply::constant("ERR max number of clie
 
 /// The maximum number of requests that are parsed before they run.
 const BATCH_REQUESTS_MAX: usize = 1024;
+/// Libraries send a pipeline below this many bytes in one piece.
+const PIECE_LEN_MIN: usize = 4096;
 /// The longest time between two polls of a connection.
 const TICK_MAX: Duration = Duration::from_secs(5);
 
@@ -68,6 +71,7 @@ pub(crate) async fn serve<T>(
         ),
         parser: RequestParser::default(),
         requests: VecDeque::new(),
+        pipeline_len: 0,
         share: None,
         request_len_max,
         app,
@@ -111,6 +115,8 @@ struct Handler<'a, T> {
     parser: RequestParser,
     /// The requests that are parsed and have not run.
     requests: VecDeque<Request>,
+    /// The bytes of requests since the client last waited for its replies.
+    pipeline_len: usize,
     /// Counts the connection against the namespace of its latest data command.
     share: Option<(Tenant, Reservation)>,
     request_len_max: usize,
@@ -141,7 +147,9 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
         self.transport.input.tenant = self.connection.tenant();
         loop {
             let is_authenticated = self.connection.is_authenticated();
+            let unparsed_len = self.transport.input.buffer.len();
             let parsed = self.parse(is_authenticated);
+            self.pipeline_len += unparsed_len - self.transport.input.buffer.len();
             let is_drained = matches!(parsed, Ok(true));
             while !self.requests.is_empty() {
                 self.execute().await?;
@@ -157,12 +165,29 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
                     login_due.unwrap_or_else(|| Instant::now() + self.app.limits.idle_timeout)
                 });
                 if self.connection.is_subscribed() && Box::pin(self.listen()).await? {
+                    self.connection.end_pipeline();
                     continue;
                 }
                 self.transport.flush().await?;
-                self.transport.fill(login_due, &self.parser).await?;
+                self.receive(login_due).await?;
             }
         }
+    }
+
+    /// Waits for more input. It continues the pipeline if a request is incomplete, or if it follows a
+    /// long piece without a wait.
+    async fn receive(&mut self, login_due: Option<Instant>) -> Result<(), End> {
+        let is_complete = self.transport.input.buffer.is_empty();
+        let mut fill = pin!(self.transport.fill(login_due, &self.parser));
+        poll_fn(|context| {
+            let filled = fill.as_mut().poll(context);
+            if is_complete && (self.pipeline_len < PIECE_LEN_MIN || filled.is_pending()) {
+                self.pipeline_len = 0;
+                self.connection.end_pipeline();
+            }
+            filled
+        })
+        .await
     }
 
     /// Sends a subscriber's messages until more input has arrived. Returns `false` instead of waiting

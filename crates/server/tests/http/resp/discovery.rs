@@ -169,13 +169,28 @@ async fn lone_node_stays_ready_for_level_one_and_never_replies_loading_after_a_w
     assert_eq!(subscriber.reply().await, "closed");
     until_readiness(&node, 200).await;
     // Any write counts. This one needs no replica, which the new node may not have yet.
-    redis
-        .expect(&[
-            ("SET k v INVALID", "-ERR"),
-            ("SELECT 0", "OK"),
-            ("INCR n", "-TRYAGAIN"),
-        ])
-        .await;
+    redis.write("SET k v INVALID\r\nSELE").await;
+    assert!(redis.reply().await.starts_with("-ERR"));
+    // The pipeline arrives in two pieces.
+    redis.write("CT 0\r\nINCR n\r\n").await;
+    assert_eq!(redis.reply().await, "OK");
+    assert!(redis.reply().await.starts_with("-TRYAGAIN"));
+}
+
+#[tokio::test]
+async fn node_without_a_quorum_closes_new_connections_without_a_reply_in_cluster_mode() {
+    let voter = Whole::start("n1", None).await;
+    let config = config_with(|resp| resp.cluster_mode = true);
+    let node = Whole::with(members::config("n2", Some(&voter)), config).await;
+    let mut subscriber = Redis::connect(node.resp_address).await;
+    until(&mut subscriber, "SUBSCRIBE news", |reply| {
+        !reply.starts_with('-')
+    })
+    .await;
+    let _frozen = voter.freeze().await;
+    assert_eq!(subscriber.reply().await, "closed");
+    let mut redis = Redis::connect(node.resp_address).await;
+    assert_eq!(redis.call("AUTH token").await, "closed");
 }
 
 #[tokio::test]

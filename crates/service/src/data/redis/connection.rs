@@ -67,6 +67,8 @@ pub struct Connection<'a> {
     /// The error with which the store has failed the running batch.
     error: OnceLock<Code>,
     received: shedding::Received,
+    /// Whether no request has run yet.
+    is_new: bool,
 }
 
 /// What the adapter does after [`Connection::execute`].
@@ -107,6 +109,7 @@ impl<'a> Connection<'a> {
             shown: 0,
             error: OnceLock::new(),
             received: shedding::Received::default(),
+            is_new: true,
         };
         connection.find_tenant();
         connection
@@ -265,7 +268,7 @@ impl<'a> Connection<'a> {
         self.batch.clear();
         let has_run = self.session.queued_len() == 0 && !matches!(flow, Flow::Blocked(_));
         self.received.has_written |= writes > 0 && has_run;
-        self.received.is_drained = requests.is_empty();
+        self.is_new = false;
         if self.error.get() == Some(&Code::WriteUnconfirmed) {
             Box::pin(self.redis.state.discovery.await_verdict()).await;
         }

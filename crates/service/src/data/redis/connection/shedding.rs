@@ -11,15 +11,13 @@ use super::{Connection, Flow};
 use crate::data::redis::{discovery, errors};
 use crate::error::ServiceError;
 
-/// The state of the requests that have arrived together.
+/// The state of the pipeline that the client is sending.
 ///
 /// Some libraries repeat a whole pipeline if any reply is `LOADING`. That reply therefore never follows
 /// a write, and no write follows it.
 #[derive(Default)]
 pub(super) struct Received {
     pub(super) has_written: bool,
-    /// Whether the latest batch has taken the last of the requests.
-    pub(super) is_drained: bool,
     has_replied_loading: AtomicBool,
 }
 
@@ -27,9 +25,6 @@ impl Received {
     /// Returns false if the remaining `requests` must be refused.
     #[inline]
     pub(super) fn begin_batch(&mut self, requests: &VecDeque<Request>) -> bool {
-        if self.is_drained {
-            *self = Self::default();
-        }
         let mut specs = requests.iter().flatten().map(Command::spec);
         !(*self.has_replied_loading.get_mut()
             && specs.any(|spec| spec.writes() || spec.id == Id::Exec))
@@ -47,6 +42,12 @@ impl Received {
 }
 
 impl<'a> Connection<'a> {
+    /// Notes that the client has waited for its replies, so that its next request starts a new pipeline.
+    #[inline]
+    pub fn end_pipeline(&mut self) {
+        self.received = Received::default();
+    }
+
     /// Returns whether a node that sheds its clients refuses the first of `requests`.
     #[cold]
     pub(super) fn is_shed(&self, requests: &VecDeque<Request>) -> bool {
@@ -80,6 +81,10 @@ impl<'a> Connection<'a> {
         requests: &mut VecDeque<Request>,
         output: &mut Output,
     ) -> Flow<'a> {
+        // Jedis in cluster mode looks for another node only after broken connections, and not after errors.
+        if self.is_new && self.redis.options().cluster_mode {
+            requests.clear();
+        }
         for request in requests.drain(..) {
             let reply = match request {
                 Ok(command) if command.spec().id == Id::Quit => Reply::OK,
