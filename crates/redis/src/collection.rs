@@ -254,10 +254,12 @@ impl<R: Rows> Collection<R> {
         } else {
             head.u8(FORMAT);
         }
+        // ORDER: a long node takes new rows when it is saved.
+        self.pages.save(&mut self.members.root)?;
+        self.pages.save(&mut self.scores.root)?;
         head.varint(self.pages.next_row);
-        for tree in [&mut self.members, &mut self.scores] {
+        for tree in [&self.members, &self.scores] {
             if tree.root.len() > 0 {
-                self.pages.save(&mut tree.root)?;
                 tree.root.encode(&mut head);
             }
         }

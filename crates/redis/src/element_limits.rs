@@ -1,53 +1,40 @@
 //! [`ElementLimits`]: the largest elements that a collection accepts.
 //!
-//! An element of a list, the value of a field and an entry of a stream can take many rows, and may be as
-//! large as a string. A member or a field name is a key in a node of the tree, and must fit into one row.
+//! Once all members of the cluster can divide an element among rows, it may be as large as a string.
 
 use ringwood_strong::program::Store;
 
-use crate::collection::{Element, Shape};
+use crate::collection::Element;
 
-/// The head of a sorted set can have four keys of this size, and still fits into a log entry.
-const NAME_LEN_MAX: usize = 3 << 20;
-
-/// The limits of one store, in bytes. A failed check returns the exceeded limit.
+/// The limit of one store for each string in an element, in bytes. A failed check returns the limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElementLimits {
-    name: usize,
-    value: usize,
+    len_max: usize,
 }
 
 impl ElementLimits {
     pub(crate) fn of(store: &dyn Store) -> Self {
-        let long = if store.has_long_elements() {
-            store.string_len_max()
-        } else {
-            0
+        let len_max = match store.has_long_elements() {
+            true => store.value_len_max().max(store.string_len_max()),
+            false => store.value_len_max(),
         };
-        let plain = store.value_len_max();
-        Self {
-            name: plain.max(long.min(NAME_LEN_MAX)),
-            value: plain.max(long),
-        }
+        Self { len_max }
     }
 
     pub(crate) fn check<'e>(
         self,
-        shape: Shape,
         elements: impl IntoIterator<Item = &'e Element>,
     ) -> Result<(), usize> {
-        elements.into_iter().try_for_each(|element| match shape {
-            Shape::List => self.check_value(element.member.len()),
-            _ if element.member.len() > self.name => Err(self.name),
-            _ => self.check_value(element.value.len()),
-        })
+        elements
+            .into_iter()
+            .try_for_each(|one| self.check_value(one.member.len().max(one.value.len())))
     }
 
     pub(crate) const fn check_value(self, len: usize) -> Result<(), usize> {
-        if len <= self.value {
+        if len <= self.len_max {
             Ok(())
         } else {
-            Err(self.value)
+            Err(self.len_max)
         }
     }
 }

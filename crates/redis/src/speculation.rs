@@ -24,6 +24,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use ringwood_env::UnixMillis;
 use ringwood_strong::model::limits::LARGE_PROGRAM_LEN_MAX;
 use ringwood_strong::model::{Error, Program, ShardId, Sharding};
 use ringwood_strong::program::{Halt, STEP_WORK, Store};
@@ -69,6 +70,8 @@ pub struct Speculation {
     confirmed: BTreeSet<Read>,
     /// The number of declared keys to fetch ahead when a run next lacks one.
     prefetch_count: usize,
+    /// The time by which the shards judge expiry, instead of by their clocks.
+    time: Option<UnixMillis>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -134,6 +137,12 @@ impl Speculation {
         self.confirmed.clear();
     }
 
+    /// Keeps the keys that expire after `time` alive for these commands, as Redis does during a script.
+    /// The caller claims all keys, so that the shards do not delete them either.
+    pub const fn stop_clock(&mut self, time: UnixMillis) {
+        self.time = Some(time);
+    }
+
     /// Returns an empty output for each client of a shared speculation, so that its commands run on their own.
     /// Returns `None` for a transaction.
     #[must_use]
@@ -184,6 +193,7 @@ impl Speculation {
             let guessed = reads.iter().map(|read| (read.clone(), self.digest(read)));
             let program = Request::Fetch {
                 reads: guessed.collect(),
+                time: self.time,
             }
             .program(shard);
             Fetch { program, reads }
@@ -232,7 +242,14 @@ impl Speculation {
         for (&shard, writes) in run.footprint.writes.iter().filter(|_| run.stop.is_none()) {
             shards.entry(shard).or_default().1.clone_from(writes);
         }
-        let program = |(shard, (reads, writes))| Request::Commit { reads, writes }.program(shard);
+        let program = |(shard, (reads, writes))| {
+            Request::Commit {
+                reads,
+                writes,
+                time: self.time,
+            }
+            .program(shard)
+        };
         shards.into_iter().map(program).collect()
     }
 

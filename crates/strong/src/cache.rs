@@ -7,10 +7,13 @@
 //! # Invariants
 //! - `eviction-1`: a shard keeps a candidate that has been written or read since its census.
 //! - `eviction-2`: the evictor counts only the shards that have just responded. An unavailable shard
-//!   therefore cannot make it delete from a cache that fits. The sizes of large values can be one lap old.
+//!   therefore cannot make it delete from a cache that fits. It counts only the large values that a
+//!   census has confirmed since the cache last fitted.
 
 mod evictor;
+mod large_values;
 mod recency;
+mod search;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -19,10 +22,22 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_wire::encoded_fields;
 
+use self::timeline::Timeline;
 use crate::model::Revision;
 
 pub use evictor::{Evictor, Goal, Plan};
 pub(crate) use recency::Recency;
+
+/// The request for a [`Census`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Query {
+    /// The start of the page, if one is needed.
+    pub(crate) start: Option<Bytes>,
+    /// The keys of known large values, whose sizes the evictor confirms.
+    pub(crate) large_keys: Vec<Bytes>,
+}
+
+encoded_fields!(Query { start, large_keys });
 
 /// The size of a shard, and optionally one page of its keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,6 +53,10 @@ pub struct Census {
     pub(crate) page: Vec<Candidate>,
     /// The key at which the next page starts.
     pub(crate) next: Option<Bytes>,
+    /// The size of the large value of each key in the query, or 0 if the key no longer has one.
+    pub(crate) large_lens: Vec<u64>,
+    /// The leader's timeline, if this is the first page.
+    pub(crate) timeline: Timeline,
 }
 
 encoded_fields!(Census {
@@ -47,7 +66,9 @@ encoded_fields!(Census {
     bytes,
     is_warm,
     page,
-    next
+    next,
+    large_lens,
+    timeline
 });
 
 /// One key in a [`Census`].

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_wire::encoded_fields;
 
-use crate::cache::{Candidate, Census};
+use crate::cache::{Candidate, Census, Query};
 use crate::model::{Error, KeyRange, Kind, Limit, Record};
 
 pub use memory::MemoryStore;
@@ -177,8 +177,12 @@ pub trait Store {
     /// watches of the shard must read their keys again.
     fn clear(&mut self) -> Result<(), Halt>;
 
-    /// Describes the shard for an [eviction](crate::cache), with the page of keys that starts at `from`.
-    fn census(&mut self, _from: Option<Bytes>) -> Result<Census, Halt> {
+    /// Treats the stored keys that expire after `time` as alive for the rest of the run. `time` must not
+    /// precede the client's request.
+    fn stop_clock(&mut self, _time: UnixMillis) {}
+
+    /// Describes the shard for an [eviction](crate::cache).
+    fn census(&mut self, _query: Query) -> Result<Census, Halt> {
         Ok(Census::default())
     }
 

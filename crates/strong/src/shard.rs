@@ -146,6 +146,12 @@ impl Shard {
         self.state.apply_decoded(entry);
     }
 
+    /// Notes that the next entry is applied at `now`, so that a cache can tell the age of its keys.
+    #[inline]
+    pub(crate) fn mark_time(&self, now: Now) {
+        self.recency.mark(self.applied(), now.latest());
+    }
+
     /// Returns the revision of the last applied entry.
     #[must_use]
     pub fn applied(&self) -> Revision {

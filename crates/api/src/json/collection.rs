@@ -200,4 +200,8 @@ pub struct CollectionBody {
     /// The expiry time, in milliseconds since the Unix epoch. Without it, the key does not expire.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<u64>,
+    /// Whether a further part follows. A hash then waits a minute for it, even if all its fields have
+    /// expired.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub more: bool,
 }

@@ -9,7 +9,9 @@ use std::ops::Range;
 
 use anyhow::{Result, bail};
 use ringwood_api::error::Code;
-use ringwood_api::json::{CollectionBody, CollectionReply, CollectionType, KeyText, WriteReply};
+use ringwood_api::json::{
+    CollectionBody, CollectionReply, CollectionType, Element, KeyText, WriteReply,
+};
 use ringwood_cli_core::client::{Client, ClientError, len_in_batch};
 use ringwood_cli_core::retry::Retry;
 use ringwood_cli_core::ui::output::printable;
@@ -111,6 +113,7 @@ impl Part {
     /// Returns the request for some of the elements, which follows those for the earlier ones.
     fn piece(&self, range: Range<usize>) -> CollectionBody {
         let CollectionBody { kind, offset, .. } = self.body;
+        let has_more = self.body.more || range.end < self.body.elements.len();
         CollectionBody {
             offset: match matches!(kind, CollectionType::List | CollectionType::String)
                 || range.start == 0
@@ -119,6 +122,7 @@ impl Part {
                 // The earlier elements may have repeated each other, so their number is unknown.
                 false => offset.max(1),
             },
+            more: has_more && all_expire(&self.body.elements[range.clone()]),
             elements: self.body.elements[range].to_vec(),
             ..self.body
         }
@@ -138,6 +142,12 @@ impl Part {
             call.idempotency_key(&idempotency_key).wait()
         })
     }
+}
+
+/// Returns whether a hash with these fields could end before its next part. No other part announces
+/// that part, because releases before 0.17.0 reject `more`.
+fn all_expire(elements: &[Element]) -> bool {
+    elements.iter().all(|one| one.expires_at.is_some())
 }
 
 /// The errors that concern one part, and not the whole import.
@@ -209,6 +219,7 @@ impl<'a> Parts<'a> {
         let body = CollectionBody {
             kind: reply.kind,
             offset,
+            more: self.offset.is_some() && all_expire(&reply.elements),
             elements: reply.elements,
             encoding: reply.encoding,
             expires_at: reply.expires_at,

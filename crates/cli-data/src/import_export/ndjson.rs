@@ -117,6 +117,7 @@ struct Item {
     size: Option<u64>,
     #[serde(deserialize_with = "list")]
     elements: Vec<Element>,
+    more: Option<bool>,
     // These fields describe the original write and do not apply to the import.
     #[serde(rename = "version")]
     _version: IgnoredAny,
@@ -279,6 +280,7 @@ impl Items {
             offset: item.offset.unwrap_or(0),
             encoding: (self.encoding).resolve(item.encoding, &first.value, self.format),
             elements: item.elements,
+            more: item.more.unwrap_or(false),
             expires_at: expiry_time(item.expires_at)?,
         };
         Ok(Part::new(key, body))

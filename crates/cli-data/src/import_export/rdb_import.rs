@@ -224,6 +224,20 @@ impl<'a> Importer<'a> {
         }
     }
 
+    /// Returns whether `key` is in a selected database, and has not expired.
+    pub(super) fn wants(&self, key: &Key) -> bool {
+        self.args.database.is_none_or(|only| only == key.database)
+            && key.expires_at.is_none_or(|time| time > self.now)
+    }
+
+    /// Handles the remaining `items` of `key`, and its end.
+    pub(super) fn handle_key(&mut self, key: &Key, items: Vec<Item>) -> Result<()> {
+        for item in items {
+            self.handle(Event::Item(key, item))?;
+        }
+        self.handle(Event::End(key))
+    }
+
     pub(super) fn handle(&mut self, event: Event<'_>) -> Result<()> {
         let (only, now) = (self.args.database, self.now);
         let has_expired = |key: &Key| key.expires_at.is_some_and(|time| time <= now);
@@ -243,7 +257,7 @@ impl<'a> Importer<'a> {
             }
             Event::End(key) => {
                 self.expired += u64::from(has_expired(key));
-                self.end_part(key)?;
+                self.end_part(key, false)?;
                 (self.part, self.now) = (None, now_ms());
             }
             Event::Functions(source) => self.libraries.push(source),
@@ -348,25 +362,29 @@ impl<'a> Importer<'a> {
         element: Element,
         size: usize,
     ) -> Result<()> {
+        if self
+            .part
+            .as_ref()
+            .is_some_and(|&(_, size)| size >= PART_SIZE)
+        {
+            self.end_part(key, true)?;
+        }
         let first = CollectionBody {
             kind,
             offset: 0,
             elements: Vec::new(),
             encoding: Encoding::Base64,
             expires_at: key.expires_at,
+            more: false,
         };
         let (body, part_size) = self.part.get_or_insert((first, 0));
         body.elements.push(element);
         *part_size += size;
-        if *part_size >= PART_SIZE {
-            self.end_part(key)
-        } else {
-            Ok(())
-        }
+        Ok(())
     }
 
-    /// Moves the collected elements to the window.
-    fn end_part(&mut self, key: &Key) -> Result<()> {
+    /// Moves the collected elements to the window. `more` states whether the key has further ones.
+    fn end_part(&mut self, key: &Key, more: bool) -> Result<()> {
         let Some((body, size)) = self.part.take_if(|(body, _)| !body.elements.is_empty()) else {
             return Ok(());
         };
@@ -377,7 +395,10 @@ impl<'a> Importer<'a> {
         };
         self.part = Some((next, 0));
         self.queue(
-            Writes::Part(Part::new(key.name.to_vec(), body)),
+            Writes::Part(Part::new(
+                key.name.to_vec(),
+                CollectionBody { more, ..body },
+            )),
             key.name.len() + size,
         )
     }

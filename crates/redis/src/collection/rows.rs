@@ -1,14 +1,15 @@
 //! [`Rows`]: the access of a collection to its stored rows.
 //!
 //! A *long* value is divided among rows with consecutive numbers. Its entry names the first of them, and
-//! has their count in the bits from 48 on.
+//! has their count in the bits from 48 on. A node with a long member is divided in the same way.
 
+use std::mem;
 use std::ops::Range;
 
 use bytes::Bytes;
 use ringwood_wire::{Reader, Writer};
 
-use super::node::{Child, Node, RowId, Value};
+use super::node::{Child, Node, RowId, Separator, Value};
 
 /// A value above this size, in bytes, gets a row of its own, so that changes of its neighbours do
 /// not copy it.
@@ -17,6 +18,8 @@ const INLINE_LEN_MAX: usize = 128;
 const WHOLE_LEN_MAX: usize = 1 << 20;
 const PIECE_LEN: usize = 256 << 10;
 const COUNT_SHIFT: u32 = 48;
+/// A node above this size is long. A head with two smaller roots still fits into a log entry.
+const NODE_LEN_MAX: usize = 3 << 20;
 
 /// The element rows of one collection.
 pub trait Rows {
@@ -35,7 +38,7 @@ pub trait Rows {
     /// If the storage fails or is full.
     fn set(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), Self::Error>;
 
-    /// Returns whether a long value may be divided among several rows.
+    /// Returns whether a long value or node may be divided among several rows.
     fn may_divide(&self) -> bool {
         false
     }
@@ -95,7 +98,7 @@ impl<R: Rows> Pages<R> {
         if let Some(node) = child.node.take() {
             return Ok(*node);
         }
-        let row = self.get(child.row)?;
+        let row = self.read(child.row)?;
         let mut from = Reader(&row);
         let node = Node::decode(&row, &mut from).filter(|node| {
             from.is_empty() && node.height() + 1 == height && node.len() == child.len
@@ -105,23 +108,14 @@ impl<R: Rows> Pages<R> {
         Ok(node)
     }
 
-    /// Writes the changed nodes below `node`.
-    pub(super) fn save(&mut self, node: &mut Node) -> Result<(), R::Error> {
-        let Node::Branch(_, children) = node else {
-            return Ok(());
-        };
-        for child in children {
-            let Some(node) = &mut child.node else {
-                continue;
-            };
-            self.save(node)?;
-            if std::mem::take(&mut child.is_dirty) {
-                let mut row = Writer::new();
-                node.encode(&mut row);
-                self.set(child.row, Some(row.into_vec().into()))?;
-            }
+    /// Writes the changed nodes below `root`. A long root leaves the head, as the only child of a new root.
+    pub(super) fn save(&mut self, root: &mut Node) -> Result<(), R::Error> {
+        if self.is_long(root.size()) {
+            let (height, long) = (root.height() + 1, mem::replace(root, Node::EMPTY));
+            let child = Child::new(Separator::default(), self.allocate(), long);
+            *root = Node::Branch(height, vec![child]);
         }
-        Ok(())
+        self.save_children(root).map(drop)
     }
 
     /// Writes the rows below the stored `node` to `to`, under the same numbers.
@@ -136,7 +130,15 @@ impl<R: Rows> Pages<R> {
                 for child in children {
                     let (mut node, mut row) = (self.take(child, *height)?, Writer::new());
                     node.encode(&mut row);
-                    to.set(&child.row.to_be_bytes(), Some(row.into_vec().into()))?;
+                    let row = Bytes::from(row.into_vec());
+                    let piece_len = if is_divided(child.row) {
+                        PIECE_LEN
+                    } else {
+                        row.len()
+                    };
+                    for (number, piece) in pieces(child.row).zip(row.chunks(piece_len)) {
+                        to.set(&number.to_be_bytes(), Some(row.slice_ref(piece)))?;
+                    }
                     self.copy(&mut node, to)?;
                 }
             }
@@ -147,8 +149,7 @@ impl<R: Rows> Pages<R> {
     pub(super) fn value(&mut self, value: &Value) -> Result<Bytes, R::Error> {
         match value {
             Value::Inline(value) => Ok(value.clone()),
-            Value::Row(row) if row >> COUNT_SHIFT > 0 => self.join(pieces(*row)),
-            Value::Row(row) => self.get(*row),
+            Value::Row(row) => self.read(*row),
         }
     }
 
@@ -157,14 +158,14 @@ impl<R: Rows> Pages<R> {
             return Ok(Value::Inline(value));
         }
         if value.len() > WHOLE_LEN_MAX && self.rows.may_divide() {
-            return self.divide(&value);
+            return self.divide(&value).map(Value::Row);
         }
         let row = self.allocate();
         self.set(row, Some(value))?;
         Ok(Value::Row(row))
     }
 
-    /// Deletes the rows of the value that an entry names with `row`.
+    /// Deletes the rows of the value or the node at `row`.
     pub(super) fn release(&mut self, row: RowId) -> Result<(), R::Error> {
         pieces(row).try_for_each(|row| self.set(row, None))
     }
@@ -174,18 +175,65 @@ impl<R: Rows> Pages<R> {
         self.next_row - 1
     }
 
-    pub(super) fn set(&mut self, row: RowId, value: Option<Bytes>) -> Result<(), R::Error> {
+    /// Returns whether a child has moved to other rows, which changes `node` too.
+    fn save_children(&mut self, node: &mut Node) -> Result<bool, R::Error> {
+        let Node::Branch(_, children) = node else {
+            return Ok(false);
+        };
+        let mut has_moved = false;
+        for child in children {
+            let Some(node) = &mut child.node else {
+                continue;
+            };
+            child.is_dirty |= self.save_children(node)?;
+            if mem::take(&mut child.is_dirty) {
+                let row = self.write_node(node, child.row)?;
+                has_moved |= mem::replace(&mut child.row, row) != row;
+            }
+        }
+        Ok(has_moved)
+    }
+
+    /// Replaces the node at `row`, and returns its new place. It moves only if it is or was long.
+    fn write_node(&mut self, node: &Node, mut row: RowId) -> Result<RowId, R::Error> {
+        let mut encoded = Writer::new();
+        node.encode(&mut encoded);
+        let encoded = Bytes::from(encoded.into_vec());
+        if self.is_long(encoded.len()) {
+            self.rows.reserve(encoded.len())?;
+            self.release(row)?;
+            return self.divide(&encoded);
+        }
+        if is_divided(row) {
+            self.release(row)?;
+            row = self.allocate();
+        }
+        self.set(row, Some(encoded)).and(Ok(row))
+    }
+
+    fn is_long(&self, node_len: usize) -> bool {
+        node_len > NODE_LEN_MAX && self.rows.may_divide()
+    }
+
+    fn read(&mut self, row: RowId) -> Result<Bytes, R::Error> {
+        match is_divided(row) {
+            true => self.join(pieces(row)),
+            false => self.get(row),
+        }
+    }
+
+    fn set(&mut self, row: RowId, value: Option<Bytes>) -> Result<(), R::Error> {
         self.rows.set(&row.to_be_bytes(), value)
     }
 
     #[cold]
-    fn divide(&mut self, value: &Bytes) -> Result<Value, R::Error> {
+    fn divide(&mut self, value: &Bytes) -> Result<RowId, R::Error> {
         let first = self.next_row;
         for piece in value.chunks(PIECE_LEN) {
             let row = self.allocate();
             self.set(row, Some(value.slice_ref(piece)))?;
         }
-        Ok(Value::Row(first | (self.next_row - first) << COUNT_SHIFT))
+        Ok(first | (self.next_row - first) << COUNT_SHIFT)
     }
 
     #[cold]
@@ -202,7 +250,11 @@ impl<R: Rows> Pages<R> {
     }
 }
 
-/// Returns the rows of the value that an entry names with `row`.
+const fn is_divided(row: RowId) -> bool {
+    row >> COUNT_SHIFT > 0
+}
+
+/// Returns the rows of the value or the node at `row`.
 fn pieces(row: RowId) -> Range<RowId> {
     let first = row % (1 << COUNT_SHIFT);
     first..first + (row >> COUNT_SHIFT).max(1)

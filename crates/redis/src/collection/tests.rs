@@ -14,6 +14,10 @@ struct Memory {
 impl Rows for &mut Memory {
     type Error = Damaged;
 
+    fn may_divide(&self) -> bool {
+        true
+    }
+
     fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, Damaged> {
         self.accesses += 1;
         Ok(self.rows.get(key).cloned())
@@ -277,5 +281,41 @@ fn replacement_writes_only_a_leaf_that_differs() {
         assert!(!stored.with(|open| open.add(field(7, value))).unwrap());
         assert_eq!(stored.memory.accesses, accesses);
         assert!(stored.all().contains(&field(7, value)));
+    }
+}
+
+#[test]
+fn tree_2_long_members_keep_the_head_and_the_rows_short_and_leave_no_rows() {
+    // With one score and a shared prefix, the separators of a sorted set are long too.
+    let long = |last: u8| Bytes::from([vec![b'0'; 3 << 20], vec![last]].concat());
+    let members = Vec::from_iter((0..2).map(long).chain((0..20).map(member)));
+    for shape in [Shape::Hash, Shape::SortedSet] {
+        let mut stored = Stored::new(shape, []);
+        let element =
+            |member: &Bytes, value: &'static str| Element::field(member.clone(), value.into());
+        for value in ["old", "new"] {
+            for member in &members {
+                stored
+                    .with(|open| open.add(element(member, value)))
+                    .unwrap();
+                assert!(
+                    stored
+                        .memory
+                        .rows
+                        .values()
+                        .chain(&stored.head)
+                        .all(|row| row.len() < 1 << 20)
+                );
+            }
+        }
+        let mut copy = Memory::default();
+        let open = Collection::open(shape, stored.head.as_ref().unwrap(), &mut stored.memory);
+        open.unwrap().copy_rows(&mut &mut copy).unwrap();
+        assert!(copy.rows == stored.memory.rows);
+        assert!(shape != Shape::Hash || stored.all().iter().all(|one| one.value == "new"));
+        for member in &members {
+            assert!(stored.with(|open| open.remove(member)).unwrap());
+        }
+        assert!(stored.head.is_none() && stored.memory.rows.is_empty());
     }
 }

@@ -91,7 +91,7 @@ impl Tree {
                 [] => Node::EMPTY,
                 [only] => {
                     let node = pages.take(only, *height)?;
-                    pages.set(only.row, None)?;
+                    pages.release(only.row)?;
                     node
                 }
                 _ => break,
@@ -201,7 +201,7 @@ fn remove<R: Rows>(
         remove(node, pages, ranks)?;
         (child.len, child.is_dirty) = (node.len(), true);
         if child.len == 0 {
-            pages.set(children.remove(at).row, None)?;
+            pages.release(children.remove(at).row)?;
         }
     }
     match parts.first() {
@@ -235,7 +235,7 @@ fn merge_if_small<R: Rows>(
     let lower = &mut children[upper_at - 1];
     pages.load(lower, height)?.merge(upper.key, upper_node);
     (lower.len, lower.is_dirty) = (lower.len + upper.len, true);
-    pages.set(upper.row, None)
+    pages.release(upper.row)
 }
 
 /// Returns the children that hold some of `ranks`, each with those ranks relative to its start.

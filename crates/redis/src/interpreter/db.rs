@@ -364,7 +364,7 @@ impl<'a> Db<'a> {
         let mut collection = self.empty(key, shape);
         let elements = Vec::from_iter(elements);
         let limits = ElementLimits::of(&*self.store());
-        limits.check(shape, &elements).or_else(too_large)?;
+        limits.check(&elements).or_else(too_large)?;
         self.spend(elements.len().saturating_mul(ROW_WORK))?;
         let (rows_len, scratch_len) = collection.fill_memory(&elements);
         self.built_len.set(self.built_len.get() + rows_len);
@@ -477,7 +477,7 @@ impl Open<'_> {
         let len = self.len();
         let limits = ElementLimits::of(&*self.rows().db.store());
         for element in elements {
-            limits.check(self.shape(), [&element]).or_else(too_large)?;
+            limits.check([&element]).or_else(too_large)?;
             self.rows().db.spend(2 * ROW_WORK)?;
             self.add(element)?;
         }

@@ -36,7 +36,7 @@ encoded_fields!(Edit {
 impl Edit {
     /// Returns false, and changes nothing, if the collection is not as the edit expects.
     pub(super) fn apply(self, store: &mut dyn Store, key: &Bytes) -> Result<bool, Halt> {
-        check_sizes(store, self.kind, self.new.as_slice())?;
+        check_sizes(store, self.new.as_slice())?;
         let Some(head) = store.get(key)?.filter(|head| head.kind == self.kind) else {
             return Ok(false);
         };

@@ -101,10 +101,25 @@ impl Part {
     /// Replaces `key` with the part, or adds the part if its offset is not 0. Returns false, and
     /// changes nothing, if the elements before the offset are missing.
     pub(crate) fn write(self, store: &mut dyn Store, key: &Bytes) -> Result<bool, Halt> {
+        self.write_keeping(store, key, 0)
+    }
+
+    /// Like [`write`](Self::write), and keeps a hash for its next part even if all its fields expire.
+    pub(crate) fn write_early(self, store: &mut dyn Store, key: &Bytes) -> Result<bool, Halt> {
+        let kept_until = store.ttl_start().saturating_add(NEXT_PART_MS);
+        self.write_keeping(store, key, kept_until)
+    }
+
+    fn write_keeping(
+        self,
+        store: &mut dyn Store,
+        key: &Bytes,
+        kept_until: UnixMillis,
+    ) -> Result<bool, Halt> {
         if self.kind == Kind::CHUNKED {
             return string::write(store, key, self);
         }
-        check_sizes(store, self.kind, &self.elements)?;
+        check_sizes(store, &self.elements)?;
         let mut collection = if self.offset == 0 {
             store.put(key, unfinished(self.kind))?;
             let may_annotate = store.annotates_heads();
@@ -141,7 +156,6 @@ impl Part {
         }
         match collection.save()? {
             Some(value) => {
-                let kept_until = store.ttl_start().saturating_add(NEXT_PART_MS);
                 store.update(key, value)?;
                 lifetime::set_expiry(store, key, self.expires_at, kept_until)?;
             }
@@ -198,14 +212,8 @@ impl Restore {
     }
 }
 
-/// Saves the unchanged collection `key`, which ends its wait for a further part.
-pub(super) fn save_again(store: &mut dyn Store, key: &Bytes, head: &Head) -> Result<(), Halt> {
-    let saved = open(store, key, head)?.save()?;
-    saved.map_or(Ok(()), |value| lifetime::update(store, key, value))
-}
-
-pub(super) fn check_sizes(store: &dyn Store, kind: Kind, elements: &[Element]) -> Result<(), Halt> {
-    let checked = ElementLimits::of(store).check(shape(kind)?, elements);
+pub(super) fn check_sizes(store: &dyn Store, elements: &[Element]) -> Result<(), Halt> {
+    let checked = ElementLimits::of(store).check(elements);
     checked.map_err(|max| Limit::ValueLen { max: max as u64 }.into())
 }
 

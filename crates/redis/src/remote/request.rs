@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_strong::cache::Candidate;
+use ringwood_strong::cache::{Candidate, Query};
 use ringwood_strong::model::{Error, Kind, Operation, Program, ShardId};
 use ringwood_strong::program::{Halt, Head, Store};
 use ringwood_wire::{Encoded, encoded_variants};
@@ -27,16 +27,21 @@ pub enum Request {
     /// optional values, for at least the first row.
     ReadRows { key: Bytes, rows: Vec<Bytes> },
     /// Performs `reads`, until about 1 MiB is reached. The output has an entry for at least the first
-    /// one: its answer, or nothing if that has the given digest. It needs peer protocol 15.
-    Fetch { reads: Vec<(Read, Option<Digest>)> },
+    /// one: its answer, or nothing if that has the given digest. The holder of a claim of all keys
+    /// [stops the clock](Store::stop_clock) at `time`. It needs peer protocol 15.
+    Fetch {
+        reads: Vec<(Read, Option<Digest>)>,
+        time: Option<UnixMillis>,
+    },
     /// Applies `writes` if the answers to all `reads` have the given digests, and otherwise fails with
-    /// [`Error::Conflict`]. It needs peer protocol 15.
+    /// [`Error::Conflict`]. `time` is that of the fetches. It needs peer protocol 15.
     Commit {
         reads: Vec<(Read, Digest)>,
         writes: Vec<Write>,
+        time: Option<UnixMillis>,
     },
-    /// Calls [`Store::census`] with `start`. It needs peer protocol 15.
-    Census { start: Option<Bytes> },
+    /// Calls [`Store::census`] with `query`. It needs peer protocol 15.
+    Census { query: Query },
     /// Calls [`Store::evict`] with `victims`. It needs peer protocol 15.
     Evict { victims: Vec<Candidate> },
     /// Applies `writes` in order.
@@ -47,6 +52,9 @@ pub enum Request {
     /// Stores a `part` of the collection `key`. The output is false if the part does not continue
     /// the collection.
     WritePart { key: Bytes, part: Part },
+    /// Like `WritePart`, for a hash that must outlast its fields until a further part arrives. It needs
+    /// peer protocol 15.
+    WriteEarlyPart { key: Bytes, part: Part },
     /// Applies an `edit` to the collection `key`. The output is false if its expectation fails. It
     /// needs peer protocol 12.
     Edit { key: Bytes, edit: Edit },
@@ -62,10 +70,11 @@ encoded_variants!(Request {
     5 => Restore { restore },
     16 => Edit { key, edit },
     // Releases up to 0.16.0 use 20 for their own eviction.
-    21 => Fetch { reads },
-    22 => Commit { reads, writes },
-    23 => Census { start },
+    21 => Fetch { reads, time },
+    22 => Commit { reads, writes, time },
+    23 => Census { query },
     24 => Evict { victims },
+    33 => WriteEarlyPart { key, part },
 });
 
 /// A call of the method of [`Store`] with the same name.
@@ -131,7 +140,10 @@ impl Request {
             _ => false,
         };
         Program {
-            is_optimistic: matches!(self, Self::Commit { .. }),
+            is_optimistic: matches!(
+                self,
+                Self::Commit { .. } | Self::Fetch { time: Some(_), .. }
+            ),
             ..Program::new(shard, code, is_read_only)
         }
     }
@@ -155,13 +167,25 @@ impl Request {
     }
 
     fn apply(self, store: &mut dyn Store) -> Result<Vec<u8>, Halt> {
+        if let Self::Fetch {
+            time: Some(time), ..
+        }
+        | Self::Commit {
+            time: Some(time), ..
+        } = self
+        {
+            store.stop_clock(time);
+        }
         match self {
             Self::ReadRows { key, rows } => return Ok(read_rows(store, &key, &rows)?.to_vec()),
             Self::ReadPart { key, range } => return Ok(Part::read(store, &key, range)?.to_vec()),
             Self::WritePart { key, part } => return Ok(part.write(store, &key)?.to_vec()),
-            Self::Fetch { reads } => return Ok(fetch(store, &reads)?.to_vec()),
-            Self::Commit { reads, writes } => commit(store, &reads, writes)?,
-            Self::Census { start } => return Ok(store.census(start)?.to_vec()),
+            Self::WriteEarlyPart { key, part } => {
+                return Ok(part.write_early(store, &key)?.to_vec());
+            }
+            Self::Fetch { reads, .. } => return Ok(fetch(store, &reads)?.to_vec()),
+            Self::Commit { reads, writes, .. } => commit(store, &reads, writes)?,
+            Self::Census { query } => return Ok(store.census(query)?.to_vec()),
             Self::Evict { victims } => return Ok(store.evict(&victims)?.to_vec()),
             Self::Edit { key, edit } => return Ok(edit.apply(store, &key)?.to_vec()),
             Self::Write { writes } => writes.into_iter().try_for_each(|one| one.apply(store))?,

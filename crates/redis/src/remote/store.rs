@@ -19,7 +19,7 @@ use ringwood_strong::program::{Halt, Head, KeyVisitor, ROW_WORK, Store};
 
 use self::log::WriteLog;
 use super::facts::{Facts, Wanted};
-use super::parts::{self, Part, PartRange};
+use super::parts::{Part, PartRange};
 use super::read::{Answer, Read};
 use super::request::{Request, Write};
 
@@ -235,15 +235,7 @@ impl<'a> RemoteStore<'a> {
         };
         match Part::read(self, from, all)? {
             Some((len, part)) if len == part.elements.len() as u64 => {
-                part.write(self, to)?;
-                // No further part follows, so a hash ends with its last field.
-                let copy = self
-                    .get(to)?
-                    .filter(|copy| copy.expires_at != head.expires_at);
-                match copy {
-                    Some(copy) => parts::save_again(self, to, &copy),
-                    None => Ok(()),
-                }
+                part.write(self, to).map(drop)
             }
             Some(_) => Err(Limit::TransactionLen.into()),
             None => {

@@ -156,11 +156,11 @@ impl Rounds {
         duty: Duty,
     ) -> bool {
         self.failed.retain(|_, until| Instant::now() < *until);
-        let pages = self
+        let queries = self
             .evictor
             .begin(duty.goal, sharding, &duty.shards)
             .into_iter();
-        let requests = pages.map(|(shard, start)| (shard, remote::Request::Census { start }));
+        let requests = queries.map(|(shard, query)| (shard, remote::Request::Census { query }));
         let censuses = self.call_all(backend, cache, requests.collect()).await;
         let plan = self.evictor.plan(censuses);
         let requests = (plan.victims.into_iter())

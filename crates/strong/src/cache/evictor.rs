@@ -1,34 +1,23 @@
 //! [`Evictor`]: chooses the keys that a cache deletes, among all its shards.
 //!
-//! The evictor reads all keys in *laps*, and keeps the oldest ones in a bounded *pool*. Neighbouring keys
-//! often have the same age, so a part of a lap does not show which keys are old. Only a whole lap therefore
-//! sets the *cutoff*, which the oldest eighth of the keys do not exceed. The evictor deletes the pool's keys
-//! up to the cutoff, oldest first, and reads further pages when it has none left.
+//! In each round it adds up the sizes of the shards, and takes the excess from the oldest keys that its
+//! [`Search`] has found.
 
 use std::collections::BTreeMap;
 use std::mem;
 
 use bytes::Bytes;
-use ringwood_env::UnixMillis;
 
+use super::large_values::LargeValues;
+use super::search::Search;
 use super::timeline::Timeline;
-use super::{Candidate, Census};
-use crate::model::{KeyRange, Revision, ShardId, Sharding};
+use super::{Candidate, Census, Query};
+use crate::model::{ShardId, Sharding};
 
-/// One lap finds victims among this fraction of the keys.
-const OLDEST_DIVISOR: usize = 8;
-/// The maximum memory of the pool, and that of one candidate apart from its key, in bytes.
-const POOL_LEN_MAX: usize = 4 << 20;
-const CANDIDATE_OVERHEAD: usize = 200;
-/// The sample of a lap is halved when it has this many ranks.
-const SAMPLE_MAX: usize = 4096;
 /// The maximum number of victims in one plan, for each shard of the cache.
 const VICTIMS_PER_SHARD: usize = 1000;
 /// A cache that exceeds its quota by this many bytes no longer waits for its leaders to warm up.
 const URGENT_LEN: u64 = 16 << 20;
-
-/// The time of a key's latest use, and its revision. The key with the lowest rank is evicted first.
-type Rank = (UnixMillis, Revision);
 
 /// The state that an [`Evictor`] works towards.
 #[derive(Clone, Copy, Debug, Default)]
@@ -59,45 +48,25 @@ pub struct Evictor {
     goal: Goal,
     shards: BTreeMap<ShardId, Tracked>,
     search: Search,
+    /// The number of this round, from 1 on, and that of the latest one in which the cache fitted.
+    round: u64,
+    fitted_in: u64,
 }
 
 #[derive(Debug, Default)]
 struct Tracked {
     timeline: Timeline,
-    /// The sizes of the large values.
-    chunks: BTreeMap<Bytes, u64>,
-}
-
-/// The search for old keys. It starts again when their ranks or their shards change.
-#[derive(Debug, Default)]
-struct Search {
-    /// The start of each shard's next page in this lap, or `None` after its last one.
-    hands: BTreeMap<ShardId, Option<Bytes>>,
-    pool: BTreeMap<(Rank, Bytes), (ShardId, Candidate)>,
-    pool_len: usize,
-    /// The rank of one in `2^halvings` of the `seen` candidates of this lap.
-    sample: Vec<Rank>,
-    halvings: u32,
-    seen: u64,
-    cutoff: Option<Rank>,
-    /// The highest rank of a victim.
-    evicted: Option<Rank>,
-    needs_pages: bool,
-    /// Whether the latest lap found no key that may be deleted.
-    is_fruitless: bool,
-    /// Whether all leaders had warmed up in the latest round.
-    is_warm: bool,
+    large: LargeValues,
 }
 
 impl Evictor {
-    /// Begins a round for the ascending `shards`. Returns each one with the start of the page that its
-    /// census needs, if any.
+    /// Begins a round for the ascending `shards`. Returns each one with the query for its census.
     pub fn begin(
         &mut self,
         goal: Goal,
         sharding: &Sharding,
         shards: &[ShardId],
-    ) -> Vec<(ShardId, Option<Bytes>)> {
+    ) -> Vec<(ShardId, Query)> {
         if !self.shards.keys().eq(shards) || goal.is_volatile != self.goal.is_volatile {
             let earlier = mem::take(self).shards;
             for &shard in shards {
@@ -108,39 +77,52 @@ impl Evictor {
             }
         }
         self.goal = goal;
-        Vec::from_iter(shards.iter().map(|&shard| (shard, self.page_start(shard))))
+        self.round += 1;
+        Vec::from_iter(shards.iter().map(|&shard| {
+            let start = self.page_start(shard);
+            let large_keys = self.shards.entry(shard).or_default().large.next_keys();
+            (shard, Query { start, large_keys })
+        }))
     }
 
     /// Ends the round.
     pub fn plan(&mut self, mut censuses: BTreeMap<ShardId, Census>) -> Plan {
-        let keys: u64 = censuses.values().map(|census| census.keys).sum();
-        let pool_max = usize::try_from(keys).unwrap_or(usize::MAX) / OLDEST_DIVISOR + 1;
-        // INVARIANT eviction-2
-        let mut bytes = 0;
         for (&shard, census) in &mut censuses {
-            bytes += self.absorb(shard, census);
+            self.absorb(shard, census);
         }
         let search = &mut self.search;
-        search.shrink_pool(pool_max);
+        search.shrink_pool(censuses.values().map(|census| census.keys).sum());
         if !censuses.is_empty()
             && censuses
                 .keys()
                 .all(|shard| search.hands.get(shard) == Some(&None))
         {
-            search.end_lap();
+            search.end_lap(|shard| self.shards[&shard].timeline.start());
         }
         let is_warm = censuses.values().all(|census| census.is_warm);
         if search.is_warm != is_warm {
-            *search = Search {
-                is_warm,
-                ..Search::default()
-            };
+            *search = Search::default();
+            search.is_warm = is_warm;
         }
-        let excess = bytes.saturating_sub(self.goal.bytes_max);
-        match is_warm || excess >= URGENT_LEN {
+        // INVARIANT eviction-2
+        let [estimate, excess] = [0, self.fitted_in].map(|round| self.excess(&censuses, round));
+        if estimate == 0 {
+            self.fitted_in = self.round;
+        }
+        let mut plan = match is_warm || excess >= URGENT_LEN {
             true => self.choose(excess, &censuses),
             false => Plan::default(),
-        }
+        };
+        plan.is_behind |= estimate > excess;
+        plan
+    }
+
+    /// Returns the bytes above the quota. Only the large values that were reported after `round` count.
+    fn excess(&self, censuses: &BTreeMap<ShardId, Census>, round: u64) -> u64 {
+        let sizes = censuses
+            .iter()
+            .map(|(shard, census)| census.bytes + self.shards[shard].large.len_after(round));
+        sizes.sum::<u64>().saturating_sub(self.goal.bytes_max)
     }
 
     fn page_start(&self, shard: ShardId) -> Option<Bytes> {
@@ -149,32 +131,23 @@ impl Evictor {
             .filter(|_| self.search.needs_pages || self.goal.has_chunks)
     }
 
-    /// Takes the page out of `census`, and returns the size of the shard with its large values.
-    fn absorb(&mut self, shard: ShardId, census: &mut Census) -> u64 {
-        let start = self.page_start(shard);
-        let Tracked { timeline, chunks } = self.shards.entry(shard).or_default();
-        timeline.mark(census.last, census.now);
-        if let Some(start) = start {
-            let range = KeyRange {
-                start,
-                end: census.next.take(),
-            };
-            chunks.retain(|key, _| !range.contains(key));
-            self.search.hands.insert(shard, range.end);
-        } else if !self.goal.has_chunks {
-            chunks.clear();
+    /// Takes the page out of `census`.
+    fn absorb(&mut self, shard: ShardId, census: &mut Census) {
+        if self.page_start(shard).is_some() {
+            self.search.hands.insert(shard, census.next.take());
         }
+        let Tracked { timeline, large } = self.shards.entry(shard).or_default();
+        timeline.extend_back(&census.timeline);
+        timeline.mark(census.last, census.now);
+        large.confirm(&census.large_lens, self.round);
         for one in mem::take(&mut census.page) {
-            if one.chunks_len > 0 {
-                chunks.insert(one.key.clone(), one.chunks_len);
-            }
+            large.set(&one.key, one.chunks_len, self.round);
             // A key with a lease may be a lock.
             if !one.has_lease && (one.has_ttl || !self.goal.is_volatile) {
                 let used_at = one.used_at.max(timeline.time_of(one.revision));
                 self.search.add((used_at, one.revision), shard, one);
             }
         }
-        census.bytes + chunks.values().sum::<u64>()
     }
 
     /// Takes victims of `excess` bytes from the pool, among the shards that have responded.
@@ -188,7 +161,7 @@ impl Evictor {
                 continue;
             }
             if let Some(tracked) = self.shards.get_mut(&shard) {
-                tracked.chunks.remove(&victim.key);
+                tracked.large.set(&victim.key, 0, self.round);
             }
             excess = excess.saturating_sub(victim.len + victim.chunks_len);
             room -= 1;
@@ -198,61 +171,4 @@ impl Evictor {
         plan.is_behind = excess > 0 && !self.search.is_fruitless;
         plan
     }
-}
-
-impl Search {
-    fn add(&mut self, rank: Rank, shard: ShardId, candidate: Candidate) {
-        if self.seen.is_multiple_of(1 << self.halvings) {
-            self.sample.push(rank);
-        }
-        if self.sample.len() == SAMPLE_MAX {
-            self.sample = self.sample.iter().copied().step_by(2).collect();
-            self.halvings += 1;
-        }
-        self.seen += 1;
-        self.is_fruitless = false;
-        let (key, len) = (candidate.key.clone(), memory(&candidate));
-        if self.pool.insert((rank, key), (shard, candidate)).is_none() {
-            self.pool_len += len;
-        }
-    }
-
-    fn shrink_pool(&mut self, keys_max: usize) {
-        while (self.pool.len() > keys_max || self.pool_len > POOL_LEN_MAX)
-            && let Some((_, (_, youngest))) = self.pool.pop_last()
-        {
-            self.pool_len -= memory(&youngest);
-        }
-    }
-
-    fn end_lap(&mut self) {
-        let mut ranks = mem::take(&mut self.sample);
-        self.is_fruitless = ranks.is_empty();
-        ranks.retain(|&rank| Some(rank) > self.evicted);
-        ranks.sort_unstable();
-        // If few keys may be deleted, the pool has them all in order, and they need no further lap.
-        let cutoff = match self.seen <= self.pool.len() as u64 {
-            true => ranks.last(),
-            false => ranks.get(ranks.len() / OLDEST_DIVISOR),
-        };
-        self.cutoff = cutoff.copied().or(self.evicted);
-        (self.seen, self.halvings) = (0, 0);
-        self.hands.clear();
-    }
-
-    /// Removes the oldest key of the pool, unless it is above the cutoff.
-    fn pop_oldest(&mut self) -> Option<(ShardId, Candidate)> {
-        let oldest = self
-            .pool
-            .first_entry()
-            .filter(|one| Some(one.key().0) <= self.cutoff)?;
-        let ((rank, _), (shard, victim)) = oldest.remove_entry();
-        self.evicted = self.evicted.max(Some(rank));
-        self.pool_len -= memory(&victim);
-        Some((shard, victim))
-    }
-}
-
-fn memory(candidate: &Candidate) -> usize {
-    CANDIDATE_OVERHEAD + candidate.key.len()
 }

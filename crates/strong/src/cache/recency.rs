@@ -2,14 +2,17 @@
 //!
 //! The table has two generations. Uses enter the young one, which replaces the old one when it is full.
 //! The table is active only while censuses arrive, so other shards pay one atomic load for each use.
+//! Every replica also keeps a [`Timeline`] of its writes, because it may lead a cache later.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringwood_env::UnixMillis;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::timeline::Timeline;
 use crate::id_map::IdMap;
+use crate::model::Revision;
 
 /// The bounds on the keys in one generation. The largest one takes 4.5 MiB.
 const GENERATION_MIN: usize = 1000;
@@ -18,12 +21,16 @@ const GENERATION_MAX: usize = 450_000;
 const IDLE_MS_MAX: u64 = 60_000;
 /// A new table knows the busiest keys after this many milliseconds.
 const WARM_UP_MS: u64 = 1000;
+/// The least time between two marks of the timeline, in milliseconds.
+const MARK_INTERVAL_MS: u64 = 100;
 
 /// The uses of one copy of a shard. Its lane, its jobs and its direct readers share the table.
 #[derive(Debug, Default)]
 pub(crate) struct Recency {
     is_active: AtomicBool,
     table: Mutex<Table>,
+    timeline: Mutex<Timeline>,
+    marked_at: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -81,6 +88,19 @@ impl Recency {
         let (hash, table) = (hash(key), self.lock());
         let find = |one: &Generation| Some(one.started_at + u64::from(*one.uses.get(&hash)?));
         find(&table.young).or_else(|| find(&table.old)).unwrap_or(0)
+    }
+
+    /// Notes that the revisions after `last` are applied from `now` on.
+    #[inline]
+    pub(crate) fn mark(&self, last: Revision, now: UnixMillis) {
+        if now.abs_diff(self.marked_at.load(Relaxed)) >= MARK_INTERVAL_MS {
+            self.marked_at.store(now, Relaxed);
+            self.timeline().mark(last, now);
+        }
+    }
+
+    pub(crate) fn timeline(&self) -> MutexGuard<'_, Timeline> {
+        self.timeline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether the table is still needed.

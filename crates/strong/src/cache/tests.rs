@@ -59,6 +59,7 @@ impl Cache {
             .keys
             .entry(key.to_owned().into())
             .or_insert_with_key(|key| {
+                shard.recency.mark(shard.last, now);
                 shard.last = shard.last.next();
                 Candidate {
                     key: key.clone(),
@@ -94,7 +95,7 @@ impl Cache {
         asked.retain(|(id, _)| !self.shards[id].is_down);
         let censuses = asked
             .into_iter()
-            .map(|(id, from)| (id, self.shards[&id].census(self.now, from)));
+            .map(|(id, query)| (id, self.shards[&id].census(self.now, query)));
         let plan = self.evictor.plan(censuses.collect());
         for (id, victims) in plan.victims {
             let shard = self.shards.get_mut(&id).unwrap();
@@ -109,9 +110,13 @@ impl Cache {
 }
 
 impl Shard {
-    fn census(&self, now: UnixMillis, from: Option<Bytes>) -> Census {
+    fn census(&self, now: UnixMillis, query: Query) -> Census {
         let keys = self.keys.len() as u64;
-        let rest = from.into_iter().flat_map(|from| self.keys.range(from..));
+        let large_len = |key| self.keys.get::<Bytes>(key).map_or(0, |one| one.chunks_len);
+        let rest = query
+            .start
+            .into_iter()
+            .flat_map(|from| self.keys.range(from..));
         let mut rest = rest.map(|(key, one)| Candidate {
             used_at: self.recency.used_at(key),
             ..one.clone()
@@ -124,6 +129,8 @@ impl Shard {
             is_warm: self.recency.renew(now, keys),
             page: rest.by_ref().take(PAGE_KEYS).collect(),
             next: rest.next().map(|one| one.key),
+            large_lens: query.large_keys.iter().map(large_len).collect(),
+            timeline: self.recency.timeline().clone(),
         }
     }
 }
@@ -140,6 +147,54 @@ fn old_keys_go_first_whatever_their_order_their_shard_and_its_leader() {
         }
         cache.settle();
         assert_eq!([cache.count("old"), cache.count("fresh")], [800, 1200]);
+    }
+}
+
+#[test]
+fn fresh_keys_survive_the_loss_of_the_evictor_and_their_leader() {
+    let mut cache = Cache::new(2000);
+    cache.fill("old", 1500);
+    cache.settle();
+    cache.fill("fresh{tag}", 1200);
+    cache.shard_of("tag").recency.stop();
+    cache.evictor = Evictor::default();
+    cache.settle();
+    assert_eq!([cache.count("old"), cache.count("fresh")], [800, 1200]);
+}
+
+#[test]
+fn restarted_shard_loses_its_oldest_keys_at_the_rate_of_the_others() {
+    let mut cache = Cache::new(2000);
+    cache.fill("old", 1500);
+    cache.fill("fresh", 500);
+    cache.shard_of("tag").recency = Recency::default();
+    cache.evictor = Evictor::default();
+    cache.settle();
+    cache.fill("later{other}", 1000);
+    cache.settle();
+    assert_eq!(
+        ["old", "fresh", "later"].map(|one| cache.count(one)),
+        [500, 500, 1000]
+    );
+}
+
+#[test]
+fn eviction_2_deleted_large_values_do_not_count() {
+    for count in [1, 1000] {
+        let mut cache = Cache::new(23_000);
+        cache.goal.has_chunks = true;
+        cache.fill("kept{tag}", 1000);
+        for number in 0..count {
+            cache.get(&format!("z{{tag}}{number}")).chunks_len = 20_000 / count;
+        }
+        (0..30).for_each(|_| cache.settle());
+        cache
+            .shard_of("tag")
+            .keys
+            .retain(|_, one| one.chunks_len == 0);
+        cache.get("new").len = 20_000;
+        cache.settle();
+        assert_eq!(cache.count(""), 1001);
     }
 }
 

@@ -2,27 +2,38 @@
 //!
 //! A leader knows only the recent uses of keys, and a new leader knows none. The other keys are ordered by
 //! their latest write. The revisions of two shards cannot be compared, but their times can.
+//!
+//! Every replica keeps a timeline in memory, so one survives the loss of the evictor's node. The evictor
+//! keeps its own for each shard, which survives a split and the restart of a leader.
 
 use ringwood_env::UnixMillis;
+use ringwood_wire::encoded_fields;
 
 use crate::model::Revision;
 
 /// The marks are thinned out when there are this many.
-const MARKS_MAX: usize = 1024;
+const MARKS_MAX: usize = 256;
 /// Two marks stay apart by at least their age divided by this.
-const PRECISION: u64 = 16;
+const PRECISION: u64 = 8;
 
-/// Revisions in ascending order, each with a time at which it was the shard's latest.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Timeline(Vec<(Revision, UnixMillis)>);
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Timeline {
+    /// Revisions in ascending order, each with a time at which it was the shard's latest.
+    marks: Vec<(Revision, UnixMillis)>,
+}
+
+encoded_fields!(Timeline { marks });
 
 impl Timeline {
     pub(super) fn mark(&mut self, last: Revision, now: UnixMillis) {
-        self.0.truncate(self.marks_before(last));
-        self.0.push((last, now));
-        if self.0.len() >= MARKS_MAX {
+        // The first mark of an idle shard stays, because it bounds the time of all earlier revisions.
+        let is_idle = self.marks.first().is_some_and(|&(first, _)| first == last);
+        self.marks
+            .truncate(self.marks_before(last) + usize::from(is_idle));
+        self.marks.push((last, now));
+        if self.marks.len() >= MARKS_MAX {
             let mut next = 0;
-            self.0.retain(|&(_, time)| {
+            self.marks.retain(|&(_, time)| {
                 let is_kept = time >= next;
                 if is_kept {
                     next = time + 1 + now.saturating_sub(time) / PRECISION;
@@ -32,13 +43,27 @@ impl Timeline {
         }
     }
 
+    /// Adds those marks of `other` that precede the first mark.
+    pub(super) fn extend_back(&mut self, other: &Self) {
+        let first = self.marks.first().copied();
+        let earlier = other.marks.iter().copied().take_while(|&(revision, time)| {
+            first.is_none_or(|(first, start)| revision < first && time <= start)
+        });
+        self.marks.splice(..0, earlier);
+    }
+
+    /// Returns the time of the first mark.
+    pub(super) fn start(&self) -> UnixMillis {
+        self.marks.first().map_or(0, |&(_, time)| time)
+    }
+
     /// Returns a time shortly before `revision` was logged, or 0 if that precedes the first mark.
     pub(super) fn time_of(&self, revision: Revision) -> UnixMillis {
-        let earlier = &self.0[..self.marks_before(revision)];
+        let earlier = &self.marks[..self.marks_before(revision)];
         earlier.last().map_or(0, |&(_, time)| time)
     }
 
     fn marks_before(&self, revision: Revision) -> usize {
-        self.0.partition_point(|&(last, _)| last < revision)
+        self.marks.partition_point(|&(last, _)| last < revision)
     }
 }

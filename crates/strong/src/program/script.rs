@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::{Halt, Head, Interpreter, PlainPut, Store};
+use crate::cache::Query;
 use crate::model::{Error, KeyRange, Kind, Program, ShardId};
 
 /// The row keys that `dump` reads.
@@ -86,9 +87,16 @@ fn command(text: &str, store: &mut dyn Store) -> Result<String, Halt> {
         ["count"] => store.key_count()?.to_string(),
         // Evicts all keys, and reads one of them after the census.
         ["evict", _] => {
-            let census = store.census(Some(Bytes::new()))?;
+            let census = store.census(Query {
+                start: Some(Bytes::new()),
+                ..Query::default()
+            })?;
             store.get(key)?;
             store.evict(&census.page)?.to_string()
+        }
+        ["stop", time] => {
+            store.stop_clock(time.parse().unwrap());
+            done(())
         }
         ["clear"] => done(store.clear()?),
         ["dump", limit] => dump(store, limit.parse().unwrap())?,

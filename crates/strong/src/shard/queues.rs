@@ -11,6 +11,9 @@
 //! no claim of its own, it is refused, and its sender joins the queues. If it has one, it overtakes the
 //! claims on its further keys, because their waiters may be waiting for this transaction.
 //!
+//! A claim of all keys also holds back the deletion of expired keys, because its waiter has listed them.
+//! The sweep waits, and so does a request that reads such a key.
+//!
 //! # Invariants
 //! - `queues-1`: a transaction within the shard takes no key from a waiter whose turn it is, unless
 //!   it has claimed the key. It writes no key that another waiter claimed before it arrived. An optimistic
@@ -202,6 +205,21 @@ impl Queues {
             return true;
         };
         let queue = self.keys.entry(key).or_default();
+        queue.held.insert(ticket, write);
+        false
+    }
+
+    /// Like [`admit`](Self::admit), for the deletion of expired keys.
+    pub(super) fn admit_expiry(&mut self, ticket: u64) -> bool {
+        let write = Write {
+            ticket,
+            waiter: None,
+            grows: false,
+        };
+        let all = self.keys.get_mut(Waiter::ALL_KEYS);
+        let Some(queue) = all.filter(|queue| queue.holds_back(write)) else {
+            return true;
+        };
         queue.held.insert(ticket, write);
         false
     }

@@ -56,6 +56,8 @@ struct Run {
     tier: ReadTier,
     /// The work that each of its evaluations may do.
     budget: usize,
+    /// Whether it deletes expired keys only after a claim of all keys has ended.
+    yields_to_claim: bool,
 }
 
 impl Server<'_> {
@@ -167,7 +169,7 @@ impl Server<'_> {
         }
     }
 
-    const fn run_of(&self, task: &Task, tier: ReadTier) -> Run {
+    fn run_of(&self, task: &Task, tier: ReadTier) -> Run {
         Run {
             ticket: task.ticket,
             caller: task.caller,
@@ -175,6 +177,10 @@ impl Server<'_> {
             budget: match task.work.has_budget() {
                 true => self.turn.context.step_work,
                 false => usize::MAX,
+            },
+            yields_to_claim: match &task.work {
+                Work::Transact(transaction) => !transaction.is_optimistic(),
+                other => matches!(other, Work::Get { .. } | Work::Scan(_) | Work::Sweep),
             },
         }
     }
@@ -350,7 +356,7 @@ impl Server<'_> {
             return Err(Wait::Held);
         }
         let expired = self.evaluate(run, |draft| expiry::expire(draft, keys))?;
-        self.check_locks(run, &expired.locks)?;
+        self.check_expiry(run, &expired.locks)?;
         self.turn.accept(expired.changes);
         Ok(expired.result)
     }

@@ -116,7 +116,7 @@ async fn queued_transactions_count_towards_the_memory_for_requests() {
 #[tokio::test]
 async fn bad_command_does_not_fail_its_neighbours() {
     let (_server, mut redis) = start(config()).await;
-    let large = format!("SADD large {}", "v".repeat((3 << 20) + 1));
+    let large = format!("SETRANGE large 536870912 {}", "v".repeat((3 << 20) + 1));
     let long_key = format!("SET {} v", "k".repeat(70_000));
     let exchanges = [
         ("SET a 1", "OK"),

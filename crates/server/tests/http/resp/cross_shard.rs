@@ -134,3 +134,14 @@ async fn busy_keys_do_not_starve_a_script() {
         .expect(&[("MGET k1 k2", &format!("[{} 4]", written + 4))])
         .await;
 }
+
+#[tokio::test]
+async fn expiring_keys_do_not_starve_a_script_that_lists_them() {
+    let (_server, mut redis) = sharded_with(patient_config()).await;
+    let fill = "for i=1,200 do redis.call('set','k'..i,1,'px',20*i) end return 1";
+    let clear = "for _,k in ipairs(redis.call('keys','*')) do redis.call('del',k) end \
+                 for i=1,2e6 do end return #redis.call('keys','*')";
+    assert_eq!(redis.call(&eval(fill, "0")).await, "1");
+    assert_eq!(redis.call(&eval(clear, "0")).await, "0");
+    assert_eq!(redis.call("DBSIZE").await, "0");
+}

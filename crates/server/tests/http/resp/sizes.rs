@@ -67,6 +67,10 @@ async fn chunked_string_keeps_the_limit_of_its_namespace_and_moves_between_shard
                 "SETBIT k 24000000 1",
                 "-ERR string exceeds maximum allowed size (3000000 bytes)",
             ),
+            (
+                &format!("SADD s {}", "m".repeat(3_000_001)),
+                "-ERR string exceeds maximum allowed size (3000000 bytes)",
+            ),
             ("SETBIT k 10000000 1", "0"),
             ("RENAME k 0", "OK"),
             ("RENAME 0 1", "OK"),
@@ -98,17 +102,32 @@ async fn repeated_reads_of_a_key_do_not_add_up_to_the_limit() {
 async fn elements_exceed_the_limit_for_plain_values() {
     let (_server, mut redis) = start(patient_config()).await;
     let long = "0123456789".repeat(120_000);
+    let member = long.repeat(3);
     let exchanges = [
         (&*format!("HSET h f {long}"), "1"),
         ("HGET h f", &*long),
         (&format!("XADD x 1-1 f {long}"), "1-1"),
         ("XRANGE x - +", &format!("[[1-1 [f {long}]]]")),
-        (&format!("SADD t {long}"), "1"),
-        ("SPOP t", &long),
-        (
-            &format!("SADD s {}", long.repeat(3)),
-            "-ERR string exceeds maximum allowed size (3145728",
-        ),
+        (&format!("SADD s {member}"), "1"),
+        ("SPOP s", &member),
     ];
     redis.expect(&exchanges).await;
+}
+
+#[tokio::test]
+async fn hash_in_parts_outlasts_its_fields_only_until_its_last_part() {
+    let (server, mut redis) = start(patient_config()).await;
+    assert_eq!(redis.call("DEL h").await, "0");
+    let mut http = Client::connect(server.address).await;
+    for (offset, more, exists) in [(0, true, "1"), (1, false, "0")] {
+        let field = json!({"field": offset.to_string(), "value": "v", "expires_at": 1});
+        let part = json!({"type": "hash", "encoding": "utf8", "offset": offset, "more": more, "elements": [field]});
+        let headers = [("Content-Type", "application/json")];
+        let path = "/v1/namespaces/redis/collections/h";
+        let stored = http
+            .call("PUT", path, &headers, part.to_string().as_bytes())
+            .await;
+        assert_eq!(stored.status, 200);
+        assert_eq!(redis.call("EXISTS h").await, exists);
+    }
 }

@@ -42,7 +42,7 @@ use crate::telemetry::Page;
 
 /// Scripts with more keys than this claim the whole namespace, unless their token has a prefix.
 const CLAIMED_KEYS_MAX: usize = 2000;
-/// A claim does not hold back expiry, so a script fails after this many claims of the whole namespace.
+/// A script fails after this many claims of the whole namespace, because each one stalls all writers.
 const NAMESPACE_CLAIMS_MAX: usize = 8;
 /// A claim lapses after a second, so a longer attempt renews it.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
@@ -167,7 +167,7 @@ impl<'a> Driver<'a> {
             permit: None,
         };
         let (mut backoff, mut claim, mut keys) = (Backoff::default(), None, BTreeSet::new());
-        let mut namespace_claims = 0;
+        let (mut namespace_claims, began) = (0, self.strong.node().majority_time().reached);
         loop {
             let run = tokio::select! {
                 run = self.prepare(&mut work) => run?,
@@ -197,6 +197,7 @@ impl<'a> Driver<'a> {
                 if namespace_claims > NAMESPACE_CLAIMS_MAX {
                     return Err(keys_keep_changing());
                 }
+                work.speculation.stop_clock(began);
                 self.strong.claim_all(&self.context.deadline).await
             } else {
                 keys.extend(used.into_iter().take(CLAIMED_KEYS_MAX).cloned());
@@ -318,7 +319,7 @@ impl<'a> Driver<'a> {
 }
 
 fn keys_keep_changing() -> ServiceError {
-    let detail = "keys kept expiring or changing while the script read them from their shards; \
+    let detail = "keys kept changing while the script read them from their shards; \
                   run SCAN in the client, and pass fewer keys to each script";
     ServiceError::new(Code::Contended, detail)
 }

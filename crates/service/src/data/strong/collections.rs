@@ -46,6 +46,8 @@ pub struct CollectionPart {
     pub elements: Vec<Element>,
     /// The time at which the collection expires.
     pub expires_at: Option<UnixMillis>,
+    /// Whether further elements follow.
+    pub has_more: bool,
 }
 
 /// A change of one element. [`Edit`] describes the fields.
@@ -181,6 +183,7 @@ impl Strong<'_> {
             offset,
             elements,
             expires_at,
+            has_more,
         } = part;
         if elements.is_empty() {
             let detail = "a part needs at least one element; delete the key to remove them all";
@@ -190,15 +193,16 @@ impl Strong<'_> {
             self.require_extended_redis(true)?;
         }
         self.check_field_expiry(kind, &elements)?;
+        let must_wait = has_more && has_field_expiry(kind, &elements);
         let part = Part {
             kind: stored_kind(kind),
             offset,
             elements,
             expires_at,
         };
-        let request = Remote::WritePart {
-            key: key.clone(),
-            part,
+        let request = match (must_wait, key.clone()) {
+            (true, key) => Remote::WriteEarlyPart { key, part },
+            (false, key) => Remote::WritePart { key, part },
         };
         let attempt = |shard| self.write(context, request.on(shard), &[], write.clone());
         let done = self.on_shard_of(&key, &context.deadline, attempt).await?;
@@ -274,11 +278,15 @@ impl Strong<'_> {
 
     /// Checks that every member can store the expiry times of the `elements` of a hash.
     fn check_field_expiry(self, kind: CollectionType, elements: &[Element]) -> Result<()> {
-        if kind == CollectionType::Hash && elements.iter().any(|one| one.expires_at().is_some()) {
+        if has_field_expiry(kind, elements) {
             self.backend.node.require(Feature::AnnotatedHeads)?;
         }
         Ok(())
     }
+}
+
+fn has_field_expiry(kind: CollectionType, elements: &[Element]) -> bool {
+    kind == CollectionType::Hash && elements.iter().any(|one| one.expires_at().is_some())
 }
 
 /// Decodes the output of a program that stores a part or applies an edit.
@@ -308,6 +316,7 @@ fn page_of(results: &[OpResult]) -> Result<Option<CollectionPage>> {
         part: CollectionPart {
             kind,
             offset: part.offset,
+            has_more: part.offset.saturating_add(part.elements.len() as u64) < length,
             elements: part.elements,
             expires_at: part.expires_at,
         },

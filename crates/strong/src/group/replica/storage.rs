@@ -220,6 +220,7 @@ impl Storage {
         };
         let len = log::entry_len(&entry);
         let rows_max = settings.step_work / ROW_WORK;
+        self.shard.mark_time(now);
         // The stored state of a sole member can include the entry, and the shard must not lag behind it.
         if len <= rows_max || entry.index <= stored || rows_of(&entry) <= rows_max {
             self.shard

@@ -5,10 +5,10 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::{Draft, Footprint, deletion_size, usage_change};
-use crate::cache::{Candidate, Census};
+use crate::cache::{Candidate, Census, Query};
 use crate::format::Table;
 use crate::model::{DeleteCause, KeyRange, large_value_len};
-use crate::program::Halt;
+use crate::program::{Halt, ROW_WORK};
 use crate::shard::view::Found;
 
 /// A page ends after this many rows, including deleted ones, or after this many bytes of keys.
@@ -22,8 +22,8 @@ impl Draft<'_> {
         (self.environment.recency).touch(key, || self.environment.ttl_start);
     }
 
-    /// Returns the size of the shard, and the page of keys that starts at `from`.
-    pub(super) fn census(&self, from: Option<Bytes>) -> Result<Census, Halt> {
+    /// Returns the size of the shard, and the details that `query` asks for.
+    pub(super) fn census(&self, query: Query) -> Result<Census, Halt> {
         let (now, last) = (self.environment.ttl_start, self.environment.last);
         // The size depends on every entry.
         self.view.observe(last);
@@ -36,9 +36,19 @@ impl Draft<'_> {
             is_warm: self.environment.recency.renew(now, keys),
             ..Census::default()
         };
-        let Some(start) = from else {
+        for key in &query.large_keys {
+            self.view.spend(ROW_WORK)?;
+            let manifest = self.view.record(key)?.filter(|one| one.is_manifest());
+            census
+                .large_lens
+                .push(manifest.map_or(0, |one| large_value_len(&one.value)));
+        }
+        let Some(start) = query.start else {
             return Ok(census);
         };
+        if start.is_empty() {
+            census.timeline = self.environment.recency.timeline().clone();
+        }
         let (range, mut rows, mut len) = (KeyRange { start, end: None }, 0, 0);
         self.view.visit(Table::Keys, &range, false, |key, found| {
             if rows == PAGE_ROWS_MAX || len >= PAGE_LEN_MAX {

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::undo::{Undo, UndoLog};
 use super::{Draft, Environment, Writes};
-use crate::cache::{Candidate, Census};
+use crate::cache::{Candidate, Census, Query};
 use crate::format::{LeaseRow, Table, lease_of_key};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{
@@ -126,6 +126,10 @@ impl Store for ShardStore<'_, '_> {
 
     fn ttl_start(&self) -> UnixMillis {
         self.draft.environment.ttl_start
+    }
+
+    fn stop_clock(&mut self, time: UnixMillis) {
+        self.draft.environment.now = self.now().min(time);
     }
 
     fn seed(&self) -> u64 {
@@ -324,9 +328,9 @@ impl Store for ShardStore<'_, '_> {
         self.check_len()
     }
 
-    fn census(&mut self, from: Option<Bytes>) -> Result<Census, Halt> {
+    fn census(&mut self, query: Query) -> Result<Census, Halt> {
         self.leave_to_leader()?;
-        self.draft.census(from)
+        self.draft.census(query)
     }
 
     fn evict(&mut self, victims: &[Candidate]) -> Result<u64, Halt> {

@@ -189,7 +189,7 @@ impl Server<'_> {
             return self.offload(task);
         }
         let run = self.run_of(&task, ReadTier::Memory);
-        if let Err(wait) = self.check_locks(run, &expiry.locks) {
+        if let Err(wait) = self.check_expiry(run, &expiry.locks) {
             return self.tasks.park(task, wait);
         }
         self.turn.accept(expiry.changes);

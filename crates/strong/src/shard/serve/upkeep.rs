@@ -99,7 +99,7 @@ impl Server<'_> {
     pub(super) fn sweep(&mut self, run: Run) -> Result<(), Wait> {
         let plan = self.turn.tenure.timers.plan_sweep(self.turn.sharding);
         let swept = self.evaluate(run, |draft| expiry::sweep(draft, &plan))?;
-        self.check_locks(run, &swept.locks)?;
+        self.check_expiry(run, &swept.locks)?;
         self.turn.accept(swept.changes);
         let (now, timers) = (self.turn.context.now, &mut self.turn.tenure.timers);
         match swept.result {

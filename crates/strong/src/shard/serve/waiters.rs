@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ringwood_lsm::ReadTier;
 
 use super::{Run, Server};
+use crate::commit::LockSet;
 use crate::model::{QueueRequest, Revision, Transaction, Verdict, Waiter};
 use crate::program::Halt;
 use crate::shard::draft::Evaluated;
@@ -49,6 +50,13 @@ impl Server<'_> {
             Some(id) => queues.renew(now.monotonic, id),
             None => {}
         }
+        is_admitted.then_some(()).ok_or(Wait::Turn)
+    }
+
+    /// Holds back the deletion of expired keys while their `locks` are taken, or all keys are claimed.
+    pub(super) fn check_expiry(&mut self, run: Run, locks: &LockSet) -> Result<(), Wait> {
+        self.check_locks(run, locks)?;
+        let is_admitted = !run.yields_to_claim || self.turn.tenure.queues.admit_expiry(run.ticket);
         is_admitted.then_some(()).ok_or(Wait::Turn)
     }
 

@@ -172,3 +172,32 @@ fn optimistic_program_gives_way_to_claims_without_waiting() {
     assert_eq!(commit(&mut shard, Some(second)), None);
     assert!(shard.response(held).is_some());
 }
+
+#[test]
+fn claim_of_all_keys_holds_back_expiry_and_no_other_reader_sees_an_expired_key() {
+    let mut shard = Replicas::new();
+    for (key, millis) in [("early", 10), ("read", 100), ("swept", 100)] {
+        shard
+            .run(put_with(key, Expiry::After { millis }, None))
+            .unwrap();
+    }
+    shard.pass(20);
+    let line = format!("stop {},get early,get read", shard.context.now.wall);
+    shard.queue(WaiterId::Random { number: 1 }, Want::Claim, &[""]);
+    shard.wait(500);
+    let read = shard.submit(true, get("read", ReadMode::Leader));
+    let program = Program {
+        is_optimistic: true,
+        ..Script::program(&[&line, "count"])
+    };
+    let ran = shard.run(Operation::Run { program });
+    assert!(
+        matches!(&ran, Ok(OpResult::Ran { output }) if output[1] == "2"),
+        "{ran:?}"
+    );
+    assert!(shard.response(read).is_none());
+    // The claim lapses.
+    shard.wait(1000);
+    assert_eq!(record(shard.response(read).unwrap().0), Ok(None));
+    assert_eq!(shard.script(&["count"]), ["0"]);
+}

@@ -90,6 +90,7 @@ async fn put(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullRespo
         offset: body.offset,
         elements: elements.collect::<Result<_>>()?,
         expires_at: body.expires_at,
+        has_more: body.more,
     };
     let done = (strong.put_elements(&call.context, key.clone(), part, write)).await?;
     let reply = records::written(&key, &done.result, done.revision);
