@@ -15,8 +15,8 @@ use ringwood_cli_core::outcome::UsageError;
 use ringwood_client::blocking::Wait;
 use ringwood_redis::migration::{self, Reader, Response};
 use ringwood_redis::resp::Reply;
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use url::Url;
 
@@ -48,6 +48,14 @@ pub(super) struct Endpoint {
     pub(super) password: Option<Bytes>,
 }
 
+/// The contents of the PEM files for TLS.
+pub(super) struct TlsFiles {
+    /// Replaces the CAs of the system.
+    pub(super) ca: Option<String>,
+    /// The client's certificate and key.
+    pub(super) identity: Option<(String, String)>,
+}
+
 pub(super) trait Stream: Read + Write + Send {}
 
 impl<T: Read + Write + Send> Stream for T {}
@@ -59,8 +67,8 @@ pub(super) struct Connection {
 }
 
 impl Endpoint {
-    /// Parses a `redis://` or `rediss://` URL. `ca` replaces the CAs of the system.
-    pub(super) fn parse(text: &str, ca: Option<&str>) -> Result<Self> {
+    /// Parses a `redis://` or `rediss://` URL.
+    pub(super) fn parse(text: &str, files: &TlsFiles) -> Result<Self> {
         // The message must not repeat the URL, which may contain a password.
         let invalid =
             || UsageError::new("the URL must have the form redis[s]://[USER:PASSWORD@]HOST[:PORT]");
@@ -78,7 +86,7 @@ impl Endpoint {
         Ok(Self {
             host: url.host_str().ok_or_else(invalid)?.to_owned(),
             port: url.port().unwrap_or(6379),
-            tls: is_secure.then(|| tls_config(ca)).transpose()?,
+            tls: is_secure.then(|| tls_config(files)).transpose()?,
             user: decode(
                 Some(url.username())
                     .filter(|name| !name.is_empty())
@@ -110,10 +118,18 @@ impl Endpoint {
             },
             client.options(),
         );
+        let files = TlsFiles {
+            ca: options.ca_cert.clone(),
+            identity: None,
+        };
         Ok(Self {
             password: options.token.clone().map(Bytes::from),
-            ..Self::parse(&format!("{scheme}://{address}"), options.ca_cert.as_deref())?
+            ..Self::parse(&format!("{scheme}://{address}"), &files)?
         })
+    }
+
+    pub(super) const fn has_tls(&self) -> bool {
+        self.tls.is_some()
     }
 
     pub(super) fn address(&self) -> String {
@@ -248,12 +264,10 @@ fn open_socket(address: &str) -> io::Result<TcpStream> {
     Ok(socket)
 }
 
-fn tls_config(ca: Option<&str>) -> Result<Arc<ClientConfig>> {
+fn tls_config(files: &TlsFiles) -> Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match ca {
-        Some(pem) => CertificateDer::pem_slice_iter(pem.trim_start_matches('\u{feff}').as_bytes())
-            .flatten()
-            .collect(),
+    roots.add_parsable_certificates(match &files.ca {
+        Some(pem) => certificates(pem),
         None => rustls_native_certs::load_native_certs().certs,
     });
     ensure!(
@@ -263,9 +277,25 @@ fn tls_config(ca: Option<&str>) -> Result<Arc<ClientConfig>> {
     #[allow(deprecated)] // The other crates use `ring` too.
     let provider = rustls::crypto::ring::default_provider();
     let builder = ClientConfig::builder_with_provider(provider.into())
-        .with_safe_default_protocol_versions()?;
-    Ok(builder
-        .with_root_certificates(roots)
-        .with_no_client_auth()
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots);
+    let Some((chain, key)) = &files.identity else {
+        return Ok(builder.with_no_client_auth().into());
+    };
+    let key = PrivateKeyDer::from_pem_slice(without_bom(key))
+        .context("the client's key is not an unencrypted key in PEM format")?;
+    let config = builder.with_client_auth_cert(certificates(chain), key);
+    Ok(config
+        .context("the client's certificate is invalid, or belongs to another key")?
         .into())
+}
+
+fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(without_bom(pem))
+        .flatten()
+        .collect()
+}
+
+fn without_bom(pem: &str) -> &[u8] {
+    pem.trim_start_matches('\u{feff}').as_bytes()
 }

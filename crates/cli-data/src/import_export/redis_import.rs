@@ -8,6 +8,7 @@
 //! | `link` | Receives the replication stream |
 //! | `target` | The databases in Ringwood, and the position that each has reached |
 //! | `replica` | Loads the snapshot and applies the commands |
+//! | `bulk` | Collects the small keys of the snapshot into transactions |
 //! | `compare` | Compares keys at one offset of the stream, and copies those that differ |
 //!
 //! # Invariants
@@ -16,6 +17,7 @@
 //!   command is applied twice.
 //! - `follow-2`: a database that has keys but no position is changed only with `--replace`.
 
+mod bulk;
 mod compare;
 mod link;
 mod replica;
@@ -29,7 +31,7 @@ use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use ringwood_cli_core::client::{Client, ClientError, ErrorExt};
 use ringwood_cli_core::interrupt::Interrupts;
-use ringwood_cli_core::outcome::{Outcome, unreadable};
+use ringwood_cli_core::outcome::{Outcome, UsageError, unreadable};
 use ringwood_cli_core::retry::Retry;
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
@@ -39,7 +41,7 @@ use self::compare::Comparison;
 use self::replica::Replica;
 use self::target::POSITION_KEY;
 use super::rdb_import::{DatabaseArgs, Importer};
-use super::redis_connection::{Broken, Endpoint};
+use super::redis_connection::{Broken, Endpoint, TlsFiles};
 
 /// The time between two lines of progress, and between two attempts to connect.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -63,6 +65,12 @@ pub struct ImportRedis {
     /// File with the CAs that verify the source, instead of the system's.
     #[arg(long, value_name = "FILE")]
     source_ca_cert: Option<PathBuf>,
+    /// File with a client certificate. With TLS, Redis and Valkey demand one by default.
+    #[arg(long, value_name = "FILE", requires = "source_key")]
+    source_cert: Option<PathBuf>,
+    /// File with the key of --source-cert.
+    #[arg(long, value_name = "FILE", requires = "source_cert")]
+    source_key: Option<PathBuf>,
     /// Address of Ringwood's Redis listener, if it is not on the host of --url.
     #[arg(long, value_name = "HOST:PORT")]
     listener: Option<String>,
@@ -112,14 +120,7 @@ impl ImportRedis {
     /// # Errors
     /// If either side refuses the import or stays unavailable, or the stream is damaged.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let ca = self
-            .source_ca_cert
-            .as_ref()
-            .map(|path| fs::read_to_string(path).map_err(|error| unreadable(path, error)));
-        let mut source = Endpoint::parse(&self.source, ca.transpose()?.as_deref())?;
-        source.password = source
-            .password
-            .or_else(|| env::var("REDISCLI_AUTH").ok().map(Into::into));
+        let source = self.endpoint()?;
         let mut importer = Importer::new(client, &self.options, format)?;
         importer.has_exact_times = true;
         let mut job = Job {
@@ -138,6 +139,27 @@ impl ImportRedis {
         summary.verified = job.progress.compared;
         summary.merge_skipped();
         summary.finish(format, retries)
+    }
+
+    fn endpoint(&self) -> Result<Endpoint> {
+        let read =
+            |path: &PathBuf| fs::read_to_string(path).map_err(|error| unreadable(path, error));
+        let [ca, cert, key] = [&self.source_ca_cert, &self.source_cert, &self.source_key]
+            .map(|path| path.as_ref().map(read).transpose());
+        let files = TlsFiles {
+            ca: ca?,
+            identity: cert?.zip(key?),
+        };
+        let mut source = Endpoint::parse(&self.source, &files)?;
+        if !source.has_tls() && (files.ca.is_some() || files.identity.is_some()) {
+            bail!(UsageError::new(
+                "a certificate needs a URL that starts with rediss://"
+            ));
+        }
+        source.password = source
+            .password
+            .or_else(|| env::var("REDISCLI_AUTH").ok().map(Into::into));
+        Ok(source)
     }
 }
 

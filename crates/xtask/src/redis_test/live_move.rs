@@ -1,9 +1,10 @@
 //! `cargo xtask move-test`: moves mixed keys from a Valkey under writes with `import redis --follow`.
 //!
-//! The importer is killed once, and later loses its connection. It must resume without a snapshot, and
-//! its comparison must find nothing, so no command was lost or applied twice. The test then checks that
-//! the comparison does find differences. Finally it compares the source with Ringwood, with the file of
-//! `valkey-cli --rdb`, and with an import of the source's append-only directory.
+//! The importer uses mutual TLS. It is killed once, and later loses its connection.
+//! It must resume without a snapshot, and its comparison must find nothing, so no command was lost or
+//! applied twice. The test then checks that the comparison does find differences. Finally it compares
+//! the source with Ringwood, with the file of `valkey-cli --rdb`, and with an import of the source's
+//! append-only directory.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -75,13 +76,10 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         command
     };
     let origin = source.server_address()?;
-    let start = || {
-        Import::start(
-            importer("redis").arg(format!("redis://{origin}")),
-            directory.path(),
-        )
-    };
+    let access = enable_tls(&binary, &mut source, directory.path())?;
+    let start = || Import::start(importer("redis").args(&access), directory.path());
 
+    println!("moving the keys");
     let is_writing = AtomicBool::new(true);
     let import = thread::scope(|scope| {
         let writer = scope.spawn(|| write(origin, &mut random, &keys, &is_writing));
@@ -101,6 +99,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         "a second import was not refused"
     );
 
+    println!("comparing the copy and its RDB file");
     let mut download = Command::new(arguments.valkey.with_file_name("valkey-cli"));
     let downloaded = download
         .args(["-p", &address.port().to_string(), "--rdb"])
@@ -116,6 +115,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         agree,
     )?;
 
+    println!("importing the append-only files");
     await_rewrite(&mut source)?;
     connect(address)?.call(&["flushall"])?;
     ensure!(
@@ -139,6 +139,30 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         arguments.seed
     );
     Ok(())
+}
+
+/// Opens a port for TLS on the source, and returns the arguments with which an import connects to it.
+fn enable_tls(binary: &Path, source: &mut Connection, directory: &Path) -> Result<Vec<String>> {
+    let address = ports::free_address()?;
+    let created = Command::new(binary.canonicalize()?)
+        .args(["cert", "create", &format!("n1={}", address.ip())])
+        .current_dir(directory)
+        .output()?;
+    ensure!(created.status.success(), "{created:?}");
+    let mut access = vec![format!("rediss://{address}")];
+    let mut config = ["config", "set", "tls-port", &address.port().to_string()]
+        .map(String::from)
+        .to_vec();
+    for (name, file) in [
+        ("ca-cert", "ca.crt"),
+        ("cert", "tls.crt"),
+        ("key", "tls.key"),
+    ] {
+        let path = directory.join("certs/n1").join(file).display().to_string();
+        access.push(format!("--source-{name}={path}"));
+        config.extend([format!("tls-{name}-file"), path]);
+    }
+    must(source, &[config]).and(Ok(access))
 }
 
 /// Changes and replaces random keys, at a bounded rate.

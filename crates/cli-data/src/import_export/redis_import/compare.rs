@@ -10,8 +10,9 @@ use std::mem;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use ringwood_redis::migration::{Response, have_equal_contents, items_of};
-use ringwood_redis::rdb::{Event, Key};
+use ringwood_redis::rdb::Key;
 
+use super::bulk::restore;
 use super::replica::Replica;
 use super::target::POSITION_KEY;
 use crate::import_export::import::now_ms;
@@ -275,17 +276,7 @@ fn recopy(replica: &mut Replica<'_, '_>, database: u64, keys: &[(&Bytes, &State)
         return Ok(());
     }
     let command = |&(key, state): &(&Bytes, &State)| match state.payload.bytes() {
-        Some(payload) if payload.len() <= STEP_LEN => {
-            let time = state.expires_at.unwrap_or(0).to_string();
-            words(&[
-                &b"restore"[..],
-                key,
-                time.as_bytes(),
-                payload,
-                b"replace",
-                b"absttl",
-            ])
-        }
+        Some(payload) if payload.len() <= STEP_LEN => restore(key, state.expires_at, payload),
         _ => vec!["del".into(), key.clone()],
     };
     let (target, importer) = (
@@ -305,10 +296,7 @@ fn recopy(replica: &mut Replica<'_, '_>, database: u64, keys: &[(&Bytes, &State)
             };
             let items = items_of(payload)
                 .with_context(|| format!("cannot read the key {}", name.escape_ascii()))?;
-            items
-                .into_iter()
-                .try_for_each(|item| importer.handle(Event::Item(&key, item)))?;
-            importer.handle(Event::End(&key))?;
+            importer.handle_key(&key, items)?;
             importer.send()?;
         }
     }

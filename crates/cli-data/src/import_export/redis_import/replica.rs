@@ -17,6 +17,7 @@ use ringwood_redis::migration::{Change, Response};
 use ringwood_redis::rdb::{self, Event};
 
 use super::Job;
+use super::bulk::Bulk;
 use super::link::Link;
 use super::target::{Position, Target};
 use crate::import_export::rdb_import::decompressed;
@@ -237,11 +238,16 @@ impl<'j, 'a> Replica<'j, 'a> {
         databases
             .into_iter()
             .try_for_each(|database| self.target.reset(database, &self.position))?;
-        let job = &mut *self.job;
+        let mut bulk = Bulk::default();
         rdb::read_file(BufReader::new(decompressed(snapshot)?), |event| {
-            job.check_interrupts()?;
-            job.importer.handle(event)
+            self.job.check_interrupts()?;
+            if bulk.is_due(&event) {
+                self.store(&mut bulk)?;
+            }
+            bulk.handle(event, &mut self.job.importer)
         })?;
+        self.store(&mut bulk)?;
+        let job = &mut *self.job;
         job.importer.send()?;
         job.importer.load_libraries(|| {
             Endpoint::of_ringwood(job.client, job.args.listener.as_deref())?.connect()
@@ -249,6 +255,28 @@ impl<'j, 'a> Replica<'j, 'a> {
         job.progress.snapshots += 1;
         job.patience.note_progress();
         Ok(())
+    }
+
+    /// Stores the keys that `bulk` has collected.
+    fn store(&mut self, bulk: &mut Bulk) -> Result<()> {
+        let Some(database) = bulk.database() else {
+            return Ok(());
+        };
+        let commands = bulk.commands();
+        let replies = self.retrying(
+            |Self {
+                 target, position, ..
+             }| {
+                // INVARIANT follow-1: a delayed attempt must not overwrite the commands that follow.
+                target.begin(database)?;
+                target.commit(commands.iter().cloned(), position)
+            },
+        )?;
+        bulk.settle(
+            &commands,
+            &replies.unwrap_or_default(),
+            &mut self.job.importer,
+        )
     }
 
     fn collect(&mut self, change: Change, batch: &mut Batch) -> Result<()> {
