@@ -542,6 +542,7 @@ impl Cluster {
                 };
                 self.schedule(now, input);
             }
+            (StatusPurpose::Renewal, Some(_)) => self.renewals.on_answer(now, peer),
             (StatusPurpose::Time, _) | (_, None) => {}
         }
     }

@@ -284,8 +284,7 @@ fn healing_waits_for_an_absent_node_and_is_reported_everywhere() {
     // These writes also leave hints, which are damaged too.
     site.write(at, 1);
     site.damage_user_data(at);
-    // The stage depends on whether the node has noticed the absence yet.
-    let waiting = format!("of n{at} is damaged;");
+    let waiting = format!("of n{at} is damaged; the node waits");
     wait_until("another node reports the damage", || {
         let page = site.nodes[other].run(&["status"]).out;
         Vec::from_iter(page.split_whitespace())

@@ -89,6 +89,8 @@ pub(super) enum StatusPurpose {
     RollbackCheck { disk: u64 },
     /// Incarnation GC, which also needs to know whether the peer holds hints.
     IncarnationGc,
+    /// The renewal of a damaged replica, which needs to know only that the peer is running.
+    Renewal,
     /// Clock skew measurement, which needs only the peer's time.
     Time,
 }

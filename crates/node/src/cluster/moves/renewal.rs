@@ -5,23 +5,36 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, Topology};
-use ringwood_types::{Epoch, PartitionId};
+use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::PROPOSAL_INTERVAL;
 use crate::cluster::context::Context;
+use crate::cluster::outbox::StatusPurpose;
 use crate::node::healing_state::Renewal;
 
 /// Without a grant in this time, the replicas accept writes again for as long.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The timers of the current renewal.
+/// A peer counts as running for this long after it has answered a probe. The failure
+/// detector takes seconds to notice a stop, and a renewal in that time would leave no read quorum.
+const PROBE_VALIDITY: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_millis(300);
+
+/// The timers and the probes of the current renewal.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Renewals {
     next_proposal: Time,
     give_up_at: Time,
+    next_probe: Time,
+    /// When each peer last answered a probe.
+    answered: BTreeMap<NodeId, Time>,
 }
 
 impl Renewals {
+    pub(in crate::cluster) fn on_answer(&mut self, now: Time, peer: NodeId) {
+        self.answered.insert(peer, now);
+    }
+
     /// Takes the next step. `start` is the registered boot id.
     pub(in crate::cluster) fn tick(&mut self, cx: &mut Context, now: Time, start: u64) {
         let (Some(topology), shared) = (cx.metadata.topology(), &cx.node.shared) else {
@@ -31,7 +44,19 @@ impl Renewals {
         if let Renewal::Wanted(files) = &*renewal
             && self.next_proposal <= now
         {
-            let is_ready = |file: &&BTreeSet<_>| file.iter().all(|&id| may_renew(cx, topology, id));
+            self.answered
+                .retain(|_, at| now.since(*at) < PROBE_VALIDITY);
+            if !files.is_empty() && self.next_probe <= now {
+                self.next_probe = now.after(PROBE_INTERVAL);
+                for peer in sources(cx, topology, files) {
+                    cx.outbox.request_status(StatusPurpose::Renewal, peer, []);
+                }
+            }
+            let has_answered = |node| self.answered.contains_key(&node);
+            let is_ready = |file: &&BTreeSet<_>| {
+                file.iter()
+                    .all(|&id| may_renew(cx, topology, id, has_answered))
+            };
             let ready = files.iter().filter(is_ready).flatten();
             let epochs =
                 BTreeMap::from_iter(ready.map(|&id| (id, shared.store.set_quarantined(id, true))));
@@ -51,7 +76,9 @@ impl Renewals {
                 *renewal = Renewal::Granted(epochs.keys().copied().collect());
             }
         } else if self.give_up_at <= now
-            || !partitions.iter().all(|&id| may_renew(cx, topology, id))
+            || !partitions
+                .iter()
+                .all(|&id| may_renew(cx, topology, id, |_| true))
         {
             // A late commit is harmless: the replica is then rebuilt without having dropped a row.
             for &id in epochs.keys() {
@@ -81,8 +108,28 @@ pub(super) fn is_quarantined(cx: &Context, id: PartitionId) -> bool {
     }
 }
 
-fn may_renew(cx: &Context, topology: &Topology, id: PartitionId) -> bool {
-    let is_healthy = |node| !cx.health.is_unhealthy(node);
+/// Returns the other replicas of those damaged partitions that seem ready for a renewal.
+fn sources(cx: &Context, topology: &Topology, files: &[BTreeSet<PartitionId>]) -> BTreeSet<NodeId> {
+    let ready = files
+        .iter()
+        .flatten()
+        .filter(|&&id| may_renew(cx, topology, id, |_| true));
+    let replicas = ready
+        .filter_map(|&id| topology.partition(id))
+        .flat_map(|at| at.members());
+    replicas
+        .map(|one| one.node)
+        .filter(|&node| node != cx.me)
+        .collect()
+}
+
+fn may_renew(
+    cx: &Context,
+    topology: &Topology,
+    id: PartitionId,
+    is_running: impl Fn(NodeId) -> bool,
+) -> bool {
+    let is_healthy = |node| !cx.health.is_unhealthy(node) && is_running(node);
     let partition = topology.partition(id);
     partition.is_some_and(|at| topology.check_dispensable(at, cx.me, is_healthy).is_ok())
 }
