@@ -4,6 +4,7 @@
 //! background threads and of the directory lock.
 
 mod healing;
+mod ingestion;
 mod keys;
 mod latency;
 mod pacing;
@@ -39,6 +40,8 @@ use crate::store::keyspaces::OpenKeyspace;
 use crate::util::locks::lock;
 use crate::write::key_locks::KeyLocks;
 use crate::write::ticket::Ticket;
+
+pub use ingestion::Ingestion;
 
 /// An open store.
 ///

@@ -283,6 +283,10 @@ pub enum Error {
         /// The reason.
         problem: EncryptionProblem,
     },
+
+    /// A key does not sort after the previous key of its ingestion. The row was not added.
+    #[error("the keys of an ingestion must be added in ascending order, each of them once")]
+    KeyOutOfOrder,
 }
 
 impl Error {

@@ -25,8 +25,8 @@ const POLL_LEN: usize = 1 << 20;
 /// One change returned by a [`ChangeFeed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The change's sequence number. Numbers are consecutive, except for a gap after a crash or
-    /// after [unlogged](crate::Batch::without_log) changes.
+    /// The change's sequence number. Numbers are consecutive, except for a gap after a crash,
+    /// an ingestion or [unlogged](crate::Batch::without_log) changes.
     pub seq: SeqNo,
     /// The keyspace, which may have been dropped since.
     pub keyspace: KeyspaceId,
@@ -61,7 +61,8 @@ pub struct FeedPosition {
 }
 
 /// An ordered stream of the durable changes in all keyspaces of a store. Creating or dropping a
-/// keyspace does not appear in it, and neither do [unlogged](crate::Batch::without_log) changes.
+/// keyspace does not appear in it, and neither do [unlogged](crate::Batch::without_log) changes
+/// or [ingested](crate::Ingestion) rows.
 ///
 /// A feed does not pin the log. [`Options::log_len_kept`](crate::Options::log_len_kept) determines
 /// how far it may fall behind.

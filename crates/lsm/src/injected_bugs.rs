@@ -43,6 +43,34 @@ pub enum Plant {
     NeighbouringFilter,
 }
 
+/// A bug in ingestion. [`Plant`] is exhaustive, so programs of earlier releases would break if it grew.
+#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[repr(u8)]
+pub enum IngestionPlant {
+    /// An ingested table is placed below an older put, delete or range delete.
+    BelowOlderChange = 64,
+    /// An ingested table is placed above a newer put or delete.
+    HidesNewerChange,
+    /// An ingestion does not wait for the running compactions of its key range.
+    IgnoresCompaction,
+    /// A snapshot shows the rows of an ingestion that was committed after it.
+    VisibleToEarlierSnapshot,
+}
+
+impl IngestionPlant {
+    /// Injects this bug instead of any other. [`plant`] removes it.
+    #[cfg(feature = "plant")]
+    pub fn plant(self) {
+        PLANTED.store(self as u8, std::sync::atomic::Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_planted(self) -> bool {
+        is_code_planted(self as u8)
+    }
+}
+
 /// A point between two order-dependent steps, at which a test can act as a concurrent thread would.
 #[cfg_attr(not(feature = "plant"), allow(unreachable_pub))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,14 +96,19 @@ pub fn plant(defect: Option<Plant>) {
 }
 
 /// Whether `defect` is injected.
-#[cfg(feature = "plant")]
+#[inline]
 pub(crate) fn is_planted(defect: Plant) -> bool {
-    PLANTED.load(std::sync::atomic::Ordering::SeqCst) == defect as u8
+    is_code_planted(defect as u8)
+}
+
+#[cfg(feature = "plant")]
+fn is_code_planted(code: u8) -> bool {
+    PLANTED.load(std::sync::atomic::Ordering::SeqCst) == code
 }
 
 #[cfg(not(feature = "plant"))]
 #[inline]
-pub(crate) const fn is_planted(_defect: Plant) -> bool {
+const fn is_code_planted(_code: u8) -> bool {
     false
 }
 

@@ -23,6 +23,7 @@
 //! | Get, put, delete, delete a range | [`Keyspace`] |
 //! | Write several keys atomically | [`Batch`], [`Db::write`] |
 //! | Write without blocking | [`Db::submit`], [`Ticket`] |
+//! | Load sorted rows in bulk | [`Keyspace::ingest`], [`Ingestion`] |
 //! | Scan a range, read a consistent state | [`Iter`], [`Snapshot`] |
 //! | Expire keys (TTL) | [`Keyspace::put_expiring`] |
 //! | Follow changes | [`ChangeFeed`] |
@@ -53,6 +54,7 @@
 //! | `compat` | Items kept for programs written against earlier releases |
 //! | `store` | The shared state of an open store |
 //! | `write` | Group commit, tickets, backpressure |
+//! | `ingest` | Tables that are written outside the log, and their place in the tree |
 //! | `read`, `iter`, `cursor`, `snapshot`, `feed` | Lookups, scans, snapshots, the change feed |
 //! | `wal`, `memtable`, `sstable`, `manifest` | The WAL, write buffers, tables and their catalog |
 //! | `range_tombstone` | Range deletes |
@@ -82,6 +84,7 @@ mod fresh_volume;
 #[cfg(fuzzing)]
 #[doc(hidden)]
 pub mod fuzz;
+mod ingest;
 mod injected_bugs;
 mod iter;
 mod key;
@@ -113,7 +116,7 @@ pub use compat::Kind;
 pub use compat::{USUALLY_AHEAD, give_back_memory};
 pub use cursor::ReadTier;
 pub use damage::{CheckProgress, Damage};
-pub use db::{Db, Keyspace, Update};
+pub use db::{Db, Ingestion, Keyspace, Update};
 pub use encryption::Encryption;
 pub use error::{Corruption, CorruptionKind, EncryptionProblem, Error, Result, TargetProblem};
 pub use feed::{Change, ChangeFeed, FeedPosition, Operation};
@@ -144,5 +147,5 @@ pub use read::ValueEntry as Found;
 /// Injected bugs, which check that the engine's tests detect real defects. For tests only.
 #[cfg(feature = "plant")]
 pub mod plant {
-    pub use crate::injected_bugs::{Pause, Plant, at_next, plant};
+    pub use crate::injected_bugs::{IngestionPlant, Pause, Plant, at_next, plant};
 }

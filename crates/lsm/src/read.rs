@@ -13,6 +13,8 @@
 //! - read-3: the range tombstones of the active memtable are loaded after the read point, because
 //!   they must include all range deletes up to it. If later range deletes may have replaced those
 //!   that the read point needs (`memtable-3`), both are loaded again.
+//! - read-4: a read of several keys starts again if the tables change before it has its read point. It
+//!   could otherwise miss an ingestion, and see a write that followed its commit.
 
 use std::iter::{once, repeat};
 use std::ops::Bound;
@@ -24,7 +26,7 @@ use ringwood_env::{Clock, UnixMillis};
 use crate::cursor::{BlockRead, Cursor, ReadTier};
 use crate::error::{Error, Result};
 use crate::injected_bugs::{Pause, Plant, is_planted, pause};
-use crate::iter::{self, Iter, LevelCursor, MergeCursor};
+use crate::iter::{self, Iter, LevelCursor, MergeCursor, SkippingCursor};
 use crate::key::{Kind, SeqNo, split_deadline};
 use crate::memory::slice::Slice;
 use crate::memtable::Ranges;
@@ -65,6 +67,10 @@ impl Default for ReadOptions<'_> {
 }
 
 impl ReadOptions<'_> {
+    fn unseen(&self) -> &[SeqNo] {
+        self.snapshot.map_or(&[], Snapshot::unseen)
+    }
+
     fn block_read(&self) -> BlockRead {
         BlockRead {
             tier: self.tier,
@@ -141,7 +147,7 @@ impl Store {
         if let Err(error) = keyspace.check_alive() {
             return keys.iter().map(|_| Err(error.clone())).collect();
         }
-        let (view, read_point) = match self.view_at(|| keyspace.view_owned(), options) {
+        let (view, read_point) = match self.view_for_several_keys(keyspace, options) {
             Ok(found) => found,
             Err(error) => return keys.iter().map(|_| Err(error.clone())).collect(),
         };
@@ -190,7 +196,7 @@ impl Store {
     ) -> Result<Iter> {
         keyspace.check_alive()?;
         check_order(lower, upper)?;
-        let (view, read_point) = self.view_at(|| keyspace.view_owned(), options)?;
+        let (view, read_point) = self.view_for_several_keys(keyspace, options)?;
         let block_read = options.block_read();
         let mut sources: Vec<Box<dyn Cursor>> = Vec::new();
         let mut tombstones: Vec<Arc<RangeTombstones>> = Vec::new();
@@ -221,7 +227,10 @@ impl Store {
                 cache: Arc::clone(&self.tables),
                 read: block_read,
             };
-            sources.push(Box::new(LevelCursor::new(run)));
+            sources.push(match options.unseen() {
+                [] => Box::new(LevelCursor::new(run)),
+                unseen => Box::new(SkippingCursor::new(LevelCursor::new(run), unseen)),
+            });
         }
         for table in view.version.range_delete_tables(first, upper) {
             tombstones.push(Arc::clone(
@@ -261,6 +270,20 @@ impl Store {
                 .damage
                 .check_snapshot(snapshot.seq(), &keyspace.name, keys),
             None => Ok(()),
+        }
+    }
+
+    /// INVARIANT read-4
+    fn view_for_several_keys(
+        &self,
+        keyspace: &OpenKeyspace,
+        options: &ReadOptions<'_>,
+    ) -> Result<(Arc<View>, ReadPoint)> {
+        loop {
+            let (view, read_point) = self.view_at(|| keyspace.view_owned(), options)?;
+            if Arc::ptr_eq(&view.version, &keyspace.view().version) {
+                return Ok((view, read_point));
+            }
         }
     }
 
@@ -310,7 +333,7 @@ impl Store {
         read_point: &ReadPoint,
         options: &ReadOptions<'_>,
     ) -> Result<Option<Change>> {
-        let at = read_point.at;
+        let mut at = read_point.at;
         let newest_in = |ranges: &Ranges| ranges.set.newest_covering(key, at);
         for (memtable, is_active) in view.memtables().zip(once(true).chain(repeat(false))) {
             let hidden = match is_active {
@@ -330,7 +353,16 @@ impl Store {
             }
         }
         self.counters.gets_from_tables.add(1);
-        self.newest_change_in_tables(view, key, at, options.block_read())
+
+        loop {
+            match self.newest_change_in_tables(view, key, at, options.block_read()) {
+                // INVARIANT ingest-5
+                Ok(Some((seq, ..))) if options.unseen().contains(&seq) => {
+                    at = SeqNo::new(seq.get() - 1)
+                }
+                change => return change,
+            }
+        }
     }
 
     fn newest_change_in_tables(

@@ -1,15 +1,25 @@
-//! Snapshots, and the list of open snapshots whose versions compactions must preserve.
+//! Snapshots, and the list of read points whose versions compactions must preserve.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::iter::once;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::injected_bugs::IngestionPlant;
 use crate::key::SeqNo;
 
-/// The sequence numbers of the open snapshots, with a reference count for each.
+/// The open snapshots and ingestions.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotList {
-    held: Mutex<BTreeMap<SeqNo, usize>>,
+    open: Mutex<Open>,
+}
+
+#[derive(Debug, Default)]
+struct Open {
+    /// The read points, with a reference count for each.
+    points: BTreeMap<SeqNo, usize>,
+    /// The sequence numbers of the ingestions that are not committed.
+    ingestions: BTreeSet<SeqNo>,
 }
 
 impl SnapshotList {
@@ -18,15 +28,35 @@ impl SnapshotList {
     /// `now` is called under the lock. A compaction that lists the snapshots later sees this one. A
     /// compaction that listed them earlier drops only versions that were already superseded then.
     pub(crate) fn take(self: &Arc<Self>, now: impl FnOnce() -> SeqNo) -> Snapshot {
-        let mut held = self.lock();
-        let seq = now();
-        *held.entry(seq).or_insert(0) += 1;
-        Snapshot {
-            held: Arc::new(Held {
-                list: Arc::clone(self),
-                seq,
-            }),
+        let mut open = self.lock();
+        let held = Held {
+            list: Arc::clone(self),
+            seq: now(),
+            unseen: open.ingestions.iter().copied().collect(),
+        };
+        for point in held.points() {
+            *open.points.entry(point).or_insert(0) += 1;
         }
+        Snapshot {
+            held: Arc::new(held),
+        }
+    }
+
+    /// Registers an ingestion whose rows directly follow the last `published` change.
+    pub(crate) fn begin_ingestion(self: &Arc<Self>, published: SeqNo) -> PendingIngestion {
+        let pending = PendingIngestion {
+            before: self.take(|| published),
+        };
+        self.lock().ingestions.insert(pending.seq());
+        pending
+    }
+
+    /// Lets later snapshots see the ingestion `seq`. No snapshot is taken while `publish` shows it to
+    /// the other readers.
+    pub(crate) fn end_ingestion(&self, seq: SeqNo, publish: impl FnOnce()) {
+        let mut open = self.lock();
+        publish();
+        open.ingestions.remove(&seq);
     }
 
     /// Whether `snapshot` belongs to this list.
@@ -34,13 +64,13 @@ impl SnapshotList {
         Arc::ptr_eq(self, &snapshot.held.list)
     }
 
-    /// The sequence numbers of the open snapshots, oldest first.
+    /// The read points of the open snapshots and ingestions, oldest first.
     pub(crate) fn seqs(&self) -> Vec<SeqNo> {
-        self.lock().keys().copied().collect()
+        self.lock().points.keys().copied().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<SeqNo, usize>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Open> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -58,6 +88,13 @@ pub struct Snapshot {
 struct Held {
     list: Arc<SnapshotList>,
     seq: SeqNo,
+    unseen: Vec<SeqNo>,
+}
+
+impl Held {
+    fn points(&self) -> impl Iterator<Item = SeqNo> {
+        once(self.seq).chain(self.unseen.iter().map(|seq| SeqNo::new(seq.get() - 1)))
+    }
 }
 
 impl Snapshot {
@@ -65,6 +102,14 @@ impl Snapshot {
     #[must_use]
     pub fn seq(&self) -> SeqNo {
         self.held.seq
+    }
+
+    /// INVARIANT ingest-5: the sequence numbers of the ingestions that this snapshot must skip.
+    pub(crate) fn unseen(&self) -> &[SeqNo] {
+        match IngestionPlant::VisibleToEarlierSnapshot.is_planted() {
+            true => &[],
+            false => &self.held.unseen,
+        }
     }
 }
 
@@ -76,13 +121,32 @@ impl fmt::Debug for Snapshot {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let mut held = self.list.lock();
-        if let Some(count) = held.get_mut(&self.seq) {
-            *count -= 1;
-            if *count == 0 {
-                held.remove(&self.seq);
+        let mut open = self.list.lock();
+        for point in self.points() {
+            if let Some(count) = open.points.get_mut(&point) {
+                *count -= 1;
+                if *count == 0 {
+                    open.points.remove(&point);
+                }
             }
         }
+    }
+}
+
+/// INVARIANT ingest-4: an ingestion that has begun, with the read point before it.
+pub(crate) struct PendingIngestion {
+    before: Snapshot,
+}
+
+impl PendingIngestion {
+    pub(crate) fn seq(&self) -> SeqNo {
+        self.before.seq().plus(1)
+    }
+}
+
+impl Drop for PendingIngestion {
+    fn drop(&mut self) {
+        self.before.held.list.end_ingestion(self.seq(), || ());
     }
 }
 

@@ -67,6 +67,7 @@ pub(crate) struct Counters {
     pub(crate) compactions: Counter,
     pub(crate) compaction_read_bytes: Counter,
     pub(crate) compaction_written_bytes: Counter,
+    pub(crate) ingested_bytes: Counter,
     pub(crate) job_failures: Counter,
     /// The corruption found by the last `verify`.
     pub(crate) damage_verified: Mutex<Vec<Corruption>>,
@@ -142,6 +143,8 @@ pub struct Statistics {
     pub compaction_read_bytes: u64,
     /// Bytes of tables that compactions wrote.
     pub compaction_written_bytes: u64,
+    /// Bytes written by [ingestions](crate::Ingestion), including those that were not committed.
+    pub ingested_bytes: u64,
     /// Number of failed background jobs. Failed jobs are retried.
     pub job_failures: u64,
     /// Live files in which a compaction or the last [`Db::verify`](crate::Db::verify) found

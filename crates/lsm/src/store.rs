@@ -39,8 +39,8 @@ use crate::options::{Durability, Options};
 use crate::range_tombstone::Readers;
 use crate::snapshot::SnapshotList;
 use crate::statistics::Counters;
-use crate::store::jobs::{Jobs, Sealed};
-use crate::store::keyspaces::{Keyspaces, OpenKeyspace};
+use crate::store::jobs::Jobs;
+use crate::store::keyspaces::{Keyspaces, OpenKeyspace, Sealed};
 use crate::store::rotation::Rotation;
 use crate::store::view::LoggedMemtable;
 use crate::tables::TableCache;
@@ -246,6 +246,18 @@ impl Store {
             .check_space(&self.disk, &self.options, self.in_memory_len())
     }
 
+    /// Fails unless the store would still accept puts after writing `len` more bytes (`space-1`).
+    pub(crate) fn check_spare_space(&self, len: u64) -> Result<()> {
+        let wanted = self
+            .limits
+            .headroom(self.in_memory_len())
+            .saturating_add(len);
+        match self.check_space() && self.free_space() >= wanted {
+            true => Ok(()),
+            false => Err(self.disk_full()),
+        }
+    }
+
     /// Bytes that are free on the disk.
     pub(crate) fn free_space(&self) -> u64 {
         let free = self.disk.available_space(&self.options.path);
@@ -255,14 +267,22 @@ impl Store {
     /// Seals every non-empty memtable, so that flushes pick it up.
     pub(crate) fn seal_all(&self, leader: &LeaderGuard<'_>) -> Vec<Sealed> {
         let keyspaces = self.contents.keyspaces.all();
-        let sealed = keyspaces.values().map(|keyspace| {
-            if !keyspace.view().active.table.is_empty() {
-                self.seal_memtable(keyspace, leader);
-            }
-            let memtables = keyspace.view().sealed.iter().map(Arc::downgrade).collect();
-            (Arc::clone(keyspace), memtables)
-        });
-        sealed.collect()
+        keyspaces
+            .values()
+            .map(|keyspace| self.seal_unless_empty(keyspace, leader))
+            .collect()
+    }
+
+    /// Seals the active memtable if it has changes. Returns all memtables that wait for a flush.
+    pub(crate) fn seal_unless_empty(
+        &self,
+        keyspace: &Arc<OpenKeyspace>,
+        leader: &LeaderGuard<'_>,
+    ) -> Sealed {
+        if !keyspace.view().active.table.is_empty() {
+            self.seal_memtable(keyspace, leader);
+        }
+        keyspace.sealed()
     }
 
     /// Gives the keyspace a new active memtable. INVARIANT commit-3: only the leader may do this.

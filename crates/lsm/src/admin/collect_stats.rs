@@ -67,6 +67,7 @@ impl Store {
             compactions: counters.compactions.get(),
             compaction_read_bytes: counters.compaction_read_bytes.get(),
             compaction_written_bytes: counters.compaction_written_bytes.get(),
+            ingested_bytes: counters.ingested_bytes.get(),
             job_failures: counters.job_failures.get(),
             damaged_tables,
             disk_full: self.limits.space.is_full(),

@@ -37,7 +37,10 @@ use crate::util::rate_limiter::IoPriority;
 use crate::util::scoped_thread::spawn_scoped;
 
 /// Memory for an unfinished output table: its write buffer, index and key hashes.
-const OUTPUT_BUFFERS: usize = 4 << 20;
+pub(crate) const OUTPUT_BUFFERS: usize = 4 << 20;
+
+/// Creates the tables and value logs of one job.
+pub(crate) type NewFiles = Separating<Box<dyn FnMut() -> FileNumber + Send>>;
 
 impl Store {
     /// Flushes the keyspace's sealed memtables to L0.
@@ -103,19 +106,33 @@ impl Store {
         if plan.kind == CompactionKind::TrivialMove {
             return self.install_move(keyspace, &inputs, plan.output_level);
         }
+        match self.merge(keyspace, plan)? {
+            Some(made) => self.install_compaction(keyspace, &inputs, plan.output_level, made),
+            None => Ok(()),
+        }
+    }
+
+    /// Writes the outputs of a plan. Returns `None` if the store is closing or the keyspace was dropped.
+    pub(crate) fn merge(
+        &self,
+        keyspace: &OpenKeyspace,
+        plan: &CompactionPlan,
+    ) -> Result<Option<Compacted>> {
+        // INVARIANT ingest-4: if the read point of an ingestion is gone, the version has its tables.
+        let read_points = self.read_points();
         let version = keyspace.version();
         // ORDER: check after loading the version, which is then certain to have the inputs' value
         // logs.
         if keyspace.is_dropped() {
-            return Ok(());
+            return Ok(None);
         }
         let parts = plan.parts(self.options.subcompactions());
         // Each input has a read-ahead buffer, and each output has its own write buffers.
-        let buffers =
-            parts.len() * (self.options.compaction_read_ahead() * inputs.len() + OUTPUT_BUFFERS);
+        let buffers = parts.len()
+            * (self.options.compaction_read_ahead() * plan.tables().count() + OUTPUT_BUFFERS);
         let _buffers = self.limits.budget.reserve(Consumer::Compactions, buffers);
         let mut outcomes = self.in_parallel(&parts, |part| {
-            self.compact_part(keyspace, plan, &version, part)
+            self.compact_part(keyspace, plan, &version, &read_points, part)
         });
         let mut made = Compacted::default();
         for part in outcomes.iter_mut().flatten().flatten() {
@@ -132,10 +149,10 @@ impl Store {
             .find(|part| !matches!(part, Ok(Some(_))))
         {
             self.remove_files(&made.files());
-            return undone.map(drop);
+            return undone;
         }
         self.counters.compaction_read_bytes.add(plan.input_len());
-        self.install_compaction(keyspace, &inputs, plan.output_level, made)
+        Ok(Some(made))
     }
 
     /// Runs the first part on this thread, and each other part on its own thread if one can be
@@ -162,6 +179,7 @@ impl Store {
         keyspace: &OpenKeyspace,
         plan: &CompactionPlan,
         version: &Arc<Version>,
+        read_points: &[SeqNo],
         part: &Part,
     ) -> Result<Option<Compacted>> {
         let older_below = |first: &[u8], last: &[u8]| {
@@ -171,7 +189,12 @@ impl Store {
             let mut below = plan.output_level + 1..LEVELS;
             within_l0 || below.any(|level| version.overlapping(level, first, last).next().is_some())
         };
-        let mut retention = self.retention(keyspace, &older_below);
+        let mut retention = Retention {
+            snapshots: read_points.to_vec(),
+            older_below: &older_below,
+            expiry_filter: keyspace.options.expiry_filter.clone(),
+            now: self.clock.wall(),
+        };
         if is_planted(Plant::CollectorIgnoresSnapshots)
             && matches!(plan.kind, CompactionKind::Collect(_))
         {
@@ -215,7 +238,11 @@ impl Store {
         self.run_manual(keyspace, &request)
     }
 
-    fn run_manual(&self, keyspace: &Arc<OpenKeyspace>, request: &ManualCompaction) -> Result<()> {
+    pub(crate) fn run_manual(
+        &self,
+        keyspace: &Arc<OpenKeyspace>,
+        request: &ManualCompaction,
+    ) -> Result<()> {
         loop {
             keyspace.check_alive()?;
             self.check_writable()?;
@@ -320,19 +347,6 @@ impl Store {
         Ok(RangeTombstones::merged(&sets, Readers::At(read_points)))
     }
 
-    fn retention<'a>(
-        &self,
-        keyspace: &OpenKeyspace,
-        older_below: &'a (dyn Fn(&[u8], &[u8]) -> bool + Sync),
-    ) -> Retention<'a> {
-        Retention {
-            snapshots: self.read_points(),
-            older_below,
-            expiry_filter: keyspace.options.expiry_filter.clone(),
-            now: self.clock.wall(),
-        }
-    }
-
     /// The sequence numbers at which reads may happen: every snapshot and the last published
     /// change.
     ///
@@ -362,7 +376,7 @@ impl Store {
         version: &Arc<Version>,
         is_bottom: bool,
         drained: References,
-    ) -> Separating<impl FnMut() -> FileNumber + use<>> {
+    ) -> NewFiles {
         let numbers = Arc::clone(&self.contents.numbers);
         let owner = TableOwner {
             id: keyspace.id,
@@ -373,7 +387,7 @@ impl Store {
             self.options.path.clone(),
             TableOptions::new(owner, &keyspace.options, is_bottom),
             self.clock.wall(),
-            move || numbers.issue(),
+            Box::new(move || numbers.issue()) as _,
         );
         let values = ValueScan::new(
             Arc::clone(&self.tables),

@@ -186,7 +186,7 @@ impl Store {
         }
     }
 
-    fn compaction_job(
+    pub(crate) fn compaction_job(
         &self,
         keyspace: &Arc<OpenKeyspace>,
         plan: CompactionPlan,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 use crate::store::Store;
-use crate::store::jobs::{ClaimKind, Job, JobState, Sealed, Work, WorkKind};
-use crate::store::keyspaces::OpenKeyspace;
+use crate::store::jobs::{ClaimKind, Job, JobState, Work, WorkKind};
+use crate::store::keyspaces::{OpenKeyspace, Sealed};
 
 /// In a store without threads, the number of failed jobs that a waiting caller tolerates.
 const IDLE_FAILURES_MAX: u32 = 16;

@@ -52,6 +52,10 @@ impl<N: FnMut() -> FileNumber> TableFiles<N> {
         synced.map_err(|error| Error::io("sync", &self.directory, error))
     }
 
+    pub(super) fn take_names(&mut self) -> Vec<DataFile> {
+        std::mem::take(&mut self.made)
+    }
+
     fn name(&mut self, kind: fn(FileNumber) -> DataFile) -> (FileNumber, PathBuf) {
         let file = kind((self.next_number)());
         self.made.push(file);

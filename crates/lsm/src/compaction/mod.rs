@@ -27,6 +27,6 @@ mod sweep;
 pub(crate) mod testing;
 mod value_log_gc;
 
-pub(crate) use plan::{CompactionKind, CompactionPlan, InProgress, JobId};
+pub(crate) use plan::{CompactionKind, CompactionPlan, InProgress, JobId, plan};
 pub(crate) use policy::{ManualCompaction, ManualStep, Picker};
-pub(crate) use shape::{WritePressure, debt, pressure};
+pub(crate) use shape::{WritePressure, base_level, debt, pressure};

@@ -5,7 +5,7 @@
 //! - `plan-2`: two concurrent compactions never write overlapping key ranges to the same level.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -206,6 +206,9 @@ pub(crate) struct JobId(u64);
 pub(crate) struct InProgress {
     jobs: Vec<(JobId, CompactionPlan)>,
     busy: BTreeSet<FileNumber>,
+    /// The keys of an ingestion that is being committed. No compaction may start that writes them to
+    /// this level or a deeper one.
+    excluded: Option<(RangeInclusive<Vec<u8>>, usize)>,
     /// Corrupt tables and value logs, which compactions avoid.
     damaged: BTreeMap<FileNumber, Corruption>,
     /// Tables whose compaction unexpectedly ran out of space, with the time of the failure.
@@ -294,6 +297,25 @@ impl InProgress {
         self.busy.remove(&table.number);
     }
 
+    /// Sets the keys and the first output level for which no compaction may start.
+    pub(crate) fn exclude(&mut self, keys: Option<(RangeInclusive<Vec<u8>>, usize)>) {
+        (self.excluded, self.quiet) = (keys, Default::default());
+    }
+
+    pub(crate) fn runs_in_excluded_range(&self) -> bool {
+        self.plans().any(|plan| self.is_excluded(plan))
+    }
+
+    fn is_excluded(&self, plan: &CompactionPlan) -> bool {
+        self.excluded.as_ref().is_some_and(|(keys, level)| {
+            plan.output_level >= *level
+                && plan.span().overlaps(Span {
+                    start: keys.start(),
+                    end: Bound::Included(keys.end()),
+                })
+        })
+    }
+
     /// Records that a plan ran out of space because its output was underestimated. For a while its
     /// tables are compacted only if there is space for the whole input, so that other compactions
     /// get a turn.
@@ -346,18 +368,20 @@ impl InProgress {
     }
 
     /// Whether a plan can run alongside the running ones.
-    pub(super) fn admits(&self, plan: &CompactionPlan) -> bool {
+    pub(crate) fn admits(&self, plan: &CompactionPlan) -> bool {
         // INVARIANT plan-1, plan-2
         let inputs_are_free = plan.tables().all(|table| !self.is_busy(table));
         let mut same_level = self
             .plans()
             .filter(|other| other.output_level == plan.output_level);
-        inputs_are_free && !same_level.any(|other| other.span().overlaps(plan.span()))
+        inputs_are_free
+            && !self.is_excluded(plan)
+            && !same_level.any(|other| other.span().overlaps(plan.span()))
     }
 }
 
 /// Builds a plan, deriving its key range and grandparents from the inputs.
-pub(super) fn plan(
+pub(crate) fn plan(
     version: &Version,
     table_len: u64,
     kind: CompactionKind,

@@ -9,7 +9,7 @@
 use super::files::TableFiles;
 use super::output::NewTables;
 use crate::error::Result;
-use crate::files::FileNumber;
+use crate::files::{DataFile, FileNumber};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::key::{InternalKey, Kind};
 use crate::options::KeyspaceOptions;
@@ -52,6 +52,11 @@ impl<N: FnMut() -> FileNumber> Separating<N> {
             written: 0,
             entry: Vec::new(),
         }
+    }
+
+    /// Returns the files created so far, and leaves their removal to the caller.
+    pub(crate) fn take_names(&mut self) -> Vec<DataFile> {
+        self.files.take_names()
     }
 
     /// Writes a large value, or a value from a drained log, to the new log. Returns `None` if the

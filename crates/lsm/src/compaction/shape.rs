@@ -110,6 +110,11 @@ fn base_len(options: &KeyspaceOptions) -> u64 {
     options.table_len.saturating_mul(options.l0_trigger as u64)
 }
 
+/// The level into which L0 is compacted.
+pub(crate) fn base_level(version: &Version, options: &KeyspaceOptions) -> usize {
+    Shape::of(version, options).base
+}
+
 /// The bytes that must be rewritten to bring every level within its target.
 pub(crate) fn debt(version: &Version, options: &KeyspaceOptions) -> u64 {
     Shape::of(version, options).debt(version, options)

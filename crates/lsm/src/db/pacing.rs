@@ -3,7 +3,7 @@
 use super::Db;
 
 impl Db {
-    /// Limits the combined write rate of flushes and compactions, in bytes per second.
+    /// Limits the combined write rate of flushes, compactions and ingestions, in bytes per second.
     ///
     /// `None` removes the limit, and 0 is treated as 1. The new limit also applies to jobs that are
     /// already waiting.
@@ -11,7 +11,7 @@ impl Db {
         self.inner.store.limits.rate.set_rate(bytes_per_second);
     }
 
-    /// Lets each compaction run for `percent` of its time, and pause for the rest.
+    /// Lets each compaction and ingestion run for `percent` of its time, and pause for the rest.
     ///
     /// Flushes never pause, and compactions do not pause while writes are being slowed.
     ///

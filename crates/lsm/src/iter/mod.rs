@@ -5,6 +5,7 @@
 
 mod level;
 mod merge;
+mod skipping;
 #[cfg(test)]
 pub(crate) mod testing;
 mod visible;
@@ -15,6 +16,7 @@ use ringwood_env::UnixMillis;
 
 pub(crate) use level::{LevelCursor, Run};
 pub(crate) use merge::MergeCursor;
+pub(crate) use skipping::SkippingCursor;
 pub(crate) use visible::{View, VisibleCursor};
 
 use crate::cursor::Values;

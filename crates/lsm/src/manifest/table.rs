@@ -155,7 +155,7 @@ impl ObsoleteFiles {
         waiting.is_empty()
     }
 
-    fn push(&self, file: DataFile) {
+    pub(crate) fn push(&self, file: DataFile) {
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.push(file);
     }

@@ -1,5 +1,5 @@
 //! Installs changes to the store's contents: creating and dropping keyspaces, and the results of
-//! flushes and compactions.
+//! flushes, compactions and ingestions.
 //!
 //! Each change appends one manifest record and then swaps one view. Both steps happen under the
 //! manifest lock, so views change in manifest order. Readers wait for neither step.
@@ -32,6 +32,7 @@ use crate::options::KeyspaceOptions;
 use crate::store::Store;
 use crate::store::keyspaces::OpenKeyspace;
 use crate::store::view::{LoggedMemtable, View};
+use crate::util::locks::lock;
 
 /// The files that a change adds to a keyspace.
 #[derive(Default)]
@@ -41,6 +42,8 @@ struct Added {
     value_logs: Vec<Arc<ValueLog>>,
     /// The files that were newly written for this change, as opposed to moved.
     new: Vec<DataFile>,
+    /// The sequence number of the ingestion that the change commits.
+    ingestion: Option<SeqNo>,
 }
 
 impl Store {
@@ -174,6 +177,39 @@ impl Store {
         Ok(())
     }
 
+    /// Adds the tables of the ingestion `seq`, each at its level, in place of the tables `merged`.
+    pub(crate) fn install_ingestion(
+        &self,
+        keyspace: &OpenKeyspace,
+        merged: &[(usize, Arc<Table>)],
+        (made, levels): (Compacted, &[usize]),
+        seq: SeqNo,
+    ) -> Result<()> {
+        let mut added = Added {
+            ingestion: Some(seq),
+            ..self.added_at(0, made)
+        };
+        for ((level, _), chosen) in added.tables.iter_mut().zip(levels) {
+            *level = *chosen;
+        }
+        // INVARIANT checkpoint-1: a running capture lacks some writes that precede this commit.
+        let _no_capture = lock(&self.checkpointing);
+        // INVARIANT install-5: the rows must not outlive a delete that already hides them.
+        self.sync().inspect_err(|_| self.remove_files(&added.new))?;
+        self.replace_tables(keyspace, merged, &added)
+            .map_err(|error| {
+                match self.manifest().has_failed() && !matches!(error, Error::OutcomeUnknown { .. })
+                {
+                    true => Error::OutcomeUnknown {
+                        cause: Arc::new(error),
+                    },
+                    false => error,
+                }
+            })?;
+        merged.iter().for_each(|(_, table)| table.mark_obsolete());
+        Ok(())
+    }
+
     /// Moves tables to another level without rewriting them (a trivial move).
     pub(crate) fn install_move(
         &self,
@@ -219,11 +255,17 @@ impl Store {
         edits.push(Edit::ClockHigh(self.clock.wall()));
         self.append_or_remove(&mut manifest, &edits, &added.new)?;
         let version = next_version(&keyspace.view().version, added, removed);
-        keyspace.change_view(|view| View {
-            active: Arc::clone(&view.active),
-            sealed: view.sealed.clone(),
-            version: Arc::clone(&version),
-        });
+        let publish = || {
+            keyspace.change_view(|view| View {
+                active: Arc::clone(&view.active),
+                sealed: view.sealed.clone(),
+                version: Arc::clone(&version),
+            });
+        };
+        match added.ingestion {
+            Some(seq) => self.snapshots.end_ingestion(seq, publish),
+            None => publish(),
+        }
         drop(manifest);
         self.update_pressure();
         Ok(())
@@ -258,6 +300,7 @@ impl Store {
     fn added_at(&self, level: usize, made: Compacted) -> Added {
         Added {
             new: made.files(),
+            ingestion: None,
             tables: made
                 .tables
                 .into_iter()

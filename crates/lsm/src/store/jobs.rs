@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::batch::KeyspaceNumber;
@@ -70,10 +70,6 @@ pub(crate) enum Role {
     /// Only jobs that writers wait for, and very short jobs.
     Urgent,
 }
-
-/// A keyspace with its sealed memtables. The references are weak, so that each memtable is freed as
-/// soon as it is flushed.
-pub(crate) type Sealed = (Arc<OpenKeyspace>, Vec<Weak<LoggedMemtable>>);
 
 /// Tracks the jobs in progress and wakes the workers.
 #[derive(Debug)]

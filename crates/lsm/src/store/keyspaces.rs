@@ -1,8 +1,8 @@
 //! The in-memory state of each keyspace of an open store, and the lock-free map that holds them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 
 use arc_swap::{ArcSwap, Guard};
 use ringwood_env::UnixMillis;
@@ -14,6 +14,10 @@ use crate::manifest::Version;
 use crate::options::KeyspaceOptions;
 use crate::store::view::{LoggedMemtable, View};
 
+/// A keyspace with its sealed memtables. The references are weak, so that each memtable is freed as
+/// soon as it is flushed.
+pub(crate) type Sealed = (Arc<OpenKeyspace>, Vec<Weak<LoggedMemtable>>);
+
 /// One keyspace of an open store.
 #[derive(Debug)]
 pub(crate) struct OpenKeyspace {
@@ -24,6 +28,8 @@ pub(crate) struct OpenKeyspace {
     pub(crate) flushed: SeqNo,
     view: ArcSwap<View>,
     dropped: AtomicBool,
+    /// Held while an ingestion is committed.
+    pub(crate) ingesting: Mutex<()>,
 }
 
 impl OpenKeyspace {
@@ -48,6 +54,7 @@ impl OpenKeyspace {
             flushed,
             view,
             dropped: AtomicBool::new(false),
+            ingesting: Mutex::default(),
         })
     }
 
@@ -84,6 +91,14 @@ impl OpenKeyspace {
             sealed: view.memtables().cloned().collect(),
             version: Arc::clone(&view.version),
         });
+    }
+
+    /// Returns the memtables that wait for a flush.
+    pub(crate) fn sealed(self: &Arc<Self>) -> Sealed {
+        (
+            Arc::clone(self),
+            self.view().sealed.iter().map(Arc::downgrade).collect(),
+        )
     }
 
     /// Whether any value may expire later than `after` and no later than `until`.

@@ -479,6 +479,20 @@ impl CommitQueue {
         }
     }
 
+    /// Uses up the next sequence number with a frame that has no change.
+    pub(crate) fn skip_seq(&self, _: &LeaderGuard<'_>, target: &impl CommitTarget) -> Result<()> {
+        let mut frame = Frame::new();
+        frame.push(&[], 1);
+        match self.commit(&mut frame, Durability::Buffered, target) {
+            // INVARIANT commit-4
+            Err(Error::OutcomeUnknown { cause }) => {
+                self.fail(Error::clone(&cause));
+                Err(Error::Failed { cause })
+            }
+            outcome => outcome.map(drop),
+        }
+    }
+
     /// Waits for the current leader and closes the queue. Queued writes fail with
     /// [`Error::Closed`].
     pub(crate) fn close(&self) {

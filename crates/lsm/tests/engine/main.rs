@@ -22,6 +22,7 @@ mod feed;
 mod full_disk;
 mod handles;
 mod healing;
+mod ingestion;
 mod log_room;
 mod memtables_go;
 mod model;

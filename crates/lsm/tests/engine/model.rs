@@ -26,6 +26,8 @@ fn a_store_shows_what_a_sorted_map_does() {
     println!("{steps} steps:\n{coverage}");
     for reached in [
         "compactions",
+        "ingestions added as they are",
+        "ingestions merged",
         "restarts with three levels or more",
         "opened after a clean close",
         "rewrites completed",

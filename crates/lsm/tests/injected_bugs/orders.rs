@@ -198,3 +198,25 @@ fn the_flush(db: &Db) -> Job {
     }
     flush.expect("a memtable was sealed")
 }
+
+#[test]
+fn read_4_scan_that_sees_a_write_also_sees_an_earlier_ingestion() {
+    let _exclusive = crate::exclusive();
+    let directory = tempfile::tempdir().unwrap();
+    let db = Db::open(Options::new(directory.path())).unwrap();
+    let data = db
+        .create_keyspace("data", KeyspaceOptions::default())
+        .unwrap();
+    let (mut ingestion, writer) = (data.ingest().unwrap(), data.clone());
+    ingestion.put(b"row", b"").unwrap();
+    at_next(Pause::Read, move || {
+        ingestion.commit().unwrap();
+        writer.put(b"done", b"", Durability::Buffered).unwrap();
+    });
+    assert_eq!(
+        crate::oracle::world::scan(&data, &ReadOptions::default())
+            .unwrap()
+            .len(),
+        2
+    );
+}

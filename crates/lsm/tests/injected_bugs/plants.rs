@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringwood_env::FaultPlan;
-use ringwood_lsm::plant::{Plant, plant};
+use ringwood_lsm::plant::{IngestionPlant, Plant, plant};
 use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options, ReadOptions};
 
 use crate::many_keys;
@@ -75,6 +75,21 @@ fn every_planted_defect_is_found() {
     plant(Some(Plant::PublishBeforeApply));
     let found = readers_beside_a_writer(200_000).expect("PublishBeforeApply: not found");
     println!("PublishBeforeApply: found: {found}");
+    plant(None);
+}
+
+#[test]
+fn every_planted_defect_of_ingestion_is_found() {
+    let _exclusive = crate::exclusive();
+    for defect in [
+        IngestionPlant::BelowOlderChange,
+        IngestionPlant::HidesNewerChange,
+        IngestionPlant::IgnoresCompaction,
+        IngestionPlant::VisibleToEarlierSnapshot,
+    ] {
+        defect.plant();
+        must_find(&format!("{defect:?}"), &FaultPlan::default(), 3000);
+    }
     plant(None);
 }
 

@@ -460,6 +460,11 @@ fn render_background(engine: &Statistics, page: &mut Page) {
             engine.compaction_written_bytes,
         ),
         (
+            "ringwood_ingested_bytes_total",
+            "Bytes of bulk transfers that were written straight to tables.",
+            engine.ingested_bytes,
+        ),
+        (
             "ringwood_job_failures_total",
             "Background jobs of the storage engine that failed. Failed jobs are retried.",
             engine.job_failures,

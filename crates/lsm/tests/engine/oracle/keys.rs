@@ -122,6 +122,8 @@ impl World {
 
     fn wait_for_rewrite(&mut self) -> Kept {
         self.finish_held_jobs()?;
+        // The rewrite waits for the tables that are still being written.
+        self.ingestions.open.clear();
         self.say("wait for the rewrite");
         let waited = self.db().wait_for_rewrite();
         self.poll()?;

@@ -15,10 +15,12 @@
 //!   once its rewrite is complete.
 //! - E9: a keyspace keeps a prefix of its unlogged batches. The prefix includes all flushed batches, and
 //!   none whose logged changes are lost. `unlogged` checks this with schedules of its own.
+//! - E10: the rows of an ingestion appear together at its commit, and hide no change since its start.
 
 pub mod coverage;
 pub mod draw;
 pub mod habits;
+pub mod ingestions;
 pub mod interlude;
 pub mod keys;
 pub mod model;

@@ -101,6 +101,16 @@ pub struct Change {
     pub kind: ChangeKind,
 }
 
+impl Change {
+    fn hides(&self, older: &Self) -> bool {
+        self.space == older.space
+            && match &self.kind {
+                ChangeKind::DeleteRange { end } => (&self.key..end).contains(&&older.key),
+                _ => self.key == older.key,
+            }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub enum ChangeKind {
     Put {
@@ -174,6 +184,8 @@ pub struct History {
     unknown: Vec<Write>,
     /// The largest sequence number seen.
     pub last_seq: u64,
+    /// The acknowledged changes since the last restart, with the number of their write or ingestion.
+    acknowledged: Vec<(u64, Change)>,
 }
 
 impl History {
@@ -190,6 +202,8 @@ impl History {
                 }
                 self.last_seq = last.get();
                 write.first_seq = Some(first);
+                self.acknowledged
+                    .extend(write.changes.iter().map(|one| (first, one.clone())));
                 self.visible.apply(&write);
                 let durability = write.durability;
                 self.buffered.push(write);
@@ -201,6 +215,28 @@ impl History {
             Err(_) => {} // refused: it must never appear
         }
         Ok(())
+    }
+
+    /// Records the commit of the ingestion `seq`, as a synced write of the rows that no later change hides.
+    pub fn note_ingestion(&mut self, seq: u64, mut changes: Vec<Change>, outcome: &Result<()>) {
+        let later = || self.acknowledged.iter().filter(|(other, _)| *other > seq);
+        changes.retain(|row| !later().any(|(_, change)| change.hides(row)));
+        let write = Write {
+            changes,
+            durability: Durability::Synced,
+            first_seq: None,
+        };
+        match outcome {
+            Ok(()) => {
+                self.acknowledged
+                    .extend(write.changes.iter().map(|one| (seq, one.clone())));
+                self.visible.apply(&write);
+                self.buffered.push(write);
+                self.all_durable();
+            }
+            Err(Error::OutcomeUnknown { .. }) => self.unknown.push(write),
+            Err(_) => {}
+        }
     }
 
     /// Records that all acknowledged writes are durable.
@@ -242,6 +278,7 @@ impl History {
         self.buffered.truncate(count);
         self.all_durable();
         self.visible = state;
+        self.acknowledged.clear();
     }
 
     /// Returns the number of acknowledged writes that a crash may lose.

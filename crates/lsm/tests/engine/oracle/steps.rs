@@ -56,6 +56,7 @@ impl World {
         let letter = self.habits.letter(&self.random);
         ALPHABET[letter].1(self)?;
         self.poll()?;
+        self.ingestion_step()?;
         self.key_step()
     }
 
@@ -177,7 +178,7 @@ impl World {
     }
 
     /// Takes a job and runs it later, as a slow thread would.
-    fn hold_a_job(&mut self) -> Kept {
+    pub fn hold_a_job(&mut self) -> Kept {
         if let Some(job) = self.db().next_job() {
             self.say(
                 format!("hold: {job:?}")
@@ -347,7 +348,7 @@ impl World {
         Ok(())
     }
 
-    fn get(&mut self) -> Kept {
+    pub fn get(&mut self) -> Kept {
         let (name, space) = self.some_space();
         let key = self.data.key(&self.random);
         let held = self.snapshots.len();

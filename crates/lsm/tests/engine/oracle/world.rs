@@ -15,6 +15,7 @@ use ringwood_lsm::{
 use super::coverage::Coverage;
 use super::draw::{self, Data};
 use super::habits::Habits;
+use super::ingestions::Ingestions;
 use super::interlude::{self, Interlude};
 use super::keys::Keys;
 use super::model::{History, Map, Restart, State, Write};
@@ -57,6 +58,7 @@ pub struct World {
     /// The options without the keys.
     pub options: Options,
     pub keys: Keys,
+    pub ingestions: Ingestions,
     pub data: Data,
     pub habits: Habits,
     pub interlude: Interlude,
@@ -120,6 +122,7 @@ impl World {
             clock,
             options,
             keys: Keys::new(seed),
+            ingestions: Ingestions::new(seed),
             habits,
             interlude,
             coverage,
@@ -271,6 +274,7 @@ impl World {
     pub fn forget_handles(&mut self) {
         self.jobs.clear();
         self.queued.clear();
+        self.ingestions.open.clear();
         self.iters.clear();
         self.snapshots.clear();
         // If the store is still open, this closes it on a failing disk.

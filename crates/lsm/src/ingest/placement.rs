@@ -1,0 +1,92 @@
+//! Chooses the level of an ingested table.
+//!
+//! Most tables that overlap an ingested one only span its range, and have no key in it. They occupy
+//! their own level, but the ingested table may pass them. One seek in each finds that out.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::cursor::{BlockRead, Cursor, ReadTier};
+use crate::error::Result;
+use crate::injected_bugs::IngestionPlant;
+use crate::key::{InternalKey, SeqNo};
+use crate::manifest::{LEVELS, Table, Version};
+use crate::sstable::TableMeta;
+use crate::tables::TableCache;
+
+/// Whether some changes are older or newer than an ingestion.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Ages {
+    older: bool,
+    newer: bool,
+}
+
+/// INVARIANT ingest-2: returns the deepest level that can take `new`, if any. The levels between L0 and
+/// `base` stay empty, because all later writes would have to pass through them.
+pub(super) fn level_for(
+    new: &TableMeta,
+    version: &Version,
+    base: usize,
+    cache: &TableCache,
+) -> Option<usize> {
+    let (first, last) = (new.smallest().user, Bound::Included(new.largest().user));
+    let mut overlapping = Vec::new();
+    for level in 0..LEVELS {
+        for table in version.overlapping(level, first, last) {
+            let whole = Ages::of(table, new.last_seq);
+            // A damaged table must not keep out the data that replaces it.
+            overlapping.push((
+                level,
+                whole,
+                Ages::within(table, new, cache).unwrap_or(whole),
+            ));
+        }
+    }
+    let fits = |&target: &usize| {
+        overlapping.iter().all(|&(level, whole, within)| {
+            if level < target {
+                !within.older || IngestionPlant::BelowOlderChange.is_planted()
+            } else if level > target {
+                !within.newer || IngestionPlant::HidesNewerChange.is_planted()
+            } else {
+                // INVARIANT version-2: the sequence numbers of L0 tables decide their order.
+                level == 0 && !(whole.older && whole.newer)
+            }
+        })
+    };
+    (base..LEVELS).rev().chain([0]).find(fits)
+}
+
+impl Ages {
+    fn of(table: &TableMeta, seq: SeqNo) -> Self {
+        Self {
+            older: table.first_seq < seq,
+            newer: table.last_seq > seq,
+        }
+    }
+
+    /// Reads the changes of `table` in the key range of `new`.
+    fn within(table: &Arc<Table>, new: &TableMeta, cache: &TableCache) -> Result<Self> {
+        let (first, last, seq) = (new.smallest().user, new.largest().user, new.last_seq);
+        let (reader, mut ages) = (cache.reader(table, ReadTier::Disk)?, Self::default());
+        let ranges = reader.range_tombstones().clip(first, None);
+        for range in ranges.take_while(|range| range.start <= last) {
+            range.tombstones().for_each(|one| ages.add(one.seq, seq));
+        }
+        let mut entries = reader.cursor(BlockRead {
+            fill_cache: false,
+            ..BlockRead::default()
+        });
+        entries.seek(InternalKey::seek_to(first, SeqNo::MAX))?;
+        while ages != Self::of(table, seq) && entries.valid() && entries.key().user <= last {
+            ages.add(entries.key().seq(), seq);
+            entries.next()?;
+        }
+        Ok(ages)
+    }
+
+    fn add(&mut self, change: SeqNo, ingestion: SeqNo) {
+        self.older |= change < ingestion;
+        self.newer |= change > ingestion;
+    }
+}
