@@ -60,6 +60,7 @@ use replica::{Replica, Turn};
 
 pub use direct::DirectReads;
 pub use interface::{Config, CopyState, FollowerStatus, Host, Output, Request, Settings, Status};
+pub(crate) use job::Length;
 pub use job::{Job, JobResult};
 pub use message::GroupMessage;
 
@@ -196,10 +197,11 @@ impl Group {
 
     /// Continues the work that waited for a job.
     pub fn job_done(&mut self, now: Now, result: JobResult, out: &mut Output) {
-        if let job::Done::Replayed(step) = result.done {
-            return self.on_replayed(now, result.replica, step);
+        match result.done {
+            job::Done::Replayed(step) => self.on_replayed(now, result.replica, step),
+            job::Done::Loaded(load) => self.on_loaded(Slot::new(result.replica), load, out),
+            _ => drop(self.with_replica(now, out, |replica, turn| replica.job_done(result, turn))),
         }
-        self.with_replica(now, out, |replica, turn| replica.job_done(result, turn));
     }
 
     /// Reports that `node` has fallen silent or has restarted. If it was the leader, an election
@@ -311,8 +313,8 @@ impl Group {
             .flat_map(Replica::active_learners)
     }
 
-    /// Returns whether the shard has a pinned snapshot or a running split, which a change of the leader
-    /// could lose.
+    /// Returns whether the shard has a pinned snapshot, a running split or a transfer to a member. A change
+    /// of the leader could lose these.
     #[must_use]
     pub fn should_keep_leader(&self) -> bool {
         self.replica().is_some_and(Replica::should_keep_leader)

@@ -30,6 +30,8 @@ pub enum Plant {
     SlotActivatedEarly,
     /// The receiver of a snapshot stores a chunk although the previous one is missing.
     MissingChunkSkipped,
+    /// The receiver of a snapshot activates its slot without committing the ingested tables.
+    SlotActivatedBeforeTables,
     /// The truncation of a log in the middle of a row also deletes the row's earlier entries.
     TruncationDropsWholeRow,
     /// The mark of the state passes through the write-ahead log, so a restart replays no entries.

@@ -6,95 +6,31 @@
 //! few chunks in memory, however large the shard is.
 //!
 //! The receiver fills a fresh slot. Its old copy stays in use until one batch activates the new
-//! slot and deletes the old one.
+//! slot and deletes the old one. The first chunks go through the engine's log, and the others straight to tables.
 //!
 //! # Invariants
 //! - `snapshot-1`: a slot is complete only after all rows of one snapshot are stored in it.
 
+mod chunk;
+mod load;
 mod receive;
 mod send;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ringwood_protocol::topology::{Group, GroupMember};
-use ringwood_wire::{encoded_fields, encoded_variants};
+use ringwood_wire::encoded_fields;
 
-use crate::log::{Applied, Position};
-
+pub(crate) use chunk::{Chunk, Content};
+pub(crate) use load::Load;
 pub(crate) use receive::Incoming;
-pub(crate) use send::{ChunkRead, Outgoing, Step};
+pub(crate) use send::{ChunkOptions, ChunkRead, Outgoing, Step};
 
-/// Either side abandons a transfer that has made no progress for this long.
+/// Either side abandons a transfer whose other side has been silent for this long.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// The maximum number of unconfirmed chunks of a transfer.
 const WINDOW: usize = 4;
-/// An upper bound on the bytes that a row occupies in a batch in addition to its key and value.
-const ROW_OVERHEAD: usize = 24;
-
-/// One message of a transfer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Chunk {
-    /// Identifies the transfer.
-    pub(crate) transfer: u64,
-    /// Counts the chunks of the transfer from 0.
-    pub(crate) number: u64,
-    pub(crate) content: Content,
-}
-
-encoded_fields!(Chunk {
-    transfer,
-    number,
-    content
-});
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Content {
-    /// The first chunk describes the snapshot, so that the receiver can refuse it cheaply.
-    Offer { applied: Applied, floor: Position },
-    /// Rows of the state, whose keys lack the slot.
-    State { rows: Vec<(Bytes, Bytes)> },
-    /// Rows of the log, whose keys lack the slot. The last chunk is of this kind.
-    Log {
-        rows: Vec<(Bytes, Bytes)>,
-        is_last: bool,
-    },
-}
-
-encoded_variants!(Content {
-    1 => Offer { applied, floor },
-    2 => State { rows },
-    3 => Log { rows, is_last },
-});
-
-impl Chunk {
-    /// Returns the approximate size of the rows in a batch or a message, in bytes.
-    pub(crate) fn size(&self) -> usize {
-        match &self.content {
-            Content::Offer { .. } => 0,
-            Content::State { rows } | Content::Log { rows, .. } => {
-                rows.iter().map(|(key, value)| row_len(key, value)).sum()
-            }
-        }
-    }
-
-    /// Returns the response that ends the transfer of this chunk.
-    pub(crate) const fn refusal(&self) -> Receipt {
-        Receipt {
-            transfer: self.transfer,
-            stored: None,
-        }
-    }
-
-    const fn is_last(&self) -> bool {
-        matches!(self.content, Content::Log { is_last: true, .. })
-    }
-}
-
-const fn row_len(key: &[u8], value: &[u8]) -> usize {
-    ROW_OVERHEAD + key.len() + value.len()
-}
 
 /// The response to a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

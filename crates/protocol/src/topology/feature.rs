@@ -126,6 +126,8 @@ features! {
     45 => AnnotatedHeads, protocol 15, "a TTL on a hash field";
     /// The Redis listeners exchange reports, and agree on the node that Sentinel names.
     46 => ListenerReports, protocol 15, "a shared answer of Sentinel";
+    /// The snapshot of a shard is compressed, and its receiver writes the rows straight to tables.
+    50 => BulkTransfers, protocol 15, "a compressed snapshot of a shard";
 }
 
 impl Feature {

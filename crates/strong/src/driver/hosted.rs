@@ -19,7 +19,7 @@ use super::budget::Budget;
 use super::interface::{Configuration, Demotion, Job, JobResult, Settings};
 use super::lanes::Lane;
 use crate::commit;
-use crate::group::{self, DirectReads, Group, GroupMessage, Host};
+use crate::group::{self, DirectReads, Group, GroupMessage, Host, Length};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::Store;
 use crate::model::{Error, Now};
@@ -78,6 +78,8 @@ pub(super) struct Hosted {
     demoted_running: VecDeque<Time>,
     /// The bulk reads that have left `jobs` to wait for those.
     bulk_jobs: VecDeque<Job>,
+    /// The jobs of unbounded length. They start at once, and never count as hung.
+    unbounded_jobs: VecDeque<Job>,
 }
 
 #[derive(Debug)]
@@ -131,6 +133,7 @@ impl Hosted {
             long_jobs_running: VecDeque::new(),
             demoted_running: VecDeque::new(),
             bulk_jobs: VecDeque::new(),
+            unbounded_jobs: VecDeque::new(),
             job_budget: lane.all.jobs.share(),
             lane,
         }
@@ -291,7 +294,7 @@ impl Hosted {
     }
 
     pub(super) fn has_queued_jobs(&self) -> bool {
-        !self.jobs.is_empty() || !self.long_jobs.is_empty()
+        !self.jobs.is_empty() || !self.long_jobs.is_empty() || !self.unbounded_jobs.is_empty()
     }
 
     pub(super) fn has_running_jobs(&self) -> bool {
@@ -325,6 +328,7 @@ impl Hosted {
         self.jobs
             .drain(..count)
             .chain(self.long_jobs.drain(..long))
+            .chain(self.unbounded_jobs.drain(..))
             .map(move |job| Job { since, ..job })
     }
 
@@ -349,7 +353,7 @@ impl Hosted {
     }
 
     pub(super) fn job_demoted(&mut self, job: &Demotion) {
-        if !job.is_long
+        if job.length == Length::Short
             && let Ok(at) = self.jobs_running.binary_search(&job.started)
         {
             self.jobs_running.remove(at);
@@ -359,12 +363,15 @@ impl Hosted {
     }
 
     pub(super) fn job_done(&mut self, done: JobResult) {
-        let running = match done.is_long {
-            true => &mut self.long_jobs_running,
-            false if done.is_demoted => &mut self.demoted_running,
-            false => &mut self.jobs_running,
+        let running = match done.length {
+            Length::Unbounded => None,
+            Length::Long => Some(&mut self.long_jobs_running),
+            Length::Short if done.is_demoted => Some(&mut self.demoted_running),
+            Length::Short => Some(&mut self.jobs_running),
         };
-        if let Ok(at) = running.binary_search(&done.started) {
+        if let Some(running) = running
+            && let Ok(at) = running.binary_search(&done.started)
+        {
             running.remove(at);
             self.job_budget.publish(self.jobs_running.len());
         }
@@ -446,9 +453,10 @@ impl Hosted {
         to.extend(from.reports.drain(..).map(Output::Report));
         let (group, since) = (id, self.now.monotonic);
         for job in from.jobs.drain(..) {
-            let queue = match job.is_long {
-                true => &mut self.long_jobs,
-                false => &mut self.jobs,
+            let queue = match job.length {
+                Length::Short => &mut self.jobs,
+                Length::Long => &mut self.long_jobs,
+                Length::Unbounded => &mut self.unbounded_jobs,
             };
             queue.push_back(Job {
                 group,

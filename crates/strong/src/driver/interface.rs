@@ -148,7 +148,7 @@ pub struct Job {
 #[derive(Debug)]
 pub struct Demotion {
     pub(super) started: Time,
-    pub(super) is_long: bool,
+    pub(super) length: group::Length,
 }
 
 /// The result of a [`Job`].
@@ -158,7 +158,7 @@ pub struct JobResult {
     pub(super) result: group::JobResult,
     pub(super) is_demoted: bool,
     pub(super) started: Time,
-    pub(super) is_long: bool,
+    pub(super) length: group::Length,
 }
 
 impl JobResult {
@@ -184,7 +184,7 @@ impl Job {
         self.is_demoted = self.job.is_bulk && !self.job.excludes_writes;
         self.is_demoted.then_some(Demotion {
             started: self.since,
-            is_long: self.job.is_long,
+            length: self.job.length,
         })
     }
 
@@ -193,7 +193,7 @@ impl Job {
     pub fn run(self) -> JobResult {
         JobResult {
             group: self.group,
-            is_long: self.job.is_long,
+            length: self.job.length,
             is_demoted: self.is_demoted,
             result: self.job.run(),
             started: self.since,

@@ -129,6 +129,11 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// Returns the size of a chunk of a snapshot.
+    pub(super) fn chunk_len(&self) -> usize {
+        self.message_len_max.min(self.batch_len_max / 2)
+    }
+
     pub(super) fn tuning(&self) -> Tuning {
         Tuning {
             election: self.election,

@@ -11,11 +11,10 @@ use crate::model::Error;
 use crate::shard::{self, DecodedEntry, RequestId};
 use crate::snapshot;
 
-/// A read that the driver runs on a thread that may wait for the disk.
+/// Work that the driver runs on a thread that may wait for the disk.
 pub struct Job {
     replica: u64,
-    /// Whether the job may take seconds, or wait for seconds, even on a healthy disk.
-    pub(crate) is_long: bool,
+    pub(crate) length: Length,
     /// Whether the job gives way to short requests.
     pub(crate) is_bulk: bool,
     /// Whether the writes of the shard wait for the job.
@@ -23,10 +22,20 @@ pub struct Job {
     read: Box<dyn FnOnce() -> Done + Send>,
 }
 
+/// How long a job may take on a healthy disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Length {
+    Short,
+    /// Some seconds.
+    Long,
+    /// The job waits for the engine's flushes and compactions. The permits of snapshots bound their number.
+    Unbounded,
+}
+
 /// The result of a [`Job`].
 #[derive(Debug)]
 pub struct JobResult {
-    /// Identifies the opening of the copy that started the job.
+    /// Identifies the opening of the copy that started the job, or the slot of a load.
     pub(super) replica: u64,
     pub(super) done: Done,
 }
@@ -40,6 +49,7 @@ pub(super) enum Done {
     Decoded(Result<Box<DecodedEntry>, Error>),
     Replayed(Result<Box<Step>, Error>),
     Hashed(shard::DigestStep),
+    Loaded(ringwood_lsm::Result<Box<snapshot::Load>>),
     /// The entries for a follower and the term of the entry before them, or `None` if the history
     /// has dropped them.
     Entries {
@@ -61,7 +71,7 @@ impl Job {
         let read = Box::new(read);
         Self {
             replica,
-            is_long: false,
+            length: Length::Short,
             is_bulk: false,
             excludes_writes: false,
             read,
@@ -70,15 +80,26 @@ impl Job {
 
     pub(super) fn long(replica: u64, read: impl FnOnce() -> Done + Send + 'static) -> Self {
         Self {
-            is_long: true,
+            length: Length::Long,
             ..Self::new(replica, read)
+        }
+    }
+
+    pub(super) fn load(slot: u64, write: impl FnOnce() -> Done + Send + 'static) -> Self {
+        Self {
+            length: Length::Unbounded,
+            ..Self::new(slot, write)
         }
     }
 
     pub(super) fn of_shard(replica: u64, job: shard::Job) -> Self {
         Self {
             replica,
-            is_long: job.is_long(),
+            length: if job.is_long() {
+                Length::Long
+            } else {
+                Length::Short
+            },
             is_bulk: job.is_bulk(),
             excludes_writes: job.excludes_writes(),
             read: Box::new(|| Done::Shard(job.run())),

@@ -1,6 +1,8 @@
 //! The life of a node's copy of a shard: founding, opening, freezing, replacement by a snapshot, and
 //! deletion.
 
+mod receiving;
+
 use std::mem;
 use std::time::Duration;
 
@@ -18,7 +20,8 @@ use crate::format::Slot;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::CopyRecord;
 use crate::model::{Error, Now};
-use crate::snapshot::{Chunk, Content, Incoming};
+
+pub(super) use receiving::Receiving;
 
 /// A copy that cannot be read is opened again after this time.
 const REOPEN_DELAY: Duration = Duration::from_secs(5);
@@ -42,13 +45,6 @@ pub(super) struct Damage {
     pub(super) error: Error,
     pub(super) retry_at: Time,
     is_persistent: bool,
-}
-
-/// A snapshot that is arriving, and the way back to its sender.
-#[derive(Debug)]
-pub(super) struct Receiving {
-    pub(super) incoming: Incoming,
-    route: Route,
 }
 
 impl Copy {
@@ -89,6 +85,9 @@ impl Group {
         }
         if self.is_released() {
             return self.delete(now, out);
+        }
+        if self.receiving.is_some() {
+            self.continue_load(out);
         }
         match &self.copy {
             Copy::Starting(_) => return self.continue_replay(out),
@@ -272,81 +271,6 @@ impl Group {
         out.messages.push(route.carry(reply));
     }
 
-    fn on_chunk(&mut self, now: Now, route: Route, chunk: Chunk, out: &mut Output) {
-        // The leader may have dropped entries that this replica has stored but does not know to be
-        // committed. The replica needs no snapshot, and only the offer can tell it so.
-        if let Content::Offer { applied, .. } = &chunk.content {
-            let position = applied.position;
-            self.with_replica(now, out, |replica, turn| replica.committed(position, turn));
-        }
-        let refusal = chunk.refusal();
-        let receipt = match &mut self.receiving {
-            Some(Receiving { incoming, .. }) if incoming.transfer() == chunk.transfer => {
-                incoming.on_chunk(now.monotonic, chunk)
-            }
-            _ => (self.accept_offer(now, route, chunk).is_none()).then_some(refusal),
-        };
-        out.messages
-            .extend(receipt.map(|receipt| route.carry(Body::Receipt { receipt })));
-    }
-
-    /// Starts to receive a snapshot, or returns `None` if it is of no use.
-    fn accept_offer(&mut self, now: Now, route: Route, chunk: Chunk) -> Option<()> {
-        let Content::Offer { applied, floor } = &chunk.content else {
-            return None;
-        };
-        let (group, member) = (&self.config.as_ref()?.group, route.from);
-        // INVARIANT group-3: if the node has deleted this member's copy, the reported configuration
-        // and all later ones lack the member.
-        let is_member = group.hosts.contains(&member.node)
-            && applied.members.contains(member)
-            && applied.position.index.get() >= group.reported_index;
-        let record = CopyRecord {
-            slot: Slot::new(0),
-            group: self.id,
-            generation: route.generation,
-            member,
-            is_complete: true,
-            may_lose_entries: false,
-            term: applied.position.term,
-            vote: None,
-            floor: *floor,
-            applied: applied.clone(),
-            last: applied.position,
-            unflushed: None,
-        };
-        let store = &self.host.store;
-        if !is_member || !self.needs(&record) || store.db.is_disk_full() {
-            return None;
-        }
-        self.abandon_snapshot();
-        let group = &self.config.as_ref()?.group;
-        let permit = self.host.receiving.acquire(group, member.host())?;
-        let slot = self.host.store.allocate();
-        let incoming = Incoming::new(now.monotonic, chunk, CopyRecord { slot, ..record }, permit);
-        self.receiving = Some(Receiving { incoming, route });
-        Some(())
-    }
-
-    /// Returns whether the copy that a snapshot produces may replace the present one.
-    fn needs(&self, new: &CopyRecord) -> bool {
-        let is_older = |own: &CopyRecord| match self.is_current(own) {
-            true => own.member.joined < new.member.joined,
-            false => own.generation <= new.generation,
-        };
-        match &self.copy {
-            Copy::Starting(_) => false,
-            Copy::Running(replica) if replica.record().member == new.member => replica.needs(new),
-            other => other.record().is_none_or(is_older),
-        }
-    }
-
-    fn abandon_snapshot(&mut self) {
-        let abandoned = self.receiving.take();
-        self.garbage
-            .extend(abandoned.map(|one| one.incoming.record().slot));
-    }
-
     /// Adds the changes that do not belong to a running copy.
     pub(super) fn write_lifecycle(&mut self, now: Now, batch: &mut Batch) {
         let len_max = self.host.settings.batch_len_max;
@@ -378,34 +302,8 @@ impl Group {
         while let Some(slot) = self.deleting.pop() {
             self.host.store.release(slot);
         }
-        if let Some(Receiving { incoming, route }) = &mut self.receiving
-            && let Some(receipt) = incoming.written()
-        {
-            out.messages.push(route.carry(Body::Receipt { receipt }));
-            if incoming.is_complete() {
-                let record = incoming.record().clone();
-                self.activate(now, record, out);
-            }
-        }
+        self.chunks_written(now, out);
         self.reconcile(now, out);
-    }
-
-    /// Replaces the copy with a slot that a snapshot has filled.
-    fn activate(&mut self, now: Now, mut record: CopyRecord, out: &mut Output) {
-        if !self.needs(&record) {
-            return self.abandon_snapshot();
-        }
-        // INVARIANT group-3: a member keeps its term and its vote when its data is replaced.
-        if let Copy::Running(replica) = &self.copy
-            && replica.record().member == record.member
-            && replica.hard_state().term >= record.term
-        {
-            let hard = replica.hard_state();
-            (record.term, record.vote) = (hard.term, hard.vote);
-        }
-        self.close(now, out);
-        self.receiving = None;
-        self.copy = Copy::Starting(Box::new(Start::activate(record, self.copy.slot())));
     }
 }
 

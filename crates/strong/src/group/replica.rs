@@ -291,7 +291,7 @@ impl Replica {
                     self.perform_effects(turn);
                 }
             }
-            Done::Replayed(_) => {}
+            Done::Replayed(_) | Done::Loaded(_) => {}
             Done::Hashed(step) => self.on_hashed(step, turn),
             Done::Preloaded => {
                 if let Some(leadership) = &mut self.leadership {

@@ -6,21 +6,35 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ringwood_lsm::{Keyspace, ReadOptions, Snapshot};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Index;
 
-use super::{Chunk, Content, IDLE_MAX, Permit, Receipt, WINDOW, row_len};
+use super::chunk::RowsBuilder;
+use super::{Chunk, Content, IDLE_MAX, Permit, Receipt, WINDOW};
 use crate::format::Slot;
 use crate::log::{Store, entry_key, seek, unreadable};
 use crate::model::Error;
 
 /// The oldest unconfirmed chunk is sent again after this time without a receipt.
 const RESEND: Duration = Duration::from_secs(1);
+/// A receiver that responds may take this long for one chunk, because it can wait for a flush.
+const STALL_MAX: Duration = Duration::from_mins(1);
+/// The same limit for the last chunks, whose commit can wait for compactions.
+const COMMIT_MAX: Duration = Duration::from_mins(30);
 /// How long a transfer that has ended keeps the next one from starting. A receiver that has stored
 /// the snapshot uses this time to open it.
 const LINGER: Duration = Duration::from_millis(500);
+
+/// The chunks that the receiver of a transfer accepts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ChunkOptions {
+    /// The approximate size of a chunk before compression, in bytes.
+    pub(crate) len_max: usize,
+    /// Whether several chunks may be in flight.
+    pub(crate) is_pipelined: bool,
+    pub(crate) is_compressed: bool,
+}
 
 /// One transfer to one member.
 #[derive(Debug)]
@@ -34,6 +48,7 @@ pub(crate) struct Outgoing {
     unconfirmed: VecDeque<(Chunk, usize)>,
     /// Whether the last of these chunks has yet to be sent.
     has_unsent: bool,
+    is_accepted: bool,
     /// The number of receipts since the start or the latest timeout.
     receipts: usize,
     /// The number of unconfirmed chunks that were sent before the latest timeout.
@@ -41,6 +56,8 @@ pub(crate) struct Outgoing {
     window_max: usize,
     /// Since when the oldest chunk has been waiting for its receipt.
     waits_since: Time,
+    /// The later of that time and the time of the latest receipt.
+    heard: Time,
     resend_at: Time,
     /// Once the transfer has ended, the time at which it can be forgotten.
     lingers_until: Option<Time>,
@@ -55,14 +72,13 @@ pub(crate) enum Step {
 }
 
 impl Outgoing {
-    /// Starts to send the copy in `slot`, whose stored state includes at least `held_after`. Chunks
-    /// have about `len_max` bytes. `is_pipelined` states whether the receiver accepts several at once.
+    /// Starts to send the copy in `slot`, whose stored state includes at least `held_after`.
     pub(crate) fn start(
         store: &Store,
         slot: Slot,
         transfer: u64,
         held_after: Index,
-        (len_max, is_pipelined): (usize, bool),
+        chunks: ChunkOptions,
         permit: Permit,
     ) -> Self {
         let cursor = Cursor {
@@ -71,7 +87,7 @@ impl Outgoing {
             slot,
             transfer,
             number: 0,
-            len_max,
+            chunks,
             applied: Index::ZERO,
             floor: Index::ZERO,
             next: Next::Offer,
@@ -83,10 +99,12 @@ impl Outgoing {
             cursor: Some(Box::new(cursor)),
             unconfirmed: VecDeque::new(),
             has_unsent: false,
+            is_accepted: false,
             receipts: 0,
             overdue: 0,
-            window_max: if is_pipelined { WINDOW } else { 1 },
+            window_max: if chunks.is_pipelined { WINDOW } else { 1 },
             waits_since: Time::ZERO,
+            heard: Time::ZERO,
             resend_at: Time::ZERO,
             lingers_until: None,
         }
@@ -122,7 +140,12 @@ impl Outgoing {
         let Some(stored) = receipt.stored else {
             return self.end(now);
         };
-        while let Some((chunk, _)) = self.unconfirmed.pop_front_if(|one| one.0.number <= stored) {
+        (self.heard, self.is_accepted) = (now, true);
+        while self
+            .unconfirmed
+            .pop_front_if(|one| one.0.number <= stored)
+            .is_some()
+        {
             self.receipts += 1;
             self.restart_timer(now);
             // A broken connection loses all chunks in flight, so the next one does not wait again.
@@ -130,7 +153,7 @@ impl Outgoing {
             if self.overdue > 0 {
                 self.resend_at = now;
             }
-            if chunk.is_last() {
+            if self.unconfirmed.is_empty() && self.has_read_all() {
                 self.end(now);
             }
         }
@@ -143,7 +166,14 @@ impl Outgoing {
         {
             return Some(Step::Send(newest.clone()));
         }
-        if !self.unconfirmed.is_empty() && now.since(self.waits_since) >= IDLE_MAX {
+        let patience = if self.has_read_all() {
+            COMMIT_MAX
+        } else {
+            STALL_MAX
+        };
+        if !self.unconfirmed.is_empty()
+            && (now.since(self.heard) >= IDLE_MAX || now.since(self.waits_since) >= patience)
+        {
             self.end(now);
         }
         if let Some((oldest, _)) = self.unconfirmed.front().filter(|_| self.resend_at <= now) {
@@ -156,8 +186,8 @@ impl Outgoing {
         let len: usize = self.unconfirmed.iter().map(|(_, size)| size).sum();
         let may_read = |cursor: &mut Box<Cursor>| {
             self.unconfirmed.len() < window
-                && len <= window * cursor.len_max
-                && !(self.unconfirmed.back()).is_some_and(|(chunk, _)| chunk.is_last())
+                && len <= window * cursor.chunks.len_max
+                && !cursor.is_finished()
         };
         self.cursor.take_if(may_read).map(Step::Read)
     }
@@ -172,8 +202,17 @@ impl Outgoing {
         self.lingers_until.is_some_and(|until| until <= now)
     }
 
+    /// Returns whether the receiver has accepted the offer, and the transfer has not ended.
+    pub(crate) const fn is_running(&self) -> bool {
+        self.is_accepted && self.lingers_until.is_none()
+    }
+
+    fn has_read_all(&self) -> bool {
+        self.cursor.as_deref().is_some_and(Cursor::is_finished)
+    }
+
     fn restart_timer(&mut self, now: Time) {
-        (self.waits_since, self.resend_at) = (now, now.after(RESEND));
+        (self.waits_since, self.heard, self.resend_at) = (now, now, now.after(RESEND));
     }
 
     fn end(&mut self, now: Time) {
@@ -190,7 +229,7 @@ pub(crate) struct Cursor {
     slot: Slot,
     transfer: u64,
     number: u64,
-    len_max: usize,
+    chunks: ChunkOptions,
     /// The applied index of the snapshot. Later entries may be uncommitted, and are not sent.
     applied: Index,
     /// The floor of the snapshot. Rows up to it serve only a replay on this node, and are not sent.
@@ -205,6 +244,7 @@ enum Next {
     Offer,
     State(Vec<u8>),
     Log(Vec<u8>),
+    End,
 }
 
 /// The result of [`Cursor::read`].
@@ -214,9 +254,6 @@ pub(crate) struct ChunkRead {
     result: Result<Chunk, Error>,
 }
 
-/// The rows of one chunk, and the engine key of the row that follows them.
-type Rows = (Vec<(Bytes, Bytes)>, Option<Vec<u8>>);
-
 impl Cursor {
     /// Reads the next chunk. This may wait for the disk.
     pub(crate) fn read(mut self: Box<Self>) -> ChunkRead {
@@ -225,7 +262,11 @@ impl Cursor {
         let result = self.read_content().map(|content| Chunk {
             transfer,
             number,
-            content,
+            content: if self.chunks.is_compressed {
+                content.compress()
+            } else {
+                content
+            },
         });
         ChunkRead {
             cursor: self,
@@ -233,9 +274,15 @@ impl Cursor {
         }
     }
 
+    const fn is_finished(&self) -> bool {
+        matches!(self.next, Next::End)
+    }
+
     fn read_content(&mut self) -> Result<Content, Error> {
         let first_key = self.slot.prefix().to_vec();
+        let mut rows = RowsBuilder::default();
         let (content, next) = match &self.next {
+            Next::End => unreachable!("a finished cursor is not read"),
             Next::Offer => {
                 let record = self.store.record(self.slot, &self.options())?;
                 let (applied, floor) = (record.applied, record.floor);
@@ -244,59 +291,72 @@ impl Cursor {
             }
             Next::State(start) => {
                 let end = self.slot.next().prefix();
-                let (rows, rest) = self.read_rows(&self.store.state, start, &end)?;
+                let rest = self.read_rows(&self.store.state, (start, &end), &mut rows)?;
                 let next = rest.map_or(Next::Log(first_key), Next::State);
-                (Content::State { rows }, next)
+                (
+                    Content::State {
+                        rows: rows.finish(),
+                    },
+                    next,
+                )
             }
             Next::Log(start) => {
                 let end = entry_key(self.slot, self.applied.next());
                 let history = entry_key(self.slot, self.floor.next());
                 let from = start.as_slice().max(&history);
-                let (mut rows, rest) = self.read_rows(&self.store.log, from, &end)?;
                 if *start == first_key {
                     // The list of segments precedes the entries.
                     let entries = entry_key(self.slot, Index::ZERO);
-                    rows.splice(..0, self.read_rows(&self.store.log, start, &entries)?.0);
+                    self.read_rows(&self.store.log, (start, &entries), &mut rows)?;
                 }
+                let rest = self.read_rows(&self.store.log, (from, &end), &mut rows)?;
                 let is_last = rest.is_none();
                 if is_last {
-                    rows.extend(self.cut_row()?);
+                    self.add_cut_row(&mut rows)?;
                 }
-                let next = Next::Log(rest.unwrap_or_else(|| end.to_vec()));
-                (Content::Log { rows, is_last }, next)
+                (
+                    Content::Log {
+                        rows: rows.finish(),
+                        is_last,
+                    },
+                    rest.map_or(Next::End, Next::Log),
+                )
             }
         };
         self.next = next;
         Ok(content)
     }
 
-    fn read_rows(&self, keyspace: &Keyspace, start: &[u8], end: &[u8]) -> Result<Rows, Error> {
+    /// Adds rows while they fit into the chunk. Returns the engine key of the row that follows them.
+    fn read_rows(
+        &self,
+        keyspace: &Keyspace,
+        (start, end): (&[u8], &[u8]),
+        rows: &mut RowsBuilder,
+    ) -> Result<Option<Vec<u8>>, Error> {
         let mut stored = seek(keyspace, start, end, &self.options())?;
-        let (mut rows, mut len) = (Vec::new(), 0);
         while stored.valid() {
             let (key, value) = (&stored.key()[Slot::LEN..], stored.value());
-            len += row_len(key, value);
-            if len > self.len_max && !rows.is_empty() {
-                return Ok((rows, Some(stored.key().to_vec())));
+            if !rows.fits(key, value, self.chunks.len_max) {
+                return Ok(Some(stored.key().to_vec()));
             }
-            rows.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            rows.push(key, value);
             stored.next().map_err(unreadable)?;
         }
-        Ok((rows, None))
+        Ok(None)
     }
 
-    /// Returns the applied part of the row in which the history ends, if that row has later entries.
-    fn cut_row(&self) -> Result<Option<(Bytes, Bytes)>, Error> {
-        let options = self.options();
+    /// Adds the applied part of the row in which the history ends, if that row has later entries.
+    fn add_cut_row(&self, rows: &mut RowsBuilder) -> Result<(), Error> {
         // No later trim would delete a row that ends at the floor.
-        if self.floor == self.applied {
-            return Ok(None);
+        if self.floor != self.applied
+            && let Some(value) =
+                self.store
+                    .row_cut_after(self.slot, self.applied, &self.options())?
+        {
+            rows.push(&entry_key(self.slot, self.applied)[Slot::LEN..], &value);
         }
-        let key = Bytes::copy_from_slice(&entry_key(self.slot, self.applied)[Slot::LEN..]);
-        let value = self
-            .store
-            .row_cut_after(self.slot, self.applied, &options)?;
-        Ok(value.map(|value| (key, value.into())))
+        Ok(())
     }
 
     fn options(&self) -> ReadOptions<'_> {

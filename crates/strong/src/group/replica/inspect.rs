@@ -8,6 +8,7 @@ use super::Replica;
 use crate::log::{self, Member};
 use crate::model::Error;
 use crate::shard::Role;
+use crate::snapshot::Outgoing;
 
 impl Replica {
     /// Returns the leader's node, unless it has been silent for too long.
@@ -80,6 +81,10 @@ impl Replica {
 
     pub(in super::super) fn should_keep_leader(&self) -> bool {
         self.storage.shard.has_pins()
+            || self
+                .leadership
+                .as_ref()
+                .is_some_and(|one| one.snapshots.values().any(Outgoing::is_running))
             || matches!(
                 self.storage.shard.standing().role,
                 Role::Splitting(_) | Role::Merging { .. }

@@ -15,7 +15,7 @@ use super::bulk_link::Link;
 use super::leadership::Pause;
 use super::{Replica, Turn};
 use crate::log::{self, Command, Member};
-use crate::snapshot::{ChunkRead, Outgoing, Step};
+use crate::snapshot::{ChunkOptions, ChunkRead, Outgoing, Step};
 
 /// How long a leader sends no entries to a follower that has dropped some.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -265,13 +265,17 @@ impl Replica {
             return;
         };
         self.snapshots_started += 1;
-        let len_max = settings.message_len_max.min(settings.batch_len_max / 2);
+        let chunks = ChunkOptions {
+            len_max: settings.chunk_len(),
+            is_pipelined: self.host.supports(Feature::BatchedLog),
+            is_compressed: self.host.supports(Feature::BulkTransfers),
+        };
         let snapshot = Outgoing::start(
             &self.host.store,
             record.slot,
             mix(self.token, self.snapshots_started),
             self.storage.stored(),
-            (len_max, self.host.supports(Feature::BatchedLog)),
+            chunks,
             permit,
         );
         leadership.snapshots.insert(to, snapshot);

@@ -66,7 +66,7 @@ pub(super) struct Process {
     pub(super) direct_reads: DirectReads,
     pub(super) batches: usize,
     in_flight: Option<(Batch, Durability)>,
-    jobs: Vec<Job>,
+    pub(super) jobs: Vec<Job>,
     lost: BTreeSet<usize>,
     version: u64,
     is_touched: bool,

@@ -67,3 +67,9 @@ fn mark_outlives_state_is_detected() {
     let test = replay::log_3_random_power_cuts_and_flushes_lose_no_write;
     assert_fails(Plant::MarkOutlivesState, test);
 }
+
+#[test]
+fn slot_activated_before_tables_is_detected() {
+    let test = members::snapshot_1_rows_are_compressed_and_ingested_once_every_member_supports_it;
+    assert_fails(Plant::SlotActivatedBeforeTables, test);
+}

@@ -6,7 +6,7 @@ use ringwood_lsm::Durability;
 use ringwood_protocol::topology::Generation;
 use ringwood_wire::Encoded;
 
-use super::super::{CopyState, GroupMessage};
+use super::super::{CopyState, GroupMessage, Job};
 use super::*;
 use crate::log;
 use crate::manifests::{CopyCheck, StoredCopies};
@@ -245,4 +245,82 @@ fn snapshot_needs_one_timeout_after_the_loss_of_all_chunks_in_flight() {
     cluster.network.clear();
     cluster.run_for(7 * SECOND / 2);
     assert_eq!(cluster.status(3).state, CopyState::Running);
+}
+
+/// Runs a transfer until its receiver has started the `nth` job of its load, and holds that job back.
+fn loading_snapshot(nth: usize) -> Option<(Cluster, Vec<Job>)> {
+    let mut cluster = sending_snapshot(15);
+    for _ in 0..=nth {
+        cluster.step();
+        cluster.run_until(|cluster| {
+            !cluster.process(3).jobs.is_empty() || cluster.status(3).state != CopyState::Missing
+        });
+    }
+    let jobs = std::mem::take(&mut cluster.process_mut(3).jobs);
+    cluster
+        .status(3)
+        .is_receiving_snapshot
+        .then_some((cluster, jobs))
+}
+
+fn finish_jobs(cluster: &mut Cluster, jobs: Vec<Job>) {
+    for job in jobs {
+        cluster.with(3, |group, now, out| group.job_done(now, job.run(), out));
+    }
+}
+
+#[test]
+pub(super) fn snapshot_1_rows_are_compressed_and_ingested_once_every_member_supports_it() {
+    for (protocol, is_bulk) in [(14, false), (15, true)] {
+        let mut cluster = sending_snapshot(protocol);
+        cluster.process(3).host.set_protocol(protocol);
+        cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 2);
+        assert_eq!(
+            cluster.network[chunks_in_flight(&cluster)[0]].2.len() < 500,
+            is_bulk
+        );
+        cluster.converge();
+        assert_eq!(
+            cluster.process(3).store.db.statistics().ingested_bytes > 0,
+            is_bulk
+        );
+        cluster.crash(3);
+        cluster.start(3);
+        cluster.converge();
+    }
+}
+
+#[test]
+fn snapshot_waits_for_each_slow_job_of_its_receiver_and_keeps_the_leader() {
+    let mut count = 0;
+    for (mut cluster, jobs) in (0..).map_while(loading_snapshot) {
+        let slot = |cluster: &Cluster| cluster.process(3).store.copies().unwrap()[0].slot;
+        let first = slot(&cluster);
+        cluster.run_for(25 * SECOND);
+        assert!(cluster.process(0).group.should_keep_leader());
+        finish_jobs(&mut cluster, jobs);
+        cluster.converge();
+        assert_eq!(slot(&cluster), first);
+        count += 1;
+    }
+    assert!(count >= 3);
+}
+
+#[test]
+fn snapshot_that_is_abandoned_during_any_job_leaves_no_row_and_no_file() {
+    for (mut cluster, jobs) in (0..).map_while(loading_snapshot) {
+        cluster.isolated.insert(3);
+        cluster.run_until(|cluster| cluster.process(3).store.copies().unwrap().is_empty());
+        finish_jobs(&mut cluster, jobs);
+        let store = &cluster.process(3).store;
+        store.state.compact().and(store.log.compact()).unwrap();
+        while let Some(job) = store.db.next_job() {
+            store.db.run(job).unwrap();
+        }
+        let paths = cluster.nodes[3].disk.paths();
+        assert!(
+            !paths.iter().any(|path| path.ends_with(".sst")),
+            "{paths:?}"
+        );
+    }
 }

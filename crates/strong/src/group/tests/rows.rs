@@ -8,7 +8,7 @@ use ringwood_protocol::raft::{Index, Payload, Persist, Term};
 use super::*;
 use crate::format::Slot;
 use crate::log::{self, CopyRecord, Entry, LogWriter, Position, Store};
-use crate::snapshot::{Incoming, Outgoing, Permits, Step};
+use crate::snapshot::{ChunkOptions, Incoming, Outgoing, Permits, Step};
 
 /// Returns the number of the rows of `slot` that end within `first..=last`.
 pub(super) fn count_rows(store: &Store, slot: Slot, first: Index, last: Index) -> usize {
@@ -38,7 +38,12 @@ fn copy_of(cluster: &Cluster, record: &CopyRecord) -> Slot {
             .acquire(&group, record.member.host())
             .unwrap()
     };
-    let mut outgoing = Outgoing::start(store, record.slot, 1, Index::ZERO, (200, true), permit());
+    let chunks = ChunkOptions {
+        len_max: 200,
+        is_pipelined: true,
+        is_compressed: true,
+    };
+    let mut outgoing = Outgoing::start(store, record.slot, 1, Index::ZERO, chunks, permit());
     let (slot, mut incoming) = (store.allocate(), None::<Incoming>);
     while let Some(step) = outgoing.poll(now) {
         match (step, &mut incoming) {
@@ -49,7 +54,7 @@ fn copy_of(cluster: &Cluster, record: &CopyRecord) -> Slot {
                     slot,
                     ..record.clone()
                 };
-                incoming = Some(Incoming::new(now, offer, record, permit()));
+                incoming = Some(Incoming::new(now, offer, record, usize::MAX, permit()));
             }
         }
         if let Some(incoming) = incoming.as_mut().filter(|one| one.has_writes()) {
