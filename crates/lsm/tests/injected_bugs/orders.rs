@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use ringwood_env::FaultyDisk;
-use ringwood_lsm::plant::{Pause, Plant, at_next, plant};
+use ringwood_lsm::plant::{IngestionPlant, Pause, Plant, at_next, plant};
 use ringwood_lsm::{
     Db, Durability, Job, Keyspace, KeyspaceOptions, Options, ReadOptions, Snapshot,
 };
@@ -219,4 +219,37 @@ fn read_4_scan_that_sees_a_write_also_sees_an_earlier_ingestion() {
             .len(),
         2
     );
+}
+
+/// Commits a row while a compaction is writing a table that spans it. Returns whether the row and the
+/// outcome of the commit agree.
+fn ingests_beside_a_compaction() -> bool {
+    let directory = tempfile::tempdir().unwrap();
+    let db = Db::open(Options {
+        threads: 0,
+        ..Options::new(directory.path())
+    })
+    .unwrap();
+    let data = db
+        .create_keyspace("data", KeyspaceOptions::default())
+        .unwrap();
+    let mut ingestion = data.ingest().unwrap();
+    ingestion.put(b"m", b"").unwrap();
+    for _ in 0..KeyspaceOptions::default().l0_trigger {
+        data.put(b"a", b"", Durability::Buffered).unwrap();
+        data.put(b"z", b"", Durability::Buffered).unwrap();
+        db.flush().unwrap();
+    }
+    let jobs = Vec::from_iter(std::iter::from_fn(|| db.next_job()));
+    let is_committed = ingestion.commit().is_ok();
+    jobs.into_iter().for_each(|job| db.run(job).unwrap());
+    data.get(b"m").unwrap().is_some() == is_committed
+}
+
+#[test]
+fn ingest_3_commit_does_not_overtake_a_running_compaction() {
+    let _exclusive = crate::exclusive();
+    assert!(ingests_beside_a_compaction());
+    IngestionPlant::IgnoresCompaction.plant();
+    assert!(!std::panic::catch_unwind(ingests_beside_a_compaction).unwrap_or(false));
 }

@@ -84,7 +84,6 @@ fn every_planted_defect_of_ingestion_is_found() {
     for defect in [
         IngestionPlant::BelowOlderChange,
         IngestionPlant::HidesNewerChange,
-        IngestionPlant::IgnoresCompaction,
         IngestionPlant::VisibleToEarlierSnapshot,
     ] {
         defect.plant();
