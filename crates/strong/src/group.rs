@@ -84,7 +84,7 @@ pub struct Group {
     receiving: Option<Receiving>,
     /// The slots to delete with the next batch.
     garbage: Vec<Slot>,
-    /// The slots that the batch in flight deletes.
+    /// The slots whose deletion is in flight or stored, and that are not released yet.
     deleting: Vec<Slot>,
     /// Whether the batch in flight has changes of this group.
     is_writing: bool,

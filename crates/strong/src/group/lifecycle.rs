@@ -58,6 +58,22 @@ impl Copy {
         }
     }
 
+    /// Returns whether an earlier member of this node, which has no copy, still counts as a voter.
+    fn awaits_promotion(&self) -> bool {
+        self.record().is_some_and(
+            |CopyRecord {
+                 member, applied, ..
+             }| {
+                let mut voters = applied
+                    .members
+                    .voters()
+                    .iter()
+                    .chain(applied.members.outgoing());
+                voters.any(|&one| member.succeeds(one))
+            },
+        )
+    }
+
     fn slot(&self) -> Option<Slot> {
         self.record().map(|record| record.slot)
     }
@@ -299,7 +315,8 @@ impl Group {
             self.deleting.extend(start.replaces());
             self.copy = Copy::Closed(Box::new(start.record().clone()));
         }
-        while let Some(slot) = self.deleting.pop() {
+        // The healer reports success once a damaged slot is released, so the group must be whole by then.
+        while let Some(slot) = self.deleting.pop_if(|_| !self.copy.awaits_promotion()) {
             self.host.store.release(slot);
         }
         self.chunks_written(now, out);

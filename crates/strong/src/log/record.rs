@@ -37,6 +37,11 @@ impl Member {
         Self { node, disk, joined }
     }
 
+    /// Returns whether this member has joined after `other`, on the same node.
+    pub(crate) fn succeeds(self, other: Self) -> bool {
+        self.node == other.node && self.joined > other.joined
+    }
+
     /// Returns the node and the disk, by which the topology names the member.
     #[must_use]
     pub const fn host(self) -> GroupMember {

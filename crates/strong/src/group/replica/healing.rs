@@ -9,10 +9,12 @@
 //! # Invariants
 //! - `healing-1` (1): a snapshot replaces a damaged copy only if it includes every entry of that copy
 //!   that may be committed.
+//! - `healing-2` (27): a new member replaces a voter on its node only if the other voters are a quorum.
 
 use std::time::Duration;
 
 use ringwood_protocol::Time;
+use ringwood_protocol::raft::Index;
 use ringwood_protocol::topology::Feature;
 
 use super::leadership::{Patient, Pause};
@@ -114,6 +116,28 @@ impl Replica {
                 leadership.paused.remove(&from);
             }
         }
+    }
+
+    /// INVARIANT healing-2. A copy that could not be opened can recover while its successor joins. The
+    /// snapshot for that successor would end a voter, and only a quorum can give its vote to the successor.
+    pub(super) fn needs_predecessor_of(&self, successor: Member) -> bool {
+        // A new leader takes every follower for active at first.
+        let confirmed = self
+            .raft
+            .followers()
+            .filter(|one| one.is_active && one.matched > Index::ZERO);
+        let active = Vec::from_iter(confirmed.map(|one| one.id));
+        let receivers = || self.leadership.iter().flat_map(|one| one.snapshots.keys());
+        let stays = |&&voter: &&Member| {
+            let mut rivals = receivers().chain(&active).chain([&successor]);
+            voter == self.record().member
+                || (active.contains(&voter) && !rivals.any(|one| one.succeeds(voter)))
+        };
+        let members = self.raft.members();
+        [members.voters(), members.outgoing()].iter().any(|voters| {
+            voters.iter().any(|&one| successor.succeeds(one))
+                && 2 * voters.iter().filter(stays).count() <= voters.len()
+        })
     }
 
     fn log_end(&self) -> Position {

@@ -252,6 +252,9 @@ impl Replica {
 
     /// Starts to send a snapshot if possible. The follower's next response causes another attempt.
     pub(super) fn start_snapshot(&mut self, to: Member, turn: &mut Turn<'_>) {
+        if self.needs_predecessor_of(to) {
+            return;
+        }
         let (record, settings) = (self.storage.log.record(), &self.host.settings);
         let Some(leadership) = &mut self.leadership else {
             return;

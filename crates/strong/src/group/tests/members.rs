@@ -8,6 +8,7 @@ use ringwood_wire::Encoded;
 
 use super::super::{CopyState, GroupMessage, Job};
 use super::*;
+use crate::format::Slot;
 use crate::log;
 use crate::manifests::{CopyCheck, StoredCopies};
 
@@ -159,8 +160,8 @@ fn group_5_a_forced_generation_continues_a_frozen_copy() {
     cluster.converge();
 }
 
-#[test]
-fn a_copy_with_a_gap_in_its_log_is_replaced() {
+/// Restarts node 2 without the last row of its log. Returns the slot, the key and the value of that row.
+fn with_gap_in_log() -> (Cluster, Slot, Vec<u8>, Vec<u8>) {
     let mut cluster = filled(6, 3, 3);
     revision_of(cluster.call(0, put("a", "1")));
     cluster.run_for(SECOND / 20);
@@ -169,13 +170,46 @@ fn a_copy_with_a_gap_in_its_log_is_replaced() {
     let store = &cluster.process(2).store;
     let record = store.copies().unwrap().remove(0);
     let key = log::entry_key(record.slot, record.last.index);
+    let value = store.log.get(&key).unwrap().unwrap().to_vec();
     store.log.delete(&key, Durability::Synced).unwrap();
     cluster.step();
     cluster.run_until(|cluster| cluster.status(2).state != CopyState::Starting);
     assert!(matches!(cluster.status(2).state, CopyState::Damaged { .. }));
-    cluster.run_until(|cluster| cluster.status(2).state == CopyState::Running);
-    cluster.run_until(|cluster| cluster.status(2).learners.is_empty());
+    (cluster, record.slot, key.to_vec(), value)
+}
+
+#[test]
+fn healing_2_recovered_voter_is_replaced_only_while_the_others_are_a_quorum() {
+    let (mut cluster, _, key, value) = with_gap_in_log();
+    cluster.run_until(|cluster| !cluster.status(1).learners.is_empty());
+    cluster
+        .process(2)
+        .store
+        .log
+        .put(&key, &value, Durability::Synced)
+        .unwrap();
+    for node in [2, 1] {
+        cluster.crash(node);
+        cluster.run_for(3 * SECOND);
+    }
+    cluster.start(2);
+    cluster.run_for(10 * SECOND);
+    revision_of(cluster.call_leader(put("a", "2")));
+    cluster.start(1);
+    cluster.run_until(|cluster| cluster.status(0).learners.is_empty());
     cluster.converge();
+}
+
+#[test]
+fn a_copy_with_a_gap_in_its_log_is_replaced_and_counts_as_damaged_until_it_votes() {
+    let (mut cluster, slot, ..) = with_gap_in_log();
+    cluster.run_until(|cluster| {
+        cluster
+            .process(2)
+            .store
+            .merge_outvoted(&[slot.get()])
+            .is_empty()
+    });
     cluster.crash(0);
     revision_of(cluster.call_leader(put("a", "2")));
 }
