@@ -11,7 +11,7 @@
 //! - `handoff-node-1` (14, 15): hints go to the current replicas. If their target is not a replica
 //!   any more, they are queued for every current replica.
 //! - `handoff-node-2`: a replica rejects a hint permanently only if its topology is at least as new
-//!   as the holder's and its store accepts writes.
+//!   as the holder's and its store is intact and accepts writes.
 //!
 //! # Format
 //! ```text
@@ -35,7 +35,7 @@ use crate::identity::watermark::DurableWatermark;
 use crate::node::Node;
 use crate::storage::hint_store::{Hint, HintBacklog};
 
-pub(super) use submit::{Submitted, submit_runs};
+pub(super) use submit::{Submitted, is_refusal_final, submit_runs};
 
 /// A request that delivers hints to their replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -238,7 +238,7 @@ impl HintedHandoff<'_> {
             match reply.after_write(written) {
                 PeerReply::Stored(_) => Some(true),
                 // INVARIANT handoff-node-2.
-                PeerReply::Failed(Failure::Refused) if db.failure().is_none() => Some(false),
+                PeerReply::Failed(Failure::Refused) if is_refusal_final(self.node) => Some(false),
                 _ => None,
             }
         });

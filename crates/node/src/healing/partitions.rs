@@ -2,7 +2,8 @@
 //!
 //! 1. The healer asks for a renewal of the partitions that a file affects.
 //! 2. Once the other replicas are in sync and healthy, the control plane *quarantines* these replicas:
-//!    they accept no writes and no streams. It then proposes new incarnations.
+//!    they accept no writes, take no part in streams and report no status.
+//!    It then proposes new incarnations.
 //! 3. The healer resets their clocks, drops the damaged blocks and ends the quarantine.
 //! 4. The replicas are rebuilt by a full comparison, which transfers only the keys that differ.
 //!

@@ -154,6 +154,32 @@ fn handoff_delivers_all_missed_writes() {
     }
 }
 
+#[test]
+fn hint_waits_while_its_replica_cannot_read_the_key() {
+    let cluster = Cluster::replicas(3, 0);
+    set(&cluster, &[], "key", "old");
+    set(&cluster, &[2], "key", "new");
+    let (node, target) = (cluster.nodes[0].node(), cluster.nodes[2].node());
+    target.engine().flush().unwrap();
+    let failures = vec![disk::Failure::for_good(Class::Reads, 1, Fault::Io).of(".sst")];
+    cluster.nodes[2].disk.set_plan(FaultPlan {
+        failures,
+        ..FaultPlan::default()
+    });
+    let page = node
+        .hints()
+        .next_page(node.now(), pile(&cluster, 2, cluster.partition_of(b"key")))
+        .unwrap();
+    let answer = target.hints().receive(target.now(), &page.request());
+    assert_eq!(
+        node.hints().acknowledge(&page, answer),
+        HandoffResult::NotNow
+    );
+    cluster.nodes[2].disk.set_plan(FaultPlan::default());
+    hand_over(&cluster, 0, 2);
+    assert!(cluster.content(2) == cluster.content(0));
+}
+
 /// Invariant 14: the hint may be the only copy of the write.
 #[test]
 fn hint_is_deleted_only_after_the_replica_stores_it() {

@@ -55,7 +55,8 @@ impl Streaming<'_> {
             status = now;
         }
         let PartitionStatus { replica, known, .. } = status;
-        if replica.epoch < pull.epoch {
+        // INVARIANT source-1: a quarantined replica may drop rows that its clock still covers.
+        if replica.epoch < pull.epoch || replica.is_quarantined {
             return Err(ReadError::Refused(Failure::Behind));
         }
         let incarnation = replica.incarnation;

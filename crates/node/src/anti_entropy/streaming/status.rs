@@ -150,6 +150,11 @@ impl Streaming<'_> {
             let Some(incarnation) = local.replica.incarnation else {
                 continue;
             };
+            // Peers rely on a reported clock, and a quarantined replica is about to reset its own. A
+            // rollback check only looks for evidence of lost writes.
+            if local.replica.is_quarantined && request.disk == 0 {
+                continue;
+            }
             let clocks = local.known.clocks();
             let may_mint_intents =
                 intents.marks().fence > Hlc::ZERO && !is_planted(Plant::IntentFloorNotReported);

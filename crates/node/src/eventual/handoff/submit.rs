@@ -62,6 +62,14 @@ pub(in crate::eventual) fn submit_runs(
     results
 }
 
+/// INVARIANT handoff-node-2: a replica refuses a write whose key it cannot read, but accepts it once it
+/// has healed. The hint may be the last readable copy by then.
+pub(in crate::eventual) fn is_refusal_final(node: &Node) -> bool {
+    node.engine().failure().is_none()
+        && !node.engine().may_have_damage()
+        && node.damage().files.is_empty()
+}
+
 fn begin(node: &Node, now: UnixMillis, hint: &[u8], epoch: Epoch) -> ReplicaExecution {
     let request = PeerRequest::decode(hint).ok();
     match request.and_then(|request| request.with_store_epoch(epoch)) {

@@ -12,7 +12,7 @@ use super::message::{Origin, Outcome, Query, Reply, ShippingRequest, ShippingRes
 use super::relay::Relay;
 use super::{Shipping, replicas_in};
 use crate::anti_entropy::streaming::StatusRequest;
-use crate::eventual::handoff::{Submitted, submit_runs};
+use crate::eventual::handoff::{Submitted, is_refusal_final, submit_runs};
 use crate::eventual::replica::PeerReply;
 
 /// The state of a request after [`Shipping::serve`] returns.
@@ -85,7 +85,7 @@ impl Shipping<'_> {
         // Submit all writes before waiting for the first, so that they share a group commit.
         let mut submitted = submit_runs(node, now, &runs).into_iter();
         // INVARIANT handoff-node-2: a node with an older topology may not know the namespace yet.
-        let may_reject = || view.epoch() >= origin.epoch && db.failure().is_none();
+        let may_reject = || view.epoch() >= origin.epoch && is_refusal_final(node);
         let wait = |writes: Option<Vec<Submitted>>| {
             let Some(writes) = writes else {
                 return Outcome::NotNow {};
