@@ -27,7 +27,7 @@ use ringwood_client::{Consistency, Method, Namespace, Routing};
 use ringwood_node::DEFAULT_NAMESPACE;
 use serde::de::DeserializeOwned;
 
-pub use batch::{batch_capacity, len_in_batch};
+pub use batch::{PutReport, batch_capacity, len_in_batch};
 pub use error::{ErrorExt, missing_key};
 pub use reply::{keep_stored_fields, split_siblings};
 pub use ringwood_client::unstable_admin::{Call, ItemResult, Probe, Range, Reply};

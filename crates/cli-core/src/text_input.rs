@@ -184,9 +184,9 @@ impl<'a> TextReader<'a> {
     }
 }
 
-/// Counts the line feeds in valid UTF-8, with the fast search of `str`.
+/// Counts the line feeds.
 fn newlines(text: &[u8]) -> usize {
-    str::from_utf8(text).map_or(0, |text| text.matches('\n').count())
+    memchr::memchr_iter(b'\n', text).count()
 }
 
 /// Explains why a file that starts with `head` is not readable text, if its type is recognized.

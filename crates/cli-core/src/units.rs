@@ -168,6 +168,16 @@ impl FromStr for Bytes {
     }
 }
 
+impl ByteRate {
+    /// Returns the rate as the API takes it, which has another number than 0 for no limit.
+    pub const fn or_unlimited(self) -> u64 {
+        match self.0 {
+            0 => ringwood_node::UNLIMITED_RATE,
+            rate => rate,
+        }
+    }
+}
+
 impl FromStr for ByteRate {
     type Err = String;
 

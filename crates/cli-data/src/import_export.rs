@@ -11,7 +11,7 @@
 //! `value_field` interprets the value of a JSON item, and `collections` transfers hashes, sets, lists
 //! and sorted sets, and `large` transfers large values. The formats share `journal` (resume
 //! state), `workers` (a thread pool), `pages` (a scan with retries) and `summary` (progress and
-//! totals).
+//! totals). `put_item` and `values` encode and decode values.
 
 mod aof_import;
 mod collections;
@@ -22,6 +22,7 @@ mod journal;
 mod large;
 mod ndjson;
 mod pages;
+mod put_item;
 mod rdb_export;
 mod rdb_import;
 mod redis_connection;
@@ -30,6 +31,7 @@ mod summary;
 mod tree_export;
 mod tree_import;
 pub(super) mod value_field;
+mod values;
 mod window;
 mod workers;
 

@@ -9,13 +9,15 @@ use ringwood_client::admin::Limits;
 use ringwood_client::blocking::Wait;
 use ringwood_client::unstable_admin::BatchReport;
 use ringwood_client::{CausalContext, ErrorKind};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{Client, Result};
 
 /// Size of the JSON that encloses the items.
 const FRAME_LEN: usize = r#"{"items":[]}"#.len();
+
+const INCOMPLETE: &str = "JSON that lacks a result for each item";
 
 /// The fields that a put item may have.
 const PUT_FIELDS: [&str; 9] = [
@@ -29,6 +31,15 @@ const PUT_FIELDS: [&str; 9] = [
     "expires_at",
     "context",
 ];
+
+/// The result of a batch of puts.
+#[derive(Debug)]
+pub enum PutReport {
+    /// Every item was stored.
+    AllStored,
+    /// The result of each item.
+    Each(BatchReport),
+}
 
 /// Returns the bytes available for items in one batch, as [`len_in_batch`] counts them.
 pub fn batch_capacity(limits: &Limits) -> usize {
@@ -73,7 +84,28 @@ impl Client {
         }
         let response = self.calls().batch(items).undecoded().wait()?;
         complete_report(response.json()?, items.len())
-            .ok_or_else(|| response.unexpected("JSON that lacks a result for each item"))
+            .ok_or_else(|| response.unexpected(INCOMPLETE))
+    }
+
+    /// Sends a batch of puts. Each of the `items` is encoded as JSON and ends with a comma.
+    ///
+    /// # Errors
+    /// As [`Self::batch`].
+    pub fn put_batch(&self, items: &[&[u8]]) -> Result<PutReport> {
+        let len: usize = items.iter().map(|item| item.len()).sum();
+        let mut body = Vec::with_capacity(len + FRAME_LEN);
+        body.extend_from_slice(br#"{"items":["#);
+        items.iter().for_each(|item| body.extend_from_slice(item));
+        body.pop_if(|last| *last == b',');
+        body.extend_from_slice(b"]}");
+        let response = self.calls().encoded_batch(body).undecoded().wait()?;
+        if is_all_stored(response.body(), items.len()) {
+            return Ok(PutReport::AllStored);
+        }
+        let report = complete_report(response.json()?, items.len());
+        report
+            .map(PutReport::Each)
+            .ok_or_else(|| response.unexpected(INCOMPLETE))
     }
 
     /// Sends one item through the raw API. Returns `None` unless it is a well-formed put; the
@@ -127,6 +159,28 @@ impl Client {
     }
 }
 
+/// Returns whether `report` confirms `count` puts. It allocates no memory for their results.
+fn is_all_stored(report: &[u8], count: usize) -> bool {
+    #[derive(Deserialize)]
+    struct Report {
+        results: Vec<Item>,
+        succeeded: usize,
+        failed: usize,
+    }
+    #[derive(Deserialize)]
+    struct Item {
+        #[serde(rename = "status")]
+        _status: Status,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    enum Status {
+        Stored,
+    }
+    serde_json::from_slice::<Report>(report)
+        .is_ok_and(|one| (one.results.len(), one.succeeded, one.failed) == (count, count, 0))
+}
+
 /// Decodes a report if it has one result for each of `count` items, and totals that agree.
 fn complete_report(report: Value, count: usize) -> Option<BatchReport> {
     let report: BatchReport = serde_json::from_value(report).ok()?;
@@ -170,5 +224,18 @@ mod tests {
             sum - 1 + FRAME_LEN,
             json!({ "items": items }).to_string().len()
         );
+    }
+
+    #[test]
+    fn short_path_accepts_only_a_report_of_complete_success() {
+        let accepts = |status, (succeeded, failed), count| {
+            let results = json!([{ "status": "stored", "key": "a" }, { "status": status }]);
+            let report = json!({ "results": results, "succeeded": succeeded, "failed": failed });
+            is_all_stored(report.to_string().as_bytes(), count)
+        };
+        assert!(accepts("stored", (2, 0), 2));
+        assert!(!accepts("failed", (2, 0), 2));
+        assert!(!accepts("stored", (1, 1), 2));
+        assert!(!accepts("stored", (3, 0), 3));
     }
 }

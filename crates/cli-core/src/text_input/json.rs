@@ -230,12 +230,17 @@ struct Scanner {
 impl Scanner {
     /// Advances up to the first byte for which [`Self::ends_at`] is true, and returns its index.
     fn find_end(&mut self, bytes: &[u8]) -> Option<usize> {
-        // Most buffers of a large value lie inside its string, and `contains` checks them faster.
-        let is_plain = || b"\"\\\n".iter().all(|special| !bytes.contains(special));
-        if self.in_string && !self.is_escaped && is_plain() {
-            return None;
+        let mut at = 0;
+        loop {
+            // Inside a string, only three bytes change the state.
+            if self.in_string && !self.is_escaped {
+                at += memchr::memchr3(b'"', b'\\', b'\n', &bytes[at..])?;
+            }
+            if self.ends_at(*bytes.get(at)?) {
+                return Some(at);
+            }
+            at += 1;
         }
-        bytes.iter().position(|&byte| self.ends_at(byte))
     }
 
     /// Advances by one byte. Returns whether the byte closes the object, or shows that the object was

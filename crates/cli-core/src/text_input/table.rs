@@ -31,6 +31,8 @@ pub struct Row {
 /// A reader of the rows below a header.
 pub struct Table<R> {
     reader: csv::Reader<Recorder<Chain<Cursor<Vec<u8>>, R>>>,
+    /// The buffer that all rows share.
+    record: StringRecord,
     /// Whether the header has a space after every delimiter. Such spaces are not part of the cells.
     is_spaced: bool,
     line: usize,
@@ -69,6 +71,7 @@ impl<R: BufRead> Table<R> {
         };
         let table = Self {
             reader: reader(delimiter, recorder),
+            record: StringRecord::new(),
             is_spaced: header.cells[1..].iter().all(|cell| cell.starts_with(' ')),
             line: header.line,
             is_after_cr: false,
@@ -83,8 +86,8 @@ impl<R: BufRead> Table<R> {
     #[allow(clippy::should_implement_trait, reason = "callers use `?` on it")]
     pub fn next(&mut self) -> Result<Option<Row>, InputError> {
         loop {
-            let (mut record, start) = (StringRecord::new(), self.reader.position().byte());
-            let read = self.reader.read_record(&mut record);
+            let start = self.reader.position().byte();
+            let read = self.reader.read_record(&mut self.record);
             let len = usize::try_from(self.reader.position().byte() - start).unwrap_or(usize::MAX);
             let text = self.reader.get_mut().consume(len);
             let is_break = |byte: &&u8| matches!(byte, b'\r' | b'\n');
@@ -101,7 +104,7 @@ impl<R: BufRead> Table<R> {
                 Err(csv::ErrorKind::Io(error)) => return Err(error.into()),
                 Err(_) => return Err(InputError::at(line, "the row is not UTF-8")),
             }
-            let cells = checked_cells(&record, text, self.is_spaced);
+            let cells = checked_cells(&self.record, text, self.is_spaced);
             let cells = cells.map_err(|why| InputError::at(line, why))?;
             if cells.iter().any(|cell| !cell.trim().is_empty()) {
                 return Ok(Some(Row { cells, line }));
@@ -152,11 +155,17 @@ fn no_header(head: &[u8], expected: &str) -> String {
 
 /// Counts line breaks, which are CR, LF or CRLF. `is_after_cr` carries a CRLF across two calls.
 fn count_lines(text: &[u8], is_after_cr: &mut bool) -> usize {
-    let is_break = |byte: &&u8| {
-        let was_after_cr = std::mem::replace(is_after_cr, **byte == b'\r');
-        *is_after_cr || (**byte == b'\n' && !was_after_cr)
+    let follows_cr = |at: usize| {
+        text[..at]
+            .last()
+            .map_or(*is_after_cr, |&byte| byte == b'\r')
     };
-    text.iter().filter(is_break).count()
+    let breaks = memchr::memchr2_iter(b'\r', b'\n', text);
+    let count = breaks
+        .filter(|&at| text[at] == b'\r' || !follows_cr(at))
+        .count();
+    *is_after_cr = follows_cr(text.len());
+    count
 }
 
 /// Returns the cells of `record` if `text`, from which it was parsed, is quoted correctly.

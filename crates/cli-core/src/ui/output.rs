@@ -57,6 +57,10 @@ impl Formatter for SafeFormatter {
     where
         W: ?Sized + Write,
     {
+        // JSON has escaped the low control characters. Without an early exit, this search is vectorised.
+        if fragment.bytes().fold(0, u8::max) < 0x7f {
+            return writer.write_all(fragment.as_bytes());
+        }
         let mut rest = fragment;
         while let Some(at) = rest.find(is_control) {
             let (sanitize, tail) = rest.split_at(at);

@@ -35,7 +35,7 @@ impl ImportAof {
     /// # Errors
     /// If a file is missing or invalid, or the server stays unavailable or rejects the whole import.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let mut importer = Importer::new(client, &self.options, format)?;
+        let mut importer = Importer::new(client, &self.options, format)?.reading_ahead();
         let replay = replay(&self.path, importer.summary.meter());
         let replay =
             replay.with_context(|| format!("nothing was imported from {}", self.path.display()))?;

@@ -8,8 +8,7 @@ mod columns;
 mod spreadsheet;
 
 use anyhow::{Context, Result};
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64_simd::{STANDARD, URL_SAFE_NO_PAD};
 use clap::{Args, ValueEnum};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ringwood_api::json::EntryReply;
@@ -22,6 +21,7 @@ use ringwood_cli_core::ui::output::{self, Format};
 use self::columns::{APOSTROPHE, Column, ColumnArgs, Columns, PERCENT};
 use super::export::{ExportArgs, Layout};
 use super::import::{Extent, ImportArgs, RECORD_LEN_MAX, Source, Writes};
+use super::values;
 
 /// The columns of an export, in order.
 const EXPORTED: [Column; 7] = [
@@ -188,9 +188,7 @@ impl Layout for Dialect {
             let key = entry
                 .key_bytes()
                 .context("the server sent an invalid key")?;
-            let value = entry
-                .value_bytes()
-                .context("the server sent an invalid value")?;
+            let value = values::decode(&entry).context("the server sent an invalid value")?;
             let (key_text, value_text) = (self.as_text(&key), self.as_text(&value));
             let content_type = entry.content_type.as_deref().unwrap_or_default();
             // An import trims the content type.
@@ -198,9 +196,11 @@ impl Layout for Dialect {
                 && self.as_text(content_type.as_bytes()) != Some(content_type.trim());
             let cell = |column| match column {
                 Column::Key => key_text.map(str::to_owned),
-                Column::Key64 => key_text.is_none().then(|| URL_SAFE_NO_PAD.encode(&key)),
+                Column::Key64 => key_text
+                    .is_none()
+                    .then(|| URL_SAFE_NO_PAD.encode_to_string(&key)),
                 Column::Value => {
-                    Some(value_text.map_or_else(|| STANDARD.encode(&value), Into::into))
+                    Some(value_text.map_or_else(|| STANDARD.encode_to_string(&value), Into::into))
                 }
                 Column::Encoding => Some(value_text.map_or("base64", |_| "utf8").to_owned()),
                 Column::ContentType if is_encoded => {
@@ -223,8 +223,12 @@ impl Dialect {
     fn as_text<'a>(&self, bytes: &'a [u8]) -> Option<&'a str> {
         let is_binary = |c| output::is_control(c) && c != '\n' && c != '\t';
         let text = str::from_utf8(bytes).ok()?;
+        // Printable ASCII is the usual case. Without an early exit, this search is vectorised.
+        let is_printable = bytes
+            .iter()
+            .fold(true, |all, byte| all & (b' '..=b'~').contains(byte));
         let is_unsafe = !self.verbatim && spreadsheet::hides_formula(text, self.delimiter as u8);
-        (!is_unsafe && !text.contains(is_binary)).then_some(text)
+        (!is_unsafe && (is_printable || !text.contains(is_binary))).then_some(text)
     }
 
     fn write_row(&self, out: &mut Vec<u8>, mut cells: [String; EXPORTED.len()]) -> Result<()> {
@@ -235,6 +239,7 @@ impl Dialect {
         }
         let mut writer = csv::WriterBuilder::new()
             .delimiter(self.delimiter as u8)
+            .buffer_capacity(cells.iter().map(|cell| cell.len() + 3).sum())
             .from_writer(out);
         writer.write_record(cells)?;
         Ok(writer.flush()?)

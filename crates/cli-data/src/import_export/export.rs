@@ -21,8 +21,11 @@ use super::journal::{Progress, ProgressFile};
 use super::large::{self, Download};
 use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
+use super::values;
 
 const PAGE: usize = 1000;
+/// The size of the writes to the output.
+pub(super) const BUFFER_LEN: usize = 128 << 10;
 
 /// A file format that an export can write.
 pub(super) trait Layout {
@@ -115,7 +118,7 @@ impl ExportArgs {
                     }
                     (None, Some(size)) => summary.skip(printable(key), large::unsupported(size)),
                     (None, None) => {
-                        let len = entry.value_bytes().map_or(0, |value| value.len());
+                        let len = values::len(&entry).unwrap_or(0);
                         records.clear();
                         layout.write(&mut records, entry)?;
                         write(&records)?;
@@ -169,7 +172,7 @@ fn write_large(
     for value in split_siblings(entry).into_iter().rev() {
         if value.size.is_none() {
             let mut record = Vec::new();
-            summary.add(value.value_bytes().map_or(0, |bytes| bytes.len() as u64));
+            summary.add(values::len(&value).unwrap_or(0) as u64);
             layout.write(&mut record, value)?;
             write(&record)?;
         } else if let Some(download) = Download::start(pages, &value, has_siblings)? {
@@ -195,7 +198,10 @@ fn open(
     progress: &mut Progress,
 ) -> Result<(Option<PartFile>, Box<dyn Write>)> {
     let Some(path) = file else {
-        return Ok((None, Box::new(BufWriter::new(io::stdout().lock()))));
+        return Ok((
+            None,
+            Box::new(BufWriter::with_capacity(BUFFER_LEN, io::stdout().lock())),
+        ));
     };
     let about = || format!("cannot write {}", path.display());
     let begun = match progress.offset {
@@ -225,5 +231,8 @@ fn open(
         file.set_len(progress.offset).with_context(about)?;
         file.seek(SeekFrom::End(0))?;
     }
-    Ok((replacement, Box::new(BufWriter::new(file))))
+    Ok((
+        replacement,
+        Box::new(BufWriter::with_capacity(BUFFER_LEN, file)),
+    ))
 }

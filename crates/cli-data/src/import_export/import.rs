@@ -1,10 +1,11 @@
 //! Imports one file or stdin, for the formats that hold one record after another.
 //!
-//! An import reads a bounded window of records and sends it. The journal advances once the whole
-//! window is acknowledged, and counts records. A resumed import reads past that many records, so it
-//! does not depend on byte offsets, which change when an editor saves the corrected file.
+//! An import reads a bounded window of records while it sends the previous one. The journal advances
+//! once a whole window is acknowledged, and counts records. A resumed import reads past that many records,
+//! so it does not depend on byte offsets, which change when an editor saves the corrected file.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
@@ -17,19 +18,21 @@ use ringwood_cli_core::text_input::{self, InputError, TextReader, excerpt};
 use ringwood_cli_core::ui::output::{self, Format, printable};
 use ringwood_client::blocking::Wait;
 use ringwood_node::TTL_SECONDS_MAX;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::collections::Part;
 use super::journal::{Progress, ProgressFile};
 use super::large::Upload;
+use super::put_item::PutItem;
 use super::summary::Summary;
+use super::values;
 use super::window::Window;
 
 /// Maximum length of a record in the input. No valid item is longer.
 pub(super) const RECORD_LEN_MAX: usize = 64 << 20;
 /// Maximum size of a window. A window is acknowledged completely before the next one is sent.
 const WINDOW_BYTES: usize = 16 << 20;
-const WINDOW_RECORDS: usize = 8000;
+const WINDOW_RECORDS: usize = 30_000;
 const WINDOW_LARGE_VALUES: usize = 16;
 /// An expiry time below this bound, in the year 1973, was probably given in seconds.
 const PLAUSIBLE_EXPIRY_MIN: u64 = 100_000_000_000;
@@ -75,9 +78,9 @@ impl Writes {
             Self::Part(part) => window.push_part(part),
             Self::Puts(puts) if puts.iter().all(|put| put.entry.expires_at.is_some()) => {
                 for put in puts {
-                    let mut item = json!(put.entry);
-                    item["op"] = "put".into();
-                    window.push(&put.key, item, put.value_len);
+                    let entry = &put.entry;
+                    let expiry = entry.expires_at.map(|at| ("expires_at", at.into()));
+                    window.push(&put.key, &PutItem { entry, expiry }, put.value_len);
                 }
             }
             other => other.add_to(window, summary),
@@ -88,15 +91,15 @@ impl Writes {
     pub(super) fn add_to(self, window: &mut Window, summary: &mut Summary) {
         match self {
             Self::Puts(puts) => {
-                for mut put in puts {
+                for put in puts {
                     match put.item(now_ms()) {
-                        Ok(item) => window.push(&put.key, item, put.value_len),
+                        Ok(item) => window.push(&put.key, &item, put.value_len),
                         Err(why) => summary.skip(printable(&put.key), why.to_owned()),
                     }
                 }
             }
-            Self::Large(upload, mut put) => match put.item(now_ms()) {
-                Ok(fields) => window.push_large(upload, fields),
+            Self::Large(upload, put) => match put.item(now_ms()) {
+                Ok(fields) => window.push_large(upload, fields.to_value()),
                 Err(why) => summary.skip(printable(&put.key), why.to_owned()),
             },
             Self::Part(part) => match part.expires_at().map(|at| seconds_left(at, now_ms())) {
@@ -148,7 +151,7 @@ impl Put {
     /// A description of the invalid field.
     pub(super) fn new(entry: EntryReply, ttl: Option<Value>) -> Result<Self, String> {
         let key = key_of(&entry)?;
-        let value = entry.value_bytes().ok_or_else(|| match &entry.value {
+        let value_len = values::len(&entry).ok_or_else(|| match &entry.value {
             None => "`value` is missing or null".to_owned(),
             Some(value) => format!(
                 "the value {} is not base64; for plain text, set `encoding` to utf8 or pass \
@@ -158,7 +161,7 @@ impl Put {
         })?;
         Ok(Self {
             key,
-            value_len: value.len(),
+            value_len,
             entry,
             ttl,
         })
@@ -166,7 +169,7 @@ impl Put {
 
     /// Removes the value, and returns it with the key.
     pub(super) fn take_value(&mut self) -> (&[u8], Vec<u8>) {
-        let value = self.entry.value_bytes().unwrap_or_default();
+        let value = values::decode(&self.entry).unwrap_or_default();
         self.entry.value = None;
         (&self.key, value)
     }
@@ -177,19 +180,20 @@ impl Put {
     }
 
     /// Returns the batch item at the time `now`, in Unix milliseconds, or the reason to skip it.
-    fn item(&mut self, now: u64) -> Result<Value, &'static str> {
-        let (field, expiry) = match self.entry.expires_at.take() {
+    fn item(&self, now: u64) -> Result<PutItem<'_>, &'static str> {
+        let expiry = match self.entry.expires_at {
             Some(at) => match seconds_left(at, now)? {
                 // Nodes before 0.17.0 accept only a TTL, so it is preferred.
                 seconds if seconds <= TTL_SECONDS_MAX.unsigned_abs() => ("ttl", seconds.into()),
                 _ => ("expires_at", at.into()),
             },
             // Override the namespace's default TTL, so that a value without expiry stays that way.
-            None => ("ttl", self.ttl.take().unwrap_or_else(|| "never".into())),
+            None => ("ttl", self.ttl.clone().unwrap_or_else(|| "never".into())),
         };
-        let mut item = json!(self.entry);
-        (item["op"], item[field]) = ("put".into(), expiry);
-        Ok(item)
+        Ok(PutItem {
+            entry: &self.entry,
+            expiry: Some(expiry),
+        })
     }
 }
 
@@ -234,26 +238,27 @@ impl ImportArgs {
         name: &str,
         source: impl Source,
     ) -> Result<Outcome> {
-        let retry = Retry::new(&self.retry);
+        let retry = Arc::new(Retry::new(&self.retry));
         let what = format!("import {name} of {}", self.path().display());
         let (progress_file, mut progress) = ProgressFile::open(self.journal.as_deref(), what)?;
         let mut summary = Summary::start(format, "items");
         summary.done_before = progress.items;
         let mut reader = Reader::new(source, &progress);
-        loop {
-            let mut window = Window::new(self.concurrency);
-            let filled = reader.fill(&mut window, &mut summary);
-            if let Err(error) = window.send(client, &retry, &mut summary) {
+        let mut next = Some(reader.read_window(self.concurrency, &mut summary));
+        while let Some((window, filled)) = next {
+            let (mut in_flight, records) = (window.send(client, &retry), reader.records);
+            next = matches!(filled, Ok(Filled::Full))
+                .then(|| reader.read_window(self.concurrency, &mut summary));
+            if let Err(error) = in_flight.wait(&mut summary) {
                 // Report the items that were stored before the failure.
                 summary.finish(format, retry.retries())?;
                 return Err(error.into());
             }
             // ORDER: store and record the items before an invalid record, then report it.
-            (progress.items, progress.offset) = (reader.records, 0);
+            (progress.items, progress.offset) = (records, 0);
             progress_file.save(&progress)?;
             match filled {
-                Ok(Filled::Full) => {}
-                Ok(Filled::AtEnd) => break,
+                Ok(_) => {}
                 Err(InputError::Io(error)) => return Err(error).context("cannot read the input"),
                 Err(InputError::Invalid { line, why }) => {
                     let why = format!(
@@ -337,7 +342,17 @@ impl<S: Source> Reader<S> {
         }
     }
 
-    /// Reads records into `window`. After an error, the window holds the records before it.
+    /// Reads the next window. After an error, the window holds the records before it.
+    fn read_window(
+        &mut self,
+        concurrency: usize,
+        summary: &mut Summary,
+    ) -> (Window, Result<Filled, InputError>) {
+        let mut window = Window::new(concurrency);
+        let filled = self.fill(&mut window, summary);
+        (window, filled)
+    }
+
     fn fill(&mut self, window: &mut Window, summary: &mut Summary) -> Result<Filled, InputError> {
         let (mut bytes, mut records) = (0, 0);
         while bytes < WINDOW_BYTES && records < WINDOW_RECORDS {
@@ -387,8 +402,10 @@ mod tests {
                 expires_at,
                 ..EntryReply::of_key(b"k")
             };
-            let item = Put::new(entry, ttl.map(Value::from)).unwrap().item(1000);
-            item.ok().map(|item| item["ttl"].clone())
+            let put = Put::new(entry, ttl.map(Value::from)).unwrap();
+            put.item(1000)
+                .ok()
+                .map(|item| item.to_value()["ttl"].clone())
         };
         assert_eq!(ttl(None, None), Some("never".into()));
         assert_eq!(ttl(Some(3001), None), Some(3.into()));

@@ -163,16 +163,16 @@ impl Source for Items {
         if is_collection || item.offset.is_some() {
             return self.part(item).map(Writes::Part).map_err(invalid);
         }
-        let (key, key64) = (item.key.take(), item.key64.take());
-        let values = match std::mem::take(&mut item.values) {
-            none if none.is_empty() => vec![item],
-            siblings if item.has_only_a_key() => siblings,
-            _ => {
-                let why = "an item with `values` has its value, encoding, content type and expiry \
-                           in each element of that list, and not beside it";
-                return Err(invalid(why.to_owned()));
-            }
-        };
+        let values = std::mem::take(&mut item.values);
+        if values.is_empty() {
+            return Ok(Writes::Puts(vec![self.put(item).map_err(invalid)?]));
+        }
+        if !item.has_only_a_key() {
+            let why = "an item with `values` has its value, encoding, content type and expiry \
+                       in each element of that list, and not beside it";
+            return Err(invalid(why.to_owned()));
+        }
+        let (key, key64) = (item.key, item.key64);
         let into_put = |item: Item| match item.size {
             Some(_) => Err(invalid(
                 "a part of a large value cannot be in `values`".to_owned(),

@@ -1,11 +1,12 @@
-//! The scan of an export, which retries a page that fails.
+//! The scan of an export, which retries a page that fails. It requests the next page while the caller
+//! writes the current one.
 //!
 //! An eventual namespace is read in its present state, and the scan can resume from any key. A strong
 //! namespace is read from one snapshot, so that the export contains no part of a transaction. Only
 //! the cursor names that snapshot, so such a scan cannot resume from a key.
 
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -60,6 +61,8 @@ pub(crate) struct Pages<'a> {
     pub(super) retry: &'a Retry,
     range: Range,
     cursor: Option<String>,
+    /// The first attempt to read the page at `cursor`.
+    prefetch: Option<JoinHandle<Result<PageReply, ClientError>>>,
     last_key: Option<Vec<u8>>,
     /// Whether the scan has resumed before `last_key`, and has not passed that key yet.
     is_behind: bool,
@@ -82,6 +85,7 @@ impl<'a> Pages<'a> {
             retry,
             range,
             cursor: None,
+            prefetch: None,
             last_key,
             is_behind: false,
             done: false,
@@ -118,15 +122,32 @@ impl<'a> Pages<'a> {
             self.snapshot = page.watch_cursor.filter(|_| self.range.snapshot);
             page.items.retain(|item| item.lease.is_none());
             if !page.items.is_empty() {
+                self.start_prefetch(&page.items);
                 return Ok(Some(page.items));
             }
         }
         Ok(None)
     }
 
+    /// Collections and large values take long to write, and the next page would become stale meanwhile.
+    fn start_prefetch(&mut self, current: &[EntryReply]) {
+        if self.cursor.is_some() && current.iter().all(|entry| entry.value.is_some()) {
+            let (client, range, cursor) =
+                (self.client.clone(), self.range.clone(), self.cursor.clone());
+            self.prefetch = Some(thread::spawn(move || {
+                client.page(&range, cursor.as_deref())
+            }));
+        }
+    }
+
     fn fetch(&mut self) -> Result<PageReply> {
         let cursor = self.cursor.take();
-        let page = || self.client.page(&self.range, cursor.as_deref());
+        let mut page = || match self.prefetch.take() {
+            Some(thread) => thread
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+            None => self.client.page(&self.range, cursor.as_deref()),
+        };
         if self.range.snapshot {
             return match self.retry.run(page) {
                 Err(error) if error.is(Code::SnapshotExpired) => {

@@ -21,9 +21,11 @@ use ringwood_redis::session::Database;
 use ringwood_service::data::record_from_json;
 
 use super::collections::Parts;
+use super::export::BUFFER_LEN;
 use super::large::{self, Download};
 use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
+use super::values;
 
 const PAGE: usize = 1000;
 /// The number of collections that are read at once. Each needs at least one request.
@@ -114,9 +116,10 @@ impl ExportRdb {
             Server::Redis => (Dialect::Redis, "Redis 8.8"),
             Server::Redis7 => (Dialect::Redis7, "Redis 7.4"),
         };
+        let out = BufWriter::with_capacity(BUFFER_LEN, out);
         let mut writer = match self.field_ttls {
-            true => FileWriter::with_expiring_fields(BufWriter::new(out), dialect)?,
-            false => FileWriter::new(BufWriter::new(out))?,
+            true => FileWriter::with_expiring_fields(out, dialect)?,
+            false => FileWriter::new(out)?,
         };
         let mut is_portable = true;
         let mut summary = Summary::start(format, "items");
@@ -242,7 +245,7 @@ fn read_value(pages: &Pages<'_>, entry: &EntryReply, dialect: Dialect) -> Result
             }
         }
     } else if entry.size.is_none() {
-        push(Item::String(entry.value_bytes().context(INVALID)?.into()));
+        push(Item::String(values::decode(entry).context(INVALID)?.into()));
     } else if let Some(mut download) = Download::start(pages, entry, false)? {
         while let Some(piece) = download.next()? {
             push(Item::String(piece));

@@ -8,10 +8,10 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Seek};
 use std::mem;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64_simd::STANDARD;
 use bytes::Bytes;
 use clap::Args;
 use flate2::bufread::MultiGzDecoder;
@@ -34,7 +34,7 @@ use super::collections::Part;
 use super::import::{Put, Writes, now_ms};
 use super::redis_connection::{Connection, Endpoint};
 use super::summary::Summary;
-use super::window::Window;
+use super::window::{InFlight, Window};
 use crate::transfer::Observed;
 
 /// The [sizes](Item::size) of the items in one part, and in one window.
@@ -69,7 +69,7 @@ pub(super) struct DatabaseArgs {
 /// Stores the keys in the events of an RDB file.
 pub(super) struct Importer<'a> {
     args: &'a DatabaseArgs,
-    retry: Retry,
+    retry: Arc<Retry>,
     format: Format,
     /// Whether expiry times are sent as such, which needs release 0.17.0, instead of as TTLs.
     pub(super) has_exact_times: bool,
@@ -88,6 +88,9 @@ pub(super) struct Importer<'a> {
     part: Option<(CollectionBody, usize)>,
     window: Window,
     window_size: usize,
+    /// Whether [`Self::handle`] may return while a window is in flight.
+    reads_ahead: bool,
+    in_flight: InFlight,
     pub(super) summary: Summary,
 }
 
@@ -97,7 +100,7 @@ impl ImportRdb {
     /// # Errors
     /// If the file is invalid, or the server stays unavailable or rejects the whole import.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let mut importer = Importer::new(client, &self.options, format)?;
+        let mut importer = Importer::new(client, &self.options, format)?.reading_ahead();
         let about = || format!("nothing was imported from {}", self.file.display());
         let file = open(&self.file).with_context(about)?;
         let (meter, mut is_base) = (importer.summary.meter(), false);
@@ -166,7 +169,7 @@ impl<'a> Importer<'a> {
         }
         Ok(Self {
             args,
-            retry: Retry::new(&args.retry),
+            retry: Arc::new(Retry::new(&args.retry)),
             format,
             has_exact_times: false,
             libraries: Vec::new(),
@@ -179,13 +182,22 @@ impl<'a> Importer<'a> {
             part: None,
             window: Window::new(args.concurrency),
             window_size: 0,
+            reads_ahead: false,
+            in_flight: InFlight::default(),
             summary: Summary::start(format, "items"),
         })
     }
 
+    /// Sends each window while the next one fills. The caller must not write to the server in other ways.
+    pub(super) fn reading_ahead(mut self) -> Self {
+        self.reads_ahead = true;
+        self
+    }
+
     /// Stores the remaining data if all events were `handled`, and prints the totals.
     pub(super) fn finish(mut self, handled: Result<()>) -> Result<Outcome> {
-        let imported = handled.and_then(|()| self.send());
+        let earlier = self.in_flight.wait(&mut self.summary).map_err(Into::into);
+        let imported = handled.and(earlier).and_then(|()| self.send());
         if imported.is_ok() {
             let client = self.client.clone();
             self.load_libraries(|| Endpoint::of_ringwood(&client, None)?.connect());
@@ -299,7 +311,7 @@ impl<'a> Importer<'a> {
     }
 
     fn add(&mut self, key: &Key, item: Item) -> Result<()> {
-        let (size, text) = (item.size(), |bytes: &[u8]| STANDARD.encode(bytes));
+        let (size, text) = (item.size(), |bytes: &[u8]| STANDARD.encode_to_string(bytes));
         let plain = |value: &[u8]| Element {
             value: text(value),
             ..Element::default()
@@ -409,16 +421,25 @@ impl<'a> Importer<'a> {
             false => writes.add_to(&mut self.window, &mut self.summary),
         }
         self.window_size += size;
-        if self.window_size >= WINDOW_SIZE {
-            self.send()
-        } else {
-            Ok(())
+        match self.window_size >= WINDOW_SIZE {
+            true if self.reads_ahead => self.start_sending(),
+            true => self.send(),
+            false => Ok(()),
         }
     }
 
+    /// Sends the window, and waits until all writes so far are acknowledged.
     pub(super) fn send(&mut self) -> Result<()> {
+        self.start_sending()?;
+        Ok(self.in_flight.wait(&mut self.summary)?)
+    }
+
+    fn start_sending(&mut self) -> Result<()> {
+        // ORDER: the parts of a collection may span two windows.
+        self.in_flight.wait(&mut self.summary)?;
         self.window_size = 0;
         let window = mem::replace(&mut self.window, Window::new(self.args.concurrency));
-        Ok(window.send(&self.client, &self.retry, &mut self.summary)?)
+        self.in_flight = window.send(&self.client, &self.retry);
+        Ok(())
     }
 }

@@ -14,11 +14,11 @@ use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::retry::{Retry, RetryArgs};
 use ringwood_cli_core::ui::output::{Format, printable};
 
-use super::collections;
 use super::journal::ProgressFile;
 use super::large::Download;
 use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
+use super::{collections, values};
 
 /// Page size of an export. The server returns fewer items if the values are large.
 const PAGE: usize = 500;
@@ -75,7 +75,7 @@ impl ExportTree {
         while let Some(items) = pages.next()? {
             for item in &items {
                 let key = item.key_bytes().context("the server sent an invalid key")?;
-                let written = match (item.value_bytes(), item.collection) {
+                let written = match (values::decode(item), item.collection) {
                     (Some(value), _) => {
                         let written = self.write(&key, |file| Ok(file.write_all(&value)?));
                         Some((value.len() as u64, written))
@@ -145,12 +145,15 @@ impl ExportTree {
             return Ok(Some("its path leads through a symbolic link"));
         }
         // Keys such as `a` and `a/b` cannot both be files.
-        if path.is_dir()
-            || fs::create_dir_all(parent).is_err_and(|_| has_file_above(&self.directory, below))
-        {
+        let created = if parent.is_dir() {
+            Ok(())
+        } else {
+            fs::create_dir_all(parent)
+        };
+        if path.is_dir() || created.is_err() && has_file_above(&self.directory, below) {
             return Ok(Some("a file and a directory would have the same name"));
         }
-        fs::create_dir_all(parent)?;
+        created?;
         // Write and rename, so that an interruption leaves no partial file.
         let next = parent.join(format!(".ringwood-export-{}", std::process::id()));
         let mut file = File::create(&next)?;

@@ -3,9 +3,12 @@
 //! One thread walks the directory, and a pool of workers stores the files. Verification is a second
 //! pass over the directory.
 
+mod small_files;
+
 use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, Seek};
+use std::mem;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::SyncSender;
@@ -105,7 +108,7 @@ impl ImportTree {
         )?;
         let mut summary = Summary::start(format, "files");
         let meter = summary.meter();
-        let store = |found| store(client, &retry, &known, &meter, found);
+        let store = |group| store_group(client, &retry, &known, &meter, group);
         let mut skipped = HashSet::new();
         // Both passes skip the same entries, and each entry is listed once.
         let mut record = |done: Option<FileResult>, journal: &mut Journal| match &done {
@@ -114,9 +117,14 @@ impl ImportTree {
         };
         let stored = run_pipeline(
             self.concurrency,
-            |out| self.walk(out),
+            |out| self.walk_in_groups(out),
             store,
-            |done| record(done, &mut journal),
+            |done| match done {
+                Some(group) => {
+                    (group.into_iter()).try_for_each(|one| record(Some(one), &mut journal))
+                }
+                None => record(None, &mut journal),
+            },
             || retry.stop(),
         );
         // Flush after a failure too, so that the next run skips the acknowledged files.
@@ -125,7 +133,10 @@ impl ImportTree {
         if self.verify {
             run_pipeline(
                 self.concurrency,
-                |out| self.walk(out),
+                |out| {
+                    self.walk(|found| out.send(found).is_ok());
+                    Ok(())
+                },
                 |found| compare(client, &retry, found),
                 |done| record(done, &mut journal),
                 || retry.stop(),
@@ -134,7 +145,23 @@ impl ImportTree {
         summary.finish(format, retry.retries())
     }
 
-    fn walk(&self, out: &SyncSender<Entry>) -> Result<()> {
+    /// Sends small files in groups, and any other entry alone.
+    fn walk_in_groups(&self, out: &SyncSender<Vec<Entry>>) -> Result<()> {
+        let (mut group, mut seen) = (Vec::new(), 0);
+        self.walk(|found| match found {
+            Entry::File { stamp, .. } if stamp.len <= small_files::LEN_MAX => {
+                group.push(found);
+                seen += 1;
+                let count = small_files::batch_len(seen, self.concurrency);
+                group.len() < count || out.send(mem::take(&mut group)).is_ok()
+            }
+            _ => out.send(vec![found]).is_ok(),
+        });
+        Ok(out.send(group)?)
+    }
+
+    /// Passes each entry to `send`, until that returns `false`.
+    fn walk(&self, mut send: impl FnMut(Entry) -> bool) {
         for entry in WalkDir::new(&self.directory)
             .min_depth(1)
             .sort_by_file_name()
@@ -157,11 +184,10 @@ impl ImportTree {
                 Ok(entry) => self.inspect(&entry),
             };
             // The receiver is gone because the import failed, and the caller reports that error.
-            if out.send(found).is_err() {
+            if !send(found) {
                 break;
             }
         }
-        Ok(())
     }
 
     fn inspect(&self, entry: &walkdir::DirEntry) -> Entry {
@@ -191,6 +217,38 @@ impl ImportTree {
         };
         Entry::File { path, key, stamp }
     }
+}
+
+/// Stores the files of `group`, and stops at the first failure that ends the import.
+fn store_group(
+    client: &Client,
+    retry: &Retry,
+    known: &Journal,
+    meter: &(impl Fn(usize) + Sync),
+    group: Vec<Entry>,
+) -> Vec<FileResult> {
+    let new = group.iter().map(|found| match found {
+        Entry::File { path, key, stamp } if !known.has(key, *stamp) => Some((&**path, &**key)),
+        _ => None,
+    });
+    let hashes = small_files::store(client, &Vec::from_iter(new));
+    let (mut results, mut others) = (Vec::new(), Vec::new());
+    for entry in group.into_iter().zip(hashes) {
+        match entry {
+            (Entry::File { key, stamp, .. }, Some(hash)) => {
+                retry.note_progress();
+                meter(usize::try_from(stamp.len).unwrap_or(0));
+                results.push(FileResult::Stored { key, stamp, hash });
+            }
+            (other, _) => others.push(other),
+        }
+    }
+    for found in others {
+        if !matches!(results.last(), Some(FileResult::Failed(_))) {
+            results.push(store(client, retry, known, meter, found));
+        }
+    }
+    results
 }
 
 fn store(

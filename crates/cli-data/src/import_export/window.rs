@@ -3,14 +3,17 @@
 //! The items are distributed over lanes by key hash, and each lane sends its batches one after
 //! another. A part of a collection, or a large value, is a request of its own in that sequence. It
 //! overtakes only the items of other keys, so the writes to one key stay in order.
+//!
+//! The caller may fill the next window while one is [in flight](InFlight), but must not send it yet.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
-use std::thread;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 
 use ringwood_cli_core::client::{
-    Client, ClientError, ItemResult, Reply, batch_capacity, len_in_batch,
+    Client, ClientError, ItemResult, PutReport, Reply, batch_capacity,
 };
 use ringwood_cli_core::retry::Retry;
 use ringwood_cli_core::ui::output::printable;
@@ -18,6 +21,7 @@ use serde_json::{Value, json};
 
 use super::collections::Part;
 use super::large::Upload;
+use super::put_item::{self, PutItem};
 use super::summary::Summary;
 
 /// Maximum size of one request. The server's limits apply if they are lower.
@@ -32,14 +36,30 @@ pub(super) struct Window {
 /// The items that one thread sends, in order.
 #[derive(Default)]
 struct Lane {
-    items: Vec<Value>,
-    /// The value size of each item.
-    lens: Vec<usize>,
+    items: Vec<Item>,
+    /// The JSON of all items.
+    encoded: Vec<u8>,
     /// The writes outside batches, each with the number of items that are sent before it.
     singles: Vec<(usize, Single)>,
     /// The key hashes of the items that are sent after all `singles`.
-    trailing: BTreeSet<u64>,
+    trailing: HashSet<u64>,
 }
+
+/// A put in a lane.
+struct Item {
+    key_hash: u64,
+    value_len: usize,
+    /// Its place in [`Lane::encoded`].
+    encoded: Range<usize>,
+}
+
+/// The threads that send a window.
+#[derive(Default)]
+#[must_use = "the items are not acknowledged yet"]
+pub(super) struct InFlight(Vec<JoinHandle<LaneResult>>);
+
+/// The results of a lane's items, and the error that has ended the lane early.
+type LaneResult = (Vec<Sent>, Result<(), ClientError>);
 
 /// A write that needs a request of its own.
 enum Single {
@@ -59,11 +79,16 @@ impl Window {
     }
 
     /// Adds a put item to the lane of its key.
-    pub(super) fn push(&mut self, key: &[u8], item: Value, value_len: usize) {
-        let (lane, hash) = self.lane(key);
-        lane.trailing.insert(hash);
-        lane.items.push(item);
-        lane.lens.push(value_len);
+    pub(super) fn push(&mut self, key: &[u8], item: &PutItem<'_>, value_len: usize) {
+        let (lane, key_hash) = self.lane(key);
+        let start = lane.encoded.len();
+        item.write(&mut lane.encoded);
+        lane.trailing.insert(key_hash);
+        lane.items.push(Item {
+            key_hash,
+            value_len,
+            encoded: start..lane.encoded.len(),
+        });
     }
 
     /// Adds a part of a collection to the lane of its key.
@@ -87,37 +112,37 @@ impl Window {
         (&mut self.lanes[lane], hasher.finish())
     }
 
-    /// Sends all items, and counts each of them in `summary` as stored or skipped.
+    /// Starts to send all items.
+    pub(super) fn send(mut self, client: &Client, retry: &Arc<Retry>) -> InFlight {
+        let start = |lane: Lane| {
+            let (client, retry) = (client.clone(), Arc::clone(retry));
+            thread::spawn(move || {
+                let mut sent = Vec::with_capacity(lane.items.len());
+                let ended = lane.send(&client, &retry, &mut sent);
+                if ended.is_err() {
+                    retry.stop();
+                }
+                (sent, ended)
+            })
+        };
+        self.lanes
+            .retain(|lane| !lane.items.is_empty() || !lane.singles.is_empty());
+        InFlight(self.lanes.into_iter().map(start).collect())
+    }
+}
+
+impl InFlight {
+    /// Waits for all items, and counts each of them in `summary` as stored or skipped.
     ///
     /// # Errors
     /// If the server stays unavailable or rejects a whole batch.
-    pub(super) fn send(
-        self,
-        client: &Client,
-        retry: &Retry,
-        summary: &mut Summary,
-    ) -> Result<(), ClientError> {
-        let results = thread::scope(|scope| {
-            let send = |lane: Lane| {
-                scope.spawn(move || {
-                    let mut sent = Vec::with_capacity(lane.items.len());
-                    let ended = lane.send(client, retry, &mut sent);
-                    if ended.is_err() {
-                        retry.stop();
-                    }
-                    (sent, ended)
-                })
-            };
-            let lanes: Vec<_> = self.lanes.into_iter().map(send).collect();
-            let join = |lane: thread::ScopedJoinHandle<'_, _>| {
-                lane.join()
-                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            };
-            lanes.into_iter().map(join).collect::<Vec<_>>()
-        });
+    pub(super) fn wait(&mut self, summary: &mut Summary) -> Result<(), ClientError> {
         // Count the results of every lane: a failure in one does not undo the writes of the others.
         let mut first_error = Ok(());
-        for (sent, ended) in results {
+        for lane in self.0.drain(..) {
+            let (sent, ended) = lane
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             for one in sent {
                 match one {
                     Ok(len) => summary.add(len as u64),
@@ -164,76 +189,84 @@ impl Lane {
         retry: &Retry,
         sent: &mut Vec<Sent>,
     ) -> Result<(), ClientError> {
-        let (mut items, mut lens) = (&self.items[range.clone()], &self.lens[range]);
+        let mut items = &self.items[range];
         if items.is_empty() {
             return Ok(());
         }
         let limits = retry.run(|| client.limits())?;
         let bytes_max = BATCH_BYTES.min(batch_capacity(&limits));
+        // Batches of equal size avoid a round trip for a few remaining items.
+        let batches = items
+            .len()
+            .div_ceil(limits.batch_items.clamp(1, BATCH_ITEMS));
+        let count_max = items.len().div_ceil(batches);
         while !items.is_empty() {
             let mut bytes = 0;
-            let fits = |&(item, &len): &(&Value, &usize)| {
-                bytes += len_in_batch(item);
-                bytes <= bytes_max && len <= limits.value_len
+            let fits = |item: &&Item| {
+                bytes += item.encoded.len();
+                bytes <= bytes_max && item.value_len <= limits.value_len
             };
-            let count = items
-                .iter()
-                .zip(lens)
-                .take(BATCH_ITEMS.min(limits.batch_items))
-                .take_while(fits)
-                .count()
-                .max(1);
-            send_batch(client, retry, &items[..count], &lens[..count], sent)?;
-            (items, lens) = (&items[count..], &lens[count..]);
+            let count = items.iter().take(count_max).take_while(fits).count();
+            let (batch, rest) = items.split_at(count.max(1));
+            self.send_batch(batch, client, retry, sent)?;
+            items = rest;
         }
         Ok(())
     }
-}
 
-/// Sends a batch, and resends its items until each has succeeded or failed permanently.
-fn send_batch(
-    client: &Client,
-    retry: &Retry,
-    items: &[Value],
-    lens: &[usize],
-    sent: &mut Vec<Sent>,
-) -> Result<(), ClientError> {
-    let mut left: Vec<usize> = (0..items.len()).collect();
-    retry.run(|| {
-        let some: Vec<_> = left.iter().map(|&at| &items[at]).collect();
-        // A batch would reject a large value. It is always alone.
-        let is_large = lens[0] > client.limits()?.value_len;
-        let raw = is_large.then(|| client.put_raw(some[0])).flatten();
-        let report = raw.unwrap_or_else(|| client.batch(&some))?;
-        let transient = settle(items, lens, &mut left, &report.results, sent);
-        match transient {
-            None => Ok(()),
-            Some(result) => Err(ClientError::of_batch_item(&result)),
+    /// Sends a batch, and resends its items until each has succeeded or failed permanently.
+    fn send_batch(
+        &self,
+        items: &[Item],
+        client: &Client,
+        retry: &Retry,
+        sent: &mut Vec<Sent>,
+    ) -> Result<(), ClientError> {
+        let mut left = Vec::from_iter(items);
+        retry.run(|| match self.request(&left, client)? {
+            PutReport::AllStored => {
+                sent.extend(left.iter().map(|item| Ok(item.value_len)));
+                Ok(())
+            }
+            PutReport::Each(report) => match settle(&mut left, &report.results, sent) {
+                None => Ok(()),
+                Some(result) => Err(ClientError::of_batch_item(&result)),
+            },
+        })
+    }
+
+    fn request(&self, items: &[&Item], client: &Client) -> Result<PutReport, ClientError> {
+        let encoded = |item: &&Item| &self.encoded[item.encoded.clone()];
+        // An item that a batch would reject for its size is always alone.
+        if let [item] = items
+            && let limits = client.limits()?
+            && (item.value_len > limits.value_len || item.encoded.len() > batch_capacity(&limits))
+            && let Some(report) = client.put_raw(&put_item::decode(encoded(item)))
+        {
+            return report.map(PutReport::Each);
         }
-    })
+        client.put_batch(&Vec::from_iter(items.iter().map(encoded)))
+    }
 }
 
-/// Records the final results in `sent`, and keeps in `left` the indexes of the items to send again.
-/// Returns a transient failure if any item is left.
+/// Records the final results in `sent`, and keeps in `left` the items to send again. Returns a transient
+/// failure if any item is left.
 fn settle(
-    items: &[Value],
-    lens: &[usize],
-    left: &mut Vec<usize>,
+    left: &mut Vec<&Item>,
     results: &[Reply<ItemResult>],
     sent: &mut Vec<Sent>,
 ) -> Option<Value> {
-    let key_of = |at: usize| (&items[at]["key"], &items[at]["key64"]);
-    let mut again: Vec<usize> = Vec::new();
+    let mut again: Vec<&Item> = Vec::new();
     let mut transient = None;
-    for (&at, result) in left.iter().zip(results) {
+    for (&item, result) in left.iter().zip(results) {
         match (result.status.as_str(), result.retryable) {
             // An earlier write of this key will be sent again, so this write must follow it.
-            ("stored", _) if again.iter().any(|&other| key_of(other) == key_of(at)) => {
-                again.push(at);
+            ("stored", _) if again.iter().any(|other| other.key_hash == item.key_hash) => {
+                again.push(item);
             }
-            ("stored", _) => sent.push(Ok(lens[at])),
+            ("stored", _) => sent.push(Ok(item.value_len)),
             (_, Some(true)) => {
-                again.push(at);
+                again.push(item);
                 transient = Some(result.json.clone());
             }
             _ => {
@@ -254,18 +287,35 @@ fn settle(
 
 #[cfg(test)]
 mod tests {
+    use ringwood_api::json::EntryReply;
+
     use super::*;
+
+    /// Adds an item whose TTL is `number`.
+    fn push(window: &mut Window, key: &str, number: u8) {
+        let (entry, expiry) = (
+            &EntryReply::of_key(key.as_bytes()),
+            Some(("ttl", number.into())),
+        );
+        window.push(key.as_bytes(), &PutItem { entry, expiry }, 1);
+    }
 
     #[test]
     fn items_of_one_key_stay_in_one_lane_in_order() {
         let mut window = Window::new(4);
         for at in 0..100_u8 {
-            window.push(&[at % 7], json!({ "key": at % 7, "value": at }), 1);
+            push(&mut window, &(at % 7).to_string(), at);
         }
-        for key in 0..7 {
+        for key in 0..7_u64 {
             let of_key = |lane: &Lane| -> Vec<u64> {
-                let puts = lane.items.iter().filter(|put| put["key"] == key);
-                puts.map(|put| put["value"].as_u64().unwrap()).collect()
+                let decode = |item: &Item| put_item::decode(&lane.encoded[item.encoded.clone()]);
+                let name = key.to_string();
+                let puts = lane
+                    .items
+                    .iter()
+                    .map(decode)
+                    .filter(|put| put["key"] == name);
+                puts.map(|put| put["ttl"].as_u64().unwrap()).collect()
             };
             let lanes = window.lanes.iter().map(of_key);
             let found: Vec<_> = lanes.filter(|values| !values.is_empty()).collect();
@@ -279,7 +329,7 @@ mod tests {
         let mut window = Window::new(1);
         for (item, part) in [("a", "b"), ("c", "a"), ("d", "c")] {
             let body = serde_json::from_value(json!({"type": "set", "elements": []})).unwrap();
-            window.push(item.as_bytes(), Value::Null, 1);
+            push(&mut window, item, 0);
             window.push_part(Part::new(part.into(), body));
         }
         let before = window.lanes[0].singles.iter().map(|&(before, _)| before);
@@ -288,13 +338,18 @@ mod tests {
 
     #[test]
     fn resent_item_is_followed_by_the_later_writes_of_its_key() {
-        let items = ["a", "b", "a", "c"].map(|key| json!({ "key": key }));
+        let items = [(7, 0), (8, 1), (7, 2), (9, 3)].map(|(key_hash, value_len)| Item {
+            key_hash,
+            value_len,
+            encoded: 0..0,
+        });
         let stored = json!({ "status": "stored" });
         let busy = json!({ "status": "failed", "retryable": true });
-        let (mut left, mut sent) = (vec![0, 1, 2, 3], Vec::new());
+        let (mut left, mut sent) = (Vec::from_iter(&items), Vec::new());
         let results = [busy, stored.clone(), stored];
         let results = results.map(|result| serde_json::from_value(result).unwrap());
-        assert!(settle(&items, &[0, 1, 2, 3], &mut left, &results, &mut sent).is_some());
+        assert!(settle(&mut left, &results, &mut sent).is_some());
+        let left = Vec::from_iter(left.iter().map(|item| item.value_len));
         assert_eq!((left, sent), (vec![0, 2, 3], vec![Ok(1)]));
     }
 }

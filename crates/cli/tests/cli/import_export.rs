@@ -1,5 +1,6 @@
 //! Round trips through import and export, including restarts of the server and of the transfer.
 
+mod batches;
 mod extremes;
 mod interrupted;
 mod rdb;

@@ -91,6 +91,13 @@ impl RawRequest {
         self
     }
 
+    /// Replaces the body, and keeps its content type.
+    #[cfg(feature = "unstable-admin")]
+    pub(crate) fn replace_body(mut self, body: Vec<u8>) -> Self {
+        self.call.body = body.into();
+        self
+    }
+
     /// Sends an idempotency key. The client then repeats the write after an unknown outcome, if the
     /// request belongs to a strong namespace.
     pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {

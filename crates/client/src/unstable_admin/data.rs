@@ -39,6 +39,8 @@ calls! {
         .query_if("cursor", cursor);
     /// Runs a batch. Each item serializes like a [`ringwood_api::json::Item`].
     batch(items: &[impl Serialize]) -> BatchReport = Post("batch").json(&json!({ "items": items }));
+    /// Runs a batch whose `body` is already encoded as JSON.
+    encoded_batch(body: Vec<u8>) -> BatchReport = Post("batch").replace_body(body);
     /// Runs a transaction.
     transact(body: &TxnBody) -> TxnReply = Post("txn").json(body);
     /// Acquires a lock under an existing lease.

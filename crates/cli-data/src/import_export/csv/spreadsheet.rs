@@ -7,11 +7,24 @@
 use ringwood_cli_core::text_input::table::DELIMITERS;
 
 /// The words that start a date or form a boolean in English, German, French and Spanish.
-const MONTHS: &str = "january february march april may june july august september october \
-    november december januar februar märz mrz mai juni juli oktober dezember janvier février mars \
-    avril juin juillet août septembre octobre novembre décembre enero febrero marzo abril mayo \
-    junio julio agosto septiembre octubre noviembre diciembre";
-const BOOLEANS: &str = "true false wahr falsch vrai faux verdadero falso";
+#[rustfmt::skip]
+const MONTHS: &[&str] = &[
+    "january", "february", "march", "april", "may", "june", "july", "august", "september",
+    "october", "november", "december", "januar", "februar", "märz", "mrz", "mai", "juni", "juli",
+    "oktober", "dezember", "janvier", "février", "mars", "avril", "juin", "juillet", "août",
+    "septembre", "octobre", "novembre", "décembre", "enero", "febrero", "marzo", "abril", "mayo",
+    "junio", "julio", "agosto", "septiembre", "octubre", "noviembre", "diciembre",
+];
+const BOOLEANS: &[&str] = &[
+    "true",
+    "false",
+    "wahr",
+    "falsch",
+    "vrai",
+    "faux",
+    "verdadero",
+    "falso",
+];
 
 /// Returns whether a cell must start with an apostrophe to stay text. That includes a cell that
 /// already starts with one, so that removing one apostrophe always restores the text.
@@ -23,12 +36,12 @@ pub(super) fn needs_apostrophe(cell: &str) -> bool {
     }
     let word = word.to_lowercase();
     if rest.trim().is_empty() {
-        return BOOLEANS.split(' ').any(|boolean| boolean == word);
+        return BOOLEANS.contains(&&*word);
     }
     let mut after_word = rest.trim_start_matches([' ', '-', '/', '.', ',']).chars();
     after_word.next().is_some_and(|c| c.is_numeric())
         && word.len() >= 3
-        && MONTHS.split(' ').any(|month| month.starts_with(&word))
+        && MONTHS.iter().any(|month| month.starts_with(&word))
 }
 
 /// Returns whether a spreadsheet that splits rows at another delimiter than `delimiter` would find
