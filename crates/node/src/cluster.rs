@@ -276,7 +276,7 @@ impl Cluster {
         self.moves.advance(cx, &mut self.anti_entropy, now);
         self.moves.clean_up_leftovers(cx, &self.clock_skew);
         let store = &cx.node.shared.store;
-        let due = (store.garbage).take_due(store.db().now(), now.since(Time::ZERO));
+        let due = store.review_garbage(now.since(Time::ZERO));
         let due = cx.node.intents().purgeable(due);
         self.schedule(now, scheduler::Input::GarbageDue(&due));
         self.report_shipping(now);

@@ -115,3 +115,6 @@ pub use cluster::{
 };
 #[doc(hidden)]
 pub use {anti_entropy::*, offline::*, replication::*, request::*};
+
+/// The rate of a throttle that sets no limit, in bytes per second.
+pub const UNLIMITED_RATE: u64 = ringwood_protocol::topology::Settings::UNLIMITED_THROUGHPUT;

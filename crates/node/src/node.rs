@@ -363,6 +363,10 @@ impl Node {
     pub fn close(self) -> Result<(), NodeError> {
         self.shared.parked.clear();
         let (db, system) = (self.shared.store.db(), self.shared.store.system());
+        if let Some(ticket) = self.shared.store.save_forecasts() {
+            // The forecasts are optional, and closing the engine reports a failed log.
+            let _ = db.wait_for(ticket);
+        }
         // The engine must release its directory even if the records are damaged.
         let saved = BootIds::exist(system).and_then(|is_member| match is_member {
             true => self.shared.disk_marks.save(db, system),

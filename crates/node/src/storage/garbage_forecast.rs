@@ -6,9 +6,11 @@
 //! a quarter of a partition is dead, the scheduler repairs it ahead of its turn. A large partition
 //! with hardly any dead records is scanned once a day instead of after every repair.
 //!
-//! The counts are estimates and are not stored. A purge reads every record and replaces them with
-//! exact ones, and every partition is repaired and purged after a start. They affect only the time
-//! of a repair or a purge, never the versions that may be purged.
+//! The counts are estimates, which `stored` carries over a restart. A purge reads every record and
+//! replaces them with exact ones. They affect only the time of a repair or a purge, never the versions
+//! that may be purged.
+
+mod stored;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -78,6 +80,13 @@ impl Amount {
         self.records += other.records;
         self.len += other.len;
     }
+
+    /// Returns whether this is at least one record or byte in `one_in` of `whole`. Records count as well as
+    /// bytes, because a tombstone is smaller than the value it replaces.
+    fn reaches_share(self, whole: Self, one_in: u64) -> bool {
+        self.records > 0
+            && (self.records * one_in >= whole.records || self.len * one_in >= whole.len)
+    }
 }
 
 /// The forecasts of all partitions.
@@ -103,10 +112,14 @@ struct Forecast {
     requested_at: Option<Duration>,
     /// The number of requests since a purge last removed a record.
     futile_requests: u32,
+    /// The `scanned_at` of the stored forecast, if there is one.
+    stored_scan: Option<UnixMillis>,
+    /// The dead and expiring records that the stored forecast lacks.
+    unstored: Amount,
 }
 
 impl GarbageForecast {
-    pub(super) fn new(partitions: PartitionCount) -> Self {
+    fn new(partitions: PartitionCount) -> Self {
         Self {
             partitions: partitions.iter().map(|_| Mutex::default()).collect(),
             next_search: Mutex::default(),
@@ -122,7 +135,9 @@ impl GarbageForecast {
         now: impl FnOnce() -> UnixMillis,
     ) {
         if lifetime != Lifetime::Unlimited {
-            self.lock(partition).count(len, lifetime, now);
+            let mut forecast = self.lock(partition);
+            forecast.count(len, lifetime, now);
+            forecast.unstored.add(Amount::record(len));
         }
     }
 
@@ -166,10 +181,7 @@ impl GarbageForecast {
     pub(super) fn is_negligible(&self, partition: PartitionId, now: UnixMillis) -> bool {
         let mut forecast = self.lock(partition);
         forecast.expire(now);
-        (forecast.scanned_at).is_some_and(|at| now.abs_diff(at) < SKIPPED_MILLIS_MAX)
-            && forecast.scanned.len >= SKIPPED_LEN_MIN
-            && !forecast.has_dying_siblings
-            && !forecast.has_dead(NEGLIGIBLE_ONE_IN)
+        forecast.is_negligible(now)
     }
 
     /// Subtracts the records that a purge has removed.
@@ -184,20 +196,22 @@ impl GarbageForecast {
         }
     }
 
-    /// Returns the partitions that need a repair and a purge, and records that they were requested.
-    /// `time` is monotonic.
-    pub(crate) fn take_due(&self, now: UnixMillis, time: Duration) -> Vec<PartitionId> {
+    /// Returns whether the next search is due at the monotonic `time`. If so, it counts as done.
+    pub(super) fn begin_search(&self, time: Duration) -> bool {
         let next_search = self.next_search.lock();
         let mut next_search = next_search.unwrap_or_else(PoisonError::into_inner);
-        if time < *next_search {
-            return Vec::new();
+        let is_due = time >= *next_search;
+        if is_due {
+            *next_search = time + SEARCH_INTERVAL;
         }
-        *next_search = time + SEARCH_INTERVAL;
+        is_due
+    }
+
+    /// Returns the partitions that need a repair and a purge, and records that they were requested.
+    /// `time` is monotonic.
+    pub(super) fn take_due(&self, now: UnixMillis, time: Duration) -> Vec<PartitionId> {
         let (mut due, mut dead_len) = (Vec::new(), 0);
-        for partition in (0..=u16::MAX)
-            .take(self.partitions.len())
-            .map(PartitionId::new)
-        {
+        for partition in self.partition_ids() {
             let mut forecast = self.lock(partition);
             forecast.expire(now);
             if !forecast.has_dead(DEAD_ONE_IN) {
@@ -216,6 +230,12 @@ impl GarbageForecast {
             forecast.futile_requests += 1;
         }
         due
+    }
+
+    fn partition_ids(&self) -> impl Iterator<Item = PartitionId> {
+        (0..=u16::MAX)
+            .take(self.partitions.len())
+            .map(PartitionId::new)
     }
 
     fn lock(&self, partition: PartitionId) -> MutexGuard<'_, Forecast> {
@@ -252,11 +272,15 @@ impl Forecast {
         }
     }
 
-    /// Records count as well as bytes, because a tombstone is smaller than the value it replaces.
     fn has_dead(&self, one_in: u64) -> bool {
-        let Self { dead, scanned, .. } = self;
-        dead.records > 0
-            && (dead.records * one_in >= scanned.records || dead.len * one_in >= scanned.len)
+        self.dead.reaches_share(self.scanned, one_in)
+    }
+
+    fn is_negligible(&self, now: UnixMillis) -> bool {
+        (self.scanned_at).is_some_and(|at| now.abs_diff(at) < SKIPPED_MILLIS_MAX)
+            && self.scanned.len >= SKIPPED_LEN_MIN
+            && !self.has_dying_siblings
+            && !self.has_dead(NEGLIGIBLE_ONE_IN)
     }
 
     fn may_request(&self, time: Duration) -> bool {

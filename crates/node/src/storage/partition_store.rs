@@ -118,7 +118,7 @@ impl PartitionStore {
         majority: Arc<MajorityClock>,
     ) -> Self {
         Self {
-            garbage: GarbageForecast::new(ring.partitions()),
+            garbage: GarbageForecast::open(ring.partitions(), &system),
             db,
             system,
             data,

@@ -12,10 +12,11 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{Batch, Durability, Iter, ReadOptions};
+use ringwood_lsm::{Batch, Durability, Iter, ReadOptions, Ticket};
 use ringwood_types::{DotSet, Epoch, Hlc, Object, PartitionId, RecordHead, Version};
 
 use super::export::partition_range;
@@ -66,6 +67,25 @@ impl PartitionStore {
     #[inline]
     pub(super) fn forecast(&self, partition: PartitionId, len: usize, lifetime: Lifetime) {
         (self.garbage).on_write(partition, (len, lifetime), || self.db.now());
+    }
+
+    /// Every few seconds, stores the forecasts and returns the partitions that need an early purge. `time`
+    /// is monotonic. Never waits for the disk.
+    pub(crate) fn review_garbage(&self, time: Duration) -> Vec<PartitionId> {
+        if !self.garbage.begin_search(time) {
+            return Vec::new();
+        }
+        self.save_forecasts();
+        self.garbage.take_due(self.db.now(), time)
+    }
+
+    /// Starts to store the forecasts that have changed. A failure only moves the time of a scan.
+    pub(crate) fn save_forecasts(&self) -> Option<Ticket> {
+        let batch = self.garbage.take_changes(&self.system, self.db.now())?;
+        let submitted = self.db.submit(&batch, Durability::Synced);
+        submitted
+            .inspect_err(|error| tracing::debug!(%error, "cannot store the counts of garbage"))
+            .ok()
     }
 
     /// Scans one span of a partition, starting after `after`, and purges the versions that `stable`

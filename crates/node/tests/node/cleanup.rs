@@ -68,8 +68,8 @@ fn while_it_lets_go<T>(
     answer
 }
 
-#[test]
-fn large_partition_is_scanned_again_only_for_enough_garbage() {
+/// Creates a partition above 1 MiB that the first node has scanned. Two of its keys exceed a hundredth.
+fn scanned_partition() -> (Cluster, PartitionId, Vec<String>) {
     let (cluster, partition) = with_a_key();
     let keys = (0..).map(|number| format!("key{number}"));
     let keys = keys.filter(|key| cluster.partition_of(key.as_bytes()) == partition);
@@ -77,6 +77,43 @@ fn large_partition_is_scanned_again_only_for_enough_garbage() {
     let value: &str = "v".repeat(8000).leak();
     keys.iter().for_each(|key| set(&cluster, &[], key, value));
     assert_eq!(cluster.purge(0, partition), 0);
+    (cluster, partition, keys)
+}
+
+/// A start skips dots, which the other replicas must learn before the first node can purge.
+fn purge_after_start(cluster: &Cluster, partition: PartitionId) -> u64 {
+    cluster.tell_all();
+    for at in 0..3 {
+        cluster.repair(at, partition);
+    }
+    cluster.purge(0, partition)
+}
+
+#[test]
+fn restart_keeps_the_counts_of_garbage_and_causes_no_scan() {
+    let (mut cluster, partition, keys) = scanned_partition();
+    for (key, purged) in keys.iter().zip([0, 2, 0]) {
+        delete(&cluster, &[], key);
+        cluster.nodes[0].restart();
+        assert_eq!(purge_after_start(&cluster, partition), purged);
+    }
+}
+
+#[test]
+fn daily_scan_finds_the_garbage_whose_count_a_crash_has_lost() {
+    let (mut cluster, partition, keys) = scanned_partition();
+    cluster.nodes[0].restart();
+    cluster.tell_all();
+    keys[..5].iter().for_each(|key| delete(&cluster, &[], key));
+    cluster.nodes[0].crash(CrashMode::LoseAll);
+    assert_eq!(purge_after_start(&cluster, partition), 0);
+    cluster.nodes.iter().for_each(|node| node.pass(24 * 3600));
+    assert_eq!(cluster.purge(0, partition), 5);
+}
+
+#[test]
+fn large_partition_is_scanned_again_only_for_enough_garbage() {
+    let (cluster, partition, keys) = scanned_partition();
     for (key, purged) in keys.iter().zip([0, 2]) {
         delete(&cluster, &[], key);
         assert_eq!(cluster.purge(0, partition), purged);
