@@ -121,6 +121,8 @@ pub struct Report {
     pub splits_aborted: u64,
     /// Whether a full disk has aborted a split.
     pub split_lacked_space: bool,
+    /// Whether a retired shard has released its rows.
+    pub rows_released: bool,
     /// The results of the clients of the strong namespace.
     pub strong: Counts,
 }

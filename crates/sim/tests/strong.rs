@@ -3,6 +3,8 @@
 
 mod budget;
 
+use std::time::Duration;
+
 use ringwood_sim::{Mix, PartialFault, RegionLoss, RegionMix, Report, SECOND, StrongCounts, World};
 
 fn run(seed: u64) -> Report {
@@ -38,6 +40,20 @@ fn splits_by_hash_and_by_range_keep_histories_strictly_serializable() {
         finished[usize::from(seed % 2 == 1)] += report.splits;
     }
     assert!(!finished.contains(&0), "{finished:?}");
+}
+
+#[test]
+fn watches_and_retries_survive_the_release_of_retired_rows() {
+    let releases_rows = |seed| {
+        let mut mix = Mix::draw(seed).without_faults().with_strong().with_splits();
+        (mix.members, mix.faults_for) = (3, 5 * SECOND);
+        let strong = mix.strong.as_mut().unwrap();
+        (strong.history_seconds, strong.watchers, strong.idempotent) = (300, 2, 1.0);
+        strong.starts_alone = false;
+        strong.splits.as_mut().unwrap().retire_after = Duration::ZERO;
+        World::new(mix).live().unwrap().rows_released
+    };
+    assert!((0..50).any(releases_rows));
 }
 
 #[test]

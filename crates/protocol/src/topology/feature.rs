@@ -128,6 +128,10 @@ features! {
     46 => ListenerReports, protocol 15, "a shared answer of Sentinel";
     /// The snapshot of a shard is compressed, and its receiver writes the rows straight to tables.
     50 => BulkTransfers, protocol 15, "a compressed snapshot of a shard";
+    /// A retired shard deletes its rows before its history ends.
+    55 => ReleasedShards, protocol 15, "deleting the rows of a retired shard";
+    /// Scrubs and tombstone GC stay slow although streaming has no limit.
+    56 => UnlimitedStreaming, protocol 15, "streaming without a limit";
 }
 
 impl Feature {

@@ -76,9 +76,10 @@ encoded_variants!(Stage {
 pub struct Seal {
     /// The lower and the upper child. They identify the split. A merge names its child twice.
     pub children: (ShardId, ShardId),
-    /// The entry that stored this row.
+    /// The entry that sealed the shard. The release of the rows replaces it with the start of its
+    /// generation, which is never a seal. Earlier releases can still read such a row.
     pub revision: Revision,
-    /// The time of that entry.
+    /// The time of the seal.
     pub time: UnixMillis,
 }
 
@@ -100,6 +101,12 @@ impl SplitRows {
             _ => return None,
         }
         Some(())
+    }
+
+    /// Returns whether a retired parent has deleted its keys.
+    #[must_use]
+    pub fn is_released(&self) -> bool {
+        self.seal.is_some_and(|seal| seal == seal.released())
     }
 
     /// Returns the stage of a child.
@@ -136,5 +143,11 @@ impl Seal {
 
     pub(crate) fn to_row(self) -> Bytes {
         (FORMAT, self).to_vec().into()
+    }
+
+    /// Returns the seal after the release of the rows.
+    pub(crate) fn released(self) -> Self {
+        let revision = Revision::start_of(self.revision.generation());
+        Self { revision, ..self }
     }
 }

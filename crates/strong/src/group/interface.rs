@@ -93,7 +93,8 @@ pub struct Settings {
     /// The shortest time for which a logged entry is kept, so that a follower that falls behind
     /// briefly needs no snapshot. Default: 2 s.
     pub history_min: Duration,
-    /// The shortest time for which a shard stays after a split has retired it. Default: 10 minutes.
+    /// The shortest time for which a shard stays after a split has retired it. It keeps its rows for that
+    /// long. Default: 10 minutes.
     pub retire_after: Duration,
     /// The size of one shard's history above which entries are dropped early. Default: 256 MiB.
     pub history_len_max: u64,

@@ -496,6 +496,7 @@ impl Replica {
             return Retention {
                 time: Duration::ZERO,
                 len_max: 0,
+                imports: (Index::ZERO, Duration::ZERO),
                 held_after: None,
             };
         }
@@ -515,6 +516,10 @@ impl Replica {
         Retention {
             time,
             len_max: settings.history_len_max,
+            imports: (
+                log::index(self.storage.shard.standing().filled),
+                settings.history_min,
+            ),
             held_after: held.min(),
         }
     }

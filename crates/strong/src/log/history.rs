@@ -45,6 +45,8 @@ encoded_fields!(Segment { last, len, time });
 pub(crate) struct Retention {
     pub(crate) time: Duration,
     pub(crate) len_max: u64,
+    /// The last import of a split, and the shorter time for which the entries up to it stay.
+    pub(crate) imports: (Index, Duration),
     /// The entries after this index are still needed by a follower.
     pub(crate) held_after: Option<Index>,
 }
@@ -75,6 +77,14 @@ impl History {
         let (time, before) = self.open.map_or((now, 0), |open| (open.time, open.len));
         let len = before + len as u64;
         self.open = Some(Segment { last, len, time });
+    }
+
+    /// Ends the open segment, so that its entries can be dropped without the later ones.
+    pub(crate) fn close_segment(&mut self, time: UnixMillis) {
+        if let Some(open) = self.open.take() {
+            self.closed.push_back(Segment { time, ..open });
+            self.is_changed = true;
+        }
     }
 
     /// Forgets all entries, because the log has dropped them.
@@ -114,17 +124,19 @@ impl History {
         }
         let age = |segment: &Segment| Duration::from_millis(now.wall.saturating_sub(segment.time));
         let is_full = self.has_full_segment(retention.len_max);
-        let is_due = |open: &mut Segment| is_full || age(open) >= retention.time / SEGMENTS;
-        if let Some(open) = self.open.take_if(is_due) {
-            self.closed.push_back(Segment { time, ..open });
-            self.is_changed = true;
+        if is_full || (self.open).is_some_and(|open| age(&open) >= retention.time / SEGMENTS) {
+            self.close_segment(time);
         }
         let (mut len, mut floor) = (self.len(), None);
         while let Some(&oldest) = self.closed.front() {
             let is_held = (retention.held_after).is_some_and(|held| held < oldest.last.index);
+            let age_max = match retention.imports {
+                (last, time) if oldest.last.index <= last => time,
+                _ => retention.time,
+            };
             let is_surplus = match is_held {
                 true => len > retention.len_max.saturating_mul(HOLD_FACTOR),
-                false => len > retention.len_max || age(&oldest) >= retention.time,
+                false => len > retention.len_max || age(&oldest) >= age_max,
             };
             if !is_surplus || oldest.last.index > stored {
                 break;
@@ -156,6 +168,7 @@ mod tests {
     const RETENTION: Retention = Retention {
         time: Duration::from_secs(160),
         len_max: 1600,
+        imports: (Index::ZERO, Duration::ZERO),
         held_after: None,
     };
 
@@ -215,5 +228,34 @@ mod tests {
         };
         assert_eq!(floor_after(200, 100, held, 1000), 5);
         assert_eq!(floor_after(300, 100, held, 1000), 44);
+    }
+
+    #[test]
+    fn imports_leave_early_and_later_entries_stay() {
+        let imports = (Index::new(2), Duration::from_secs(2));
+        let (mut history, retention) = (
+            History::default(),
+            Retention {
+                imports,
+                ..RETENTION
+            },
+        );
+        for index in [1, 2, 3].map(Index::new) {
+            history.push(
+                Position {
+                    index,
+                    term: Term::new(1),
+                },
+                1,
+                0,
+            );
+            history.close_segment(0);
+        }
+        let floors =
+            [1, 2, 159].map(|second| history.trim(at(second, 0), retention, Index::new(3)));
+        assert_eq!(
+            floors.map(|floor| Some(floor?.index.get())),
+            [None, Some(2), None]
+        );
     }
 }

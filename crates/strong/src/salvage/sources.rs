@@ -71,6 +71,8 @@ impl Sources {
                 .collect(),
             valid: BTreeSet::new(),
         };
+        // INVARIANT split-8: a parent without its rows counts as removed.
+        sources.best.retain(|_, copy| !copy.split.is_released());
         sources.validate();
         sources.finish_proven_splits();
         // A finish that one child proves also holds for its sibling.

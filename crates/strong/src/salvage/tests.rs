@@ -261,6 +261,23 @@ fn sources_1_active_child_supersedes_its_parent_whatever_the_metadata_says() {
 }
 
 #[test]
+fn split_8_released_parent_counts_as_lost() {
+    use Stage::{Active, Copied, Filled};
+    let row = Seal {
+        children: (ShardId::new(1), ShardId::new(2)),
+        revision: Revision::new(1),
+        time: 0,
+    };
+    let log = [seal(), split_row(Seal::KEY, Some(row.released().to_row()))];
+    for metadata in [Metadata::Begun, Metadata::Finished] {
+        for stages in [&[Filled, Filled][..], &[Copied, Active], &[Active]] {
+            let found = salvage_split(metadata, Some(&log), stages);
+            assert_eq!(found, salvage_split(metadata, None, stages), "{stages:?}");
+        }
+    }
+}
+
+#[test]
 fn sources_2_inactive_child_supersedes_only_a_lost_or_retired_parent() {
     use Stage::{Copied, Copying, Filled};
     let log = [seal(), split_row(Seal::KEY, None)];

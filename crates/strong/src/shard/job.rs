@@ -18,7 +18,7 @@ use super::draft::{Draft, Environment};
 use super::evaluate;
 use super::long::{LongEvaluation, LongResult};
 use super::request::ShardResponse;
-use super::split::{self, Inspection, Step};
+use super::split::{self, ChunkSearch, Inspection, Step};
 use super::view::{Found, Frozen, View};
 use crate::format::{Slot, Table};
 use crate::model::{Error, Item, Page, PinnedRead, Record, Revision, RowPage, Scan, limits};
@@ -40,6 +40,7 @@ enum Read {
     Scan(Scan),
     Copy(Box<Step>),
     Inspect,
+    Search(Box<ChunkSearch>),
     Pinned(Box<(PinnedRead, Environment)>),
 }
 
@@ -57,6 +58,7 @@ pub(super) enum Done {
     Loaded,
     Copied(Box<Step>),
     Inspected(Inspection),
+    Searched(Box<ChunkSearch>),
     Long(Option<Box<LongResult>>),
     Page(Result<Page, Error>),
     /// The response to a read of the pinned snapshot with this revision.
@@ -121,6 +123,14 @@ impl Job {
         }
     }
 
+    pub(super) fn search(ticket: u64, state: Frozen, search: Box<ChunkSearch>) -> Self {
+        Self {
+            ticket,
+            state: Arc::new(state),
+            read: Read::Search(search),
+        }
+    }
+
     /// Returns whether the job may take seconds even on a healthy disk.
     pub(crate) const fn is_long(&self) -> bool {
         matches!(self.read, Read::Long(_))
@@ -129,7 +139,7 @@ impl Job {
     /// Returns whether the job belongs to a request of the bulk class.
     pub(crate) const fn is_bulk(&self) -> bool {
         match &self.read {
-            Read::Load(_) | Read::Copy(_) | Read::Inspect => false,
+            Read::Load(_) | Read::Copy(_) | Read::Inspect | Read::Search(_) => false,
             Read::Scan(scan) => scan.limit as usize > Class::SHORT_KEYS_MAX,
             Read::Long(_) | Read::Pinned(_) => true,
         }
@@ -154,6 +164,10 @@ impl Job {
                 Done::Copied(step)
             }
             Read::Inspect => Done::Inspected(split::inspect(&view)),
+            Read::Search(mut search) => {
+                search.step(&view);
+                Done::Searched(search)
+            }
             Read::Long(evaluation) => Done::Long(evaluation.run(&self.state)),
             Read::Scan(scan) => Done::Page(read_page(&view, &scan).map_err(Halt::into_error)),
             Read::Pinned(pinned) => {

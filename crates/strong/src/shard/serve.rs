@@ -132,6 +132,9 @@ impl Server<'_> {
                     merger.on_inspected(result.ticket, inspection);
                 }
             }
+            (_, Done::Searched(search)) => {
+                (self.turn.tenure.split.release).on_searched(result.ticket, search);
+            }
             (None, _) => {}
         }
     }

@@ -20,6 +20,8 @@
 //! - `split-6`: a retired parent is removed only without decisions and pins.
 //! - `split-7`: a parent merges only if it has no keys and no idempotency records at its committed seal.
 //!   The child logs the higher fence of its parents with its activation.
+//! - `split-8`: only a retired parent releases its rows. Its events stay readable, and the entry marks the
+//!   copy, so that no recovery takes it for a source of keys.
 
 mod congestion;
 mod copier;
@@ -28,6 +30,7 @@ mod feed;
 mod handover;
 mod leases;
 mod merger;
+mod release;
 mod standing;
 
 use bytes::Bytes;
@@ -42,6 +45,7 @@ pub(super) use coupling::Coupling;
 pub(super) use handover::Handover;
 pub(super) use leases::adopt_checkpoints;
 pub(super) use merger::{Inspection, Merger, inspect};
+pub(super) use release::{ChunkSearch, Release};
 pub(crate) use standing::{Division, Report, Role, SplitSettings, Standing};
 
 /// A leader's state of the splits that involve its shard.
@@ -53,6 +57,7 @@ pub(super) struct SplitState {
     pub(super) rows: SplitRows,
     pub(super) handover: Option<Box<Handover>>,
     pub(super) merger: Option<Box<Merger>>,
+    pub(super) release: Release,
     /// The latest report, and when to repeat it.
     pub(super) report: Option<(Report, Time)>,
     /// The latest time for the next review. `None` if the shard takes part in no split.

@@ -151,6 +151,7 @@ impl Splits {
         sim.report.splits = (self.finished.len() - merges) as u64;
         (sim.report.merges, sim.report.splits_aborted) = (merges as u64, aborted as u64);
         sim.report.split_lacked_space |= lacked_space;
+        sim.report.rows_released |= sim.nodes.copies().any(|one| one.status.split.is_released());
     }
 
     /// Injects faults if a copy on `member` is the first to show a seal.

@@ -1,5 +1,7 @@
 //! Connects the shard's part in a split to the view, to Raft and to the metadata group.
 
+use ringwood_protocol::topology::Feature;
+
 use super::{Replica, Turn};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log;
@@ -41,6 +43,8 @@ impl Replica {
                 .min(settings.entry_len_max)
                 .div_ceil(2),
             retention: settings.retire_after.max(turn.config.history),
+            release_after: (self.host.supports(Feature::ReleasedShards))
+                .then_some(settings.retire_after),
         };
         let report = self.call_shard(turn, None, |shard, context, out| {
             shard.review_split(context, settings, out)

@@ -17,7 +17,7 @@ use ringwood_protocol::topology::Feature;
 
 use super::super::earliest;
 use super::super::interface::Host;
-use crate::format::{Command, Effects};
+use crate::format::{Command, Effects, Stage};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::{
     self, Applied, CopyRecord, Entry, FlushTracker, History, LogWriter, Position, Retention,
@@ -238,6 +238,9 @@ impl Storage {
                 self.trim_at = earliest([self.trim_at, Some(due)]);
             }
             self.history.push(Position::of(&entry), len, now.latest());
+            if self.shard.split_rows().stage() == Some(Stage::Filled) {
+                self.history.close_segment(now.latest());
+            }
         }
         if entry.index > stored {
             // A snapshot for a new member can start only once the stored state includes the member.

@@ -34,7 +34,11 @@ impl Server<'_> {
             Role::Splitting(division) => self.hand_over(division, settings),
             // A deposed leader may lack the seal, and the decisions before it.
             Role::Retired { sealed } if self.turn.state.applied() < *sealed => None,
-            Role::Retired { .. } => self.may_be_removed(settings).then_some(Report::Remove),
+            Role::Retired { .. } if self.may_be_removed(settings) => Some(Report::Remove),
+            Role::Retired { .. } => {
+                self.release_rows(settings);
+                None
+            }
             Role::Merging { child } => self.merge_into(*child),
             Role::Filling => self.announce_child(),
             Role::Serving => None,
@@ -341,6 +345,40 @@ impl Server<'_> {
         effects.put_row(Table::Split, Bytes::from_static(Seal::KEY), seal.to_row());
         self.turn.append(effects, false);
         self.turn.tenure.split.rows.seal = Some(seal);
+    }
+
+    /// Takes the next step towards deleting the rows of a retired shard, if that is due.
+    fn release_rows(&mut self, settings: SplitSettings) {
+        let (context, state) = (&self.turn.context, &mut self.turn.tenure.split);
+        let view = self.turn.state.view(Through::Proposed, ReadTier::Disk);
+        let (Some(seal), Some(delay)) = (state.rows.seal, settings.release_after) else {
+            return;
+        };
+        let age = Duration::from_millis(context.now.wall.saturating_sub(seal.time));
+        // A merged parent has no keys, and neither has a released one.
+        if age < delay || view.usage.keys == 0 {
+            return;
+        }
+        match state.release.take(context.entry_len_max) {
+            Some(search) if search.has_chunks() && context.is_disk_full => {
+                state.release = split::Release::Paused(search);
+            }
+            Some(search) if search.is_done => {
+                state.rows.seal = Some(seal.released());
+                let uses_lease_tables = self.turn.tenure.timers.leases.uses_lease_tables();
+                let effects = search.into_effects(seal, view.usage, uses_lease_tables);
+                self.turn.append(effects, false);
+            }
+            Some(search) => {
+                let ticket = self.tasks.new_ticket();
+                state.release = split::Release::Reading(ticket);
+                let rows = view.freeze_whole(self.turn.state.store().db.snapshot());
+                self.turn
+                    .out
+                    .push(Output::Run(Job::search(ticket, rows, search)));
+            }
+            None => {}
+        }
     }
 
     /// INVARIANT split-6

@@ -46,6 +46,8 @@ pub(crate) struct SplitSettings {
     pub(crate) chunk_len: usize,
     /// How long a retired shard stays after its seal.
     pub(crate) retention: Duration,
+    /// How long it keeps its rows, or `None` if some member does not support their release.
+    pub(crate) release_after: Option<Duration>,
 }
 
 /// A request of a shard's leader to the metadata group.

@@ -23,6 +23,7 @@ fn review(shard: &mut Replicas, table: &ShardTable) -> Option<Report> {
     let settings = SplitSettings {
         chunk_len: 600,
         retention: Duration::from_secs(1),
+        release_after: Some(Duration::ZERO),
     };
     shard.sharding = shard
         .sharding

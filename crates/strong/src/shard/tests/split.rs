@@ -2,6 +2,7 @@
 
 mod family;
 mod leases;
+mod release;
 
 use std::collections::BTreeSet;
 

@@ -12,11 +12,13 @@ pub(super) const UPPER: usize = 3;
 pub(super) const SETTINGS: SplitSettings = SplitSettings {
     chunk_len: 600,
     retention: Duration::from_secs(1),
+    release_after: None,
 };
 
 pub(super) struct Family {
     pub(super) shards: [Replicas; 4],
     pub(super) table: ShardTable,
+    pub(super) settings: SplitSettings,
     /// The parent's latest report other than a confirmation.
     pub(super) outcome: Option<Report>,
     /// Whether the metadata group confirms the split.
@@ -33,6 +35,7 @@ impl Family {
         let mut family = Self {
             shards: [0, 1, 2, 3].map(|id| Replicas::of(id, 2)),
             table: ShardTable::hashed(2),
+            settings: SETTINGS,
             outcome: None,
             confirms: true,
             replicated: Revision::new(u64::MAX),
@@ -75,7 +78,7 @@ impl Family {
     pub(super) fn review(&mut self, shard: usize) {
         let mut report = None;
         self.shards[shard].call(true, |one, context, out| {
-            report = one.review_split(context, SETTINGS, out)
+            report = one.review_split(context, self.settings, out)
         });
         match report {
             Some(Report::Confirm { .. }) if self.confirms => {
