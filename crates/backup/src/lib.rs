@@ -14,7 +14,7 @@
 //! | `cipher` | Encrypts and authenticates objects |
 //! | `layers` | Merges a partition's full and incremental layers |
 //! | [`catalog`] | Begins, commits and lists backups |
-//! | `source` | Reads the data that is backed up |
+//! | `source`, `occupancy` | Reads the data that is backed up, and skips empty partitions |
 //! | `upload`, `restore`, `verify` | The work on one partition |
 //! | `strong` | Reads and writes strong namespaces |
 //! | `cuts` | Divides the shards of a strong namespace among the partitions |
@@ -52,6 +52,7 @@ mod layout;
 pub mod ledger;
 mod manifest;
 pub mod marks;
+mod occupancy;
 mod progress;
 mod prune;
 mod replicas;
@@ -76,6 +77,7 @@ pub use document::FORMAT;
 pub use error::{Error, Result, without_keys};
 pub use id::{BackupId, ClusterTag, InvalidId};
 pub use manifest::{ClusterSettings, Manifest, NamespaceEntry, Origin, Plan};
+pub use occupancy::Occupancy;
 pub use progress::{Progress, Tally};
 pub use prune::{Pruned, Retention, prune, verify_survivors};
 pub use replicas::{Replicas, RequestError};

@@ -11,6 +11,7 @@ use ringwood_strong::{client, model};
 
 use crate::cuts::Share;
 use crate::error::{Error, Result};
+use crate::occupancy::Occupancy;
 
 /// The level at which a backup reads and a restore writes.
 pub(crate) const LEVEL: Level = Level::EachQuorum;
@@ -46,6 +47,12 @@ pub trait Replicas: Sync {
     /// Returns the shards of shared cuts that this task uploads.
     fn share(&self) -> &Share {
         Share::EMPTY
+    }
+
+    /// Returns the findings that this node's tasks of one backup share. Without them, a task reads every
+    /// namespace.
+    fn occupancy(&self) -> Option<&Occupancy> {
+        None
     }
 
     /// Records progress of `bytes`, and waits as long as the throttle requires.

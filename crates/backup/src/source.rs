@@ -14,11 +14,14 @@ use crate::cuts::Share;
 use crate::error::Result;
 use crate::injected_bugs::{InjectedBug, is_injected};
 use crate::large;
+use crate::occupancy::Occupied;
 use crate::replicas::{Backoff, LEVEL, Replicas, RequestError, request_len};
 use crate::strong::read::{self, CollectionPins, CutCursor, CutPage};
 
 /// The maximum number of keys in a page.
 const PAGE_ENTRIES: usize = 1000;
+/// A namespace with more keys is read in every partition.
+const SMALL_KEYS_MAX: usize = 128;
 
 /// The data that is backed up: a running cluster, or the directories of a stopped one.
 pub trait Source: Sync {
@@ -95,6 +98,12 @@ impl<R: Replicas> Source for R {
         partition: PartitionId,
         cursor: Option<String>,
     ) -> Result<Page> {
+        if let Some(occupancy) = self.occupancy().filter(|_| cursor.is_none()) {
+            let scan = find_occupied(self, namespace);
+            if Box::pin(occupancy.is_vacant(namespace.id(), partition, scan)).await {
+                return Ok(Page::default());
+            }
+        }
         let page = read_page(self, namespace, partition, cursor, false).await?;
         let values = page.entries.iter().flat_map(|entry| entry.values());
         let values: usize = values.map(|value| value.value().len()).sum();
@@ -148,10 +157,6 @@ pub(crate) async fn read_page(
     keys_only: bool,
 ) -> Result<Page> {
     let node = replicas.node();
-    let level = match is_injected(InjectedBug::OneReplicaRead) {
-        true => Level::One,
-        false => LEVEL,
-    };
     let mut backoff = Backoff::default();
     loop {
         let scan = Scan {
@@ -161,7 +166,7 @@ pub(crate) async fn read_page(
             keys_only,
             ..Scan::default()
         };
-        let reply = match node.scan_partition(level, namespace, partition, scan) {
+        let reply = match node.scan_partition(read_level(), namespace, partition, scan) {
             Ok(step) => replicas.complete(step).await,
             Err(NodeError::NoSuchNamespace { .. }) => return Ok(Page::default()),
             Err(error) => Err(error.into()),
@@ -173,5 +178,42 @@ pub(crate) async fn read_page(
         };
         let action = format!("read partition {partition} of {:?}", namespace.name());
         backoff.after(replicas, error.during(action)).await?;
+    }
+}
+
+/// Finds the partitions in which a small namespace has keys. It makes only one attempt: after a failure,
+/// the reads of the partitions retry and report the error.
+async fn find_occupied(replicas: &impl Replicas, namespace: &Arc<Namespace>) -> Occupied {
+    let node = replicas.node();
+    let ring = node.identity().ring;
+    // The scan sends a request to most nodes. In a large cluster, a node uploads too few partitions to save
+    // that many.
+    let nodes = node.view().map_or(1, |view| view.nodes().len()) as u64;
+    if nodes * nodes > 2 * u64::from(ring.partitions().get()) {
+        return None;
+    }
+    let scan = Scan {
+        limit: SMALL_KEYS_MAX.min(node.page_entries_max()),
+        keys_only: true,
+        ..Scan::default()
+    };
+    let step = node
+        .scan_all_partitions(read_level(), namespace, scan)
+        .ok()?;
+    let Ok(Reply::Page(page)) = replicas.complete(step).await else {
+        return None;
+    };
+    let routing = namespace.policy().routing;
+    let partitions = page
+        .entries
+        .iter()
+        .map(|entry| ring.partition(&entry.key, routing));
+    page.cursor.is_none().then(|| partitions.collect())
+}
+
+fn read_level() -> Level {
+    match is_injected(InjectedBug::OneReplicaRead) {
+        true => Level::One,
+        false => LEVEL,
     }
 }

@@ -130,19 +130,42 @@ impl Node {
         partition: PartitionId,
         scan: Scan,
     ) -> Result<Execution, NodeError> {
+        let scan = self.prepare_backup_scan(level, namespace, scan)?;
+        Ok(Execution::ReplicatedScan(Box::new(scan.only(partition))))
+    }
+
+    /// Like [`Node::scan_partition`], for the whole namespace.
+    ///
+    /// # Errors
+    /// As [`Node::scan_partition`].
+    pub fn scan_all_partitions(
+        &self,
+        level: Level,
+        namespace: &Arc<Namespace>,
+        scan: Scan,
+    ) -> Result<Execution, NodeError> {
+        let scan = self.prepare_backup_scan(level, namespace, scan)?;
+        Ok(Execution::ReplicatedScan(Box::new(scan)))
+    }
+
+    fn prepare_backup_scan(
+        &self,
+        level: Level,
+        namespace: &Arc<Namespace>,
+        scan: Scan,
+    ) -> Result<PreparedScan, NodeError> {
         let validated = ValidatedScan::new(&self.shared, namespace, &scan)?;
         if !self.placement().is_known() {
             return Err(NodeError::NoView);
         }
         let namespace = Arc::clone(namespace);
-        let scan = PreparedScan::new(
+        Ok(PreparedScan::new(
             self.clone(),
             namespace,
             (scan, validated),
             level,
             self.now(),
-        );
-        Ok(Execution::ReplicatedScan(Box::new(scan.only(partition))))
+        ))
     }
 
     /// Validates writes to multi-value keys without applying them.

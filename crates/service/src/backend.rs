@@ -20,7 +20,7 @@ use ringwood_node::{
     WaitingRead,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::scheduling::Work;
+use ringwood_protocol::scheduling::{Share, Work};
 use ringwood_protocol::topology;
 use ringwood_strong::{client, model};
 use ringwood_types::{Epoch, NamespaceId};
@@ -317,6 +317,13 @@ impl Backend {
         };
         let _permit = self.scheduler().slice(work).await;
         self.complete(step, &deadline.restarted()).await
+    }
+
+    /// Waits for the turn of background work that sends no request. Returns whether short requests are late.
+    pub async fn must_give_way(&self) -> bool {
+        let _permit = self.scheduler().slice(Work::BACKGROUND).await;
+        tokio::task::yield_now().await;
+        self.scheduler().share() < Share::FULL
     }
 
     /// Like [`Self::complete_in_background`], for a strong namespace.

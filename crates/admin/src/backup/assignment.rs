@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ringwood_backup::ledger::Job;
-use ringwood_backup::{Error, LEASE, Replicas, Report, RequestError, Share};
+use ringwood_backup::ledger::{Job, Phase};
+use ringwood_backup::{Error, LEASE, Occupancy, Replicas, Report, RequestError, Share};
 use ringwood_node::{Durability, Execution, Namespace, Node, NodeError, Reply};
 use ringwood_service::backup::{LedgerRegister, job_context};
 use ringwood_service::internals::Backend;
@@ -16,6 +16,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// The unused time that the throttle lets a task make up, for example after a slow upload.
 const BURST: Duration = Duration::from_millis(100);
+/// The highest rate of a verification while short requests are late, in bytes per second.
+const YIELDING_RATE: u64 = 20 << 20;
 
 /// The state of a task, shared with the requests that renew it.
 pub(super) struct Assignment {
@@ -79,8 +81,12 @@ impl Throttle {
     }
 
     /// Charges `bytes`, and returns the time until which the caller must wait.
-    fn charge(&self, bytes: u64) -> Instant {
-        let cost = Duration::from_micros(bytes.saturating_mul(1_000_000) / self.bytes_per_second);
+    fn charge(&self, bytes: u64, gives_way: bool) -> Instant {
+        let rate = match gives_way {
+            true => self.bytes_per_second.min(YIELDING_RATE),
+            false => self.bytes_per_second,
+        };
+        let cost = Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
         let now = Instant::now();
         let mut paid_until = self
             .paid_until
@@ -100,6 +106,7 @@ pub(super) struct TaskReplicas<'a> {
     /// `None` for the leader, which needs no lease.
     pub(super) assignment: Option<&'a Assignment>,
     pub(super) throttle: &'a Throttle,
+    pub(super) occupancy: Option<&'a Occupancy>,
 }
 
 impl Replicas for TaskReplicas<'_> {
@@ -135,8 +142,15 @@ impl Replicas for TaskReplicas<'_> {
         self.share
     }
 
+    fn occupancy(&self) -> Option<&Occupancy> {
+        self.occupancy
+    }
+
     async fn pace(&self, bytes: u64) -> Result<(), Error> {
-        let until = self.throttle.charge(bytes);
+        // A verification sends no requests, so the scheduler has no other chance to slow it down.
+        let verifies = matches!(self.job.phase, Phase::Verify | Phase::Prune);
+        let gives_way = verifies && self.backend.must_give_way().await;
+        let until = self.throttle.charge(bytes, gives_way);
         if until > Instant::now() {
             sleep_until(until).await;
         }
@@ -185,8 +199,15 @@ mod tests {
         sleep(Duration::from_secs(60)).await;
         let began = Instant::now();
         for _ in 0..100 {
-            sleep_until(throttle.charge(100)).await;
+            sleep_until(throttle.charge(100, false)).await;
         }
         assert_eq!(began.elapsed(), Duration::from_secs(10) - BURST);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unlimited_throttle_waits_only_while_it_gives_way() {
+        let throttle = Throttle::new(ringwood_node::UNLIMITED_RATE);
+        let wait = |gives_way| throttle.charge(YIELDING_RATE, gives_way) - Instant::now();
+        assert_eq!([false, true].map(wait), [0, 1].map(Duration::from_secs));
     }
 }

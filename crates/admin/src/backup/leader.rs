@@ -292,6 +292,7 @@ impl PhaseRunner<'_> {
             job: self.job,
             share: Share::EMPTY,
             assignment: None,
+            occupancy: None,
             throttle,
         }
     }

@@ -19,8 +19,9 @@ use super::members::Members;
 use super::target::{Target, TargetUrl, promptly};
 use super::{BackupRuntime, keys, new_backup_id, open_target, report};
 
-/// The default throttle of each node, in bytes of keys and values per second.
-pub const DEFAULT_RATE: u64 = 20 << 20;
+/// The default throttle of each node, in bytes of keys and values per second. It leaves the pace to the
+/// scheduler.
+pub const DEFAULT_RATE: u64 = ringwood_node::UNLIMITED_RATE;
 /// The lowest throttle. One large value must not take so long that a job looks stalled.
 const RATE_MIN: u64 = 64 << 10;
 /// The limit on periods and ages, in seconds: ten years.

@@ -10,8 +10,9 @@ use std::time::Duration;
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Phase, Restore, Work};
 use ringwood_backup::{
-    Error, Manifest, Plan, Report, Request, ShareId, Tally, Task, catalog, clear_partition, marks,
-    restore_partition, upload_partition, verify_partition, verify_restorable,
+    Error, Manifest, Occupancy, Plan, Report, Request, ShareId, Tally, Task, catalog,
+    clear_partition, marks, restore_partition, upload_partition, verify_partition,
+    verify_restorable,
 };
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
 use ringwood_protocol::topology::StagingRefusal;
@@ -50,6 +51,7 @@ struct Session {
     /// `None` while the backup is being taken.
     manifest: Option<Manifest>,
     throttle: Throttle,
+    occupancy: Occupancy,
 }
 
 impl Worker {
@@ -196,6 +198,7 @@ impl Worker {
             share: &job.progress.share(task.partition),
             assignment: Some(assignment),
             throttle: &session.throttle,
+            occupancy: Some(&session.occupancy),
         };
         let (target, partition) = (&session.target, task.partition);
         let result = match (task.phase, &session.manifest, &job.work) {
@@ -279,6 +282,7 @@ impl Worker {
             plan,
             manifest,
             throttle: Throttle::new(job.rate),
+            occupancy: Occupancy::default(),
         };
         Ok(Arc::clone(current.insert(Arc::new(session))))
     }

@@ -8,6 +8,7 @@ mod damage;
 mod encryption;
 mod format;
 mod large;
+mod occupancy;
 mod parallel;
 mod pruning;
 mod retention;

@@ -195,6 +195,8 @@ fn moves_can_be_planned_watched_and_cancelled() {
         &first,
         "namespace create registers --conflicts lww-register",
     );
+    let defaults = must(&first, "cluster settings");
+    assert!(defaults.out.contains("unlimited"), "{defaults:?}");
     must(
         &first,
         "cluster settings --replicas=1 --streaming-throughput=1MB/s --auto-rebalance=off",
@@ -230,7 +232,8 @@ fn moves_can_be_planned_watched_and_cancelled() {
     must(&second, "cluster stay n1");
     assert!(!leaves.wait().unwrap().success(), "it has not left");
     assert!(member()["partitions"].as_u64() < Some(192), "{}", member());
-    must(&first, "cluster settings --streaming-throughput=50MB/s");
+    let lifted = must(&first, "cluster settings --streaming-throughput=0");
+    assert!(lifted.out.contains("unlimited"), "{lifted:?}");
     must(&first, "cluster rebalance --wait");
     assert_eq!(
         (&member()["zone"], &member()["partitions"]),

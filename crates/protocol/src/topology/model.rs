@@ -334,7 +334,8 @@ pub struct Settings {
     pub hint_ttl_ms: u64,
     /// How many bytes of hints a node keeps.
     pub hint_bytes_max: u64,
-    /// The bytes per second that a node may send, and receive, for moves and rebuilds.
+    /// The bytes per second that a node may send, and receive, for moves and rebuilds. By default
+    /// there is [no limit](Self::UNLIMITED_THROUGHPUT).
     pub streaming_throughput: u64,
     /// The maximum number of permanently failed nodes that may await re-replication at once. Only
     /// an operator can exceed it.
@@ -351,7 +352,7 @@ impl Default for Settings {
             permanent_failure_threshold_ms: 600_000,
             hint_ttl_ms: 3 * 3_600_000,
             hint_bytes_max: 10_000_000_000,
-            streaming_throughput: 50_000_000,
+            streaming_throughput: Self::UNLIMITED_THROUGHPUT,
             failures_at_once_max: 1,
         }
     }
@@ -361,6 +362,10 @@ impl Settings {
     /// The minimum [`Settings::streaming_throughput`]. At a lower rate, moves would hardly ever
     /// finish.
     pub const STREAMING_THROUGHPUT_MIN: u64 = 1_000_000;
+    /// The rate that stands for no limit: the largest integer that every JSON parser reads exactly.
+    pub const UNLIMITED_THROUGHPUT: u64 = (1 << 53) - 1;
+    /// The rate from which scrubs and tombstone GC derive their pace if streaming has no limit.
+    pub const MODERATE_THROUGHPUT: u64 = 50_000_000;
 
     /// Returns the timing of the failure detector. It is valid for the settings of any topology.
     #[must_use]

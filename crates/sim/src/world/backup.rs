@@ -18,7 +18,11 @@ mod restored;
 mod store;
 mod tasks;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use bytes::Bytes;
+use ringwood_backup::{BackupId, Occupancy};
 
 use super::Event;
 use super::state::{Sim, Stop};
@@ -41,6 +45,8 @@ pub(crate) struct Backups {
     /// `None` while the cluster runs no jobs.
     job: Option<Job>,
     records: Records,
+    /// The findings that the uploads of one backup share on each member.
+    occupancies: BTreeMap<(BackupId, usize), Arc<Occupancy>>,
 }
 
 /// A scheduled event of a backup or a restore.

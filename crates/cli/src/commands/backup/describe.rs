@@ -8,9 +8,7 @@ use std::time::Duration;
 use ringwood_api::json::{JobReply, LastBackup, ScheduleReply};
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::units::Span;
-
-/// The rate that stands for `--rate 0`: the largest integer that every JSON parser reads exactly.
-pub(super) const UNLIMITED: u64 = (1 << 53) - 1;
+use ringwood_node::UNLIMITED_RATE;
 
 pub(crate) fn wrote_plain_backup(job: &JobReply) -> bool {
     job.kind == "backup" && job.key_id.is_none()
@@ -155,7 +153,7 @@ pub(crate) fn schedule(schedule: &ScheduleReply) -> String {
         .keep
         .map_or("all".to_owned(), |keep| keep.to_string());
     let rate = match schedule.rate {
-        UNLIMITED.. => "unthrottled".to_owned(),
+        UNLIMITED_RATE.. => "unthrottled".to_owned(),
         rate => format!("at {}/s", human::bytes(rate)),
     };
     let (url, next) = (&schedule.url, human::timestamp(schedule.next_at));

@@ -46,8 +46,8 @@ pub(super) struct Detach {
 /// The `--rate` option.
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct Throttle {
-    /// Bytes of keys and values that each node may process per second. The default is 20MiB, the
-    /// minimum is 64KiB, and 0 removes the limit.
+    /// Bytes of keys and values that each node may process per second. The minimum is 64KiB. The
+    /// default, 0, sets no limit.
     #[arg(long, value_name = "SIZE")]
     rate: Option<ByteRate>,
 }
@@ -55,10 +55,7 @@ pub(super) struct Throttle {
 impl Throttle {
     /// Returns the `rate` of a request.
     pub(super) fn bytes_per_second(self) -> Option<u64> {
-        self.rate.map(|ByteRate(rate)| match rate {
-            0 => describe::UNLIMITED,
-            rate => rate,
-        })
+        self.rate.map(ByteRate::or_unlimited)
     }
 }
 

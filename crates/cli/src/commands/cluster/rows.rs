@@ -191,11 +191,14 @@ pub(super) fn about_plan(plan: &PlanReply) -> Vec<String> {
             let count = human::count(*count);
             format!("{count} {}", reason_text(why))
         });
+        let time = match plan.seconds {
+            0 => String::new(),
+            seconds => format!(", at least {seconds} s"),
+        };
         lines.push(format!(
-            "{} replicas would move (about {}, at least {} s): {}",
+            "{} replicas would move (about {}{time}): {}",
             human::count(moves),
             human::bytes(plan.bytes),
-            plan.seconds,
             reasons.collect::<Vec<_>>().join(", ")
         ));
         lines.push("run `ringwood cluster apply` to start the moves".to_owned());

@@ -12,6 +12,7 @@ use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_cli_core::units::{ByteRate, Bytes, Span};
 use ringwood_client::blocking::Wait as _;
+use ringwood_node::UNLIMITED_RATE;
 use serde_json::{Value, json};
 
 use super::regions::parse_replicas;
@@ -49,7 +50,8 @@ pub(crate) struct Settings {
     /// Maximum size of the hints that one node stores.
     #[arg(long, value_name = "SIZE")]
     max_hints_per_node: Option<Bytes>,
-    /// Rate at which a node sends and receives partition data. The minimum is 1MB/s.
+    /// Highest rate at which a node sends and receives partition data. The minimum is 1MB/s, and 0
+    /// removes the limit.
     #[arg(long, value_name = "RATE")]
     streaming_throughput: Option<ByteRate>,
     /// Maximum number of nodes that are declared permanently failed automatically before their
@@ -92,7 +94,7 @@ impl Settings {
             permanent_failure_threshold: self.permanent_failure_threshold.map(seconds),
             hint_ttl: self.hint_ttl.map(seconds),
             max_hints_per_node: self.max_hints_per_node.map(|Bytes(bytes)| bytes),
-            streaming_throughput: self.streaming_throughput.map(|ByteRate(rate)| rate),
+            streaming_throughput: self.streaming_throughput.map(ByteRate::or_unlimited),
             failures_at_once: self.failures_at_once,
             auto_rebalance: self.auto_rebalance,
         }
@@ -105,6 +107,7 @@ fn rows(settings: &Value) -> Vec<Vec<String>> {
     let row = |(name, value): (&String, &Value)| {
         let shown = match (&**name, value.as_u64(), value.as_f64()) {
             ("max_hints_per_node", Some(bytes), _) => human::bytes(bytes),
+            ("streaming_throughput", Some(UNLIMITED_RATE..), _) => "unlimited".to_owned(),
             ("streaming_throughput", Some(rate), _) => format!("{}/s", human::bytes(rate)),
             ("replicas" | "failures_at_once", Some(count), _) => count.to_string(),
             ("max_lag_seconds", Some(0), _) => "off".to_owned(),

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::streaming::Failure;
+use ringwood_protocol::topology::Settings;
 use ringwood_types::PartitionId;
 
 use super::interface::Effect;
@@ -24,8 +25,13 @@ const RECORDED_LEN_MIN: u64 = 1 << 20;
 /// Scrubs and tombstone GC each read at the streaming throughput divided by this number.
 pub(super) const THROUGHPUT_DIVISOR: u32 = 8;
 
-/// Returns how long to pause after reading `len` bytes.
+/// Returns how long to pause after reading `len` bytes. These scans are never urgent, so they pause even
+/// if streaming has no limit.
 pub(super) fn pause_after(len: u64, throughput: u64) -> Duration {
+    let throughput = match throughput {
+        Settings::UNLIMITED_THROUGHPUT.. => Settings::MODERATE_THROUGHPUT,
+        limited => limited,
+    };
     Duration::from_micros(len.saturating_mul(1_000_000) / throughput.max(1)) * THROUGHPUT_DIVISOR
 }
 

@@ -93,6 +93,7 @@ impl TombstoneGc {
 
 #[cfg(test)]
 mod tests {
+    use ringwood_protocol::topology::Settings;
     use ringwood_types::{DotSet, Epoch, Hlc, NamespaceId};
 
     use super::*;
@@ -141,5 +142,14 @@ mod tests {
             gc.on_span(at(38), PurgeProgress::default(), 1000);
         }
         assert_eq!(next(&mut gc, 38), None);
+    }
+
+    #[test]
+    fn scans_follow_a_chosen_throughput_and_stay_slow_without_one() {
+        let pause = |throughput| pause_after(100_000_000, throughput).as_secs();
+        assert_eq!(
+            [400_000_000, Settings::UNLIMITED_THROUGHPUT].map(pause),
+            [2, 16]
+        );
     }
 }

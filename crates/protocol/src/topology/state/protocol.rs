@@ -6,7 +6,7 @@
 use super::super::command::{Command, Refused};
 use super::super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
 use super::super::group::Groups;
-use super::super::model::{AutoRebalance, NodeRole};
+use super::super::model::{AutoRebalance, NodeRole, Settings};
 use super::{Changed, Topology};
 
 impl Topology {
@@ -42,6 +42,9 @@ impl Topology {
         };
         if !self.supports(Feature::AutoRebalance) {
             self.auto_rebalance = AutoRebalance::Off;
+        }
+        if !self.supports(Feature::UnlimitedStreaming) {
+            self.settings.streaming_throughput = Settings::MODERATE_THROUGHPUT;
         }
         self
     }

@@ -41,6 +41,9 @@ fn a_move_is_not_cancelled_while_a_replica_is_rebuilding() {
 #[test]
 fn a_plan_lists_moves_reasons_and_duration() {
     let mut cluster = Cluster::new(1);
+    let (before, mut after) = (*cluster.topology.settings(), *cluster.topology.settings());
+    after.streaming_throughput = 50_000_000;
+    cluster.must(Command::SetSettings { before, after });
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[100 * MIB]);
     assert!(plan.is_empty());
     let short = Shortage::Replicas { has: 1, wants: 3 };
@@ -264,4 +267,13 @@ fn a_thousand_nodes_are_planned_for_and_routed_to_quickly() {
         plan().moves.len()
     );
     assert!(planned < Duration::from_secs(1) && routed < Duration::from_nanos(200));
+}
+
+#[test]
+fn new_cluster_streams_without_a_limit_unless_a_founder_is_older() {
+    let throughput = |protocol| {
+        let topology = Cluster::new(1).topology.limited_to(protocol);
+        topology.settings().streaming_throughput
+    };
+    assert_eq!([14, 15].map(throughput), [50_000_000, (1 << 53) - 1]);
 }

@@ -260,7 +260,10 @@ impl Backups {
         match phase {
             Phase::Upload(plan) => {
                 maybe_crash_soon(sim, member, CRASH_IN_UPLOAD);
+                let shared = self.occupancies.entry((plan.id.clone(), member));
+                let occupancy = Some(Arc::clone(shared.or_default()));
                 self.spawn_task(sim, data, member, async move |port: Port| {
+                    let port = Port { occupancy, ..port };
                     let tally = upload_partition(&port, &port, &plan, partition).await?;
                     Ok(Output::Tally(tally))
                 })

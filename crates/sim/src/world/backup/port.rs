@@ -10,7 +10,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringwood_backup::{Error, Fetched, Replicas, RequestError, Store, StoreError};
+use ringwood_backup::{Error, Fetched, Occupancy, Replicas, RequestError, Store, StoreError};
 use ringwood_node::{Execution, Node, NodeError, Reply};
 
 use super::objects::Objects;
@@ -72,6 +72,7 @@ pub(super) struct Port {
     pub(super) task: TaskId,
     pub(super) node: Node,
     pub(super) calls: Sender<(Call, Responder)>,
+    pub(super) occupancy: Option<Arc<Occupancy>>,
 }
 
 impl Port {
@@ -134,6 +135,10 @@ impl Replicas for Port {
             Response::Reply(reply) => (*reply).map_err(RequestError::from),
             _ => unreachable!("a request to the replicas ends with a reply"),
         }
+    }
+
+    fn occupancy(&self) -> Option<&Occupancy> {
+        self.occupancy.as_deref()
     }
 
     /// Never fails, because the event loop does not resume a task whose lease has lapsed.

@@ -75,6 +75,7 @@ impl Backups {
             task: id,
             node,
             calls: sender,
+            occupancy: None,
         };
         let task = Task {
             member,
