@@ -254,7 +254,7 @@ fn bugs_in_splits_are_detected() {
     assert_detected(Plant::Strong, cases);
     let in_topology: &[Case<_>] = &[
         (Topology::ChildKeepsGeneration, ANY, 30, 0),
-        (Topology::ForceKeepsSplit, ANY, 100, 0),
+        (Topology::ForceKeepsSplit, ANY, 100, 1),
     ];
     assert_detected(|bug| Plant::Node(Node::Topology(bug)), in_topology);
 }
