@@ -11,6 +11,7 @@ use ringwood_api::json::{
 };
 use ringwood_backup::ledger::{self, Job, Ledger, Schedule, Work};
 use ringwood_backup::{BackupId, Error, Manifest, Plan, Retention, catalog, without_keys};
+use ringwood_protocol::topology::Feature;
 use ringwood_service::auth::Role;
 use ringwood_service::telemetry::Page;
 use ringwood_service::{RequestContext, Result, ServiceError};
@@ -22,6 +23,8 @@ use super::{BackupRuntime, keys, new_backup_id, open_target, report};
 /// The default throttle of each node, in bytes of keys and values per second. It leaves the pace to the
 /// scheduler.
 pub const DEFAULT_RATE: u64 = ringwood_node::UNLIMITED_RATE;
+/// The default while a member may run a release whose jobs do not give way to short requests.
+const RATE_DURING_UPGRADE: u64 = 20 << 20;
 /// The lowest throttle. One large value must not take so long that a job looks stalled.
 const RATE_MIN: u64 = 64 << 10;
 /// The limit on periods and ages, in seconds: ten years.
@@ -83,7 +86,7 @@ impl<'a> Backups<'a> {
         _context: &RequestContext<'_>,
         body: &BackupBody,
     ) -> Result<JobReply> {
-        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(self.runtime, body.rate)?);
         self.check_idle().await?;
         let start = |ledger: &mut Ledger, plan: &Plan| {
             let work = Work::Backup {
@@ -107,7 +110,7 @@ impl<'a> Backups<'a> {
         _context: &RequestContext<'_>,
         body: &VerifyBackupBody,
     ) -> Result<JobReply> {
-        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(self.runtime, body.rate)?);
         let (plan, _) = self.find(&url, body.id.as_deref()).await?;
         let work = Work::Verify {
             id: plan.id,
@@ -143,8 +146,13 @@ impl<'a> Backups<'a> {
             return Err(Error::UnknownBackup(unknown.clone()).into());
         }
         Members(self.runtime).probe(&url, ids.last()).await?;
-        self.start(&url, rate(body.rate)?, Work::Prune(retention), None)
-            .await
+        self.start(
+            &url,
+            rate(self.runtime, body.rate)?,
+            Work::Prune(retention),
+            None,
+        )
+        .await
     }
 
     /// Cancels the running job. A cancelled backup is removed unless its commit has begun.
@@ -176,7 +184,7 @@ impl<'a> Backups<'a> {
         context: &RequestContext<'_>,
         body: &ScheduleBody,
     ) -> Result<BackupStatus> {
-        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(self.runtime, body.rate)?);
         let (every, keep) = (millis("every", body.every)?, keep(body.keep)?);
         let set = |ledger: &mut Ledger, plan: &Plan| {
             let now = plan.started_at;
@@ -360,8 +368,12 @@ fn parse_id(id: &str) -> Result<BackupId> {
     id.parse().map_err(|error| invalid(format!("{error}")))
 }
 
-fn rate(rate: Option<u64>) -> Result<u64> {
-    match rate.unwrap_or(DEFAULT_RATE) {
+fn rate(runtime: &BackupRuntime, rate: Option<u64>) -> Result<u64> {
+    let default = match runtime.backend.node.supports(Feature::UnlimitedStreaming) {
+        true => DEFAULT_RATE,
+        false => RATE_DURING_UPGRADE,
+    };
+    match rate.unwrap_or(default) {
         rate @ RATE_MIN.. => Ok(rate),
         rate => Err(invalid(format!(
             "the rate must be at least {RATE_MIN} bytes per second, not {rate}"

@@ -9,7 +9,7 @@
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
 use ringwood_cli_core::client::{
@@ -112,11 +112,19 @@ impl Window {
         (&mut self.lanes[lane], hasher.finish())
     }
 
-    /// Starts to send all items.
+    /// Starts to send all items. A window with a large value is sent before this returns, because the
+    /// TTLs in a window that the caller fills meanwhile would start too late.
     pub(super) fn send(mut self, client: &Client, retry: &Arc<Retry>) -> InFlight {
-        let start = |lane: Lane| {
+        let (uploading, uploads_ended) = mpsc::channel::<()>();
+        let start = move |lane: Lane| {
             let (client, retry) = (client.clone(), Arc::clone(retry));
+            let has_upload = lane
+                .singles
+                .iter()
+                .any(|(_, one)| matches!(one, Single::Large(..)));
+            let uploading = has_upload.then(|| uploading.clone());
             thread::spawn(move || {
+                let _uploading = uploading;
                 let mut sent = Vec::with_capacity(lane.items.len());
                 let ended = lane.send(&client, &retry, &mut sent);
                 if ended.is_err() {
@@ -127,7 +135,10 @@ impl Window {
         };
         self.lanes
             .retain(|lane| !lane.items.is_empty() || !lane.singles.is_empty());
-        InFlight(self.lanes.into_iter().map(start).collect())
+        let in_flight = InFlight(self.lanes.into_iter().map(start).collect());
+        // Nothing is ever sent, so this returns when the last sender is dropped.
+        let _ = uploads_ended.recv();
+        in_flight
     }
 }
 

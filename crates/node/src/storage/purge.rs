@@ -84,7 +84,10 @@ impl PartitionStore {
         let batch = self.garbage.take_changes(&self.system, self.db.now())?;
         let submitted = self.db.submit(&batch, Durability::Synced);
         submitted
-            .inspect_err(|error| tracing::debug!(%error, "cannot store the counts of garbage"))
+            .inspect_err(|error| {
+                tracing::debug!(%error, "cannot store the counts of garbage");
+                self.garbage.on_changes_lost();
+            })
             .ok()
     }
 

@@ -61,6 +61,8 @@ impl Sources {
     pub fn choose(namespace: NamespaceId, table: Option<&ShardTable>, copies: &[Evidence]) -> Self {
         let mut copies =
             Vec::from_iter(copies.iter().filter(|one| one.group.namespace == namespace));
+        // INVARIANT split-8: a copy without its rows counts as removed, and must not hide an older one.
+        copies.retain(|copy| !copy.split.is_released());
         copies.sort_by_key(|one| (one.generation, one.last_term, one.last));
         let mut sources = Self {
             table: table.cloned(),
@@ -71,8 +73,7 @@ impl Sources {
                 .collect(),
             valid: BTreeSet::new(),
         };
-        // INVARIANT split-8: a parent without its rows counts as removed.
-        sources.best.retain(|_, copy| !copy.split.is_released());
+
         sources.validate();
         sources.finish_proven_splits();
         // A finish that one child proves also holds for its sibling.

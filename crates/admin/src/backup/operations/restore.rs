@@ -28,7 +28,7 @@ impl Backups<'_> {
         _context: &RequestContext<'_>,
         body: &RestoreBody,
     ) -> Result<JobReply> {
-        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(self.runtime, body.rate)?);
         if body.new_name.is_some() && body.namespace.is_none() {
             return Err(invalid(
                 "a new name needs the namespace that gets it".to_owned(),

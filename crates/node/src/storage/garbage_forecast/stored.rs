@@ -59,6 +59,13 @@ impl GarbageForecast {
         forecasts
     }
 
+    /// Makes the next batch rewrite all records, because the engine has refused the last one.
+    pub(in crate::storage) fn on_changes_lost(&self) {
+        for partition in self.partition_ids() {
+            self.lock(partition).stored_scan = Some(0);
+        }
+    }
+
     /// Returns the batch that brings the stored forecasts up to date, if any is outdated.
     pub(in crate::storage) fn take_changes(
         &self,
