@@ -29,6 +29,9 @@ pub(crate) struct Arguments {
     /// The size of each value, in bytes. It must be small enough to stay out of the value logs.
     #[arg(long, default_value_t = 2000)]
     value_len: u64,
+    /// The number of blocks to damage on each cluster, one after another.
+    #[arg(long, default_value_t = 6)]
+    trials: u32,
 }
 
 /// Prints a table for `docs/benchmarks.md`.
@@ -36,6 +39,7 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
     let Arguments {
         megabytes,
         value_len,
+        trials,
     } = *arguments;
     println!(
         "{}\n\n| Data | Seconds | Traffic | Share of the data |\n|---|--:|--:|--:|",
@@ -61,14 +65,16 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
                 .output()?;
             ensure!(ran.status.success(), "{words}: {ran:?}");
         }
-        let table = damage_largest_table(&directory.path().join("n0"))?;
-        let (time, bytes) = heal(&url, &table)?;
-        let moved = bytes as f64 / 1e6;
-        let share = 100.0 * moved / megabytes as f64;
-        println!(
-            "| {name} | {:.1} | {moved:.0} MB | {share:.1} % |",
-            time.as_secs_f64()
-        );
+        for trial in 1..=trials {
+            let table = damage_largest_table(&directory.path().join("n0"))?;
+            let (time, bytes) = heal(&url, &table, trial)?;
+            let moved = bytes as f64 / 1e6;
+            let share = 100.0 * moved / megabytes as f64;
+            println!(
+                "| {name} | {:.1} | {moved:.0} MB | {share:.1} % |",
+                time.as_secs_f64()
+            );
+        }
     }
     Ok(())
 }
@@ -87,7 +93,7 @@ fn damage_largest_table(data: &Path) -> Result<PathBuf> {
 
 /// Lets the node find the damage. Returns the time and the traffic from then until the node has all
 /// its replicas again and has deleted the table.
-fn heal(url: &str, table: &Path) -> Result<(Duration, u64)> {
+fn heal(url: &str, table: &Path, trial: u32) -> Result<(Duration, u64)> {
     let metric = |name| http::call("GET", url, &format!("/metrics?names={name}"), "");
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -96,7 +102,7 @@ fn heal(url: &str, table: &Path) -> Result<(Duration, u64)> {
                 .send_empty()
         });
         wait::until(PATIENCE, PAUSE, "the damage is found", || {
-            Ok(metric("ringwood_damage_found_total")?.contains("_total 1"))
+            Ok(metric("ringwood_damage_found_total")?.contains(&format!("_total {trial}")))
         })?;
         let (began, before) = (Instant::now(), loopback_bytes()?);
         wait::until(PATIENCE, PAUSE, "the damage is gone", || {
