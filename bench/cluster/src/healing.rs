@@ -16,6 +16,7 @@ use crate::cluster::{Cluster, Program};
 
 const PATIENCE: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(100);
+const SETTLING: Duration = Duration::from_secs(5);
 const MODES: [(&str, &str); 2] = [
     ("256 partitions", ""),
     ("16 shards", "--mode strong --shards 16 --history 0"),
@@ -66,6 +67,8 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
             ensure!(ran.status.success(), "{words}: {ran:?}");
         }
         for trial in 1..=trials {
+            // No check reads a table that a compaction has replaced, so the node must delete those first.
+            std::thread::sleep(SETTLING);
             let table = damage_largest_table(&directory.path().join("n0"))?;
             let (time, bytes) = heal(&url, &table, trial)?;
             let moved = bytes as f64 / 1e6;
