@@ -59,6 +59,7 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
         ringwood_node::fuzz::large_value(&bytes);
         ringwood_node::fuzz::recovery_plan(&bytes);
         ringwood_node::fuzz::shipping(&bytes);
+        ringwood_node::fuzz::sorted_rows(&bytes);
         let Ok(message) = Message::decode(&bytes) else {
             continue;
         };

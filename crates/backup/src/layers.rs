@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use crate::error::Result;
 use crate::manifest::{Layer, PartIndex, SegmentRef};
-use crate::segment::{Record, Sections, SegmentReader};
+use crate::segment::{Key, Record, Sections, SegmentReader};
 use crate::store::Store;
 
 /// The maximum number of layers. A reader holds one segment of each layer in memory.
@@ -92,6 +92,16 @@ impl<'a, S: Store> Merged<'a, S> {
             }
             match self.take_first() {
                 Some(record) if record.fingerprint.is_none() => {}
+                record => return Ok(record),
+            }
+        }
+    }
+
+    /// Like [`Self::next`], but skips the keys before `start`.
+    pub(crate) async fn skip_to(&mut self, start: &Key) -> Result<Option<Record>> {
+        loop {
+            match self.next().await? {
+                Some(record) if record.key < *start => {}
                 record => return Ok(record),
             }
         }

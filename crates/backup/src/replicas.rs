@@ -5,9 +5,11 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringwood_node::anti_entropy::{PushRequest, PushResponse};
 use ringwood_node::{Execution, Namespace, Node, NodeError, Reply};
 use ringwood_protocol::quorum::Level;
 use ringwood_strong::{client, model};
+use ringwood_types::NodeId;
 
 use crate::cuts::Share;
 use crate::error::{Error, Result};
@@ -42,6 +44,21 @@ pub trait Replicas: Sync {
         _request: client::Request,
     ) -> impl Future<Output = Result<client::Response, NodeError>> + Send {
         async { Err(model::Error::invalid("this node runs no strong namespaces").into()) }
+    }
+
+    /// Sends a step of a table load to a replica, which may be on this node. Returns `None` if there is no
+    /// response. The default makes a restore write all keys as a client would.
+    fn push(
+        &self,
+        _to: NodeId,
+        _request: &PushRequest,
+    ) -> impl Future<Output = Option<PushResponse>> + Send {
+        async { None }
+    }
+
+    /// Returns the size in bytes from which the keys of one namespace and partition are worth a table.
+    fn push_len_min(&self) -> u64 {
+        128 << 10
     }
 
     /// Returns the shards of shared cuts that this task uploads.

@@ -1,9 +1,11 @@
 //! Restores one partition of a backup, and empties one partition of a namespace.
 //!
 //! The keys are written as a client would write them, at a strict quorum. They get new dots and are
-//! routed by the ring of the restoring cluster, which may have any size (invariant 26).
+//! routed by the ring of the restoring cluster, which may have any size (invariant 26). Where it can, `tables`
+//! loads them into the replicas in bulk instead.
 
 mod large;
+mod tables;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -23,6 +25,7 @@ use crate::store::Store;
 use crate::strong;
 
 use large::LargeWriter;
+use tables::{Loaded, TableLoader};
 use writer::Writer;
 
 /// The maximum number of keys in a batch.
@@ -56,6 +59,7 @@ pub async fn restore_partition(
     // Counters that wait for a replica do not hold up the other namespaces.
     let mut deferred = Ok(());
     let mut loader = strong::Loader::default();
+    let mut tables = TableLoader::new(replicas, manifest, partition);
     let items_max = BATCH_ITEMS.min(replicas.node().batch_items_max());
     while let Some(namespace) = next.as_ref().map(|record| record.key.namespace) {
         let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -74,11 +78,24 @@ pub async fn restore_partition(
             }
         }
         let counts = |namespace: &Namespace| namespace.policy().conflicts.counts();
+        let is_last = next
+            .as_ref()
+            .is_none_or(|record| record.key.namespace != namespace);
         let destination = into.get(&namespace);
         if let Some(namespace) = destination.filter(|one| deferred.is_ok() || !counts(one)) {
+            let before = tally;
             tally.keys += batch.iter().filter(|one| one.key.row.is_none()).count() as u64;
             tally.bytes += bytes;
             replicas.pace(bytes).await?;
+            match tables.offer(namespace, &batch, is_last, before).await {
+                Loaded::Taken => continue,
+                Loaded::Declined => {}
+                Loaded::Lost(start) => {
+                    records = Merged::new(store, &index.layers, Sections::All, is_wanted);
+                    (next, tally) = (records.skip_to(&start.key).await?, start.tally);
+                    continue;
+                }
+            }
             let large = LargeWriter {
                 store,
                 replicas,

@@ -3,6 +3,7 @@
 //! Both are thin, reference-counted wrappers around [`Store`]. This module owns the lifetime of the
 //! background threads and of the directory lock.
 
+mod backfill;
 mod healing;
 mod ingestion;
 mod keys;
@@ -41,6 +42,7 @@ use crate::util::locks::lock;
 use crate::write::key_locks::KeyLocks;
 use crate::write::ticket::Ticket;
 
+pub use backfill::{Backfill, BackfillRow, Backfilled};
 pub use ingestion::Ingestion;
 
 /// An open store.

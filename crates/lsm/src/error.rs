@@ -287,6 +287,10 @@ pub enum Error {
     /// A key does not sort after the previous key of its ingestion. The row was not added.
     #[error("the keys of an ingestion must be added in ascending order, each of them once")]
     KeyOutOfOrder,
+
+    /// Another open backfill covers some of the same keys. Nothing was changed.
+    #[error("another backfill of these keys is in progress; commit or drop it first")]
+    BackfillInProgress,
 }
 
 impl Error {

@@ -23,7 +23,7 @@
 //! | Get, put, delete, delete a range | [`Keyspace`] |
 //! | Write several keys atomically | [`Batch`], [`Db::write`] |
 //! | Write without blocking | [`Db::submit`], [`Ticket`] |
-//! | Load sorted rows in bulk | [`Keyspace::ingest`], [`Ingestion`] |
+//! | Load sorted rows in bulk | [`Keyspace::ingest`], [`Ingestion`], [`Backfill`] |
 //! | Scan a range, read a consistent state | [`Iter`], [`Snapshot`] |
 //! | Expire keys (TTL) | [`Keyspace::put_expiring`] |
 //! | Follow changes | [`ChangeFeed`] |
@@ -116,7 +116,7 @@ pub use compat::Kind;
 pub use compat::{USUALLY_AHEAD, give_back_memory};
 pub use cursor::ReadTier;
 pub use damage::{CheckProgress, Damage};
-pub use db::{Db, Ingestion, Keyspace, Update};
+pub use db::{Backfill, BackfillRow, Backfilled, Db, Ingestion, Keyspace, Update};
 pub use encryption::Encryption;
 pub use error::{Corruption, CorruptionKind, EncryptionProblem, Error, Result, TargetProblem};
 pub use feed::{Change, ChangeFeed, FeedPosition, Operation};

@@ -46,6 +46,7 @@ impl SnapshotList {
     pub(crate) fn begin_ingestion(self: &Arc<Self>, published: SeqNo) -> PendingIngestion {
         let pending = PendingIngestion {
             before: self.take(|| published),
+            seq: published.plus(1),
         };
         self.lock().ingestions.insert(pending.seq());
         pending
@@ -136,11 +137,29 @@ impl Drop for Held {
 /// INVARIANT ingest-4: an ingestion that has begun, with the read point before it.
 pub(crate) struct PendingIngestion {
     before: Snapshot,
+    seq: SeqNo,
 }
 
 impl PendingIngestion {
-    pub(crate) fn seq(&self) -> SeqNo {
-        self.before.seq().plus(1)
+    pub(crate) const fn backfill(before: Snapshot) -> Self {
+        Self {
+            before,
+            seq: SeqNo::ZERO,
+        }
+    }
+
+    /// Returns the sequence number of the rows.
+    pub(crate) const fn seq(&self) -> SeqNo {
+        self.seq
+    }
+
+    /// Returns the number above which a change may hide a row. For a backfill, that includes the rows of the
+    /// ingestions that were open at its start.
+    pub(crate) fn horizon(&self) -> SeqNo {
+        match self.seq == SeqNo::ZERO {
+            true => self.before.held.points().min().unwrap_or(SeqNo::ZERO),
+            false => self.seq,
+        }
     }
 }
 

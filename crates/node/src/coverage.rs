@@ -39,6 +39,8 @@ states! {
     RemovedByAbsence,
     /// A streamed chunk waits for a pending write to one of its keys.
     PageBehindWrite,
+    /// A stream commits rows that it has written straight to tables.
+    StreamLoaded,
     /// A tombstone purge arrives after the replica set has changed.
     PurgeOutdated,
     /// The rollback check finds that the data directory is stale.

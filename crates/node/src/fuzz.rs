@@ -5,6 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringwood_types::NamespaceId;
 use ringwood_wire::{Encoded, Kind};
 
+use crate::anti_entropy::{PackedRows, PullResponse, PushRequest, PushResponse};
 use crate::cursor::{CursorError, Position, Secret, sign};
 use crate::large::{UploadProbe, UploadReport};
 use crate::offline::recovery_plan::{RecoveryPlan, seal_plan};
@@ -59,6 +60,16 @@ pub fn large_value(bytes: &[u8]) {
 pub fn recovery_plan(bytes: &[u8]) {
     let _ = RecoveryPlan::from_bytes(bytes);
     let _ = RecoveryPlan::from_bytes(&seal_plan(bytes));
+}
+
+/// Parses arbitrary bytes as the messages that carry sorted rows, and decompresses such rows.
+pub fn sorted_rows(bytes: &[u8]) {
+    let _ = (
+        PullResponse::decode(bytes),
+        PushRequest::decode(bytes),
+        PushResponse::decode(bytes),
+    );
+    let _ = PackedRows::decode(bytes).map(|rows| rows.unpack());
 }
 
 /// Parses arbitrary bytes as the messages of shipping, and decompresses a shipment.

@@ -81,6 +81,11 @@ pub enum Plant {
     LagResetByDroppedHint,
     /// A replica whose queue for another region was lost reports the lag of its new queue.
     LagResetByLostDisk,
+    /// A stream stores its position before the tables with its rows are committed.
+    PositionBeforeTables,
+    /// A stream does not compare a loaded row with the write that hides it.
+    HiddenRowNotMerged,
+
     /// A replica drops a damaged block while it is in sync.
     DamageDroppedEarly,
     /// A replica keeps its seen-clock when it drops a damaged block, as if a crash had lost the reset.

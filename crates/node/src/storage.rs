@@ -13,6 +13,7 @@
 //!   writes).
 //! - Anti-entropy: `export` (source side), `import` and `stream_session` (destination side),
 //!   `reconcile_clock`, and `restore` (versions that a scrub found missing).
+//! - Bulk data: `load` (streamed and restored rows that go straight to tables).
 //! - Tombstone GC: `purge`, `expiry`, and `garbage_forecast` (when a purge is worthwhile).
 //! - Large values: `large` (manifests, chunks and upload records).
 //! - Other records: `catalog` (namespaces) and `hint_store` (hints, intents and region hints).
@@ -28,6 +29,7 @@ pub(crate) mod hint_store;
 mod import;
 mod increment_ids;
 pub(crate) mod large;
+pub(crate) mod load;
 mod lww;
 mod maintenance;
 mod max_timestamp;

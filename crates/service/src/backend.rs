@@ -15,6 +15,7 @@ use futures_util::future::Either;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{ConfigReply, NodeState};
 use ringwood_env::UnixMillis;
+use ringwood_node::anti_entropy::{PushRequest, PushResponse};
 use ringwood_node::{
     Coordinator, Durability, Execution, Namespace, Node, NodeError, PreparedKeyOp, Reply, Turn,
     WaitingRead,
@@ -23,7 +24,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::scheduling::{Share, Work};
 use ringwood_protocol::topology;
 use ringwood_strong::{client, model};
-use ringwood_types::{Epoch, NamespaceId};
+use ringwood_types::{Epoch, NamespaceId, NodeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -33,7 +34,7 @@ use crate::context::RequestContext;
 use crate::encryption::{KeyFile, KeyFiles, MasterKeyFile};
 use crate::error::{Result, ServiceError};
 use crate::runtime::{Diagnostics, DiskJobError, Member, ReplicationDriver};
-use crate::task::{erase, restore};
+use crate::task::{erase, restore, spawn_blocking};
 use crate::telemetry::history::History;
 use crate::telemetry::{DiskCondition, DiskMonitor, Health};
 use crate::tls::ClientTls;
@@ -317,6 +318,27 @@ impl Backend {
         };
         let _permit = self.scheduler().slice(work).await;
         self.complete(step, &deadline.restarted()).await
+    }
+
+    /// Takes a step of a restore's table load on the node `to`, whose scheduler sets the pace. Returns `None`
+    /// if another node does not answer `within` this time.
+    pub async fn push(
+        &self,
+        to: NodeId,
+        request: &PushRequest,
+        within: Duration,
+    ) -> Option<PushResponse> {
+        if to != self.node.identity().node {
+            return self.member()?.ask(to, request, within).await;
+        }
+        let _permit = match request.has_rows() {
+            true => Some(self.scheduler().slice(Work::BACKGROUND).await),
+            false => None,
+        };
+        let (node, request) = (self.node.clone(), request.clone());
+        spawn_blocking(move || node.streaming().push(node.now(), &request))
+            .await
+            .ok()
     }
 
     /// Waits for the turn of background work that sends no request. Returns whether short requests are late.

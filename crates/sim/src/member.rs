@@ -475,6 +475,7 @@ impl Member {
             return;
         };
         node.maintenance().fold_journal();
+        node.maintenance().drop_idle_loads();
         while let Some(job) = node.engine().next_job() {
             if self.unless_faulty(node.engine().run(job)).is_none() {
                 return; // a failed job is offered again immediately

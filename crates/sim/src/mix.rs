@@ -303,7 +303,12 @@ impl Mix {
     /// It has no clients and no periodic faults. The restore itself triggers the crashes.
     pub(crate) fn restore_target(&self) -> Self {
         Self {
-            seed: !self.seed,
+            // The same seed gives the same ring, so that the restore can load tables.
+            seed: if self.seed % 4 == 3 {
+                !self.seed
+            } else {
+                self.seed
+            },
             members: 3,
             spares: 0,
             faults_for: 20 * SECOND,

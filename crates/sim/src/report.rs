@@ -87,6 +87,8 @@ pub struct Report {
     pub store_failures: u64,
     /// Partitions that were uploaded or restored again after they had succeeded.
     pub partitions_repeated: u64,
+    /// Pages of restored rows that a replica staged for its tables.
+    pub pages_pushed: u64,
     /// Power failures in the cluster onto which a backup was restored.
     pub restore_crashes: u64,
     /// Restores that switched that cluster to their hidden namespaces.

@@ -20,6 +20,7 @@ fn restored_backups_match_their_cut_despite_faults() {
     assert!(is_reached(|report| report.tasks_crashed));
     assert!(is_reached(|report| report.store_failures));
     assert!(is_reached(|report| report.partitions_repeated));
+    assert!(is_reached(|report| report.pages_pushed));
     assert!(is_reached(|report| report.restore_crashes));
     assert!(is_reached(|report| report.switches));
 }

@@ -74,6 +74,15 @@ fn bugs_in_ownerless_siblings_are_detected() {
 }
 
 #[test]
+fn bugs_in_table_loads_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Node::PositionBeforeTables, ANY, 200, 0),
+        (Node::HiddenRowNotMerged, ANY, 200, 0),
+    ];
+    assert_detected(Plant::Node, cases);
+}
+
+#[test]
 fn bugs_in_turns_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::LaneAnswersBeforeSync, ANY, 200, 0),

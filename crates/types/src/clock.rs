@@ -111,11 +111,14 @@ impl DotSet {
 
     /// Adds all dots of `incarnation` from 1 up to `counter`.
     pub fn add_up_to(&mut self, incarnation: Incarnation, counter: u64) {
-        if counter > 0 {
-            self.entry(incarnation).add(Range {
-                first: 1,
-                last: counter,
-            });
+        self.add_range(incarnation, 1, counter);
+    }
+
+    /// Adds the dots of `incarnation` from `first` to `last`. The invalid counter 0 is ignored.
+    pub fn add_range(&mut self, incarnation: Incarnation, first: u64, last: u64) {
+        let first = first.max(1);
+        if first <= last {
+            self.entry(incarnation).add(Range { first, last });
         }
     }
 

@@ -122,6 +122,8 @@ kinds! {
     141 LoadReport, Background, since 13: "The size and the load of those shards, and the free space of the node.";
     170 RebuildRequest => RebuildVerdict, Background, since 15: "A node that cannot open its store asks whether its data exists elsewhere.";
     171 RebuildVerdict, Background, since 15: "The obstacle to its rebuild, if there is one.";
+    180 PushRequest => PushResponse, Bulk, since 15: "A step of a restore that writes sorted rows straight to a replica's tables.";
+    181 PushResponse, Bulk, since 15: "Whether the replica has taken that step.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -390,6 +392,8 @@ mod tests {
         141 LoadReport Background 13
         170 RebuildRequest Background 15
         171 RebuildVerdict Background 15
+        180 PushRequest Bulk 15
+        181 PushResponse Bulk 15
     ";
 
     #[test]

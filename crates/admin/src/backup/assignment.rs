@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use ringwood_backup::ledger::{Job, Phase};
 use ringwood_backup::{Error, LEASE, Occupancy, Replicas, Report, RequestError, Share};
+use ringwood_node::anti_entropy::{PushRequest, PushResponse};
 use ringwood_node::{Durability, Execution, Namespace, Node, NodeError, Reply};
 use ringwood_service::backup::{LedgerRegister, job_context};
 use ringwood_service::internals::Backend;
 use ringwood_strong::client;
+use ringwood_types::NodeId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -18,6 +20,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 const BURST: Duration = Duration::from_millis(100);
 /// The highest rate of a verification while short requests are late, in bytes per second.
 const YIELDING_RATE: u64 = 20 << 20;
+/// The time after which a restore stops waiting for a replica, and continues with quorum writes.
+const PUSH_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The state of a task, shared with the requests that renew it.
 pub(super) struct Assignment {
@@ -136,6 +140,10 @@ impl Replicas for TaskReplicas<'_> {
             &deadline,
         ))
         .await
+    }
+
+    async fn push(&self, to: NodeId, request: &PushRequest) -> Option<PushResponse> {
+        self.backend.push(to, request, PUSH_TIMEOUT).await
     }
 
     fn share(&self) -> &Share {

@@ -217,7 +217,7 @@ fn overwrite(record: &Record) -> BatchItem {
     }
 }
 
-fn put(record: &Record, value: &Value) -> Put {
+pub(super) fn put(record: &Record, value: &Value) -> Put {
     Put {
         key: record.key.key.clone(),
         value: value.data.clone(),

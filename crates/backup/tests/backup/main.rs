@@ -15,3 +15,4 @@ mod retention;
 mod round_trip;
 mod strong;
 mod support;
+mod tables;

@@ -13,12 +13,15 @@ use crate::files::FileNumber;
 use crate::injected_bugs::IngestionPlant;
 use crate::key::SeqNo;
 use crate::manifest::BOTTOM;
+use crate::snapshot::PendingIngestion;
 use crate::store::Store;
 use crate::store::keyspaces::OpenKeyspace;
 use crate::util::locks::lock;
 
 /// An ingestion adds at most this many tables to L0. More would make the engine slow all writers.
 const L0_TABLES_MAX: usize = 16;
+/// A backfill rewrites up to this many times its size in the bottom level, to avoid passing through all levels.
+const MERGE_RATIO_MAX: u64 = 4;
 
 /// The commit of one ingestion.
 struct Commit<'a> {
@@ -26,16 +29,17 @@ struct Commit<'a> {
     keyspace: &'a Arc<OpenKeyspace>,
     keys: RangeInclusive<Vec<u8>>,
     seq: SeqNo,
+    horizon: SeqNo,
 }
 
 impl Store {
-    /// Adds the `staged` tables, whose rows have the number `seq`. After an error with a known outcome,
+    /// Adds the `staged` tables of an ingestion. After an error with a known outcome,
     /// the caller deletes them.
     pub(super) fn commit_ingestion(
         &self,
         keyspace: &Arc<OpenKeyspace>,
         staged: Compacted,
-        seq: SeqNo,
+        pending: &PendingIngestion,
     ) -> Result<()> {
         let (Some(first), Some(last)) = (staged.tables.first(), staged.tables.last()) else {
             return self.sync();
@@ -50,7 +54,8 @@ impl Store {
                 store: self,
                 keyspace,
                 keys,
-                seq,
+                seq: pending.seq(),
+                horizon: pending.horizon(),
             }
             .run(staged)
         };
@@ -74,9 +79,16 @@ impl Commit<'_> {
     fn levels(&self, staged: &Compacted) -> Option<Vec<usize>> {
         let version = self.keyspace.version();
         let base = compaction::base_level(&version, &self.keyspace.options);
-        let level = |table| level_for(table, &version, base, &self.store.tables);
+        let level = |table| level_for(table, self.horizon, &version, base, &self.store.tables);
         let levels: Vec<_> = staged.tables.iter().map(level).collect::<Option<_>>()?;
-        (levels.iter().filter(|&&level| level == 0).count() <= L0_TABLES_MAX).then_some(levels)
+        let l0_tables = levels.iter().filter(|&&level| level == 0).count();
+        let below =
+            version.overlapping(BOTTOM, self.keys.start(), Bound::Included(self.keys.end()));
+        let len: u64 = staged.tables.iter().map(|table| table.len).sum();
+        let is_merge_cheaper = self.seq == SeqNo::ZERO
+            && base < BOTTOM
+            && below.map(|table| table.len).sum::<u64>() <= MERGE_RATIO_MAX * len;
+        (l0_tables == 0 || l0_tables <= L0_TABLES_MAX && !is_merge_cheaper).then_some(levels)
     }
 
     /// INVARIANT ingest-2: moves all older changes to the bottom level, and merges the rows with them.
@@ -87,18 +99,20 @@ impl Commit<'_> {
             keys,
             ..
         } = self;
-        self.admit_compactions();
-        store.run_manual(
-            keyspace,
-            &ManualCompaction {
-                start: keys.start().clone(),
-                end: Bound::Included(keys.end().clone()),
-                upto: self.seq,
-                since: FileNumber::default(),
-                with_history: BTreeSet::new(),
-            },
-        )?;
-        self.exclude_compactions()?;
+        if self.seq > SeqNo::ZERO {
+            self.admit_compactions();
+            store.run_manual(
+                keyspace,
+                &ManualCompaction {
+                    start: keys.start().clone(),
+                    end: Bound::Included(keys.end().clone()),
+                    upto: self.seq,
+                    since: FileNumber::default(),
+                    with_history: BTreeSet::new(),
+                },
+            )?;
+            self.exclude_compactions()?;
+        }
 
         let new = Vec::from_iter(
             staged

@@ -9,6 +9,9 @@
 //! 2. `placement` finds a level for each table.
 //! 3. `commit` installs the tables. If one has no level, it merges all into the bottom level instead.
 //!
+//! A *backfill* is an ingestion of keys that have no changes at all, which `vacancy` checks. Its rows get
+//! the number 0. They need no order against older changes, so a backfill needs no flush.
+//!
 //! # Invariants
 //! - `ingest-1`: all older changes of the keyspace are in tables before the first row is written. No
 //!   memtable then hides a newer row, and a repair can still infer from the tables how much was flushed.
@@ -17,9 +20,13 @@
 //! - `ingest-4`: compactions keep all newer tombstones until they can see the tables. The ingestion
 //!   holds a read point just before its sequence number for that purpose.
 //! - `ingest-5`: a snapshot from before the commit skips the rows, and holds the same read point.
+//! - `ingest-6`: a backfill replaces `ingest-1` and `ingest-5`. No stored change and no other open backfill
+//!   touches the key of a row, so every other change of that key is newer than the read point.
 
 mod commit;
 mod placement;
 mod staging;
+mod vacancy;
 
 pub(crate) use staging::Staging;
+pub(crate) use vacancy::{Claim, Occupied};

@@ -23,8 +23,11 @@ struct Ages {
 
 /// INVARIANT ingest-2: returns the deepest level that can take `new`, if any. The levels between L0 and
 /// `base` stay empty, because all later writes would have to pass through them.
+///
+/// Only the changes above `horizon` can be newer changes of the keys in `new`.
 pub(super) fn level_for(
     new: &TableMeta,
+    horizon: SeqNo,
     version: &Version,
     base: usize,
     cache: &TableCache,
@@ -33,24 +36,24 @@ pub(super) fn level_for(
     let mut overlapping = Vec::new();
     for level in 0..LEVELS {
         for table in version.overlapping(level, first, last) {
-            let whole = Ages::of(table, new.last_seq);
             // A damaged table must not keep out the data that replaces it.
+            let within = Ages::within(table, new, horizon, cache);
             overlapping.push((
                 level,
-                whole,
-                Ages::within(table, new, cache).unwrap_or(whole),
+                table,
+                within.unwrap_or_else(|_| Ages::of(table, new.last_seq, horizon)),
             ));
         }
     }
     let fits = |&target: &usize| {
-        overlapping.iter().all(|&(level, whole, within)| {
+        overlapping.iter().all(|&(level, table, within)| {
             if level < target {
                 !within.older || IngestionPlant::BelowOlderChange.is_planted()
             } else if level > target {
                 !within.newer || IngestionPlant::HidesNewerChange.is_planted()
             } else {
                 // INVARIANT version-2: the sequence numbers of L0 tables decide their order.
-                level == 0 && !(whole.older && whole.newer)
+                level == 0 && !(table.first_seq..=table.last_seq).contains(&new.last_seq)
             }
         })
     };
@@ -58,35 +61,43 @@ pub(super) fn level_for(
 }
 
 impl Ages {
-    fn of(table: &TableMeta, seq: SeqNo) -> Self {
+    fn of(table: &TableMeta, seq: SeqNo, horizon: SeqNo) -> Self {
         Self {
             older: table.first_seq < seq,
-            newer: table.last_seq > seq,
+            newer: table.last_seq > horizon,
         }
     }
 
     /// Reads the changes of `table` in the key range of `new`.
-    fn within(table: &Arc<Table>, new: &TableMeta, cache: &TableCache) -> Result<Self> {
+    fn within(
+        table: &Arc<Table>,
+        new: &TableMeta,
+        horizon: SeqNo,
+        cache: &TableCache,
+    ) -> Result<Self> {
         let (first, last, seq) = (new.smallest().user, new.largest().user, new.last_seq);
         let (reader, mut ages) = (cache.reader(table, ReadTier::Disk)?, Self::default());
         let ranges = reader.range_tombstones().clip(first, None);
         for range in ranges.take_while(|range| range.start <= last) {
-            range.tombstones().for_each(|one| ages.add(one.seq, seq));
+            range
+                .tombstones()
+                .for_each(|one| ages.add(one.seq, seq, horizon));
         }
         let mut entries = reader.cursor(BlockRead {
             fill_cache: false,
             ..BlockRead::default()
         });
         entries.seek(InternalKey::seek_to(first, SeqNo::MAX))?;
-        while ages != Self::of(table, seq) && entries.valid() && entries.key().user <= last {
-            ages.add(entries.key().seq(), seq);
+        while ages != Self::of(table, seq, horizon) && entries.valid() && entries.key().user <= last
+        {
+            ages.add(entries.key().seq(), seq, horizon);
             entries.next()?;
         }
         Ok(ages)
     }
 
-    fn add(&mut self, change: SeqNo, ingestion: SeqNo) {
+    fn add(&mut self, change: SeqNo, ingestion: SeqNo, horizon: SeqNo) {
         self.older |= change < ingestion;
-        self.newer |= change > ingestion;
+        self.newer |= change > horizon;
     }
 }

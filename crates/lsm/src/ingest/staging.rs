@@ -53,7 +53,15 @@ impl Staging {
         };
         // INVARIANT ingest-1
         store.wait_for_flush(&[older])?;
-        Ok(Self {
+        Ok(Self::new(store, keyspace, pending))
+    }
+
+    pub(crate) fn new(
+        store: &Arc<Store>,
+        keyspace: &Arc<OpenKeyspace>,
+        pending: PendingIngestion,
+    ) -> Self {
+        Self {
             store: Arc::clone(store),
             keyspace: Arc::clone(keyspace),
             pending,
@@ -69,7 +77,7 @@ impl Staging {
                 .limits
                 .budget
                 .reserve(Consumer::Compactions, OUTPUT_BUFFERS),
-        })
+        }
     }
 
     pub(crate) fn seq(&self) -> SeqNo {
@@ -101,7 +109,7 @@ impl Staging {
         let staged = self.finish_files()?;
         let committed = self
             .store
-            .commit_ingestion(&self.keyspace, staged, self.seq());
+            .commit_ingestion(&self.keyspace, staged, &self.pending);
         // INVARIANT install-4
         if matches!(committed, Ok(()) | Err(Error::OutcomeUnknown { .. })) {
             self.files.take_names();

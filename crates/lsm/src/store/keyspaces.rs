@@ -30,6 +30,8 @@ pub(crate) struct OpenKeyspace {
     dropped: AtomicBool,
     /// Held while an ingestion is committed.
     pub(crate) ingesting: Mutex<()>,
+    /// The key prefixes of the open backfills.
+    pub(crate) backfills: Mutex<Vec<Vec<u8>>>,
 }
 
 impl OpenKeyspace {
@@ -55,6 +57,7 @@ impl OpenKeyspace {
             view,
             dropped: AtomicBool::new(false),
             ingesting: Mutex::default(),
+            backfills: Mutex::default(),
         })
     }
 

@@ -10,6 +10,7 @@ mod crew;
 mod oracle;
 mod store_kit;
 
+mod backfill;
 mod budget;
 mod calls;
 mod collecting;

@@ -4,7 +4,10 @@
 //! The destination pulls one chunk at a time. It builds a request ([`Streaming::next_pull`]), the
 //! source answers without keeping any state ([`Streaming::pull`]), and the destination applies the
 //! chunk and stores its position ([`Streaming::apply`]). Either side can therefore restart at any
-//! time, and the session resumes after the last chunk. Client writes continue meanwhile.
+//! time, and the session resumes after the last chunk. Client writes continue meanwhile. A joining or
+//! rebuilding replica writes the chunks straight to tables, and stores its position after each table.
+//!
+//! A restore pushes the same kind of rows to all replicas of a partition ([`Pusher`]).
 //!
 //! Replicas also exchange their status ([`Streaming::status`]), from which each one learns which
 //! tombstones it may purge ([`Streaming::purge`]).
@@ -18,6 +21,9 @@ mod cleanup;
 mod destination;
 mod fingerprints;
 mod message;
+mod push;
+mod pusher;
+mod rows;
 mod source;
 mod status;
 
@@ -28,7 +34,10 @@ use crate::storage::PartitionStore;
 use crate::storage::catalog::Catalog;
 
 pub use fingerprints::Fingerprints;
-pub use message::{PullRequest, PullResponse, PulledChunk, StreamEntry};
+pub use message::{PullRequest, PullResponse, PulledChunk};
+pub use push::{PushRequest, PushResponse};
+pub use pusher::Pusher;
+pub use rows::{PackedRows, StreamEntry};
 pub use status::{ReplicaStatus, StatusRequest, StatusResponse};
 
 /// A node's part in streaming and in exchanging replica statuses. See [`Node::streaming`].

@@ -35,6 +35,7 @@ impl Maintenance<'_> {
             tracing::warn!(%error, "failed to drop expired hints");
         }
         self.fold_journal();
+        self.drop_idle_loads();
         let counts = self.shared.counters.read();
         let writes = counts.keys_put + counts.keys_deleted;
         let time = self.shared.clock.monotonic();
@@ -49,6 +50,15 @@ impl Maintenance<'_> {
         if !limited.is_empty() {
             store.measure(&limited);
         }
+    }
+
+    /// Discards the unfinished tables of streams and restores that have stopped. This is a part of
+    /// [`sweep`](Self::sweep).
+    pub fn drop_idle_loads(self) {
+        self.shared
+            .store
+            .loads
+            .drop_idle(self.shared.clock.monotonic());
     }
 
     /// Folds the dot journal into the stored clocks if it is long enough. This is a part of

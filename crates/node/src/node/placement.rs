@@ -156,20 +156,27 @@ impl PlacementView<'_> {
     /// If the ring has no such partition.
     #[must_use]
     pub fn targets(self, partition: PartitionId) -> Option<ReplicaTargets> {
-        let shared = self.shared;
-        let view = shared.view.load();
-        let unhealthy = shared.unhealthy.load();
+        let unhealthy = self.shared.unhealthy.load();
         let health = |node| unhealthy.get(&node).copied().unwrap_or(Health::Healthy);
-        let replicas = match view.as_deref() {
-            Some(view) => self.replicas_in(view, partition),
+        Some(ReplicaTargets::new(self.replicas(partition)?, health))
+    }
+
+    /// Like [`Self::targets`], without the health.
+    #[inline]
+    pub(crate) fn replicas(self, partition: PartitionId) -> Option<ReplicaSet> {
+        let shared = self.shared;
+        match shared.view.load().as_deref() {
+            Some(view) => Some(self.replicas_in(view, partition)),
             None if shared.is_standalone() => {
                 let epoch = shared.store.replica_state(partition).epoch;
                 let me = [Replica::in_sync(shared.identity.node)];
-                ReplicaSet::new(epoch, Stage::Settled, &me).expect("one in-sync replica is valid")
+                Some(
+                    ReplicaSet::new(epoch, Stage::Settled, &me)
+                        .expect("one in-sync replica is valid"),
+                )
             }
-            None => return None,
-        };
-        Some(ReplicaTargets::new(replicas, health))
+            None => None,
+        }
     }
 
     /// Returns the replicas of a partition in `view`, with the local region set for this node.

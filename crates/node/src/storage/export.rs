@@ -33,6 +33,8 @@ pub(crate) struct PartitionStatus {
     pub(crate) known: KnownClocks,
     /// Every version that the replica assigns later has a higher timestamp.
     pub(crate) hybrid: Hlc,
+    /// Whether the seen-clock covers restored rows that are not visible yet.
+    pub(crate) has_staged_dots: bool,
 }
 
 impl PartitionStatus {
@@ -41,6 +43,10 @@ impl PartitionStatus {
             replica: guard.replica_state(partition),
             known: guard.seen(partition).known().clone(),
             hybrid: guard.time(),
+            has_staged_dots: guard
+                .seen(partition)
+                .load()
+                .is_some_and(|load| load.is_origin),
         }
     }
 }

@@ -291,6 +291,9 @@ impl PartitionStore {
                     let newest = self
                         .newest(&key, partition, tier)
                         .map_err(Rejection::Node)?;
+                    if let Some(ticket) = seen.hiding_write(key.as_ref(), newest) {
+                        return Err(NotStaged::RetryAfter(ticket));
+                    }
                     (newest, seen.later_write(key.as_ref(), Some(version)))
                 }
             };

@@ -160,7 +160,8 @@ impl PartitionStore {
             return Ok(false);
         }
         self.garbage.reset(partition);
-        let mut is_empty = true;
+        // INVARIANT load-4.
+        let mut is_empty = guard.seen(partition).load().is_none();
         // If the partition cannot be read, delete it all the same.
         let read = self.walk(namespaces, partition, None, &self.db.snapshot(), |_, _| {
             is_empty = false;

@@ -31,6 +31,10 @@ impl PartitionStore {
         let replica = guard.replica_state(partition);
         let seen = guard.seen(partition);
         let (unreconciled, unrecorded) = (seen.known().unreconciled(), seen.unrecorded());
+        // INVARIANT load-4.
+        if seen.load().is_some() {
+            return Ok(());
+        }
         drop(guard);
         // Skip the scan on a joining or rebuilding replica: it receives nearly all of the missing
         // clock entries from its sources.

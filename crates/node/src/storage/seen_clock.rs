@@ -23,6 +23,8 @@
 //! journal record that this record replaces. A part in brackets is omitted if it is all empty or 0.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use ringwood_lsm::{Batch, Keyspace, Ticket};
 use ringwood_protocol::causality::{CausalState, Closed, Session};
@@ -30,6 +32,7 @@ use ringwood_protocol::topology::{RetiredIncarnation, RetirementStage};
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{Dot, DotSet, Incarnation, PartitionId, Version};
 
+use super::stored_key::PREFIX_LEN;
 use crate::error::OpenError;
 
 const SEEN: &[u8] = b"seen/";
@@ -45,6 +48,30 @@ pub(super) struct SeenClock {
     unrecorded: u64,
     /// A local counter up to which `known` certainly covers all local dots.
     minted: u64,
+    load: Weak<LoadWatch>,
+}
+
+/// The part of an open table load that the partition's writers and readers must know.
+#[derive(Debug)]
+pub(super) struct LoadWatch {
+    /// The start of the load's engine keys.
+    prefix: [u8; PREFIX_LEN],
+    /// Whether this replica has minted the dots of the rows, so that its seen-clock already covers them.
+    pub(super) is_origin: bool,
+    changed: Mutex<BTreeSet<Box<[u8]>>>,
+}
+
+impl LoadWatch {
+    /// Returns the user keys that were written since the load began, or were in flight then.
+    pub(super) fn changed(&self) -> MutexGuard<'_, BTreeSet<Box<[u8]>>> {
+        self.changed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note(&self, stored_key: &[u8]) {
+        if let Some(key) = stored_key.strip_prefix(&self.prefix) {
+            self.changed().insert(key.into());
+        }
+    }
 }
 
 /// The persistent clocks of a partition. Methods that change them return a modified copy, which the
@@ -95,6 +122,7 @@ impl SeenClock {
             in_flight: Vec::new(),
             unrecorded: 0,
             minted: 0,
+            load: Weak::new(),
         })
     }
 
@@ -174,6 +202,18 @@ impl SeenClock {
         Some(self.in_flight.iter().find(wins)?.ticket.clone())
     }
 
+    /// INVARIANT load-5: returns the ticket of an in-flight write that may hide the later version `stored`.
+    pub(super) fn hiding_write(
+        &self,
+        stored_key: &[u8],
+        stored: Option<Version>,
+    ) -> Option<Ticket> {
+        self.load()?;
+        let hides =
+            |one: &&InFlightWrite| *one.stored_key == *stored_key && Some(one.version) < stored;
+        Some(self.in_flight.iter().find(hides)?.ticket.clone())
+    }
+
     /// Returns the latest version among the in-flight writes to a key.
     pub(super) fn latest(&self, stored_key: &[u8]) -> Option<Version> {
         let of_key = |one: &&InFlightWrite| *one.stored_key == *stored_key;
@@ -190,6 +230,25 @@ impl SeenClock {
         self.unrecorded
     }
 
+    /// Records the writes to keys with `prefix`, until the result is dropped.
+    pub(super) fn watch(&mut self, prefix: [u8; PREFIX_LEN], is_origin: bool) -> Arc<LoadWatch> {
+        let watch = Arc::new(LoadWatch {
+            prefix,
+            is_origin,
+            changed: Mutex::default(),
+        });
+        self.in_flight
+            .iter()
+            .for_each(|one| watch.note(&one.stored_key));
+        self.load = Arc::downgrade(&watch);
+        watch
+    }
+
+    /// Returns the partition's open load, whose rows may become visible at any time.
+    pub(super) fn load(&self) -> Option<Arc<LoadWatch>> {
+        self.load.upgrade()
+    }
+
     /// Tracks an in-flight write. If `is_recorded`, its dot enters the seen-clock when it succeeds.
     pub(super) fn track(
         &mut self,
@@ -198,6 +257,9 @@ impl SeenClock {
         is_recorded: bool,
         ticket: &Ticket,
     ) {
+        if let Some(load) = self.load() {
+            load.note(stored_key);
+        }
         // Local dots enter the seen-clock when they are assigned.
         let is_own = version.dot.incarnation == self.incarnation();
         self.unrecorded += u64::from(!is_recorded && !is_own);
@@ -286,6 +348,28 @@ impl KnownClocks {
         with
     }
 
+    /// Adds `dots` to the versions that may be stored here.
+    pub(super) fn expecting(&self, dots: &DotSet) -> Self {
+        let mut expecting = self.clone();
+        expecting.maybe_stored.merge(dots);
+        expecting
+    }
+
+    /// Adds the dots of a committed load to the seen-clock.
+    pub(super) fn loaded(&self, dots: &DotSet) -> Self {
+        let mut loaded = self.clone();
+        loaded.clocks.merge(dots);
+        loaded.trimmed()
+    }
+
+    /// Clears `maybe_stored` once the seen-clock covers it.
+    fn trimmed(mut self) -> Self {
+        if self.clocks.seen().contains(&self.maybe_stored) {
+            self.maybe_stored = DotSet::new();
+        }
+        self
+    }
+
     /// Records that tombstones covered by `stable` have been purged.
     pub(super) fn purged(&self, stable: &DotSet) -> Self {
         let mut purged = self.clone();
@@ -331,10 +415,7 @@ impl KnownClocks {
         if !after.clocks.finish_run(first, last) {
             return None;
         }
-        if after.clocks.seen().contains(&after.maybe_stored) {
-            after.maybe_stored = DotSet::new();
-        }
-        Some(after)
+        Some(after.trimmed())
     }
 
     /// Switches to a new incarnation.

@@ -34,6 +34,7 @@ mod shipping;
 mod siblings;
 mod streaming;
 mod strong;
+mod table_loads;
 mod tokens;
 mod world;
 mod write_groups;

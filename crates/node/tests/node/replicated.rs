@@ -14,7 +14,8 @@ use ringwood_protocol::Time;
 use ringwood_protocol::causality::{Path, PeerClocks};
 use ringwood_protocol::streaming::{Effect, Failure, Input, Page, Source, Task, Transfer};
 use ringwood_protocol::topology::{
-    Attestation, Command, CommandId, NewNode, Origin, Request, TargetPlacement, Topology, View,
+    Attestation, Command, CommandId, Feature, NewNode, Origin, Request, TargetPlacement, Topology,
+    View,
 };
 use ringwood_types::{
     ClusterId, Epoch, Hlc, NamespaceId, NodeId, PartitionCount, PartitionId, Record, Routing,
@@ -37,10 +38,21 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Creates `nodes` nodes. The first is the replica of every partition.
     pub(crate) fn new(nodes: usize) -> Self {
+        Self::founded(nodes, Topology::bootstrap)
+    }
+
+    /// Like [`Self::new`], with the upgrade held before bulk transfers.
+    pub(crate) fn with_old_transfers(nodes: usize) -> Self {
+        Self::founded(nodes, |origin| {
+            Topology::bootstrap(origin).held_at(Feature::BulkTransfers.protocol() - 1)
+        })
+    }
+
+    fn founded(nodes: usize, found: fn(Origin) -> Topology) -> Self {
         let (nodes, origin) = Self::open_nodes(nodes);
         let mut cluster = Self {
             nodes,
-            topology: Topology::bootstrap(origin),
+            topology: found(origin),
             number: 0,
         };
         for at in 1..cluster.nodes.len() {

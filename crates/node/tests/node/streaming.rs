@@ -176,8 +176,11 @@ fn chunk_contains_the_pending_writes_that_its_clock_covers() {
 /// run-2: after a restart, the session resumes after the last chunk that is on disk.
 #[test]
 fn session_resumes_after_its_last_chunk_when_either_side_restarts() {
-    for crashed in [0, 1] {
-        let mut cluster = Cluster::new(2);
+    let clusters = [Cluster::new, Cluster::with_old_transfers];
+    for (crashed, mut cluster) in [0, 1]
+        .into_iter()
+        .flat_map(|at| clusters.map(|new| (at, new(2))))
+    {
         for n in 0..200 {
             cluster.nodes[0].set(DEFAULT_NAMESPACE, format!("key {n:03}"), "value");
         }
@@ -186,6 +189,8 @@ fn session_resumes_after_its_last_chunk_when_either_side_restarts() {
         cluster.tell_all();
         let source = (cluster.source(partition, 0), Path::Full);
         for _ in 0..5 {
+            // The fifth chunk finds the table load old enough to commit it.
+            cluster.nodes.iter().for_each(|node| node.pass(3));
             let answer = cluster.ask(1, partition, source);
             cluster.take(1, &answer).unwrap();
         }

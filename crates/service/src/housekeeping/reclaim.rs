@@ -73,7 +73,7 @@ impl ReclaimIo for Io<'_> {
 
     async fn probe(&self, to: NodeId, probe: UploadProbe) -> Option<UploadReport> {
         let member = self.backend.member()?;
-        member.probe_upload(to, &probe, REQUEST_TIMEOUT).await
+        member.ask(to, &probe, REQUEST_TIMEOUT).await
     }
 
     async fn on_disk<T: Send + 'static>(

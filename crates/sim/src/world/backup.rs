@@ -5,6 +5,7 @@
 //!
 //! - `port` is a task's interface to the simulator, and `tasks` polls the tasks.
 //! - `objects` holds the contents of the object store, and `store` adds latency and failures.
+//! - `push` carries the table loads of restores between the members.
 //! - `jobs` runs one job after another on the metadata leader.
 //! - `overwrite` runs a restore that replaces existing namespaces.
 //! - `checks` verifies and restores the backups. `restored` reads the result of a restore.
@@ -14,6 +15,7 @@ mod jobs;
 mod objects;
 mod overwrite;
 mod port;
+mod push;
 mod restored;
 mod store;
 mod tasks;
@@ -59,6 +61,8 @@ enum Step {
     Read(Responder),
     /// A write takes effect in the object store. A write without content is a delete.
     Write(String, Option<Bytes>),
+    /// A step of a table load arrives at a replica.
+    Push(Box<push::Delivery>),
     /// A task receives the response to one of its calls.
     Resume(Responder, Response),
 }
@@ -76,6 +80,7 @@ impl Workload for Backups {
     fn on_event(&mut self, Context { sim, data, .. }: Context<'_>, BackupEvent(step): BackupEvent) {
         match step {
             Step::Tick => self.tick_job(sim, data),
+            Step::Push(delivery) => push::deliver(sim, *delivery),
             Step::Read(responder) => self.read_objects(sim, responder),
             Step::Write(name, content) => {
                 self.objects.write(name, content);

@@ -411,7 +411,12 @@ impl ControlPlane {
                 let pulled = node.streaming().pull(&pull);
                 #[cfg(feature = "plant")]
                 let pulled = planted::alter_page(sim, &node, &pull, pulled);
-                self.reply(sim, at, call_id, Response::Pulled(pulled));
+                self.reply(
+                    sim,
+                    at,
+                    call_id,
+                    Response::Pulled(node.streaming().compress(pulled)),
+                );
             }
             Request::Scrub(request) => {
                 let response = node.scrub().respond(&request);

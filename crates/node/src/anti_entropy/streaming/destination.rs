@@ -5,7 +5,7 @@
 //! - `destination-1` (9): in a full comparison, a version that the source has seen and does not
 //!   hold is removed here too.
 
-use std::collections::BTreeSet;
+use std::iter::Peekable;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -13,25 +13,31 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::Iter;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::{Failure, Page};
-use ringwood_types::{DotSet, Incarnation, PartitionId};
+use ringwood_protocol::topology::Feature;
+use ringwood_types::{DotSet, Incarnation, NamespaceId, PartitionId};
 
 use super::Streaming;
 use super::fingerprints::{self, Fingerprints};
-use super::message::{PullRequest, PullResponse, PulledChunk, StreamEntry};
+use super::message::{PullRequest, PullResponse, PulledChunk};
+use super::rows::{self, StreamEntry};
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::request::limits::check_key;
 use crate::storage::hint_store::Marks;
+use crate::storage::load::StreamLoader;
 use crate::storage::{
     ImportedKey, PREFIX_LEN, PageImporter, PartitionKey, Rejection, ReplicatedVersion, StoredKey,
     StreamSession,
 };
-use crate::validate::is_valid_record;
 
 /// A source that scans for missing versions costs one byte of the throttle per this many bytes
 /// read.
 const READ_COST_DIVISOR: u64 = 4;
+/// The rows of a namespace go to a table if they fill this fraction of a page.
+const TABLE_DIVISOR: usize = 8;
+
+/// The validated rows of a chunk, by namespace.
+type Arrivals<'a> = Vec<(&'a Arc<Namespace>, Vec<ReplicatedVersion<'a>>)>;
 
 impl Streaming<'_> {
     /// Builds the request for the next chunk of a partition from the replica `source`. If a session
@@ -56,6 +62,7 @@ impl Streaming<'_> {
         let run = store
             .stream_session(partition)
             .map_err(|error| failure_of(&error.into()))?;
+        let run = store.loads.slot(partition).position().cloned().or(run);
         let run = run.filter(|run| run.matches(source, destination, path));
         let after = run.and_then(|run| run.after);
         let held = match path {
@@ -89,13 +96,22 @@ impl Streaming<'_> {
         pull: &PullRequest,
         response: &PullResponse,
     ) -> Result<Page, Failure> {
-        match response {
-            PullResponse::Chunk(chunk) => {
-                let applied = self.apply_chunk(now, pull, chunk);
-                applied.map_err(|rejection| failure_of(&rejection))
+        let applied = match response {
+            PullResponse::Chunk(chunk) => self.apply_chunk(now, pull, chunk),
+            PullResponse::Packed(chunk, rows) => {
+                let items = rows.unpack().ok_or(Failure::Malformed)?;
+                self.apply_chunk(
+                    now,
+                    pull,
+                    &PulledChunk {
+                        items,
+                        ..chunk.clone()
+                    },
+                )
             }
-            PullResponse::Failed(failure) => Err(*failure),
-        }
+            PullResponse::Failed(failure) => return Err(*failure),
+        };
+        applied.map_err(|rejection| failure_of(&rejection))
     }
 
     /// Returns the fingerprints of up to `len_max` bytes of local records after the key `after`.
@@ -127,8 +143,9 @@ impl Streaming<'_> {
         pull: &PullRequest,
         chunk: &PulledChunk,
     ) -> Result<Page, Rejection> {
+        let mut slot = self.store.loads.slot(pull.partition);
         let before = self.store.stream_session(pull.partition)?;
-        let mut run = self.session_of(pull, chunk, before.as_ref())?;
+        let run = self.session_of(pull, chunk, slot.position().or(before.as_ref()))?;
         // ORDER: the source may have purged tombstones up to its floor. This replica must reject
         // earlier intents before it learns of those deletes by their absence (rule 24).
         let (fence, floor) = (chunk.intent_floor, chunk.intent_floor);
@@ -138,16 +155,35 @@ impl Streaming<'_> {
         }
         let namespaces = self.catalog.by_id();
         let arrivals = self.validate(pull, chunk, &namespaces)?;
-        let mut comparing = PageImporter::new(self.store, &run, &chunk.session, pull.epoch, now);
-        for arrival in arrivals {
-            comparing.add(arrival)?;
-        }
-        if pull.path == Path::Full {
+        if pull.path == Path::Full && !confirms_all(pull, chunk) {
+            let mut comparing =
+                PageImporter::new(self.store, &run, &chunk.session, pull.epoch, now);
             self.compare_absent(pull, chunk, &namespaces, &mut comparing)?;
+            comparing.apply()?;
         }
-        comparing.apply()?;
-        run.after.clone_from(&chunk.up_to);
+        let len_min = match self.node.supports(Feature::BulkTransfers) {
+            true => pull.len_max as usize / TABLE_DIVISOR,
+            false => usize::MAX,
+        };
+        let clock = &self.node.shared.clock;
+        let mut loader = StreamLoader::new(
+            self.store,
+            &mut slot,
+            &run,
+            &chunk.session,
+            pull.epoch,
+            (now, clock.monotonic()),
+        );
+        for (namespace, rows) in arrivals {
+            loader.add(namespace, rows, len_min)?;
+        }
+        let run = StreamSession {
+            after: chunk.up_to.clone(),
+            ..run.clone()
+        };
+        let is_stored = loader.finish(&run)?;
         match run.after {
+            Some(_) if !is_stored => slot.touch(clock.monotonic()),
             Some(_) => self.store.advance_stream(&run, before.as_ref())?,
             None => self
                 .store
@@ -220,18 +256,21 @@ impl Streaming<'_> {
         &self,
         pull: &PullRequest,
         chunk: &'a PulledChunk,
-        namespaces: &[Arc<Namespace>],
-    ) -> Result<Vec<ImportedKey<'a>>, Rejection> {
+        namespaces: &'a [Arc<Namespace>],
+    ) -> Result<Arrivals<'a>, Rejection> {
         let places = chunk.items.iter().map(|item| &item.place);
         let ordered = pull.after.iter().chain(places);
         let last = chunk.items.last().map(|item| &item.place);
         let beyond = chunk.up_to.as_ref().is_some_and(|up_to| last > Some(up_to));
-        if !ordered.is_sorted_by(|a, b| a < b) || beyond {
+        if !ordered.is_sorted_by(|a, b| a < b) || beyond || !chunk.same.is_sorted() {
             return Err(Rejection::Malformed);
         }
-        let mut arrivals = Vec::with_capacity(chunk.items.len());
-        for item in &chunk.items {
-            let PartitionKey { namespace, key } = &item.place;
+        let mut arrivals = Vec::new();
+        for items in chunk
+            .items
+            .chunk_by(|a, b| a.place.namespace == b.place.namespace)
+        {
+            let namespace = &items[0].place.namespace;
             let Ok(at) = namespaces.binary_search_by_key(namespace, |one| one.id()) else {
                 // The namespace was dropped, or this node does not know it yet.
                 match self.catalog.was_issued(*namespace) {
@@ -240,17 +279,10 @@ impl Streaming<'_> {
                 }
             };
             let namespace = &namespaces[at];
-            let arrival = ReplicatedVersion::new(pull.partition, key, &item.record, item.deadline);
-            let arrival = arrival.ok().filter(|_| {
-                check_key(key).is_ok()
-                    && is_valid_record(namespace, &item.record, item.deadline)
-                    && self.store.partition(namespace, key) == pull.partition
-            });
-            arrivals.push(ImportedKey {
-                namespace: Arc::clone(namespace),
-                key: StoredKey::new(namespace.id(), pull.partition, key),
-                arrival: Some(arrival.ok_or(Rejection::Malformed)?),
-            });
+            arrivals.push((
+                namespace,
+                rows::validate(self.store, (namespace, pull.partition), items)?,
+            ));
         }
         Ok(arrivals)
     }
@@ -264,12 +296,8 @@ impl Streaming<'_> {
         comparing: &mut PageImporter<'a>,
     ) -> Result<(), Rejection> {
         // Skip the keys that matched their fingerprint, even if they have changed locally since.
-        let at_source = chunk
-            .items
-            .iter()
-            .map(|item| &item.place)
-            .chain(&chunk.same);
-        let at_source: BTreeSet<_> = at_source.map(|one| (one.namespace, &one.key[..])).collect();
+        let mut sent = chunk.items.iter().map(|item| &item.place).peekable();
+        let mut same = chunk.same.iter().peekable();
         let snapshot = self.store.db().snapshot();
         let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, Rejection> {
             let at = (namespace.id(), &iter.key()[PREFIX_LEN..]);
@@ -277,7 +305,7 @@ impl Streaming<'_> {
             if end.is_some_and(|end| at > (end.namespace, &end.key)) {
                 return Ok(ControlFlow::Break(()));
             }
-            if !at_source.contains(&at) {
+            if !skip_to(&mut sent, at) && !skip_to(&mut same, at) {
                 comparing.add(ImportedKey {
                     namespace: Arc::clone(namespace),
                     key: StoredKey::new(at.0, pull.partition, at.1),
@@ -291,6 +319,28 @@ impl Streaming<'_> {
             .walk(namespaces, pull.partition, after, &snapshot, visit)?;
         Ok(())
     }
+}
+
+/// Returns whether the chunk consists of exactly the records that the request has fingerprinted. The
+/// replica then had no other key in the chunk's range, and a later write counts as following the chunk.
+fn confirms_all(pull: &PullRequest, chunk: &PulledChunk) -> bool {
+    // Until the first chunk, the replica still accepts late versions whose tombstones the source has purged.
+    (pull.after.is_some() || chunk.session.purged.is_empty())
+        && chunk.items.is_empty()
+        && chunk.same.len() == pull.held.hashes.len()
+}
+
+/// Skips the keys before `at`, and returns whether `at` is the next one.
+fn skip_to<'a>(
+    keys: &mut Peekable<impl Iterator<Item = &'a PartitionKey>>,
+    at: (NamespaceId, &[u8]),
+) -> bool {
+    while keys
+        .next_if(|one| (one.namespace, &one.key[..]) < at)
+        .is_some()
+    {}
+    keys.peek()
+        .is_some_and(|one| (one.namespace, &one.key[..]) == at)
 }
 
 fn failure_of(rejection: &Rejection) -> Failure {

@@ -4,7 +4,8 @@
 //! ```text
 //! PullRequest   partition u16 | epoch varint | source u64 | destination u64 | path u8 (1 fast, 2 full)
 //!               | seen clock | after flag, [KeyAt] | length u32 | salt u64 | fingerprint bytes (u64 …)
-//! PullResponse  1 | PulledChunk, or 2 | failure u8, or 3 | intent floor u64 | PulledChunk
+//! PullResponse  1 | PulledChunk, or 2 | failure u8, or 3 | intent floor u64 | PulledChunk,
+//!               or 4 | intent floor u64 | PulledChunk without entries | PackedRows
 //! PulledChunk   source: incarnation u64, applied epoch varint | epoch varint | path u8 | destination u64
 //!               | seen clock | purged clock | hybrid time u64 | count u32, StreamEntry … | up to flag, [KeyAt]
 //!               | bytes left flag, [varint] | same: count u32, KeyAt … | bytes read varint
@@ -13,8 +14,6 @@
 //! ```
 //! Tag 3 replaces tag 1 if the source has an intent floor. All members then support it.
 
-use bytes::Bytes;
-use ringwood_env::UnixMillis;
 use ringwood_protocol::causality::{Path, Session};
 use ringwood_protocol::streaming::Failure;
 use ringwood_protocol::topology::Attestation;
@@ -22,6 +21,7 @@ use ringwood_types::{DotSet, Epoch, Hlc, Incarnation, PartitionId};
 use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields};
 
 use super::fingerprints::Fingerprints;
+use super::rows::{PackedRows, StreamEntry};
 use crate::storage::PartitionKey;
 
 /// A request for the next chunk of a partition.
@@ -67,10 +67,12 @@ impl RpcRequest for PullRequest {
 
 /// The response to a [`PullRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "nearly all are pages")]
+
 pub enum PullResponse {
     /// The requested chunk.
     Chunk(PulledChunk),
+    /// The requested chunk without its entries, and those entries in compressed form.
+    Packed(PulledChunk, PackedRows),
     /// The source cannot provide the chunk.
     Failed(Failure),
 }
@@ -127,24 +129,6 @@ impl PulledChunk {
     }
 }
 
-/// One stored record of the source. It may be a tombstone or have expired.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StreamEntry {
-    /// The namespace and the key.
-    pub place: PartitionKey,
-    /// The expiry time, if the record has one.
-    pub deadline: Option<UnixMillis>,
-    /// The record in its stored encoding.
-    pub record: Bytes,
-}
-
-impl StreamEntry {
-    /// Returns the size in bytes that counts towards progress and throttling.
-    pub(super) fn len(&self) -> u64 {
-        (self.place.key.len() + self.record.len()) as u64
-    }
-}
-
 impl Encoded for PullResponse {
     fn write(&self, to: &mut Writer) {
         match self {
@@ -156,6 +140,12 @@ impl Encoded for PullResponse {
                 to.u8(3);
                 page.intent_floor.write(to);
                 page.write(to);
+            }
+            Self::Packed(page, rows) => {
+                to.u8(4);
+                page.intent_floor.write(to);
+                page.write(to);
+                rows.write(to);
             }
             Self::Failed(failure) => {
                 to.u8(2);
@@ -172,23 +162,11 @@ impl Encoded for PullResponse {
                 let floor = Hlc::read(from).filter(|&floor| floor > Hlc::ZERO)?;
                 Self::Chunk(PulledChunk::read(floor, from)?)
             }
+            4 => Self::Packed(
+                PulledChunk::read(Hlc::read(from)?, from)?,
+                Encoded::read(from)?,
+            ),
             _ => return None,
-        })
-    }
-}
-
-impl Encoded for StreamEntry {
-    fn write(&self, to: &mut Writer) {
-        self.place.write(to);
-        self.deadline.write(to);
-        to.bytes(&self.record);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Option<Self> {
-        Some(Self {
-            place: PartitionKey::read(from)?,
-            deadline: Encoded::read(from)?,
-            record: Bytes::copy_from_slice(from.bytes()?),
         })
     }
 }
@@ -196,6 +174,7 @@ impl Encoded for StreamEntry {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::Bytes;
     use proptest::prelude::*;
     use ringwood_types::{Dot, NamespaceId};
 

@@ -12,11 +12,12 @@ use bytes::Bytes;
 use ringwood_lsm::Iter;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::Failure;
-use ringwood_protocol::topology::Attestation;
+use ringwood_protocol::topology::{Attestation, Feature};
 use ringwood_types::{DotSet, Object, RecordHead, Sibling};
 
 use super::Streaming;
-use super::message::{PullRequest, PullResponse, PulledChunk, StreamEntry};
+use super::message::{PullRequest, PullResponse, PulledChunk};
+use super::rows::{PackedRows, StreamEntry};
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
@@ -40,6 +41,20 @@ impl Streaming<'_> {
         }
     }
 
+    /// Compresses a response for the wire, if all members can read the result.
+    #[must_use]
+    pub fn compress(&self, response: PullResponse) -> PullResponse {
+        match response {
+            PullResponse::Chunk(mut chunk)
+                if !chunk.items.is_empty() && self.node.supports(Feature::BulkTransfers) =>
+            {
+                let rows = PackedRows::of(&std::mem::take(&mut chunk.items));
+                PullResponse::Packed(chunk, rows)
+            }
+            response => response,
+        }
+    }
+
     fn read_chunk(&self, pull: &PullRequest) -> Result<PulledChunk, ReadError> {
         let partition = pull.partition;
         let view = self.node.shared.view.load_full();
@@ -53,6 +68,10 @@ impl Streaming<'_> {
             let (now, ticket) = self.store.sync_status(partition)?;
             self.store.db().wait_for(ticket)?;
             status = now;
+        }
+        // INVARIANT load-3.
+        if status.has_staged_dots {
+            return Err(ReadError::Refused(Failure::Behind));
         }
         let PartitionStatus { replica, known, .. } = status;
         // INVARIANT source-1: a quarantined replica may drop rows that its clock still covers.

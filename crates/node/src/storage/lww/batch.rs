@@ -116,12 +116,20 @@ impl<'a> VersionBatch<'a> {
 
     /// Returns whether this version, or a later one of its key, may be staged.
     pub(super) fn supersedes(&mut self, arrival: &ReplicatedVersion<'_>) -> bool {
-        let wins = |one: &Staged<'_>| {
+        if !self.guard.may_change(arrival.partition, arrival.key) {
+            return false;
+        }
+        // INVARIANT load-5: during a load, an earlier version counts too.
+        let is_loading = self
+            .guard
+            .seen_unrefreshed(arrival.partition)
+            .load()
+            .is_some();
+        self.staged.iter().any(|one| {
             one.partition == arrival.partition
                 && one.key == arrival.key
-                && one.version >= arrival.version
-        };
-        self.guard.may_change(arrival.partition, arrival.key) && self.staged.iter().any(wins)
+                && (is_loading || one.version >= arrival.version)
+        })
     }
 
     /// Runs `stage` for one item, and removes the versions that it has staged if it fails.

@@ -102,6 +102,19 @@ impl<'a> PartitionGuard<'a> {
         Version { time, dot }
     }
 
+    /// Assigns `count` consecutive dots that share one timestamp, and returns the first version. The dots
+    /// must be used for different keys.
+    pub(in crate::storage) fn reserve(
+        &mut self,
+        partition: PartitionId,
+        count: u64,
+        now: UnixMillis,
+    ) -> Version {
+        let first = self.version(partition, now);
+        self.locked(partition).last += count - 1;
+        first
+    }
+
     /// Takes back the last `count` versions of a partition, so that they leave no gap in the peers'
     /// clocks.
     pub(in crate::storage) fn release_counters(&mut self, partition: PartitionId, count: usize) {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_node::cluster::growth::{LoadReports, LoadRequest};
-use ringwood_node::large::{UploadProbe, UploadReport};
 use ringwood_node::{
     HotKeysReport, HotKeysRequest, NodeReport, ReportRequest, ShardsReport, ShardsRequest,
 };
@@ -122,15 +121,17 @@ impl Member {
         self.ask_each(nodes, FaultsRequest, REPORT_TIMEOUT).await
     }
 
-    /// Asks another node about an upload. Returns `None` if it does not answer `within` this time.
-    pub(crate) async fn probe_upload(
+    /// Sends a request to another node. Returns `None` if it does not answer `within` this time.
+    pub(crate) async fn ask<Q: RpcRequest>(
         &self,
         node: NodeId,
-        probe: &UploadProbe,
+        request: &Q,
         within: Duration,
-    ) -> Option<UploadReport> {
-        let until = Instant::now() + within;
-        self.peers.call(node, probe, until).await.ok()
+    ) -> Option<Q::Answer> {
+        self.peers
+            .call(node, request, Instant::now() + within)
+            .await
+            .ok()
     }
 
     pub(super) async fn ask_each<Q>(

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use ringwood_env::{Clock, SystemClock};
+use ringwood_node::anti_entropy::PushRequest;
 use ringwood_node::{
     ClusterInput as Input, ClusterMessage, HintDelivery, JoinRequest, Node, ProposeRequest,
     PullRequest, ReportRequest, ScrubRequest, ShardsRequest, StatusRequest,
@@ -57,15 +58,26 @@ impl MemberRpcHandler {
             Kind::Pull => {
                 let pull = PullRequest::decode(&payload).ok()?;
                 let node = self.node.clone();
-                let pulled = self.read_slice(move || node.streaming().pull(&pull)).await;
-                Some(pulled?.to_vec())
+                self.run_slice(move || {
+                    let streaming = node.streaming();
+                    streaming.compress(streaming.pull(&pull)).to_vec()
+                })
+                .await
+            }
+            Kind::PushRequest => {
+                let (request, node) = (PushRequest::decode(&payload).ok()?, self.node.clone());
+                drop(payload);
+                let has_rows = request.has_rows();
+                let step = move || node.streaming().push(node.now(), &request).to_vec();
+                match has_rows {
+                    true => self.run_slice(step).await,
+                    false => spawn_blocking(step).await.ok(),
+                }
             }
             Kind::ScrubRequest => {
                 let request = ScrubRequest::decode(&payload).ok()?;
                 let node = self.node.clone();
-                let response = self
-                    .read_slice(move || node.scrub().respond(&request))
-                    .await;
+                let response = self.run_slice(move || node.scrub().respond(&request)).await;
                 Some(response?.to_vec())
             }
             Kind::HandOver => {
@@ -159,15 +171,15 @@ impl MemberRpcHandler {
         }
     }
 
-    /// Runs a read for the background job of another node, when the scheduler lets it start.
-    async fn read_slice<T: Send + 'static>(
+    /// Runs a step of the background job of another node, when the scheduler lets it start.
+    async fn run_slice<T: Send + 'static>(
         &self,
-        read: impl FnOnce() -> T + Send + 'static,
+        step: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let (scheduler, work) = (&self.driver.scheduler, Work::BACKGROUND.for_peer());
         let _permit = scheduler.slice(work).await;
-        // The read takes the lock of its partition, so it keeps the normal priority.
-        spawn_blocking(read).await.ok()
+        // The step takes the lock of its partition, so it keeps the normal priority.
+        spawn_blocking(step).await.ok()
     }
 
     async fn call_cluster_task<T>(
@@ -202,6 +214,7 @@ impl RpcHandler for MemberRpcHandler {
             | Kind::TimedReplicaBatch
             | Kind::BulkReplica
             | Kind::Pull
+            | Kind::PushRequest
             | Kind::ScrubRequest
             | Kind::UploadProbe
             | Kind::HandOver

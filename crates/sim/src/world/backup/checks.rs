@@ -139,6 +139,7 @@ impl World {
         self.sim.report.switches = u64::from(has_switched);
         self.sim.report.restore_crashes = target.sim.report.crashes;
         self.sim.report.partitions_repeated += target.sim.report.partitions_repeated;
+        self.sim.report.pages_pushed = target.sim.report.pages_pushed;
         self.sim.report.duplicate_siblings = target.sim.report.duplicate_siblings;
         Ok(())
     }

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_backup::{Error, Fetched, Occupancy, Replicas, RequestError, Store, StoreError};
+use ringwood_node::anti_entropy::{PushRequest, PushResponse};
 use ringwood_node::{Execution, Node, NodeError, Reply};
+use ringwood_types::NodeId;
 
 use super::objects::Objects;
 
@@ -27,6 +29,8 @@ pub(super) enum Call {
     Sleep(Duration),
     /// Complete a request to the replicas.
     Execute(Box<Execution>),
+    /// Send a step of a table load to a replica.
+    Push(NodeId, Box<PushRequest>),
     /// Read from the object store.
     Read,
     /// Store an object, or delete it if there is no content.
@@ -38,6 +42,7 @@ pub(super) enum Response {
     /// The sleep or the write is complete.
     Done,
     Reply(Box<Result<Reply, NodeError>>),
+    Pushed(Option<PushResponse>),
     /// The objects at the time when the read arrived.
     Objects(Objects),
     StoreUnavailable,
@@ -135,6 +140,17 @@ impl Replicas for Port {
             Response::Reply(reply) => (*reply).map_err(RequestError::from),
             _ => unreachable!("a request to the replicas ends with a reply"),
         }
+    }
+
+    async fn push(&self, to: NodeId, request: &PushRequest) -> Option<PushResponse> {
+        match self.call(Call::Push(to, Box::new(request.clone()))).await {
+            Response::Pushed(response) => response,
+            _ => unreachable!("a push ends with its response"),
+        }
+    }
+
+    fn push_len_min(&self) -> u64 {
+        1
     }
 
     fn occupancy(&self) -> Option<&Occupancy> {

@@ -11,6 +11,7 @@ use futures_util::future::LocalBoxFuture;
 use ringwood_backup::{Error, Plan, Tally};
 
 use super::port::{Call, Port, Responder, Response, TaskId};
+use super::push;
 use super::restored::Contents;
 use super::store::{send_store_read, send_store_write};
 use super::{Backups, INVARIANT, Step, schedule_step};
@@ -158,6 +159,7 @@ impl Backups {
                 self.tasks.requests.insert(op, responder);
                 data.execute_for_task(sim, self, member, op, *step);
             }
+            Call::Push(to, request) => push::send(sim, member, to, &request, responder),
             Call::Read => send_store_read(sim, responder),
             Call::Write(name, content) => send_store_write(sim, responder, name, content),
         }

@@ -1,0 +1,137 @@
+//! Table loads: sorted rows of one partition and namespace that skip the log and the memtables.
+//!
+//! A load is a backfill of the engine. It takes only keys that the replica does not have, and its rows stay
+//! invisible until the commit. Clients keep writing meanwhile, and each such write hides the row of its
+//! key without having been compared with it. The partition therefore records the keys that change.
+//!
+//! `stream` fills joining and rebuilding replicas, and merges the hidden rows afterwards. `push` takes the
+//! rows of a restore, and gives up at the first conflict. `slots` holds the open loads between two pages.
+//!
+//! # Invariants
+//! - `load-1` (9): a position or a clock covers a row only after the row is durable and has been compared
+//!   with all writes that hide it. The origin of a restore is the exception, and `load-3` covers it.
+//! - `load-2` (9): the time marks and the `maybe_stored` clock cover a row before it is visible.
+//! - `load-3` (9): a replica is no source of anti-entropy while it has staged rows with its own dots.
+//! - `load-4`: a partition with an open load is never taken for empty, or for completely scanned.
+//! - `load-5` (9): a write that missed a row can still be in flight when the row appears, and then hides
+//!   it. No version is compared with that row until the write has completed.
+
+mod push;
+pub(super) mod slots;
+mod stream;
+
+pub(crate) use push::Run;
+pub(crate) use slots::RUN_LEN;
+pub(crate) use stream::StreamLoader;
+
+use std::sync::Arc;
+
+use ringwood_env::UnixMillis;
+use ringwood_lsm::{Backfilled, Durability};
+use ringwood_types::{Epoch, Hlc, PartitionId, RecordHead};
+
+use super::export::partition_range;
+use super::garbage_forecast::Lifetime;
+use super::partition_store::PartitionStore;
+use super::replica_write::{Rejection, ReplicatedVersion};
+use super::stored_key::PREFIX_LEN;
+use super::versioning::PartitionGuard;
+use crate::namespace::Namespace;
+use slots::Load;
+
+impl PartitionStore {
+    /// Opens a load of a locked partition, whose slot must be empty.
+    fn begin_load(
+        &self,
+        guard: &mut PartitionGuard<'_>,
+        (namespace, partition): (&Arc<Namespace>, PartitionId),
+        is_origin: bool,
+    ) -> Result<Load, Rejection> {
+        let permit = self.loads.permit().ok_or(Rejection::WrongRole)?;
+        // INVARIANT catalog-2: the range delete of a later drop hides the rows.
+        namespace.check_alive()?;
+        let (prefix, _) = partition_range(namespace.id(), partition);
+        // ORDER: a write that has left the in-flight list is visible to the backfill.
+        let watch = guard.seen(partition).watch(prefix, is_origin);
+        Ok(Load {
+            rows: self.data.backfill(&prefix)?,
+            watch,
+            namespace: Arc::clone(namespace),
+            partition,
+            epoch: guard.replica_state(partition).epoch,
+            len: 0,
+            latest: Hlc::ZERO,
+            _permit: permit,
+        })
+    }
+
+    /// Stages sorted rows, and returns the indexes of those whose keys the replica has or had.
+    fn stage(
+        &self,
+        load: &mut Load,
+        rows: &[ReplicatedVersion<'_>],
+    ) -> Result<Vec<usize>, Rejection> {
+        let skipped = load.rows.add(&Vec::from_iter(
+            rows.iter().map(|row| (row.key, row.record, row.deadline)),
+        ))?;
+        let keeps_siblings = load.namespace.policy().conflicts.keeps_siblings();
+        for (_, row) in rows
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| skipped.binary_search(index).is_err())
+        {
+            let len = PREFIX_LEN + row.key.len() + row.record.len();
+            let lifetime = if keeps_siblings {
+                let object = row.object(load.partition)?;
+                self.garbage.on_object(load.partition, &object);
+                Lifetime::of_object(&object)
+            } else {
+                Lifetime::of_record(RecordHead::is_tombstone_stored(row.record), row.deadline)
+            };
+            self.forecast(load.partition, len, lifetime);
+            load.len += len;
+            load.latest = load.latest.max(row.version.time);
+        }
+        Ok(skipped)
+    }
+
+    /// Makes the rows durable and visible. Returns them with the keys that changed before they were visible.
+    fn commit_load(
+        &self,
+        load: Load,
+        now: UnixMillis,
+    ) -> Result<(Backfilled, Vec<Box<[u8]>>), Rejection> {
+        let mut guard = self.lock_in_epoch(load.partition, load.epoch)?;
+        // INVARIANT load-2, ceiling-1 and ahead-1. The commit syncs this record first.
+        guard.observe_stored(load.latest, now);
+        guard.persist_time();
+        let ticket = guard.submit(&self.db, &mut self.barrier()?, Durability::Buffered)?;
+        drop(guard);
+        self.db.wait_for(ticket)?;
+        let rows = load.rows.commit()?;
+        // A writer that has missed the rows holds this lock until it has recorded its key.
+        let mut guard = self.allocator.lock(&[load.partition]);
+        let changed = Vec::from_iter(std::mem::take(&mut *load.watch.changed()));
+        if !changed.is_empty() {
+            // INVARIANT load-5.
+            let ticket = guard.submit(&self.db, &mut self.barrier()?, Durability::Buffered)?;
+            drop(guard);
+            self.db.wait_for(ticket)?;
+        }
+        Ok((rows, changed))
+    }
+
+    /// INVARIANT compare-2: locks a partition, unless its replica has left `epoch`.
+    fn lock_in_epoch(
+        &self,
+        partition: PartitionId,
+        epoch: Epoch,
+    ) -> Result<PartitionGuard<'_>, Rejection> {
+        let mut guard = self.allocator.lock(&[partition]);
+        let replica = guard.replica_state(partition);
+        match replica.epoch == epoch && replica.incarnation.is_some() && !replica.is_quarantined {
+            true => Ok(guard),
+            false => Err(Rejection::Stale),
+        }
+    }
+}
