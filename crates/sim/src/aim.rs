@@ -69,6 +69,12 @@ impl Plant {
                 mix = with_holder(mix, Aim::HolderRolledBack);
             }
             Self::Coordinator(CoordinatorPlant::NeverFinal) => mix = mix.plain().with_hot_key(),
+            Self::Node(NodePlant::PositionBeforeTables | NodePlant::HiddenRowNotMerged) => {
+                mix = mix.without_faults();
+                (mix.members, mix.keys, mix.clients, mix.ttl) = (3, 16, 6, 0.0);
+                (mix.aim, mix.wipe_every, mix.faults_for) =
+                    (Some(Aim::StreamDisturbed), 5 * SECOND, 20 * SECOND);
+            }
             Self::OneSurvivorKept => {
                 mix = mix.without_faults();
                 (mix.members, mix.auto_rebalance, mix.recovers) = (4, true, true);

@@ -180,6 +180,8 @@ pub enum Aim {
     /// A node holds a record of a partition that it does not replicate, as a rolled-back disk may, and
     /// cleans it up during the final scrubs.
     LeftoverCleanedUp,
+    /// Between two pages of a stream, its destination receives late copies of old writes, or loses power.
+    StreamDisturbed,
 }
 
 impl Mix {

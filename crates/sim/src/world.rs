@@ -24,6 +24,7 @@ mod regions;
 mod requester;
 mod scrub;
 mod state;
+mod streams;
 mod strong;
 mod tokens;
 mod workload;

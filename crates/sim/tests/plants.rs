@@ -76,8 +76,8 @@ fn bugs_in_ownerless_siblings_are_detected() {
 #[test]
 fn bugs_in_table_loads_are_detected() {
     let cases: &[Case<_>] = &[
-        (Node::PositionBeforeTables, ANY, 200, 0),
-        (Node::HiddenRowNotMerged, ANY, 200, 0),
+        (Node::PositionBeforeTables, ANY, 30, 2),
+        (Node::HiddenRowNotMerged, ANY, 30, 0),
     ];
     assert_detected(Plant::Node, cases);
 }

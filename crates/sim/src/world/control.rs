@@ -480,6 +480,8 @@ impl ControlPlane {
                 let result = node.streaming().apply(node.now(), &pull, &pulled);
                 if result.is_ok_and(|page| page.ended.is_some()) {
                     check_contents(sim, at);
+                } else if pull.path == Path::Full {
+                    super::streams::disturb(sim, at, &node, &pull);
                 }
                 paged(partition, number, result)
             }
