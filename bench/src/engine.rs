@@ -6,9 +6,11 @@
 use std::fmt;
 use std::path::Path;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use clap::ValueEnum;
 use ringwood_lsm::{KeyspaceOptions, ValueLogOptions};
+
+use crate::workload::{Draw, fill_value, present_key};
 
 const MIB: usize = 1 << 20;
 /// Memtables: one that fills and up to three that are written out.
@@ -43,6 +45,9 @@ impl EngineName {
             Self::Rocksdb | Self::Blobdb => {
                 Box::new(Rocks::open(directory, cache_len, self == Self::Blobdb)?)
             }
+            #[cfg(not(feature = "fjall"))]
+            Self::Fjall => bail!("this build lacks the feature `fjall`"),
+            #[cfg(feature = "fjall")]
             Self::Fjall => Box::new(Fjall::open(directory, cache_len)?),
         })
     }
@@ -68,6 +73,33 @@ pub trait Engine: Send + Sync {
 
     /// Waits until nothing waits to be written out or compacted.
     fn settle(&self) -> Result<()>;
+
+    /// Writes sorted rows straight to tables of 64 MiB, and adds them durably and at once.
+    fn ingest(&self, _rows: &SortedRows) -> Result<()> {
+        bail!("ingestion is not measured on this engine")
+    }
+}
+
+/// The input of an ingestion. It is generated in advance, so that only the engine is timed.
+pub struct SortedRows {
+    keys: Vec<[u8; 20]>,
+    values: Vec<u8>,
+}
+
+impl SortedRows {
+    pub fn new(entries: u64, value_len: usize) -> Self {
+        let keys = Vec::from_iter((0..entries).map(present_key));
+        let (mut values, mut draw) = (vec![0; keys.len() * value_len], Draw::new(1));
+        for value in values.chunks_mut(value_len) {
+            fill_value(&mut draw, value);
+        }
+        Self { keys, values }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&[u8; 20], &[u8])> {
+        let values = self.values.chunks(self.values.len() / self.keys.len());
+        self.keys.iter().zip(values)
+    }
 }
 
 /// Touches what was read, as every user does: nobody wins by not looking.
@@ -110,6 +142,14 @@ impl Ringwood {
 }
 
 impl Engine for Ringwood {
+    fn ingest(&self, rows: &SortedRows) -> Result<()> {
+        let mut ingestion = self.keyspace.ingest()?;
+        for (key, value) in rows.iter() {
+            ingestion.put(key, value)?;
+        }
+        Ok(ingestion.commit()?)
+    }
+
     fn delete(&self, key: &[u8]) -> Result<()> {
         self.keyspace
             .delete(key, ringwood_lsm::Durability::Buffered)?;
@@ -164,6 +204,7 @@ impl Engine for Ringwood {
 
 struct Rocks {
     db: rocksdb::DB,
+    options: rocksdb::Options,
 }
 
 impl Rocks {
@@ -199,11 +240,30 @@ impl Rocks {
         }
         Ok(Self {
             db: rocksdb::DB::open(&options, directory)?,
+            options,
         })
     }
 }
 
 impl Engine for Rocks {
+    fn ingest(&self, rows: &SortedRows) -> Result<()> {
+        let (mut rows, mut files) = (rows.iter().peekable(), Vec::new());
+        while rows.peek().is_some() {
+            let file = self.db.path().join(format!("external-{}", files.len()));
+            let mut writer = rocksdb::SstFileWriter::create(&self.options);
+            writer.open(&file)?;
+            while let Some((key, value)) = rows.next_if(|_| writer.file_size() < 64 << 20) {
+                writer.put(key, value)?;
+            }
+            writer.finish()?;
+            files.push(file);
+        }
+        // By default, RocksDB would copy each file.
+        let mut options = rocksdb::IngestExternalFileOptions::default();
+        options.set_move_files(true);
+        Ok(self.db.ingest_external_file_opts(&options, files)?)
+    }
+
     fn delete(&self, key: &[u8]) -> Result<()> {
         Ok(self.db.delete(key)?)
     }
@@ -241,11 +301,13 @@ impl Engine for Rocks {
     }
 }
 
+#[cfg(feature = "fjall")]
 struct Fjall {
     db: fjall::Database,
     keyspace: fjall::Keyspace,
 }
 
+#[cfg(feature = "fjall")]
 impl Fjall {
     fn open(directory: &Path, cache_len: usize) -> Result<Self> {
         use fjall::config::{BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy};
@@ -266,6 +328,7 @@ impl Fjall {
     }
 }
 
+#[cfg(feature = "fjall")]
 impl Engine for Fjall {
     fn delete(&self, key: &[u8]) -> Result<()> {
         Ok(self.keyspace.remove(key)?)

@@ -8,11 +8,12 @@ use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use hdrhistogram::Histogram;
 use ringwood_bench_report::engines::About;
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::amplification::{
     held_by, is_data, read_by_process, uncache, wait_for_removals, written_by_process,
 };
-use crate::engine::{Engine, EngineName};
+use crate::engine::{Engine, EngineName, SortedRows};
 use crate::setup::Setup;
 use crate::workload::{Draw, Zipf, fill_value, missing_key, present_key, shuffled};
 
@@ -30,6 +31,8 @@ pub enum Part {
     InOrder,
     Durable,
     Reopen,
+    /// Sorted rows are ingested into an empty store. It is not measured on fjall.
+    Ingest,
 }
 
 /// One engine on one kind of data.
@@ -49,6 +52,7 @@ impl Trial<'_> {
             Part::InOrder => self.in_order(),
             Part::Durable => self.durable_puts(),
             Part::Reopen => self.reopen(),
+            Part::Ingest => self.ingest(),
         }
     }
 
@@ -246,6 +250,20 @@ impl Trial<'_> {
             1e3 / self.repeat(|| scan(&*db, 0, 1))?,
         );
         Ok(())
+    }
+
+    fn ingest(&self) -> Result<()> {
+        let (entries, data_len) = (self.setup.entries, self.setup.data_len());
+        let (rows, db) = (SortedRows::new(entries, self.setup.value_len), self.open()?);
+        let cpu_time = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
+        let (begin, cpu_before) = (Instant::now(), cpu_time()?);
+        db.ingest(&rows)?;
+        rate("ingest", entries as f64 / begin.elapsed().as_secs_f64());
+        let cpu = cpu_time()? - cpu_before;
+        cost("ingest: CPU time", "s/GB", cpu.as_nanos() as f64 / data_len);
+        let held = held_by(self.directory, is_data)?;
+        cost("ingest: without logs", "bytes/byte", held as f64 / data_len);
+        scan(&*db, 0, entries as usize)
     }
 
     fn durable_puts(&self) -> Result<()> {

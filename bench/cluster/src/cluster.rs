@@ -37,6 +37,8 @@ pub(crate) struct Cluster {
     /// Where clients reach each.
     addresses: Vec<SocketAddr>,
     peers: Vec<SocketAddr>,
+    /// The bearer token that the nodes require.
+    pub(crate) token: Option<&'static str>,
 }
 
 impl Cluster {
@@ -53,19 +55,25 @@ impl Cluster {
         nodes: usize,
         flags: &[&str],
     ) -> Result<Self> {
-        let mut addresses = free_addresses(2 * nodes)?;
-        let mut cluster = Self {
-            program,
-            nodes: Vec::new(),
-            commands: Vec::new(),
-            peers: addresses.split_off(nodes),
-            addresses,
-        };
+        let mut cluster = Self::at(program, free_addresses(2 * nodes)?);
         for _ in 0..nodes {
             cluster.spawn_next(binary, directory, flags)?;
         }
         cluster.until_whole()?;
         Ok(cluster)
+    }
+
+    /// Returns a cluster whose nodes are not started yet. The first half of the addresses is for
+    /// clients, and the second half is for peers.
+    pub(crate) fn at(program: Program, mut addresses: Vec<SocketAddr>) -> Self {
+        Self {
+            program,
+            nodes: Vec::new(),
+            commands: Vec::new(),
+            peers: addresses.split_off(addresses.len() / 2),
+            addresses,
+            token: None,
+        }
     }
 
     /// Starts one more node of Ringwood, without waiting for it.
@@ -76,7 +84,12 @@ impl Cluster {
         self.spawn_next(binary, directory, flags)
     }
 
-    fn spawn_next(&mut self, binary: &Path, directory: &Path, flags: &[&str]) -> Result<()> {
+    pub(crate) fn spawn_next(
+        &mut self,
+        binary: &Path,
+        directory: &Path,
+        flags: &[&str],
+    ) -> Result<()> {
         let (at, clients, peers) = (self.nodes.len(), &self.addresses, &self.peers);
         let mut command = Command::new(binary);
         match self.program {
@@ -97,7 +110,18 @@ impl Cluster {
     }
 
     pub(crate) fn connect(&self, node: usize, patience: Duration) -> Result<Client> {
-        Client::connect(self.program, self.address(node), patience)
+        match self.token {
+            Some(_) => self.http(node, patience).map(Client::Ringwood),
+            None => Client::connect(self.program, self.address(node), patience),
+        }
+    }
+
+    pub(crate) fn http(&self, node: usize, timeout: Duration) -> Result<Http> {
+        let http = Http::connect(self.address(node), timeout)?;
+        Ok(match self.token {
+            Some(token) => http.with_header("Authorization", &format!("Bearer {token}")),
+            None => http,
+        })
     }
 
     /// The address for client number `client`. Clients of Valkey all use the primary.

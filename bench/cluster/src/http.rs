@@ -6,16 +6,26 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-pub(crate) struct Http(BufReader<TcpStream>);
+pub(crate) struct Http(BufReader<TcpStream>, String);
 
 impl Http {
     pub(crate) fn connect(node: SocketAddr, patience: Duration) -> Result<Self> {
-        Ok(Self(BufReader::new(connect(node, patience)?)))
+        Ok(Self(
+            BufReader::new(connect(node, patience)?),
+            String::new(),
+        ))
+    }
+
+    /// Adds a header to every request.
+    pub(crate) fn with_header(mut self, name: &str, value: &str) -> Self {
+        self.1 += &format!("{name}: {value}\r\n");
+        self
     }
 
     pub(crate) fn ask(&mut self, method: &str, target: &str, body: &[u8]) -> Result<Vec<u8>> {
         let head = format!(
-            "{method} {target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
+            "{method} {target} HTTP/1.1\r\nHost: localhost\r\n{}Content-Length: {}\r\n\r\n",
+            self.1,
             body.len()
         );
         let request = [head.as_bytes(), body].concat();

@@ -6,6 +6,8 @@
 //! $ cargo run --release -- security
 //! $ cargo run --release -- neighbours
 //! $ cargo run --release -- bulk
+//! $ cargo run --release -- paired binary=OLD binary=NEW
+//! $ cargo run --release -- steady
 //! $ cargo run --release -- speed
 //! $ cargo run --release -- cost
 //! $ cargo run --release -- availability
@@ -25,6 +27,9 @@ mod load;
 mod speed;
 mod targets;
 mod valkey;
+#[allow(dead_code)] // only the Zipf distribution is shared with the engines' benchmark
+#[path = "../../src/workload.rs"]
+mod workload;
 
 use std::path::PathBuf;
 
@@ -56,6 +61,10 @@ enum What {
     Neighbours(targets::neighbours::Arguments),
     /// The rate and the cost of imports, exports, rebuilds, backups, splits, restores, uploads and joins.
     Bulk(targets::bulk::Arguments),
+    /// Builds, settings or request shapes in short alternating turns, with a confidence interval for each ratio.
+    Paired(targets::paired::Arguments),
+    /// Latency, memory and disk use during a long run at half the peak rate.
+    Steady(targets::steady::Arguments),
     /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
     Speed(speed::Arguments),
     /// What a put takes of the processors: alone, replicated, and over ten times the memory.
@@ -77,6 +86,8 @@ fn main() -> Result<()> {
             targets::neighbours::measure(&what, &arguments.binary, data.path())
         }
         What::Bulk(what) => targets::bulk::measure(&what, &arguments.binary, data.path()),
+        What::Paired(what) => targets::paired::measure(&what, &arguments.binary, data.path()),
+        What::Steady(what) => targets::steady::measure(&what, &arguments.binary, data.path()),
         What::Healing(what) => healing::measure(&what, &arguments.binary, data.path()),
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),
         What::Cost(what) => cost::measure(&what, &arguments.binary, data.path()),

@@ -8,19 +8,24 @@
 //! `connection`s. `swap` encodes the compare-and-set load. `clients` uses the same parts to compare
 //! client protocols. `redis` runs the Redis loads on single servers, after the clusters have stopped.
 
+mod batches;
 pub(crate) mod bulk;
 pub(crate) mod clients;
 mod connection;
+mod cpu;
 mod generator;
 mod light;
 pub(crate) mod neighbours;
+pub(crate) mod paired;
 mod redis;
 mod requests;
 mod rounds;
 pub(crate) mod security;
+pub(crate) mod steady;
 mod swap;
 mod system;
 mod tls;
+mod variant;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

@@ -31,7 +31,12 @@ pub(super) struct Connection {
     pub(super) stream: TcpStream,
     pub(super) tls: Option<Session>,
     protocol: Protocol,
-    operation: Operation,
+    /// The kind of the latest request.
+    pub(super) operation: Operation,
+    /// A successful response that is shorter than this lacks a value.
+    min_len: usize,
+    /// The number of Redis commands in flight.
+    pipeline: usize,
     output: Vec<u8>,
     input: Vec<u8>,
     /// The number of bytes at the start of `input` that are received and not yet consumed.
@@ -69,6 +74,8 @@ impl Connection {
             tls: None,
             protocol,
             operation,
+            min_len: 0,
+            pipeline: 1,
             output: Vec::new(),
             input: vec![0; RECEIVE_LEN],
             received: 0,
@@ -82,10 +89,17 @@ impl Connection {
     /// Sends the next request. Blocks only if the request exceeds the socket's send buffer.
     pub(super) fn send(&mut self, requests: &mut Requests) -> Result<()> {
         self.operation = requests.next_operation();
+        self.min_len = self.operation.min_response_len(requests.value_len);
+        self.pipeline = requests.pipeline;
+        // `epoll` would not report the decrypted bytes that a full buffer leaves in the TLS session.
+        if self.tls.is_some() {
+            self.input
+                .resize(self.input.len().max(RECEIVE_LEN + self.min_len), 0);
+        }
         self.output.clear();
         let (call, out) = (self.next_call, &mut self.output);
         match (self.protocol, &mut self.swap) {
-            (Protocol::Redis, _) => requests.valkey(out)?,
+            (Protocol::Redis, _) => (0..self.pipeline).try_for_each(|_| requests.valkey(out))?,
             (Protocol::Grpc, Some(swap)) => swap.grpc(call, requests.value(), out)?,
             (Protocol::Grpc, None) => requests.grpc(call, out)?,
             (Protocol::Http, Some(swap)) => swap.http(requests.value(), out)?,
@@ -116,8 +130,8 @@ impl Connection {
         }
         let input = &self.input[..self.received];
         let outcome = match self.protocol {
-            Protocol::Http => parse_http(input, self.operation)?,
-            Protocol::Redis => parse_valkey(input)?,
+            Protocol::Http => parse_http(input, self.operation, self.min_len)?,
+            Protocol::Redis => parse_valkey(input, self.pipeline)?,
             Protocol::Grpc => return self.consume_frames(),
         };
         if outcome.is_some() {
@@ -150,7 +164,7 @@ impl Connection {
                     let len = std::mem::take(&mut self.message_len);
                     outcome = Some(match &mut self.swap {
                         Some(swap) => swap.on_grpc_end(),
-                        None => check_len(len, self.operation.min_response_len().max(1)),
+                        None => check_len(len, self.min_len.max(1)),
                     });
                 }
                 grpc::SETTINGS | grpc::PING if flags & grpc::ACKNOWLEDGED == 0 => {
@@ -169,7 +183,7 @@ impl Connection {
     }
 }
 
-fn parse_http(input: &[u8], operation: Operation) -> Result<Option<Outcome>> {
+fn parse_http(input: &[u8], operation: Operation, min_len: usize) -> Result<Option<Outcome>> {
     let mut body_len = 0;
     let mut rest = input;
     loop {
@@ -196,7 +210,7 @@ fn parse_http(input: &[u8], operation: Operation) -> Result<Option<Outcome>> {
     Ok(Some(if succeeded {
         // A long page may end early if it has a cursor.
         let has_cursor = || body.windows(10).rev().any(|text| text == br#""cursor":""#);
-        match check_len(body.len(), operation.min_response_len()) {
+        match check_len(body.len(), min_len) {
             Err(_) if operation == Operation::LongPage && has_cursor() => Ok(()),
             outcome => outcome,
         }
@@ -206,24 +220,30 @@ fn parse_http(input: &[u8], operation: Operation) -> Result<Option<Outcome>> {
 }
 
 /// The counts follow the results, so the search starts at the end.
-fn has_no_failed_items(batch_response: &[u8]) -> bool {
+pub(super) fn has_no_failed_items(batch_response: &[u8]) -> bool {
     const NONE_FAILED: &[u8] = br#""failed":0"#;
     let mut windows = batch_response.windows(NONE_FAILED.len());
     windows.rfind(|&window| window == NONE_FAILED).is_some()
 }
 
-fn parse_valkey(input: &[u8]) -> Result<Option<Outcome>> {
-    let Some((line, rest)) = split_line(input) else {
-        return Ok(None);
-    };
-    Ok(match line.split_first().context("the reply is empty")? {
-        (b'+', _) => Some(Ok(())),
-        (b'$', len) if len != b"-1" => {
-            let len: usize = str::from_utf8(len)?.parse()?;
-            (rest.len() >= len + 2).then_some(Ok(()))
+fn parse_valkey(mut input: &[u8], replies: usize) -> Result<Option<Outcome>> {
+    let mut outcome = Ok(());
+    for _ in 0..replies {
+        let Some((line, rest)) = split_line(input) else {
+            return Ok(None);
+        };
+        let mut body_len = 0;
+        match line.split_first().context("the reply is empty")? {
+            (b'+' | b':', _) => {}
+            (b'$', len) if len != b"-1" => body_len = str::from_utf8(len)?.parse::<usize>()? + 2,
+            _ => outcome = Err(String::from_utf8_lossy(line).into()),
         }
-        _ => Some(Err(String::from_utf8_lossy(line).into())),
-    })
+        let Some(rest) = rest.get(body_len..) else {
+            return Ok(None);
+        };
+        input = rest;
+    }
+    Ok(Some(outcome))
 }
 
 fn split_line(input: &[u8]) -> Option<(&[u8], &[u8])> {

@@ -24,7 +24,7 @@ const CONNECTIONS: usize = 60;
 
 /// Creates and fills the namespaces of the light client.
 pub(super) fn create(system: &System) -> Result<()> {
-    for mode in MODES {
+    for mode in MODES.into_iter().filter(|mode| !system.has_namespace(mode)) {
         system.create_namespace(mode, &json!({ "mode": mode }))?;
     }
     fill(system)
@@ -61,7 +61,7 @@ pub(super) fn beside<T>(
         nodes: Some(nodes),
         end: Some(&end),
         reconnects: true,
-        tls: None,
+        ..Options::default()
     };
     thread::scope(|scope| {
         let clients = MODES.map(|mode| scope.spawn(move || light_client(system, mode, options)));

@@ -1,6 +1,6 @@
 //! Compares the Redis protocol of one node with Valkey and Kvrocks, under `valkey-benchmark`.
 
-mod applications;
+pub(super) mod applications;
 pub(super) mod on_disk;
 
 use std::cell::Cell;

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use anyhow::{Result, bail};
 
+use crate::workload::{Draw, Zipf};
 use crate::{client, grpc, load, valkey};
 
 /// The number of keys in a batch.
@@ -18,7 +19,7 @@ pub(super) const STRONG_NAMESPACE: &str = "strong";
 
 const GROUP_KEYS: u64 = 200;
 const PAGE_KEYS: u64 = 100;
-/// The size of every value, in bytes.
+/// The default size of a value, in bytes.
 pub(super) const VALUE_LEN: usize = 1024;
 
 /// Text of which every value is a slice. Half of it is random letters, and half is dots.
@@ -32,7 +33,12 @@ static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| {
     text
 });
 
-/// A kind of request. Valkey supports only `Put` and `Get`, and etcd also the strong operations.
+/// Returns the value that a random number selects.
+pub(super) fn value(random: u64, len: usize) -> &'static [u8] {
+    &TEXT[random as usize % (TEXT.len() - len)..][..len]
+}
+
+/// A kind of request. All systems support `Put` and `Get`, and etcd also the strong operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
     Put,
@@ -57,6 +63,8 @@ pub(super) enum Operation {
     GrpcPut,
     /// A get through Ringwood's gRPC API.
     GrpcGet,
+    /// Gives a member of one sorted set a random score, in the Redis protocol.
+    Zadd,
 }
 
 impl Operation {
@@ -74,17 +82,18 @@ impl Operation {
     }
 
     /// A successful response that is shorter than this lacks a value.
-    pub(super) fn min_response_len(self) -> usize {
+    pub(super) fn min_response_len(self, value_len: usize) -> usize {
         match self {
             Self::Put
             | Self::Batch
             | Self::GroupPut
             | Self::StrongPut
             | Self::CompareAndSet
-            | Self::GrpcPut => 0,
-            Self::Get | Self::StrongGet | Self::GrpcGet => VALUE_LEN,
-            Self::LongPage => BATCH_KEYS as usize * VALUE_LEN,
-            Self::Page | Self::GroupPage => PAGE_KEYS as usize * VALUE_LEN,
+            | Self::GrpcPut
+            | Self::Zadd => 0,
+            Self::Get | Self::StrongGet | Self::GrpcGet => value_len,
+            Self::LongPage => BATCH_KEYS as usize * value_len,
+            Self::Page | Self::GroupPage => PAGE_KEYS as usize * value_len,
         }
     }
 }
@@ -96,14 +105,25 @@ pub(super) struct Requests {
     pub(super) put_one_in: Option<u64>,
     /// The namespace of `Put` and `Get` over HTTP, unless it is the default one.
     pub(super) namespace: Option<&'static str>,
+    pub(super) value_len: usize,
+    /// The TTL of a `Put`, in seconds.
+    pub(super) ttl: Option<u64>,
+    /// Appended to the key of a `Put` over HTTP, so that the put leaves the keys of gets alone.
+    pub(super) put_suffix: &'static str,
+    /// The number of Redis commands that are sent at once.
+    pub(super) pipeline: usize,
+    /// Draws the keys, unless they are uniform.
+    pub(super) zipf: Option<Zipf>,
+    /// If set, each `Put` over HTTP has an idempotency key from this generator.
+    idempotency_keys: Option<Draw>,
     keys: u64,
     /// The next key, if keys are used in order and not at random.
     next_key: Option<u64>,
     random: u64,
     /// A reusable buffer for a key or the body of a batch.
     scratch: Vec<u8>,
-    /// The `Authorization` line of HTTP requests, or nothing.
-    authorization: String,
+    /// The header lines that all HTTP requests share.
+    headers: String,
 }
 
 impl Requests {
@@ -114,11 +134,17 @@ impl Requests {
             operation,
             put_one_in: None,
             namespace: None,
+            value_len: VALUE_LEN,
+            ttl: None,
+            put_suffix: "",
+            pipeline: 1,
+            zipf: None,
+            idempotency_keys: None,
             keys,
             next_key: None,
             random: seed,
             scratch: Vec::new(),
-            authorization: String::new(),
+            headers: String::new(),
         }
     }
 
@@ -131,12 +157,18 @@ impl Requests {
     }
 
     /// Adds a bearer token to every HTTP request.
-    pub(super) fn with_token(self, token: Option<&str>) -> Self {
+    pub(super) fn with_token(mut self, token: Option<&str>) -> Self {
         let line = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
-        Self {
-            authorization: line.unwrap_or_default(),
-            ..self
-        }
+        self.headers.extend(line);
+        self
+    }
+
+    /// Adds the headers of an SDK that knows the ring of this epoch. The idempotency keys depend on
+    /// the seed, so each load on a cluster needs its own seed.
+    pub(super) fn with_sdk_headers(mut self, epoch: u64) -> Self {
+        self.headers += &format!("ringwood-epoch: {epoch}\r\nringwood-timeout-ms: 14062\r\n");
+        self.idempotency_keys = Some(Draw::new(!self.random));
+        self
     }
 
     /// Chooses the kind of the next request.
@@ -157,6 +189,10 @@ impl Requests {
         let body = match self.operation {
             Operation::Put => {
                 self.start_line("PUT", key, out)?;
+                out.extend_from_slice(self.put_suffix.as_bytes());
+                if let Some(ttl) = self.ttl {
+                    write!(out, "?ttl={ttl}")?;
+                }
                 self.value()
             }
             Operation::Get => {
@@ -204,10 +240,17 @@ impl Requests {
                 &[]
             }
             Operation::CompareAndSet => bail!("a compare-and-set needs its connection's revision"),
-            Operation::GrpcPut | Operation::GrpcGet => bail!("this load does not use HTTP/1.1"),
+            Operation::GrpcPut | Operation::GrpcGet | Operation::Zadd => {
+                bail!("this load does not use HTTP/1.1")
+            }
         };
         out.extend_from_slice(b" HTTP/1.1\r\nHost: localhost\r\n");
-        out.extend_from_slice(self.authorization.as_bytes());
+        out.extend_from_slice(self.headers.as_bytes());
+        if let (Operation::Put, Some(draw)) = (self.operation, &mut self.idempotency_keys) {
+            // Like an SDK's key, this is the prefix and 16 bytes in base64.
+            let (high, low) = (draw.next(), draw.below(1 << 20));
+            write!(out, "idempotency-key: rw-auto:{high:016x}{low:05x}A\r\n")?;
+        }
         if !body.is_empty() {
             write!(out, "Content-Length: {}\r\n", body.len())?;
         }
@@ -216,14 +259,20 @@ impl Requests {
         Ok(())
     }
 
-    /// Appends the next request for Valkey to `out`.
+    /// Appends the next Redis command to `out`.
     pub(super) fn valkey(&mut self, out: &mut Vec<u8>) -> Result<()> {
         let (operation, value) = (self.operation, self.value());
+        let (ttl, score) = (self.ttl, self.random % self.keys);
         let key = self.key_name()?;
-        match operation {
-            Operation::Put => valkey::encode(&[b"SET", key, value], out),
-            Operation::Get => valkey::encode(&[b"GET", key], out),
-            other => bail!("{other:?} is not measured on Valkey"),
+        let text = |number: u64| number.to_string().into_bytes();
+        match (operation, ttl) {
+            (Operation::Put, None) => valkey::encode(&[b"SET", key, value], out),
+            (Operation::Put, Some(ttl)) => {
+                valkey::encode(&[b"SET", key, value, b"EX", &text(ttl)], out)
+            }
+            (Operation::Get, _) => valkey::encode(&[b"GET", key], out),
+            (Operation::Zadd, _) => valkey::encode(&[b"ZADD", b"scores", &text(score), key], out),
+            _ => bail!("{operation:?} is not measured on Valkey"),
         }
     }
 
@@ -287,13 +336,15 @@ impl Requests {
             Some(next) => std::mem::replace(next, *next + self.operation.weight()),
             None => self.draw(),
         };
-        key % self.keys
+        match &self.zipf {
+            Some(zipf) => zipf.key(&mut Draw::new(key)),
+            None => key % self.keys,
+        }
     }
 
     /// Draws the value of the next put.
     pub(super) fn value(&mut self) -> &'static [u8] {
-        let start = self.draw() as usize % (TEXT.len() - VALUE_LEN);
-        &TEXT[start..start + VALUE_LEN]
+        value(self.draw(), self.value_len)
     }
 
     fn draw(&mut self) -> u64 {

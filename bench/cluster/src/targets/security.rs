@@ -25,7 +25,7 @@ const KEYS: u64 = 50_000;
 /// second, by more than these features cost.
 const TURN: Duration = Duration::from_millis(125);
 /// The token of the token file. The nodes listen only on loopback, and hold only generated data.
-const ADMIN_TOKEN: &str = "a-token-that-only-this-benchmark-uses";
+pub(super) const ADMIN_TOKEN: &str = "a-token-that-only-this-benchmark-uses";
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
@@ -111,7 +111,7 @@ fn issue_token(binary: &Path, system: &System, token_file: &str) -> Result<Strin
 }
 
 /// Runs a command of the binary, and returns its output.
-fn ringwood(binary: &Path, arguments: &[&str]) -> Result<String> {
+pub(super) fn ringwood(binary: &Path, arguments: &[&str]) -> Result<String> {
     let output = Command::new(binary).args(arguments).output();
     let output = output.with_context(|| format!("{} does not start", binary.display()))?;
     let errors = String::from_utf8_lossy(&output.stderr);

@@ -1,7 +1,7 @@
 //! A running cluster that is ready to be measured: balanced, and filled with keys.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,6 @@ use tempfile::TempDir;
 use super::generator::{self, Pace, Tally};
 use super::requests::{GROUPED_KEYS, GROUPED_NAMESPACE, Operation, Requests, STRONG_NAMESPACE};
 use crate::cluster::{Cluster, Program};
-use crate::http::Http;
 use crate::load::PATIENCE;
 
 /// The longest time that the partition moves of an empty cluster may take.
@@ -25,8 +24,9 @@ pub(super) struct System {
     pub(super) name: String,
     pub(super) nodes: usize,
     pub(super) cluster: Cluster,
+    pub(super) directory: PathBuf,
     /// Declared after `cluster`, so that it is removed after the servers have stopped.
-    pub(super) directory: TempDir,
+    _temporary: Option<TempDir>,
 }
 
 impl System {
@@ -41,13 +41,31 @@ impl System {
     ) -> Result<Self> {
         let directory = tempfile::tempdir_in(parent)?;
         let cluster = Cluster::start_with(program, binary, directory.path(), nodes, flags)?;
+        Self::adopt(
+            name,
+            nodes,
+            cluster,
+            directory.path().into(),
+            Some(directory),
+        )
+    }
+
+    /// Balances a cluster that is already running. Without `temporary`, its directory is kept.
+    pub(super) fn adopt(
+        name: &str,
+        nodes: usize,
+        cluster: Cluster,
+        directory: PathBuf,
+        temporary: Option<TempDir>,
+    ) -> Result<Self> {
         let system = Self {
             name: name.into(),
             nodes,
             cluster,
             directory,
+            _temporary: temporary,
         };
-        if program == Program::Ringwood && nodes > 1 {
+        if system.cluster.program() == Program::Ringwood && nodes > 1 {
             system.rebalance()?;
         }
         eprintln!("{system}: process ids {}", system.process_ids());
@@ -155,6 +173,11 @@ impl System {
         Ok(times.iter().sum())
     }
 
+    pub(super) fn has_namespace(&self, name: &str) -> bool {
+        let path = format!("/v1/namespaces/{name}");
+        self.call(0, "GET", &path, "").is_ok()
+    }
+
     /// Creates a namespace, and waits until every node knows it.
     pub(super) fn create_namespace(&self, name: &str, policy: &Value) -> Result<()> {
         let namespace = json!({"name": name, "policy": policy});
@@ -196,7 +219,7 @@ impl System {
     }
 
     pub(super) fn call(&self, node: usize, method: &str, path: &str, body: &str) -> Result<Value> {
-        let mut http = Http::connect(self.cluster.address(node), PATIENCE)?;
+        let mut http = self.cluster.http(node, PATIENCE)?;
         Ok(serde_json::from_slice(&http.ask(
             method,
             path,

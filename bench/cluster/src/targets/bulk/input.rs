@@ -1,8 +1,8 @@
 //! Generates the input of imports and uploads. Values are copied from a pool of random bytes, so that
 //! the generator takes little CPU time from the job that it feeds.
 
-use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
+use std::time::Duration;
 
 use crate::load;
 
@@ -19,19 +19,20 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    pub(super) fn new() -> io::Result<Self> {
-        let mut bytes = vec![0; POOL_LEN];
-        File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    /// The pool is the same in every run, so that a later run can check a kept cluster.
+    pub(super) fn new() -> Self {
+        let words = (0..POOL_LEN as u64 / 8).map(load::next);
+        let bytes = Vec::from_iter(words.flat_map(u64::to_le_bytes));
         let base64 = Vec::from_iter(bytes.iter().map(|&byte| BASE64[usize::from(byte % 64)]));
-        Ok(Self { bytes, base64 })
+        Self { bytes, base64 }
     }
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Input<'a> {
     pool: &'a Pool,
-    value_len: usize,
-    keys: u64,
+    pub(super) value_len: usize,
+    pub(super) keys: u64,
 }
 
 impl<'a> Input<'a> {
@@ -55,20 +56,35 @@ impl<'a> Input<'a> {
         self.size().min(UPLOAD_LEN_MAX)
     }
 
-    /// Writes distinct keys in random order. The second half of each value repeats the first.
+    /// Returns the time after which a job on this data counts as stuck. It allows for 2 MB/s.
+    pub(super) fn timeout(self) -> Duration {
+        Duration::from_secs(300 + self.size() / 2_000_000)
+    }
+
     pub(super) fn write_ndjson(self, out: &mut dyn Write) -> io::Result<()> {
-        let (digits, half) = ((4 * self.value_len).div_ceil(3), self.value_len / 6 * 4);
-        // The unused bits of the last digit must be zero.
-        let padding = "=".repeat(digits.next_multiple_of(4) - digits);
-        let end = format!("A{padding}\",\"encoding\":\"base64\"}}\n");
-        for key in (0..self.keys).map(load::next) {
-            let random = &self.pool.base64[key as usize % (POOL_LEN - digits)..];
-            write!(out, r#"{{"key":"{key:016x}","value":""#)?;
-            out.write_all(&random[..half])?;
-            out.write_all(&random[..digits - half - 1])?;
-            out.write_all(end.as_bytes())?;
+        for number in 0..self.keys {
+            out.write_all(b"{")?;
+            self.write_fields(number, out)?;
+            out.write_all(b"}\n")?;
         }
         Ok(())
+    }
+
+    /// Writes the JSON fields of one entry. Consecutive numbers have distinct keys in random order.
+    pub(super) fn write_fields(self, number: u64, out: &mut dyn Write) -> io::Result<()> {
+        let key = load::next(number);
+        write!(out, r#""key":"{key:016x}","value":""#)?;
+        (self.value(key).iter()).try_for_each(|part| out.write_all(part))?;
+        out.write_all(br#"","encoding":"base64""#)
+    }
+
+    /// Returns the parts of a value in base64. Its second half repeats the first.
+    pub(super) fn value(self, key: u64) -> [&'a [u8]; 3] {
+        let (digits, half) = ((4 * self.value_len).div_ceil(3), self.value_len / 6 * 4);
+        let random = &self.pool.base64[key as usize % (POOL_LEN - digits)..];
+        // The unused bits of the last digit must be zero.
+        let end = &b"A=="[..=digits.next_multiple_of(4) - digits];
+        [&random[..half], &random[..digits - half - 1], end]
     }
 
     /// Writes a value that does not compress.

@@ -4,9 +4,10 @@ use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
-use ringwood_testkit::usage::{peak_rss_kib, processor_time};
+use anyhow::{Context, Result, ensure};
+use ringwood_testkit::usage::peak_rss_kib;
 
+use crate::targets::cpu;
 use crate::targets::system::System;
 
 /// The nodes are at rest if they use less than these amounts during one interval.
@@ -25,16 +26,25 @@ pub(super) struct Usage {
     pub(super) command_cpu: Duration,
     /// The bytes that the running nodes have written to the disk.
     pub(super) written: u64,
-    /// The highest resident memory that any running node has had.
+    /// The highest resident memory that any running node has had since the start of the job.
     pub(super) peak_kib: u64,
 }
 
 impl Usage {
+    /// Returns the usage at the start of a job, and resets the nodes' peak memory.
+    pub(super) fn at_start(system: &System) -> Result<Self> {
+        for pid in (0..system.nodes).map(|node| system.cluster.pid(node)) {
+            fs::write(format!("/proc/{pid}/clear_refs"), "5")?;
+        }
+        Self::of(system)
+    }
+
     /// Waits for the end of all compactions, and returns the usage at that time.
-    pub(super) fn at_rest(system: &System) -> Result<Self> {
-        let mut before = Self::of(system)?;
-        let (mut after_writes, mut wrote_at) = (before, Instant::now());
+    pub(super) fn at_rest(system: &System, timeout: Duration) -> Result<Self> {
+        let (mut before, began) = (Self::of(system)?, Instant::now());
+        let (mut after_writes, mut wrote_at) = (before, began);
         while wrote_at.elapsed() < READ_ONLY_MAX {
+            ensure!(began.elapsed() < timeout, "{system} does not stop writing");
             sleep(INTERVAL);
             let now = Self::of(system)?;
             if now.written - before.written >= IDLE_WRITTEN {
@@ -48,7 +58,10 @@ impl Usage {
     }
 
     fn of(system: &System) -> Result<Self> {
-        let mut usage = Self::default();
+        let mut usage = Self {
+            command_cpu: cpu::of_children(std::process::id())?,
+            ..Self::default()
+        };
         for pid in (0..system.nodes).map(|node| system.cluster.pid(node)) {
             let io = fs::read_to_string(format!("/proc/{pid}/io"))?;
             let written = io
@@ -57,14 +70,8 @@ impl Usage {
             usage.written += written
                 .context("the kernel counts no I/O")?
                 .parse::<u64>()?;
-            usage.cpu += processor_time(pid)?;
+            usage.cpu += cpu::of_process(pid)?;
             usage.peak_kib = usage.peak_kib.max(peak_rss_kib(pid)?);
-        }
-        let stat = fs::read_to_string("/proc/self/stat")?;
-        let (_, fields) = stat.rsplit_once(") ").context("the process has no name")?;
-        // The user time and the system time of the children, in ticks of 10 ms.
-        for ticks in fields.split(' ').skip(13).take(2) {
-            usage.command_cpu += Duration::from_millis(10) * ticks.parse::<u32>()?;
         }
         Ok(usage)
     }

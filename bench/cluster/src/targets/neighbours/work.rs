@@ -44,7 +44,7 @@ impl<'a> Site<'a> {
         parent: &Path,
     ) -> Result<Self> {
         let system = System::start(name, Program::Ringwood, binary, MAIN_NODES, parent, &[])?;
-        let backups = system.directory.path().canonicalize()?.join("backups");
+        let backups = system.directory.canonicalize()?.join("backups");
         let mut site = Self {
             system,
             arguments,
@@ -69,12 +69,7 @@ impl<'a> Site<'a> {
             Neighbour::Upload => self.system.create_namespace(SCRATCH, &json!({})),
             Neighbour::Rebuild => {
                 self.system.cluster.stop(REBUILT_NODE)?;
-                fs::remove_dir_all(
-                    self.system
-                        .directory
-                        .path()
-                        .join(format!("n{REBUILT_NODE}")),
-                )?;
+                fs::remove_dir_all(self.system.directory.join(format!("n{REBUILT_NODE}")))?;
                 // This waits for an election if the node led the light client's shard.
                 light::fill(&self.system)?;
                 self.system.cluster.restart(REBUILT_NODE, &[])?;

@@ -60,7 +60,9 @@ pub(super) fn measure(arguments: &Arguments, servers: &[Server]) -> Result<Vec<R
     compare("zunionstore", &unite)?;
     compare("fan-out", &|at, _| fan_out(arguments, at))?;
     if let Some(directory) = &arguments.bullmq {
-        compare("bullmq", &|at, _| run_jobs(directory, at))?;
+        compare("bullmq", &|at, _| {
+            run_jobs(directory, at).map(|(seconds, latencies)| sample_of(seconds, latencies))
+        })?;
     }
     Ok(rows)
 }
@@ -128,8 +130,9 @@ fn fan_out(arguments: &Arguments, server: SocketAddr) -> Result<(Sample, u64)> {
     Ok((sample, MESSAGES))
 }
 
-/// Adds and completes jobs with the BullMQ that is installed in `directory`.
-fn run_jobs(directory: &Path, server: SocketAddr) -> Result<(Sample, u64)> {
+/// Adds and completes jobs with the BullMQ that is installed in `directory`. Returns the elapsed
+/// seconds, and the latency of each job in milliseconds.
+pub(crate) fn run_jobs(directory: &Path, server: SocketAddr) -> Result<(f64, Vec<f64>)> {
     let output = Command::new("node")
         .current_dir(directory)
         .args(["-e", include_str!("bullmq.js")])
@@ -145,8 +148,7 @@ fn run_jobs(directory: &Path, server: SocketAddr) -> Result<(Sample, u64)> {
         "BullMQ: {}",
         String::from_utf8_lossy(&output.stderr)
     );
-    let (seconds, latencies) = serde_json::from_slice(&output.stdout)?;
-    Ok(sample_of(seconds, latencies))
+    Ok(serde_json::from_slice(&output.stdout)?)
 }
 
 fn sample_of(seconds: f64, mut latencies_ms: Vec<f64>) -> (Sample, u64) {

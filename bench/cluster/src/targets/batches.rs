@@ -1,0 +1,67 @@
+//! Fills a namespace with batches of puts, which are generated as they are sent.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use ringwood_testkit::wait;
+
+use super::connection::has_no_failed_items;
+use super::system::System;
+use crate::load::{self, PATIENCE};
+
+const CONNECTIONS: usize = 6;
+/// The approximate size of a batch, in bytes.
+const BATCH_LEN: usize = 1 << 20;
+/// A node rejects writes while its compactions are behind, so a batch is retried for this long.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const BATCHES_PER_REPORT: u64 = 500;
+
+/// Stores the entries with the numbers below `keys`. `fields` writes the JSON fields of one entry.
+pub(super) fn store(
+    system: &System,
+    namespace: &str,
+    keys: u64,
+    value_len: usize,
+    fields: impl Fn(u64, &mut Vec<u8>) -> io::Result<()> + Sync,
+) -> Result<()> {
+    let path = format!("/v1/namespaces/{namespace}");
+    // At a quorum, the slowest replica could fall behind, and would catch up during a measurement.
+    let is_strong = system.call(0, "GET", &path, "")?["policy"]["mode"] == "strong";
+    let level = if is_strong { "quorum" } else { "all" };
+    let batch_keys = BATCH_LEN.div_ceil(value_len + 200) as u64;
+    let (next, began) = (AtomicU64::new(0), Instant::now());
+    let send = |node| loop {
+        let first = next.fetch_add(batch_keys, Ordering::Relaxed);
+        if first >= keys {
+            return Ok(());
+        }
+        if first > 0 && first.is_multiple_of(BATCHES_PER_REPORT * batch_keys) {
+            eprintln!("loaded {} % in {:.0?}", 100 * first / keys, began.elapsed());
+        }
+        let mut body = br#"{"items":["#.to_vec();
+        for number in first..keys.min(first + batch_keys) {
+            body.extend_from_slice(br#"{"op":"put","#);
+            fields(number, &mut body)?;
+            body.extend_from_slice(b"},");
+        }
+        body.pop();
+        body.extend_from_slice(b"]}");
+        wait::retry(RETRY_TIMEOUT, RETRY_PAUSE, || {
+            post(system, node, &path, level, &body)
+                .inspect_err(|error| eprintln!("repeating a batch: {error}"))
+        })?;
+    };
+    load::each_connection(CONNECTIONS, send).map(drop)
+}
+
+fn post(system: &System, node: usize, path: &str, level: &str, body: &[u8]) -> Result<()> {
+    let http = system.cluster.http(node, PATIENCE)?;
+    let mut http = http.with_header("Ringwood-Consistency", level);
+    let reply = String::from_utf8(http.ask("POST", &format!("{path}/batch"), body)?)?;
+    let failure = || &reply[reply.find(r#""code""#).unwrap_or(0)..];
+    ensure!(has_no_failed_items(reply.as_bytes()), "{:.200}", failure());
+    Ok(())
+}

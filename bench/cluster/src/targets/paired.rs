@@ -1,0 +1,202 @@
+//! Compares variants in short alternating turns.
+//!
+//! The speed of a shared machine changes from second to second, by more than most optimisations gain.
+//! All variants therefore run side by side, each on its own cluster, and take turns in an order that
+//! rotates. Each turn sends the same number of requests per node, so the variants also flush and compact
+//! at about the same points.
+//!
+//! `turns` measures one variant, and `ratio` computes the confidence intervals.
+
+mod ratio;
+mod turns;
+
+use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::{ValueEnum, value_parser};
+use ringwood_bench_report::machine;
+
+use self::ratio::BLOCKS;
+use self::turns::{Runner, Turn};
+use super::requests::Operation;
+use super::variant::{self, Data, Settings, Variant};
+
+const WARM_UP_TURNS: usize = 4;
+/// The lowest number of requests per node in a turn. Fewer would leave connections idle for much of it.
+const COUNT_MIN: u64 = 200;
+const HEADER: &str = "\
+| Mode | Value bytes | Load | Variant | CPU, µs | Ratio | Per second | Ratio | p50, µs | Ratio | p99, µs | Ratio \
+| CPU between turns |\n|---|--:|---|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|";
+
+#[derive(clap::Args)]
+#[command(after_help = variant::HELP)]
+pub(crate) struct Arguments {
+    /// The settings of each variant. The first variant is the base of all ratios.
+    #[arg(required = true)]
+    variants: Vec<String>,
+    /// Settings that all variants share.
+    #[arg(long, default_value = "")]
+    all: String,
+    /// The loads, in order. A run has either HTTP loads or Redis loads.
+    #[arg(long, value_delimiter = ',', default_value = "get,put")]
+    loads: Vec<Load>,
+    /// The consistency modes of HTTP loads. Redis loads are strong.
+    #[arg(long, value_delimiter = ',', default_value = "eventual,strong", value_parser = ["eventual", "strong"])]
+    modes: Vec<String>,
+    /// The sizes of the values, in bytes.
+    #[arg(long, value_delimiter = ',', default_value = "1000", value_parser = value_parser!(u16).range(1..=50_000))]
+    value_len: Vec<u16>,
+    /// The number of keys. The default is 50,000, but at most 50 MB of values.
+    #[arg(long, value_parser = value_parser!(u64).range(10..))]
+    keys: Option<u64>,
+    /// The turns of each variant and load, rounded up to a multiple of ten. `bullmq` takes a quarter.
+    #[arg(long, default_value = "40")]
+    turns: NonZeroUsize,
+    /// The approximate duration of the slowest variant's turn, in milliseconds.
+    #[arg(long, default_value = "200")]
+    turn_ms: NonZeroU64,
+    /// Send this many requests per second to each node, instead of saturating the nodes.
+    #[arg(long)]
+    rate: Option<NonZeroU32>,
+    /// A directory in which `npm install bullmq ioredis` has run.
+    #[arg(long, required_if_eq("loads", "bullmq"))]
+    bullmq: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Load {
+    Get,
+    Put,
+    /// Gets, one at a time.
+    LoneGet,
+    /// Puts, one at a time.
+    LonePut,
+    RedisGet,
+    RedisSet,
+    /// `GET` in pipelines of 16.
+    #[value(name = "redis-get-16")]
+    RedisGet16,
+    /// `SET` in pipelines of 16.
+    #[value(name = "redis-set-16")]
+    RedisSet16,
+    /// `ZADD` to one sorted set, which has a member for each key.
+    RedisZadd,
+    /// Adds and completes jobs of BullMQ.
+    Bullmq,
+}
+
+impl Load {
+    fn is_redis(self) -> bool {
+        !matches!(self, Self::Get | Self::Put | Self::LoneGet | Self::LonePut)
+    }
+
+    fn operation(self) -> Operation {
+        match self {
+            Self::Get | Self::LoneGet | Self::RedisGet | Self::RedisGet16 => Operation::Get,
+            Self::RedisZadd => Operation::Zadd,
+            _ => Operation::Put,
+        }
+    }
+}
+
+/// Prints the rows of each load as soon as it has ended.
+pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) -> Result<()> {
+    let is_redis = arguments.loads[0].is_redis();
+    let is_uniform = arguments
+        .loads
+        .iter()
+        .all(|load| load.is_redis() == is_redis);
+    ensure!(is_uniform, "HTTP loads and Redis loads need separate runs");
+    let parse = |own: &String| Settings::parse(binary, is_redis, &arguments.all, own);
+    let settings: Vec<_> = arguments
+        .variants
+        .iter()
+        .map(parse)
+        .collect::<Result<_>>()?;
+    let modes = if is_redis {
+        &vec!["strong".into()]
+    } else {
+        &arguments.modes
+    };
+    println!("{}\n\n{HEADER}", machine());
+    for mode in modes {
+        for &value_len in &arguments.value_len {
+            let default_keys = 50_000_000 / u64::from(value_len.max(1000));
+            let mut variants = Vec::new();
+            for settings in &settings {
+                let data = Data {
+                    mode,
+                    keys: arguments.keys.unwrap_or(default_keys),
+                    value_len: value_len.into(),
+                    ttl: settings.ttl(),
+                };
+                variants.push(Variant::start(settings, data, directory)?);
+            }
+            for (seed, &load) in (1..).zip(&arguments.loads) {
+                let name = load.to_possible_value().expect("no load is hidden");
+                let runners = arguments.compare(&variants, load, seed)?;
+                for (at, runner) in runners.iter().enumerate() {
+                    let cells = runner.cells((at > 0).then_some(&runners[0]));
+                    let (load, variant) = (name.get_name(), &runner.variant.system.name);
+                    println!("| {mode} | {value_len} | {load} | {variant} | {cells} |");
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+impl Arguments {
+    fn compare<'a>(
+        &self,
+        variants: &'a [Variant<'a>],
+        load: Load,
+        seed: u64,
+    ) -> Result<Vec<Runner<'a>>> {
+        if load == Load::RedisZadd {
+            (variants.iter()).try_for_each(|variant| variant.fill_redis(Operation::Zadd))?;
+        }
+        let mut runners = Vec::new();
+        for variant in variants {
+            let mut requests = variant.requests(load.operation(), seed)?;
+            if matches!(load, Load::RedisGet16 | Load::RedisSet16) {
+                requests.pipeline = 16;
+            }
+            runners.push(Runner::new(variant, requests)?);
+        }
+        let turn = self.warm_up(&mut runners, load)?;
+        let divisor = if load == Load::Bullmq { 4 } else { 1 };
+        let rounds_per_block = self.turns.get().div_ceil(divisor * BLOCKS);
+        for round in 0..BLOCKS * rounds_per_block {
+            for at in (0..variants.len()).map(|offset| (round + offset) % variants.len()) {
+                let result = runners[at].measure(turn, round / rounds_per_block);
+                result.with_context(|| format!("a turn of {} failed", variants[at].system))?;
+            }
+        }
+        Ok(runners)
+    }
+
+    /// Warms up the variants, and returns a turn that takes about the requested time.
+    fn warm_up(&self, runners: &mut [Runner<'_>], load: Load) -> Result<Turn<'_>> {
+        let duration = Duration::from_millis(self.turn_ms.get());
+        let mut turn = match (load, &self.bullmq, self.rate) {
+            (Load::Bullmq, Some(directory), _) => return Ok(Turn::Jobs(directory)),
+            (Load::LoneGet | Load::LonePut, ..) => Turn::Lone(duration),
+            (.., Some(rate)) => Turn::Fixed(rate.get().into(), duration),
+            _ => Turn::Count(COUNT_MIN),
+        };
+        for _ in 0..WARM_UP_TURNS {
+            let mut slowest = Duration::ZERO;
+            for runner in &mut *runners {
+                slowest = slowest.max(runner.warm_up(turn)?);
+            }
+            // The count only grows, so that one stall does not shorten all turns.
+            if let Turn::Count(count) = &mut turn {
+                *count = (*count as f64 * duration.div_duration_f64(slowest).max(1.0)) as u64;
+            }
+        }
+        Ok(turn)
+    }
+}

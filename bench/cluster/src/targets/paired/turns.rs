@@ -1,0 +1,148 @@
+//! Runs the turns of one load on one variant, and computes their figures.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+use ringwood_bench_report::number;
+
+use super::ratio::{BLOCKS, Ratio, Series, mean};
+use crate::targets::generator::{Generator, Pace, Tally};
+use crate::targets::redis::applications::run_jobs;
+use crate::targets::requests::Requests;
+use crate::targets::variant::Variant;
+
+/// A turn ends once the servers have been nearly idle for this long.
+const REST: Duration = Duration::from_millis(30);
+
+/// The work of one turn.
+#[derive(Clone, Copy)]
+pub(super) enum Turn<'a> {
+    /// This many requests per node, in a closed loop.
+    Count(u64),
+    /// This many requests per second and node, for this long.
+    Fixed(f64, Duration),
+    /// One request at a time, for this long.
+    Lone(Duration),
+    /// Jobs of the BullMQ that is installed in this directory.
+    Jobs(&'a Path),
+}
+
+#[derive(Default)]
+struct Block {
+    tally: Tally,
+    cpu: Duration,
+}
+
+pub(super) struct Runner<'a> {
+    pub(super) variant: &'a Variant<'a>,
+    generator: Generator<'a>,
+    requests: Requests,
+    blocks: [Block; BLOCKS],
+    /// The servers' CPU time at the end of their latest measured turn.
+    cpu_at_rest: Option<Duration>,
+    /// The CPU time that the servers have used during the turns of other variants.
+    cpu_between: Duration,
+}
+
+impl<'a> Runner<'a> {
+    pub(super) fn new(variant: &'a Variant<'a>, requests: Requests) -> Result<Self> {
+        Ok(Self {
+            variant,
+            generator: variant.connect(false)?,
+            requests,
+            blocks: Default::default(),
+            cpu_at_rest: None,
+            cpu_between: Duration::ZERO,
+        })
+    }
+
+    /// Runs a turn that does not count, and returns its duration.
+    pub(super) fn warm_up(&mut self, turn: Turn<'_>) -> Result<Duration> {
+        let tally = self.run(turn)?;
+        self.variant.rest(REST)?;
+        Ok(tally.elapsed)
+    }
+
+    pub(super) fn measure(&mut self, turn: Turn<'_>, block: usize) -> Result<()> {
+        let before = self.variant.cpu_time()?;
+        let tally = self.run(turn)?;
+        let after = self.variant.rest(REST)?;
+        self.cpu_between += before - self.cpu_at_rest.replace(after).unwrap_or(before);
+        let block = &mut self.blocks[block];
+        block.cpu += after - before;
+        block.tally.elapsed += tally.elapsed;
+        block.tally.latencies.extend(tally.latencies);
+        block.tally.latencies.sort();
+        Ok(())
+    }
+
+    /// Returns the cells of the variant's row. Each figure is followed by its ratio to `base`.
+    pub(super) fn cells(&self, base: Option<&Self>) -> String {
+        let [cpu, seconds, p50, p99] = self.series();
+        let ratios = base
+            .map(Self::series)
+            .map(|[base_cpu, base_seconds, base_p50, base_p99]| {
+                // The rate is the inverse of the time.
+                [
+                    (cpu, base_cpu),
+                    (base_seconds, seconds),
+                    (p50, base_p50),
+                    (p99, base_p99),
+                ]
+                .map(|(numerator, denominator)| Ratio::of(numerator, denominator).to_string())
+            });
+        let figures = [
+            mean(cpu) * 1e6,
+            1.0 / mean(seconds),
+            mean(p50) * 1e3,
+            mean(p99) * 1e3,
+        ];
+        let mut cells = Vec::new();
+        for (figure, ratio) in figures.into_iter().zip(ratios.unwrap_or_default()) {
+            cells.extend([number(figure), ratio]);
+        }
+        let in_turns = self.blocks.iter().map(|block| block.cpu).sum();
+        let between = 100.0 * self.cpu_between.div_duration_f64(in_turns);
+        format!("{} | {between:.0} %", cells.join(" | "))
+    }
+
+    /// Returns the CPU time and the elapsed time per operation in seconds, and two percentiles in
+    /// milliseconds. Each command of a pipeline is an operation.
+    fn series(&self) -> [Series; 4] {
+        let blocks = self.blocks.each_ref();
+        let operations =
+            |block: &Block| (block.tally.latencies.len() * self.requests.pipeline) as f64;
+        [
+            blocks.map(|block| block.cpu.as_secs_f64() / operations(block)),
+            blocks.map(|block| block.tally.elapsed.as_secs_f64() / operations(block)),
+            blocks.map(|block| block.tally.percentile_ms(50)),
+            blocks.map(|block| block.tally.percentile_ms(99)),
+        ]
+    }
+
+    fn run(&mut self, turn: Turn<'_>) -> Result<Tally> {
+        let nodes = self.variant.system.nodes;
+        let pace = match turn {
+            Turn::Count(count) => Pace::Count(count * nodes as u64),
+            Turn::Fixed(rate, duration) => Pace::Fixed(rate * nodes as f64, duration),
+            Turn::Lone(duration) => Pace::Lone(duration),
+            Turn::Jobs(directory) => {
+                let (seconds, latencies_ms) = run_jobs(directory, self.variant.redis[0])?;
+                let latency = |ms: f64| Duration::from_secs_f64(ms / 1e3);
+                return Ok(Tally {
+                    latencies: latencies_ms.into_iter().map(latency).collect(),
+                    elapsed: Duration::from_secs_f64(seconds),
+                    ..Tally::default()
+                });
+            }
+        };
+        let mut tally = self.generator.run(&mut self.requests, pace)?;
+        tally.check()?;
+        // The last response of an open loop can arrive before the end of its period.
+        if let Turn::Fixed(_, duration) = turn {
+            tally.elapsed = tally.elapsed.max(duration);
+        }
+        Ok(tally)
+    }
+}

@@ -1,0 +1,233 @@
+//! A variant: a cluster of one build, size and configuration, and the shape of its requests.
+
+mod settings;
+
+use std::fs;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use ringwood_testkit::{log_tail, ports, wait};
+use serde_json::json;
+
+use self::settings::Feature;
+pub(super) use self::settings::{HELP, Settings};
+use super::generator::{Generator, Options, Pace};
+use super::requests::{self, Operation, Requests};
+use super::security::{ADMIN_TOKEN, ringwood};
+use super::system::System;
+use super::tls::Connector;
+use super::{batches, cpu};
+use crate::cluster::{Cluster, Program};
+use crate::load::{self, PATIENCE};
+use crate::valkey::Valkey;
+use crate::workload::{Zipf, shuffled};
+
+const NAMESPACE: &str = "data";
+/// The longest time that the compactions of a load may take.
+const REST_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The data that a variant is filled with.
+#[derive(Clone, Copy)]
+pub(super) struct Data<'a> {
+    pub(super) mode: &'a str,
+    pub(super) keys: u64,
+    pub(super) value_len: usize,
+    pub(super) ttl: Option<u64>,
+}
+
+pub(super) struct Variant<'a> {
+    pub(super) system: System,
+    /// The addresses of the Redis protocol. There are none for HTTP loads.
+    pub(super) redis: Vec<SocketAddr>,
+    settings: &'a Settings,
+    data: Data<'a>,
+    tls: Option<Connector>,
+}
+
+impl<'a> Variant<'a> {
+    /// Starts the servers in a new subdirectory of `parent`, and stores every key.
+    pub(super) fn start(settings: &'a Settings, data: Data<'a>, parent: &Path) -> Result<Self> {
+        let temporary = tempfile::tempdir_in(parent)?;
+        let directory = temporary.path().to_owned();
+        let (cluster, redis) = start_servers(settings, &directory)?;
+        let connector = || Connector::new(&directory.join("certs/ca.crt"));
+        let variant = Self {
+            tls: settings.has(Feature::Tls).then(connector).transpose()?,
+            system: System::adopt(
+                &settings.name,
+                settings.nodes,
+                cluster,
+                directory,
+                Some(temporary),
+            )?,
+            redis,
+            settings,
+            data,
+        };
+        if settings.speaks_redis {
+            variant.fill_redis(Operation::Put)?;
+        } else {
+            variant.fill()?;
+        }
+        Ok(variant)
+    }
+
+    /// Opens the connections of a load.
+    pub(super) fn connect(&self, reconnects: bool) -> Result<Generator<'_>> {
+        let options = Options {
+            tls: self.tls.as_ref(),
+            redis: &self.redis,
+            reconnects,
+            ..Options::default()
+        };
+        let connections = self.settings.connections * self.settings.nodes;
+        Generator::open(&self.system.cluster, connections, Operation::Get, options)
+    }
+
+    /// Returns requests of the variant's shape. Each call needs another seed.
+    pub(super) fn requests(&self, operation: Operation, seed: u64) -> Result<Requests> {
+        let (settings, keys) = (self.settings, self.data.keys);
+        let mut requests =
+            Requests::random(operation, keys, seed).with_token(self.system.cluster.token);
+        requests.namespace = Some(NAMESPACE);
+        requests.value_len = self.data.value_len;
+        requests.ttl = settings.ttl();
+        requests.zipf = settings.has(Feature::Zipf).then(|| Zipf::new(keys));
+        if settings.has(Feature::Sdk) {
+            let ring = self.system.call(0, "GET", "/v1/cluster/ring", "")?;
+            let epoch = ring["epoch"].as_u64().context("the ring has no epoch")?;
+            requests = requests.with_sdk_headers(epoch);
+        }
+        Ok(requests)
+    }
+
+    /// Sends a Redis command for every key.
+    pub(super) fn fill_redis(&self, operation: Operation) -> Result<()> {
+        let Data {
+            keys,
+            value_len,
+            ttl,
+            ..
+        } = self.data;
+        // Commands can fail until the new database has a leader.
+        wait::retry(PATIENCE, Duration::from_millis(100), || {
+            let mut requests = Requests::sequential(operation, keys);
+            (requests.value_len, requests.ttl, requests.pipeline) = (value_len, ttl, 16);
+            let pace = Pace::Count(keys.div_ceil(requests.pipeline as u64));
+            self.connect(false)?.run(&mut requests, pace)?.check()
+        })
+    }
+
+    /// Returns the CPU time of all servers. It includes the child that rewrites Valkey's log.
+    pub(super) fn cpu_time(&self) -> Result<Duration> {
+        let pids = (0..self.system.nodes).map(|node| self.system.cluster.pid(node));
+        pids.map(|pid| Ok(cpu::of_process(pid)? + cpu::of_children(pid)?))
+            .sum()
+    }
+
+    /// Waits until the servers use less than a fifth of a core for `interval`. Returns their CPU time.
+    pub(super) fn rest(&self, interval: Duration) -> Result<Duration> {
+        let began = Instant::now();
+        loop {
+            let before = self.cpu_time()?;
+            sleep(interval);
+            let (is_rewriting, after) = (self.is_rewriting_log()?, self.cpu_time()?);
+            if after - before < interval / 5 && !is_rewriting {
+                return Ok(after);
+            }
+            ensure!(
+                began.elapsed() < REST_TIMEOUT,
+                "{} stays busy without a load",
+                self.system
+            );
+        }
+    }
+
+    fn is_rewriting_log(&self) -> Result<bool> {
+        if !self.settings.is_valkey {
+            return Ok(false);
+        }
+        let info = Valkey::connect(self.redis[0], PATIENCE)?.call(&[b"INFO", b"persistence"])?;
+        Ok(String::from_utf8(info)?.contains("aof_rewrite_in_progress:1"))
+    }
+
+    fn fill(&self) -> Result<()> {
+        let Data {
+            mode,
+            keys,
+            value_len,
+            ttl,
+        } = self.data;
+        let mut policy = json!({ "mode": mode });
+        if mode == "strong" {
+            policy["shards"] = self.settings.shards.into();
+        }
+        self.system.create_namespace(NAMESPACE, &policy)?;
+        let ttl = ttl.map_or(String::new(), |ttl| format!(r#","ttl":{ttl}"#));
+        batches::store(&self.system, NAMESPACE, keys, value_len, |number, out| {
+            let key = load::name(shuffled(number, keys));
+            write!(out, r#""key":"{key}","value":""#)?;
+            out.extend_from_slice(requests::value(load::next(number), value_len));
+            write!(out, r#"","encoding":"utf8"{ttl}"#)
+        })
+    }
+}
+
+/// Returns the running servers and the addresses of their Redis listeners.
+fn start_servers(settings: &Settings, directory: &Path) -> Result<(Cluster, Vec<SocketAddr>)> {
+    let program = match settings.nodes {
+        _ if settings.is_valkey => Program::Valkey,
+        1 => Program::Single,
+        _ => Program::Ringwood,
+    };
+    let addresses = (0..2 * settings.nodes).map(|_| ports::free_address());
+    let mut cluster = Cluster::at(program, addresses.collect::<Result<_>>()?);
+    cluster.token = settings.has(Feature::Token).then_some(ADMIN_TOKEN);
+    let (security, mut redis) = (security_flags(settings, directory)?, Vec::new());
+    for node in 0..settings.nodes {
+        let mut flags = [&security[..], &settings.flags].concat();
+        if settings.is_valkey {
+            redis.push(cluster.address(node));
+        } else if settings.speaks_redis {
+            redis.push(ports::free_address()?);
+            flags.push(format!("--resp-listen={}", redis[node]));
+        }
+        let flags = Vec::from_iter(flags.iter().map(String::as_str));
+        cluster.spawn_next(&settings.binary, directory, &flags)?;
+    }
+    let log = directory.join(format!("{program:?}-0.log"));
+    cluster.until_whole().with_context(|| log_tail(&log))?;
+    Ok((cluster, redis))
+}
+
+/// Creates the token file and the certificates that the shape needs, and returns their flags.
+fn security_flags(settings: &Settings, directory: &Path) -> Result<Vec<String>> {
+    let path = |name: &str| directory.join(name).display().to_string();
+    let (certs, mut flags) = (path("certs"), Vec::new());
+    if settings.has(Feature::Token) {
+        fs::write(path("tokens"), ADMIN_TOKEN)?;
+        flags.push(format!("--token-file={}", path("tokens")));
+    }
+    if settings.has(Feature::Tls) || settings.has(Feature::PeerTls) {
+        ringwood(
+            &settings.binary,
+            &["cert", "create", "--dir", &certs, "node"],
+        )?;
+    }
+    // The optional mode admits the plain requests that prepare the cluster. The load always uses TLS.
+    for (feature, prefix, extra) in [
+        (Feature::Tls, "--tls", "mode=optional".to_owned()),
+        (Feature::PeerTls, "--peer-tls", format!("ca={certs}/ca.crt")),
+    ] {
+        if settings.has(feature) {
+            flags.push(format!("{prefix}-cert={certs}/node/tls.crt"));
+            flags.push(format!("{prefix}-key={certs}/node/tls.key"));
+            flags.push(format!("{prefix}-{extra}"));
+        }
+    }
+    Ok(flags)
+}
