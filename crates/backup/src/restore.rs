@@ -47,6 +47,8 @@ pub async fn restore_partition(
     token: u64,
 ) -> Result<Tally> {
     let index = manifest.part(store, partition).await?;
+    let loaded = Box::pin(strong::bulk::Loaded::load(store, replicas, &index, into)).await?;
+    let into = &loaded.incomplete(into);
     let is_wanted = |segment: &SegmentRef| {
         let (first, last) = segment.namespaces;
         into.range(first..)
@@ -55,7 +57,7 @@ pub async fn restore_partition(
     };
     let mut records = Merged::new(store, &index.layers, Sections::All, is_wanted);
     let mut next = records.next().await?;
-    let mut tally = Tally::default();
+    let mut tally = loaded.tally;
     // Counters that wait for a replica do not hold up the other namespaces.
     let mut deferred = Ok(());
     let mut loader = strong::Loader::default();
@@ -72,7 +74,7 @@ pub async fn restore_partition(
             next = records.next().await?;
             let values = &mut record.values;
             values.retain(|value| value.expires_at.is_none_or(|expiry| expiry > now));
-            if !values.is_empty() {
+            if !values.is_empty() && !loaded.contains(&record) {
                 bytes += record.bytes();
                 batch.push(record);
             }

@@ -1,5 +1,7 @@
-//! Writes restored keys to a strong namespace. `read` has the other direction.
+//! Writes restored keys to a strong namespace. `bulk` is the short path for large shards, and `read` has
+//! the other direction.
 
+pub(crate) mod bulk;
 pub(crate) mod read;
 
 use std::collections::BTreeMap;

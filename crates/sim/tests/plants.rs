@@ -256,6 +256,8 @@ fn bugs_in_splits_are_detected() {
         (Strong::RecordsFollowFirstKey, ANY, 100, 0),
         (Strong::TokenFailsBeforeReplay, ANY, 100, 7),
         (Strong::ImportRestampsRevision, ANY, 100, 0),
+        (Strong::LoadKeptWithoutReplicas, ANY, 100, 0),
+        (Strong::LoadConfirmedBeforeTables, ANY, 100, 0),
         (Strong::ImportEmitsEvents, ANY, 100, 0),
         (Strong::RenameLeavesElements, ANY, 100, 0),
         (Strong::WatchSkipsParentTail, ANY, 100, 0),

@@ -120,6 +120,7 @@ impl Client {
             | Request::Lease { .. }
             | Request::Leases { .. }
             | Request::Snapshot { .. }
+            | Request::Load { .. }
             | Request::Queue { .. } => true,
             Request::Scan(_) | Request::Watch(_) | Request::Lock(_) | Request::Pinned { .. } => {
                 false
@@ -172,6 +173,7 @@ impl Client {
                 forward(ShardRequest::Lease { lease, keep_alive })
             }
             Request::Leases { from, limit } => forward(ShardRequest::Leases { from, limit }),
+            Request::Load { load, step, .. } => forward(ShardRequest::Load { load, step }),
             Request::Pinned { cut, shard, read } => {
                 let revision = cut.require(layout, shard)?;
                 forward(ShardRequest::ReadPinned { read, revision })
@@ -289,6 +291,7 @@ pub(crate) fn forwarded(response: ShardResponse) -> Outcome {
         ShardResponse::Verdict { verdict } => Ok(Response::Verdict(verdict)),
         ShardResponse::Turn { has_come } => Ok(Response::Turn { has_come }),
         ShardResponse::Leases { page } => Ok(Response::Leases(page)),
+        ShardResponse::Load { load } => Ok(Response::Load(load)),
         ShardResponse::Rows { page } => Ok(Response::Rows(page)),
         ShardResponse::Record { record, revision } => Ok(Response::Record { record, revision }),
         ShardResponse::Lease {

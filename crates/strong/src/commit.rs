@@ -195,7 +195,10 @@ impl<C> Committer<C> {
             Message::Resolved { attempt, from } => {
                 self.coordinator.on_resolved(now, attempt, from);
             }
-            Message::Import { .. } | Message::Imported { .. } => {}
+            Message::Import { .. }
+            | Message::Imported { .. }
+            | Message::LoadImport { .. }
+            | Message::LoadRefused { .. } => {}
         }
     }
 

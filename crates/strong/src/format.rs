@@ -13,6 +13,7 @@
 
 mod command;
 mod effects;
+mod key_rows;
 mod lease;
 mod rows;
 mod split;
@@ -21,11 +22,12 @@ mod table;
 
 pub(crate) use command::Command;
 pub use effects::{Effect, Effects, Patch};
+pub use key_rows::KeyRows;
 pub(crate) use lease::{
     LeaseCheckpoint, LeaseHome, LeaseKind, LeaseRow, lease_key, lease_member_key, lease_of_key,
 };
 pub(crate) use rows::{Deadline, DecisionRow, Expiring, PreparedRow, RequestRow, record_header};
 pub use rows::{decode_record, is_valid_row};
 pub use split::{Origin, Seal, SplitRows, Stage};
-pub(crate) use staged::{Progress, piece_key};
+pub(crate) use staged::{LOAD_PIECE, Progress, piece_key};
 pub use table::{STATE_KEYSPACE, Slot, Table};

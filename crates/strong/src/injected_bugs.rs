@@ -218,6 +218,10 @@ pub enum Plant {
     MergeDropsRecords,
     /// A shard seals for a merge although a transaction is prepared.
     MergeIgnoresPrepared,
+    /// The leader keeps a load that only its own copy has, so a child serves before a majority has its state.
+    LoadKeptWithoutReplicas,
+    /// A member confirms a load, and then stores the position of its end, without committing its tables.
+    LoadConfirmedBeforeTables,
 }
 
 #[cfg(feature = "plant")]

@@ -16,6 +16,7 @@
 //! | [`boundary`] | Chooses the key at which a range shard splits |
 //! | [`manifests`] | Shows that no copy of a shard refers to the chunks of a large value |
 //! | [`log`], `snapshot` | The Raft logs in the engine, and the transfer of whole copies |
+//! | `load` | Takes the keys of a split or a restore to all copies of a shard, outside its log |
 //!
 //! [`model`] is the vocabulary that all of them share, and [`mod@format`] defines the stored rows and
 //! the log entries.
@@ -31,6 +32,7 @@ pub mod driver;
 pub mod format;
 pub mod group;
 mod id_map;
+mod load;
 pub mod log;
 pub mod manifests;
 pub mod message;

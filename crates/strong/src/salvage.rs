@@ -15,7 +15,7 @@ mod sources;
 mod tests;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -65,8 +65,6 @@ impl Salvage {
             copies.extend((store.copies()?.into_iter().filter(is_wanted)).map(|one| (store, one)));
         }
         copies.sort_by_key(|(_, copy)| (copy.generation, copy.last.term, copy.last.index));
-        // A later copy of a shard replaces an earlier one.
-        let best: BTreeMap<_, _> = copies.iter().map(|one| (one.1.group.shard, one)).collect();
         let mut salvage = Self {
             shards: BTreeMap::new(),
             sharding,
@@ -76,12 +74,22 @@ impl Salvage {
                 .map_or(Generation::FIRST, |(_, copy)| copy.generation),
         };
         let (mut shards, mut committed) = (Vec::new(), Vec::new());
-        for (shard, (store, copy)) in best {
+        let (mut seen, mut chosen) = (BTreeSet::new(), BTreeSet::new());
+        for (store, copy) in copies.iter().rev() {
+            if chosen.contains(&copy.group.shard) {
+                continue;
+            }
             let replay = Replay::of(store, copy)?;
-            for row in replay.decisions.values() {
+            // An older copy may have decisions that were never committed.
+            let is_best = seen.insert(copy.group.shard);
+            for row in replay.decisions.values().filter(|_| is_best) {
                 committed.extend(decode::<DecisionRow>("decision", row)?.0.prepares);
             }
-            shards.push((ShardId::new(shard), replay));
+            // INVARIANT split-8: a copy without its rows must not hide an older one.
+            if !replay.evidence.split.is_released() {
+                chosen.insert(copy.group.shard);
+                shards.push((ShardId::new(copy.group.shard), replay));
+            }
         }
         let evidence = Vec::from_iter(shards.iter().map(|(_, replay)| replay.evidence.clone()));
         let table = salvage.sharding.as_ref().and_then(Sharding::table);

@@ -30,7 +30,8 @@
 //! - `shard-3`: every write, expiry and fresh read respects the locks of prepared transactions.
 //! - `shard-4`: a key or a lease exists until an entry deletes it. No replica hides one by its own
 //!   clock, so an expiry that a client has seen is never undone.
-//! - `shard-5`: replicas with the same applied revision have the same state.
+//! - `shard-5`: replicas with the same applied revision have the same state, except for the keys of a
+//!   shard that a load has locked.
 //! - `shard-6`: the elements of a collection exist only while exactly one head names its id, and no
 //!   id is used twice.
 //! - `shard-7`: the effects of a long evaluation are logged only if no entry since its start has
@@ -68,6 +69,7 @@ pub use expiry::expired_keys;
 pub use interface::{Barrier, Context, Output, StateStore};
 pub use job::{Job, JobResult};
 pub use request::{RequestId, ShardRequest, ShardResponse};
+pub(crate) use serve::load::LoadEntry;
 pub(crate) use split::{Report, Role, SplitSettings, Standing};
 pub(crate) use state::DecodedEntry;
 pub(crate) use state::digest::{Digest, DigestStep};
@@ -79,7 +81,7 @@ use ringwood_protocol::Time;
 
 use crate::cache::Recency;
 use crate::commit::{Committer, Message};
-use crate::format::{DecisionRow, PreparedRow, Slot, SplitRows, Table};
+use crate::format::{DecisionRow, Origin, PreparedRow, Slot, SplitRows, Table};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Now, Revision, ShardId, Sharding, Usage};
 use crate::program::{Halt, Interpreter};
@@ -214,6 +216,10 @@ impl Shard {
         match self.restore(context.now) {
             Ok(committer) => {
                 self.committer = Some(committer);
+                // INVARIANT load-3: only the leader that began a load can keep it.
+                if self.state.is_loading {
+                    self.append_load_entry(context, LoadEntry::Undo, out);
+                }
                 Ok(())
             }
             Err(halt) => {
@@ -412,9 +418,13 @@ impl Shard {
     pub(crate) fn is_open(&self) -> bool {
         match self.committer {
             Some(_) => !self.tenure.split.is_closed,
-            None => self
-                .standing
-                .is_open(self.state.split.seal.as_ref(), self.applied()),
+            // INVARIANT load-2. The leader holds its requests back instead.
+            None => {
+                !self.state.is_loading
+                    && self
+                        .standing
+                        .is_open(self.state.split.seal.as_ref(), self.applied())
+            }
         }
     }
 
@@ -478,6 +488,29 @@ impl Shard {
                 server.import(origin, effects, replicated)
             });
         }
+    }
+
+    /// Returns whether this leader would log an import with `origin`.
+    pub(crate) fn expects_import(&self, origin: &Origin) -> bool {
+        matches!(self.standing.role, Role::Filling)
+            && origin.follows(self.tenure.split.rows.origin.as_ref())
+    }
+
+    /// Returns whether this leader has no locks, waiters, long evaluations or staged writes.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.committer.as_ref().is_some_and(Committer::is_unlocked)
+            && self.tenure.queues.is_empty()
+            && self.tenure.pacing.running().is_none()
+    }
+
+    /// Appends an entry of a load. The lock requires an [idle](Self::is_idle) leader.
+    pub(crate) fn append_load_entry(
+        &mut self,
+        context: Context,
+        entry: LoadEntry,
+        out: &mut Vec<Output>,
+    ) {
+        self.serve(context, out, |server| server.append_load_entry(entry));
     }
 
     /// Rebuilds the memory of a leader from the applied state.

@@ -1,7 +1,7 @@
 //! Streams a copy of a shard to a member that has none, or whose log is too far behind.
 //!
 //! The leader pins a snapshot of the engine, and sends the rows of its slot in chunks: first the
-//! state, then the history, so that watches can resume on the new copy. Up to [`WINDOW`] chunks are in
+//! state, then the recent history, so that watches can resume on the new copy. Up to [`WINDOW`] chunks are in
 //! flight. The receiver stores them in order, and confirms the last stored one. Each side thus holds a
 //! few chunks in memory, however large the shard is.
 //!

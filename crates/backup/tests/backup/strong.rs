@@ -21,10 +21,14 @@ use crate::support::{Memory, Single, run};
 const KEYS: usize = 1100;
 
 fn node_with_namespace() -> Single {
+    node_with_shards(2)
+}
+
+fn node_with_shards(shards: u32) -> Single {
     let node = Single::new(2);
     let policy = Policy {
         mode: Mode::Strong,
-        shards: Some(2),
+        shards: Some(shards),
         ..Policy::default()
     };
     node.node.namespace_admin().create("s", policy).unwrap();
@@ -88,6 +92,50 @@ fn incremental_backup_keeps_deletes_content_types_and_expiry_times() {
     let restored = Vec::from_iter(records(&copy).into_values().map(stored));
     let changed = ("<p>".into(), Some("text/html".to_owned()), Some(time));
     assert_eq!(restored, [changed, ("old".into(), None, None)]);
+}
+
+#[test]
+fn large_shard_is_ingested_if_the_restore_has_it_alone_and_empty() {
+    let (source, store) = (node_with_shards(1), Memory::default());
+    for (has_expiry, keys) in [(false, 0..50), (true, 20..22)] {
+        for key in keys {
+            let put = Put {
+                key: key.to_string().into(),
+                value: vec![key; 100_000].into(),
+                content_type: (key % 2 == 0).then(|| "image/png".to_owned()),
+                expiry: if has_expiry {
+                    Expiry::At {
+                        time: 4_000_000_000_000,
+                    }
+                } else {
+                    Expiry::Never
+                },
+                lease: None,
+            };
+            transact(&source, [Operation::Put { put }]);
+        }
+        let manifest = run(source.back_up(&store)).unwrap();
+        for (shards, has_key) in [(1, false), (1, true), (2, false)] {
+            let copy = node_with_shards(shards);
+            if has_key {
+                transact(&copy, [put(7, "client")]);
+            }
+            copy.restore(&store, &manifest.id).unwrap();
+            let stored =
+                |(key, one): (Bytes, Record)| (key, one.value, one.content_type, one.expires_at);
+            let restored = records(&copy);
+            assert!(has_key || restored.values().all(|one| one.version == 1));
+            assert!(
+                restored
+                    .into_iter()
+                    .map(stored)
+                    .eq(records(&source).into_iter().map(stored))
+            );
+            // With two shards, the hash seed decides whether a load begins.
+            let ingested = copy.node.engine().statistics().ingested_bytes;
+            assert!(shards == 2 || (ingested == 0) == has_key);
+        }
+    }
 }
 
 /// A source that overwrites all keys after the first page, and may then lose its snapshot.

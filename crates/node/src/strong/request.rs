@@ -193,6 +193,7 @@ impl Node {
                 read: PinnedRead::Keep { .. },
                 ..
             } => self.require(Feature::ScanProgress)?,
+            Request::Load { .. } => self.require(Feature::BulkTransfers)?,
             Request::Leases { .. } => self.require(Feature::Expire)?,
             Request::Queue { .. } => self.require(Feature::WaitQueues)?,
             Request::Lock(lock) => {

@@ -169,6 +169,9 @@ impl StrongMix {
         }
         if let Some(splits) = self.splits {
             settings.group.retire_after = splits.retire_after;
+            if splits.loads_keys {
+                settings.group.load_len_min = 0;
+            }
         }
         if self.tiny_limits {
             settings.jobs_max = 2;

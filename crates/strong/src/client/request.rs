@@ -7,8 +7,8 @@ use ringwood_protocol::Time;
 
 use crate::commit::home_shard;
 use crate::model::{
-    Condition, Event, Item, KeyRange, Lease, LeaseId, LeasePage, Page, PinnedRead, QueueRequest,
-    ReadMode, Record, Revision, RowPage, Scan, ShardId, Transaction, Verdict,
+    Condition, Event, Item, KeyRange, Lease, LeaseId, LeasePage, LoadStep, Page, PinnedRead,
+    QueueRequest, ReadMode, Record, Revision, RowPage, Scan, ShardId, Transaction, Verdict,
 };
 use crate::shard::ShardRequest;
 
@@ -81,6 +81,16 @@ pub enum Request {
         revision: Revision,
         /// The read. The response to [`PinnedRead::Keys`] is [`Response::ShardPage`].
         read: PinnedRead,
+    },
+    /// Takes one step of a load. The response is [`Response::Load`]. After any error the step may have taken
+    /// effect, and can be repeated.
+    Load {
+        /// The shard, which must own all the keys.
+        shard: ShardId,
+        /// The response to [`LoadStep::Begin`]. That step ignores it.
+        load: Revision,
+        /// The step.
+        step: LoadStep,
     },
 }
 
@@ -183,6 +193,8 @@ pub enum Response {
         /// Whether it is the waiter's turn.
         has_come: bool,
     },
+    /// The id of a load, which is also the revision that its records must have. `None` refuses the step.
+    Load(Option<Revision>),
     /// One page of the list of leases.
     Leases(LeasePage),
     /// A lease.
@@ -241,6 +253,7 @@ impl Layout {
             }
             Request::Lock(lock) => sharding.of_key(&lock.key),
             Request::Queue { shard, .. }
+            | Request::Load { shard, .. }
             | Request::Pinned { shard, .. }
             | Request::Snapshot { shard, .. } => *shard,
             Request::Scan(page) => self.home_of_range(&page.scan.range),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_wire::{encoded_fields, encoded_variants};
 
-use crate::model::{Error, Revision, ShardId, Transaction, Verdict};
+use crate::model::{Error, LoadStep, Revision, ShardId, Transaction, Verdict};
 
 /// One attempt to commit a transaction. Ids order attempts by age, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,6 +83,14 @@ pub enum Message {
         from: ShardId,
         receipt: Option<Receipt>,
     },
+    /// Like `Import`, with a `step` of a load that the child takes first. It needs peer protocol 15.
+    LoadImport {
+        origin: Bytes,
+        effects: Bytes,
+        step: LoadStep,
+    },
+    /// The child `from` cannot continue the load of `pass`.
+    LoadRefused { from: ShardId, pass: Revision },
 }
 
 encoded_variants!(Message {
@@ -94,6 +102,8 @@ encoded_variants!(Message {
     6 => Inquire { attempt, from, index },
     7 => Import { origin, effects },
     8 => Imported { from, receipt },
+    9 => LoadImport { origin, effects, step },
+    10 => LoadRefused { from, pass },
 });
 
 impl Message {

@@ -76,6 +76,7 @@ impl ClientRequest {
             Request::Transact(transaction) => transaction.size(),
             Request::Lock(lock) => lock.key.len() + lock.value.len(),
             Request::Get { key, .. } => key.len(),
+            Request::Load { step, .. } => step.size(),
             Request::Queue { request, .. } => request.size(),
             _ => 0,
         }

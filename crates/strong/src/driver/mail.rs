@@ -86,6 +86,9 @@ impl Mail {
             Self::Call(call) => MAIL_OVERHEAD + call.request.size(),
             Self::Commit(_, message) => match &**message {
                 commit::Message::Import { effects, .. } => MAIL_OVERHEAD + effects.len(),
+                commit::Message::LoadImport { effects, step, .. } => {
+                    MAIL_OVERHEAD + effects.len() + step.size()
+                }
                 commit::Message::Prepare { part, .. } => MAIL_OVERHEAD + part.size(),
                 _ => MAIL_OVERHEAD,
             },

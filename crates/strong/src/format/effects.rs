@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_wire::{Encoded, Malformed, Reader, Writer, encoded_fields, encoded_variants};
 
+use super::staged::{LOAD_PIECE, piece_key};
 use super::table::Table;
 use crate::model::{Change, CollectionId, DeleteCause, Event, KeyRange, Record, Revision, Usage};
 
@@ -165,6 +166,11 @@ impl Effects {
                 ..
             })
         )
+    }
+
+    /// Returns whether the effects make the keys of a load visible. They have no events for these keys.
+    pub(crate) fn keeps_load(&self) -> bool {
+        matches!(self.changes.first(), Some(Effect::Row { table: Table::Staged, key, value: None }) if *key == piece_key(LOAD_PIECE))
     }
 
     /// Returns the events in `range` of the entry with these effects at `revision`.

@@ -132,6 +132,16 @@ impl Origin {
         }
     }
 
+    /// Returns whether this is the next import for a child whose row is `old`.
+    pub(crate) fn follows(&self, old: Option<&Self>) -> bool {
+        match old {
+            None => self.number == 0,
+            Some(old) if old.stage >= Stage::Filled => false,
+            Some(old) if old.pass == self.pass => self.number == old.number + 1,
+            Some(old) => self.number == 0 && old.pass < self.pass,
+        }
+    }
+
     pub(crate) fn to_row(&self) -> Bytes {
         (FORMAT, self.clone()).to_vec().into()
     }

@@ -8,6 +8,9 @@
 use bytes::Bytes;
 use ringwood_wire::encoded_variants;
 
+/// The number of the piece that undoes a load. No staged write has that many pieces.
+pub(crate) const LOAD_PIECE: u64 = u64::MAX - 1;
+
 /// The state of a staged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
@@ -21,6 +24,14 @@ encoded_variants!(Progress {
     1 => Storing {},
     2 => Committed { next, count },
 });
+
+impl Progress {
+    /// The lock of a load.
+    pub(crate) const LOADING: Self = Self::Committed {
+        next: LOAD_PIECE,
+        count: LOAD_PIECE + 1,
+    };
+}
 
 /// Returns the row key of a piece.
 pub(crate) fn piece_key(number: u64) -> Bytes {

@@ -29,6 +29,7 @@ pub struct Host {
     pub(super) settings: Settings,
     pub(super) sending: Permits,
     pub(super) receiving: Permits,
+    pub(super) loading: Permits,
     /// The size of the entries that wait to be written or applied in all groups, in bytes.
     pub(super) backlog_len: AtomicUsize,
     pub(super) direct_reads: DirectReads,
@@ -45,6 +46,7 @@ impl Host {
             store,
             sending: Permits::new(settings.snapshots_max),
             receiving: Permits::new(settings.snapshots_max),
+            loading: Permits::new(2 * settings.snapshots_max),
             backlog_len: AtomicUsize::new(0),
             settings,
             direct_reads,
@@ -98,8 +100,11 @@ pub struct Settings {
     pub retire_after: Duration,
     /// The size of one shard's history above which entries are dropped early. Default: 256 MiB.
     pub history_len_max: u64,
-    /// The number of snapshots that a node sends at once, and that it receives at once. Default: 4.
+    /// The number of snapshots that a node sends at once, and that it receives at once. It takes part in
+    /// twice as many loads. Default: 4.
     pub snapshots_max: usize,
+    /// The size of a shard from which its split sends the keys past the children's logs. Default: 8 MiB.
+    pub load_len_min: u64,
     /// The work that the evaluation of a request, or the decoding of an entry, may do on the lane. More
     /// work becomes a job. Default: [`STEP_WORK`].
     pub step_work: usize,
@@ -123,6 +128,7 @@ impl Default for Settings {
             retire_after: limits::IDEMPOTENCY_WINDOW,
             history_len_max: 256 << 20,
             snapshots_max: 4,
+            load_len_min: 8 << 20,
             step_work: STEP_WORK,
             interpreter: &NoInterpreter,
         }

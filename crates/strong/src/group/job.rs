@@ -6,7 +6,8 @@ use ringwood_protocol::raft::Term;
 
 use super::replay::Step;
 use super::watchers::Backlog;
-use crate::log::{Entry, Member};
+use crate::load::Tables;
+use crate::log::{Entry, Member, Position};
 use crate::model::Error;
 use crate::shard::{self, DecodedEntry, RequestId};
 use crate::snapshot;
@@ -28,14 +29,14 @@ pub(crate) enum Length {
     Short,
     /// Some seconds.
     Long,
-    /// The job waits for the engine's flushes and compactions. The permits of snapshots bound their number.
+    /// The job waits for the engine's flushes and compactions. The permits of transfers bound their number.
     Unbounded,
 }
 
 /// The result of a [`Job`].
 #[derive(Debug)]
 pub struct JobResult {
-    /// Identifies the opening of the copy that started the job, or the slot of a load.
+    /// Identifies the opening of the copy that started the job, or the slot of a snapshot.
     pub(super) replica: u64,
     pub(super) done: Done,
 }
@@ -50,6 +51,11 @@ pub(super) enum Done {
     Replayed(Result<Box<Step>, Error>),
     Hashed(shard::DigestStep),
     Loaded(ringwood_lsm::Result<Box<snapshot::Load>>),
+    /// An order of the load with this base is carried out.
+    Ingested {
+        base: Position,
+        result: Result<Box<Tables>, Error>,
+    },
     /// The entries for a follower and the term of the entry before them, or `None` if the history
     /// has dropped them.
     Entries {
@@ -85,10 +91,10 @@ impl Job {
         }
     }
 
-    pub(super) fn load(slot: u64, write: impl FnOnce() -> Done + Send + 'static) -> Self {
+    pub(super) fn load(owner: u64, write: impl FnOnce() -> Done + Send + 'static) -> Self {
         Self {
             length: Length::Unbounded,
-            ..Self::new(slot, write)
+            ..Self::new(owner, write)
         }
     }
 

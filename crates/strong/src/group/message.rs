@@ -5,6 +5,7 @@ use ringwood_protocol::topology::Generation;
 use ringwood_types::NodeId;
 use ringwood_wire::{encoded_fields, encoded_variants};
 
+use crate::load;
 use crate::log::Position;
 use crate::log::{Entry, Member, entry_len};
 use crate::snapshot;
@@ -57,6 +58,10 @@ pub(super) enum Body {
     Compare { index: Index },
     /// The digest of the sender's state at `index`.
     Digest { index: Index, digest: u64 },
+    /// A part of a load.
+    Order { order: load::Order },
+    /// The response to an order.
+    Confirmation { confirmation: load::Confirmation },
 }
 
 encoded_variants!(Body {
@@ -71,6 +76,8 @@ encoded_variants!(Body {
     9 => Damaged { last },
     10 => Compare { index },
     11 => Digest { index, digest },
+    12 => Order { order },
+    13 => Confirmation { confirmation },
 });
 
 impl GroupMessage {
@@ -100,10 +107,10 @@ impl GroupMessage {
         }
     }
 
-    /// Returns whether the message belongs to a snapshot, and should not delay other traffic.
+    /// Returns whether the message belongs to a snapshot or a load, and should not delay other traffic.
     #[must_use]
     pub const fn is_bulk(&self) -> bool {
-        matches!(self.body, Body::Chunk { .. })
+        matches!(self.body, Body::Chunk { .. } | Body::Order { .. })
     }
 
     /// Returns an estimate of the size of the encoding, in bytes.
@@ -113,6 +120,7 @@ impl GroupMessage {
             + match &self.body {
                 Body::Raft { message, .. } => entries_of(message).iter().map(entry_len).sum(),
                 Body::Chunk { chunk } => chunk.size(),
+                Body::Order { order } => order.size(),
                 _ => 0,
             }
     }

@@ -3,7 +3,7 @@
 //! `storage` holds the log and the shard, and decides what each batch contains. `serve` routes
 //! requests, `peers` handles the messages of other members, `leadership` has the duties of a leader,
 //! `bulk_link` chooses the link for its appends, `split` connects a split to the view, and `inspect`
-//! describes the copy. `healing` replaces a damaged copy, and
+//! describes the copy. `load` takes keys past the log. `healing` replaces a damaged copy, and
 //! `comparison` finds one that differs from the others.
 
 mod bulk_link;
@@ -11,6 +11,7 @@ mod comparison;
 mod healing;
 mod inspect;
 mod leadership;
+mod load;
 mod peers;
 mod serve;
 mod split;
@@ -39,6 +40,7 @@ use super::watchers::Watchers;
 use super::{earliest, mix};
 use crate::format::Stage;
 use crate::injected_bugs::{Plant, is_planted};
+use crate::load::Receiver;
 use crate::log::{self, CopyRecord, Durable, Member, Position, Retention};
 use crate::model::{Error, Now};
 use crate::shard;
@@ -103,6 +105,9 @@ pub(super) struct Replica {
     /// Whether the slot has unreadable rows, or the copy is outvoted.
     is_damaged: bool,
     comparison: Option<Box<comparison::Comparison>>,
+    /// This member's part in a load, and the base of the latest load that has reached it.
+    ingesting: Option<Box<Receiver>>,
+    last_load: Position,
     /// The error that ends this opening of the copy.
     failure: Option<Error>,
 }
@@ -146,6 +151,8 @@ impl Replica {
         Ok(Self {
             is_damaged: host.store.is_damaged(record.slot),
             comparison: None,
+            ingesting: None,
+            last_load: Position::default(),
             storage: Storage::open(host, record, rows, shard, now)?,
             host: Arc::clone(host),
             token: mix(seed, 1),
@@ -218,6 +225,12 @@ impl Replica {
         if self.storage.shard.is_in_split() {
             self.review_split(turn);
         }
+        if self.is_loading() {
+            self.review_load(turn);
+        }
+        if self.ingesting.is_some() {
+            self.continue_ingestion(turn);
+        }
         self.serve_waiting(turn);
         self.barriers.expire(now, turn.out);
         self.evict(turn);
@@ -235,6 +248,7 @@ impl Replica {
             self.raft_deadline(),
             self.storage.next_deadline(),
             self.leadership.as_ref().and_then(Leadership::next_deadline),
+            self.ingesting.as_ref().map(|one| one.expires_at()),
             self.barriers.next_deadline(),
             self.reads.next_deadline(),
             self.watchers.next_deadline(),
@@ -292,6 +306,7 @@ impl Replica {
                 }
             }
             Done::Replayed(_) | Done::Loaded(_) => {}
+            Done::Ingested { base, result } => self.on_ingested(base, result, turn),
             Done::Hashed(step) => self.on_hashed(step, turn),
             Done::Preloaded => {
                 if let Some(leadership) = &mut self.leadership {
@@ -330,6 +345,13 @@ impl Replica {
     /// Returns whether the shard evaluates requests as the leader.
     fn is_serving(&self) -> bool {
         self.leadership.as_ref().is_some_and(|one| one.is_serving)
+    }
+
+    /// Returns whether this replica leads a load.
+    fn is_loading(&self) -> bool {
+        self.leadership
+            .as_ref()
+            .is_some_and(|one| one.loading.is_some())
     }
 
     fn raft_deadline(&self) -> Option<Time> {

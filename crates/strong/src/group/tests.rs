@@ -7,6 +7,7 @@ mod homes;
 #[cfg(feature = "plant")]
 mod injected_bugs;
 mod limits;
+mod load;
 mod members;
 mod programs;
 mod replay;

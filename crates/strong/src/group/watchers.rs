@@ -6,7 +6,7 @@
 //! The polls are indexed by their ranges and by their times. An entry touches only the polls of its
 //! keys, and the position of any other poll advances when that poll is answered.
 //!
-//! An entry that clears the shard does not list the keys that it deletes. A poll that meets one fails
+//! An entry that clears the shard or ends a load does not list its keys. A poll that meets one fails
 //! as if the history had been compacted up to it.
 //!
 //! An entry that changes a part of a string lacks its value. A waiting poll ends before that entry, and
@@ -344,9 +344,10 @@ fn effects_of(entry: &Entry) -> Result<Effects, Error> {
     encoded.map_or(Ok(Effects::default()), |one| log::decode("log entry", one))
 }
 
-/// Returns the events of an entry, or `None` if it clears the shard.
+/// Returns the events of an entry, or `None` if it clears the shard or ends a load.
 fn events_of(entry: &Entry) -> Result<Option<Vec<Event>>, Error> {
     let effects = effects_of(entry)?;
     let revision = log::revision(entry.index);
-    Ok((!effects.clears()).then(|| effects.into_events(revision, &KeyRange::ALL).collect()))
+    Ok((!effects.clears() && !effects.keeps_load())
+        .then(|| effects.into_events(revision, &KeyRange::ALL).collect()))
 }

@@ -104,6 +104,16 @@ impl History {
         segments.map(|segment| segment.len).sum()
     }
 
+    /// Returns the highest floor up to `stored` that keeps at least `len_min` bytes, if that drops a segment.
+    pub(crate) fn floor_keeping(&self, len_min: u64, stored: Index) -> Option<Position> {
+        let mut len = self.len();
+        let dropped = self.closed.iter().take_while(|segment| {
+            len -= segment.len;
+            len >= len_min && segment.last.index <= stored
+        });
+        dropped.last().map(|segment| segment.last)
+    }
+
     /// Returns whether the open segment has reached its share of the size limit.
     pub(crate) fn has_full_segment(&self, len_max: u64) -> bool {
         (self.open).is_some_and(|open| open.len >= len_max / u64::from(SEGMENTS))

@@ -275,6 +275,14 @@ fn split_8_released_parent_counts_as_lost() {
             assert_eq!(found, salvage_split(metadata, None, stages), "{stages:?}");
         }
     }
+
+    // An older copy that still has its rows is read instead.
+    let ((_directory, store), (sharding, mut table)) = (new_store(), begun());
+    store_copy(&store, 0, &["a", "x"], 1, &log[..1]);
+    store_copy(&store, 0, &[], 1, &log);
+    table.finish(0, 1, [1, 1]);
+    let found = salvage_all(&store, sharding.with_table(Some(table.into())), 0);
+    assert_eq!(found, ("ax".into(), false, Some(0)));
 }
 
 #[test]

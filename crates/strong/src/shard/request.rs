@@ -4,8 +4,8 @@ use bytes::Bytes;
 use ringwood_wire::encoded_variants;
 
 use crate::model::{
-    Event, KeyRange, Lease, LeaseId, LeasePage, Page, PinnedRead, QueueRequest, ReadMode, Record,
-    Revision, RowPage, Scan, Transaction, Verdict,
+    Event, KeyRange, Lease, LeaseId, LeasePage, LoadStep, Page, PinnedRead, QueueRequest, ReadMode,
+    Record, Revision, RowPage, Scan, Transaction, Verdict,
 };
 
 /// The number that the caller gave a request. It is unique among the shard's unanswered requests.
@@ -45,6 +45,8 @@ pub enum ShardRequest {
     },
     /// Passes `request` to the leader's wait queues. The response is a turn.
     Queue { request: QueueRequest },
+    /// Takes a `step` of the `load` that an earlier response has named. It needs peer protocol 15.
+    Load { load: Revision, step: LoadStep },
 }
 
 encoded_variants!(ShardRequest {
@@ -57,6 +59,7 @@ encoded_variants!(ShardRequest {
     7 => ReadPinned { read, revision },
     60 => Queue { request },
     70 => Leases { from, limit },
+    80 => Load { load, step },
 });
 
 impl ShardRequest {
@@ -88,7 +91,7 @@ impl ShardRequest {
     }
 
     /// Returns whether the request can change keys or leases. The outcome of any other request is
-    /// never unknown.
+    /// never unknown. A load does not count, because its last step must pass the writes that wait for it.
     #[must_use]
     pub fn is_write(&self) -> bool {
         match self {
@@ -107,6 +110,7 @@ impl ShardRequest {
             Self::Events { range, .. } => range.size(),
             Self::ReadPinned { read, .. } => read.size(),
             Self::Queue { request } => request.size(),
+            Self::Load { step, .. } => step.size(),
             Self::Lease { .. } | Self::Leases { .. } => 0,
         }
     }
@@ -138,6 +142,8 @@ pub enum ShardResponse {
     Rows { page: RowPage },
     /// Whether a waiter's turn `has_come`.
     Turn { has_come: bool },
+    /// The id of a `load`, or `None` if the shard refuses the step.
+    Load { load: Option<Revision> },
 }
 
 encoded_variants!(ShardResponse {
@@ -149,4 +155,5 @@ encoded_variants!(ShardResponse {
     6 => Rows { page },
     60 => Turn { has_come },
     70 => Leases { page },
+    80 => Load { load },
 });

@@ -5,6 +5,7 @@
 //! are appended in the same step, so a task holds no locks. `offload` handles the tasks that are too
 //! long for one step.
 
+pub(super) mod load;
 mod merge;
 mod offload;
 mod reads;
@@ -101,8 +102,8 @@ impl Server<'_> {
             ShardRequest::Lease { lease, keep_alive } => Work::Lease { lease, keep_alive },
             ShardRequest::Leases { from, limit } => self.select_leases(from, limit),
             ShardRequest::Queue { request } => Work::Queue(request),
-            ShardRequest::Events { .. } => {
-                let error = Error::invalid("events are read from the log, not from the shard");
+            ShardRequest::Events { .. } | ShardRequest::Load { .. } => {
+                let error = Error::invalid("the group serves events and loads, not the shard");
                 return self.turn.respond(id, Err(error), Barrier::None);
             }
         };

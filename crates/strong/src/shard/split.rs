@@ -1,6 +1,6 @@
 //! The handover of a shard's span to two new shards, its *children*.
 //!
-//! The parent's leader copies its rows into the children's logs while it serves. It then *seals* the
+//! The parent's leader copies its rows into the children while it serves. It then *seals* the
 //! shard, sends the last changes, and asks the metadata group to finish the split. That group alone
 //! decides between a finish and an abort. `docs/internals/strong-splits.md` describes the steps.
 //!
@@ -10,7 +10,7 @@
 //!
 //! # Invariants
 //! - `split-1`: after the imports of a step, a child has exactly its part of that step's state, up to
-//!   the copier's position.
+//!   the copier's position. The keys of an unfinished load are not visible yet.
 //! - `split-2`: an import leaves the parent only when the state that it was read from is committed.
 //! - `split-3`: a parent seals only without prepared transactions and staged writes. After the seal,
 //!   it changes no copied row and serves no read of its keys.
@@ -23,6 +23,7 @@
 //! - `split-8`: only a retired parent releases its rows. Its events stay readable, and the entry marks the
 //!   copy, so that no recovery takes it for a source of keys.
 
+mod chunks;
 mod congestion;
 mod copier;
 mod coupling;

@@ -54,6 +54,8 @@ pub(super) struct State {
     /// The locks of the transactions that are prepared at `applied`, by the key of their row. A
     /// committed staged write has the empty key.
     locks: BTreeMap<Bytes, LockSet>,
+    /// Whether a load has locked the shard at `applied`. The keys then differ between the copies.
+    pub(super) is_loading: bool,
     /// The rows of the split table at `applied`.
     pub(super) split: SplitRows,
     /// Empty unless this replica leads.
@@ -86,6 +88,7 @@ pub(crate) struct DecodedEntry {
 #[derive(Debug)]
 enum CachedChange {
     Locks(Bytes, Option<LockSet>),
+    Staged(Option<Progress>),
     Split(Bytes, Option<Bytes>),
 }
 
@@ -111,8 +114,12 @@ impl State {
         let usage = view.row(Table::Usage, &[])?.unwrap_or_default();
         let prepared = view.rows::<PreparedRow>(Table::Prepared)?.into_iter();
         let mut locks = BTreeMap::from_iter(prepared.map(|(key, row)| (key, row.locks)));
-        let staged = view.row(Table::Staged, &[])?.and_then(locks_of_staged);
-        locks.extend(staged.map(|all| (Bytes::new(), all)));
+        let staged = view.row(Table::Staged, &[])?;
+        locks.extend(
+            staged
+                .and_then(locks_of_staged)
+                .map(|all| (Bytes::new(), all)),
+        );
         let mut split = SplitRows::default();
         for key in [Origin::KEY, Seal::KEY] {
             if let Some(row) = view.bytes(Table::Split, key)? {
@@ -123,6 +130,7 @@ impl State {
         }
         Ok(Self {
             locks,
+            is_loading: staged == Some(Progress::LOADING),
             split,
             store,
             slot,
@@ -298,6 +306,13 @@ impl State {
         match change {
             CachedChange::Locks(key, Some(locks)) => drop(self.locks.insert(key, locks)),
             CachedChange::Locks(key, None) => drop(self.locks.remove(&key)),
+            CachedChange::Staged(progress) => {
+                self.is_loading = progress == Some(Progress::LOADING);
+                self.change_cached(CachedChange::Locks(
+                    Bytes::new(),
+                    progress.and_then(locks_of_staged),
+                ));
+            }
             CachedChange::Split(key, row) => drop(self.split.set(&key, row.as_deref())),
         }
     }
@@ -440,10 +455,7 @@ fn cached_change(effect: &Effect) -> Option<Result<CachedChange, Error>> {
     if *table == Table::Staged {
         return key.is_empty().then(
             || match value.as_deref().map(Progress::decode).transpose() {
-                Ok(progress) => Ok(CachedChange::Locks(
-                    Bytes::new(),
-                    progress.and_then(locks_of_staged),
-                )),
+                Ok(progress) => Ok(CachedChange::Staged(progress)),
                 Err(_) => Err(malformed(Table::Staged)),
             },
         );

@@ -98,6 +98,12 @@ impl<'a> View<'a> {
         self
     }
 
+    /// Keeps the blocks that the view reads out of the cache.
+    pub(super) const fn without_caching(mut self) -> Self {
+        self.options.fill_cache = false;
+        self
+    }
+
     /// Returns a revision at which all reads so far would have had the same results. It is
     /// uncommitted only if one of them has met an uncommitted change.
     pub(super) fn revision(&self) -> Revision {

@@ -13,7 +13,7 @@ use ringwood_protocol::raft::Index;
 use super::chunk::RowsBuilder;
 use super::{Chunk, Content, IDLE_MAX, Permit, Receipt, WINDOW};
 use crate::format::Slot;
-use crate::log::{Store, entry_key, seek, unreadable};
+use crate::log::{Position, Store, entry_key, seek, unreadable};
 use crate::model::Error;
 
 /// The oldest unconfirmed chunk is sent again after this time without a receipt.
@@ -72,12 +72,14 @@ pub(crate) enum Step {
 }
 
 impl Outgoing {
-    /// Starts to send the copy in `slot`, whose stored state includes at least `held_after`.
+    /// Starts to send the copy in `slot`, whose stored state includes at least `held_after`. The history
+    /// starts after `floor`, or later.
     pub(crate) fn start(
         store: &Store,
         slot: Slot,
         transfer: u64,
         held_after: Index,
+        floor: Option<Position>,
         chunks: ChunkOptions,
         permit: Permit,
     ) -> Self {
@@ -90,7 +92,7 @@ impl Outgoing {
             chunks,
             applied: Index::ZERO,
             floor: Index::ZERO,
-            next: Next::Offer,
+            next: Next::Offer(floor),
             _permit: permit,
         };
         Self {
@@ -232,7 +234,7 @@ pub(crate) struct Cursor {
     chunks: ChunkOptions,
     /// The applied index of the snapshot. Later entries may be uncommitted, and are not sent.
     applied: Index,
-    /// The floor of the snapshot. Rows up to it serve only a replay on this node, and are not sent.
+    /// The floor of the snapshot. Rows up to it are not sent.
     floor: Index,
     next: Next,
     _permit: Permit,
@@ -241,7 +243,8 @@ pub(crate) struct Cursor {
 /// The kind of the next chunk, and the engine key at which it starts.
 #[derive(Debug)]
 enum Next {
-    Offer,
+    /// With the lowest floor to offer.
+    Offer(Option<Position>),
     State(Vec<u8>),
     Log(Vec<u8>),
     End,
@@ -283,9 +286,10 @@ impl Cursor {
         let mut rows = RowsBuilder::default();
         let (content, next) = match &self.next {
             Next::End => unreachable!("a finished cursor is not read"),
-            Next::Offer => {
+            Next::Offer(floor) => {
                 let record = self.store.record(self.slot, &self.options())?;
-                let (applied, floor) = (record.applied, record.floor);
+                let floor = floor.filter(|one| one.index > record.floor.index);
+                let (applied, floor) = (record.applied, floor.unwrap_or(record.floor));
                 (self.applied, self.floor) = (applied.position.index, floor.index);
                 (Content::Offer { applied, floor }, Next::State(first_key))
             }

@@ -14,6 +14,7 @@ use crate::queue::{MILLI, SECOND};
 const SPLITS: SplitMix = SplitMix {
     is_ranged: false,
     has_planner: false,
+    loads_keys: false,
     act_every: 250 * MILLI,
     retire_after: Duration::ZERO,
     full_disk: 0.0,
@@ -27,6 +28,7 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Option<Mix> {
     (mix.faults_for, strong.keys) = (2 * SECOND, 4);
     match bug {
         Bug::ImportRestampsRevision => {}
+        Bug::LoadKeptWithoutReplicas | Bug::LoadConfirmedBeforeTables => splits.loads_keys = true,
         Bug::FinishWithoutSeal
         | Bug::FinishBeforeTail
         | Bug::SealIgnoresPrepared

@@ -12,6 +12,8 @@ pub struct SplitMix {
     pub is_ranged: bool,
     /// Whether the metadata leader also splits by size, and balances the nodes.
     pub has_planner: bool,
+    /// Whether the keys bypass the children's logs, however small the parent is.
+    pub loads_keys: bool,
     /// Mean time between two actions of the operator.
     pub act_every: Moment,
     /// The least time for which a retired parent remains.
@@ -65,6 +67,7 @@ impl Mix {
             full_disk: *random.pick(&[0.0, 0.0, 0.3]),
             seal_faults: faults[random.index(faults.len())],
             merges: None,
+            loads_keys: self.seed % 3 != 2,
         };
         let strong = self.strong.map(|strong| strong.with_splits(splits));
         Self { strong, ..self }

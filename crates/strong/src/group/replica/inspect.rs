@@ -81,6 +81,7 @@ impl Replica {
 
     pub(in super::super) fn should_keep_leader(&self) -> bool {
         self.storage.shard.has_pins()
+            || self.is_loading()
             || self
                 .leadership
                 .as_ref()

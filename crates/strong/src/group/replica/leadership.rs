@@ -14,6 +14,7 @@ use super::super::interface::{Output, Request, Settings};
 use super::super::job::{Done, Job};
 use super::super::steering::{Situation, Step};
 use super::bulk_link::BulkLink;
+use super::load::Loading;
 use super::{Replica, Turn};
 use crate::log::{self, Command, Entry, Member};
 use crate::model::Error;
@@ -56,6 +57,7 @@ pub(super) struct Leadership {
     kept_len: usize,
 
     pub(super) snapshots: BTreeMap<Member, Outgoing>,
+    pub(super) loading: Option<Box<Loading>>,
     pub(super) paused: BTreeMap<Member, Pause>,
     pub(super) bulk_link: BulkLink,
     /// The followers whose disk is full, with Raft's time at which that knowledge expires.
@@ -148,7 +150,8 @@ impl Leadership {
     pub(super) fn next_deadline(&self) -> Option<Time> {
         let snapshots = self.snapshots.values().map(Outgoing::next_deadline);
         let delayed = self.delayed.front().map(|request| request.deadline);
-        earliest(snapshots.chain([delayed, self.report.map(|(_, at)| at)]))
+        let load = self.loading.as_ref().map(|one| one.review_at);
+        earliest(snapshots.chain([delayed, load, self.report.map(|(_, at)| at)]))
     }
 }
 
@@ -215,6 +218,9 @@ impl Replica {
     pub(super) fn resign(&mut self, now: Time, out: &mut Output) {
         if let Some(leadership) = self.leadership.take() {
             self.barriers.on_deposed(now, leadership.term, out);
+            if let Some(mut loading) = leadership.loading {
+                loading.dismiss(Error::NotLeader, out);
+            }
             let delayed = leadership.delayed.into_iter();
             (out.responses).extend(delayed.map(|request| (request.id, Err(Error::NotLeader))));
         }

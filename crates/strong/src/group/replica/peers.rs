@@ -56,6 +56,12 @@ impl Replica {
                 let (until, beat_at) = (now.after(PAUSE), now);
                 (leadership.paused.entry(from)).or_insert(Pause { until, beat_at });
             }
+            (Body::Order { order }, _) => self.on_order(from, order, turn),
+            (Body::Confirmation { confirmation }, Some(leadership)) => {
+                if let Some(loading) = &mut leadership.loading {
+                    loading.on_confirmation(now, from, confirmation);
+                }
+            }
             (Body::Receipt { receipt }, Some(leadership)) => {
                 if let Some(snapshot) = leadership.snapshots.get_mut(&from) {
                     snapshot.on_receipt(now, receipt);
@@ -278,6 +284,7 @@ impl Replica {
             record.slot,
             mix(self.token, self.snapshots_started),
             self.storage.stored(),
+            self.storage.snapshot_floor(),
             chunks,
             permit,
         );

@@ -65,12 +65,19 @@ impl Replica {
 
     pub(in super::super) fn deliver(&mut self, message: commit::Message, turn: &mut Turn<'_>) {
         self.stay_awake(turn);
-        if let commit::Message::Import { origin, effects } = &message {
-            self.import(origin, effects, turn);
-        } else if self.is_serving() {
-            self.call_shard(turn, None, |shard, context, out| {
+        match message {
+            commit::Message::Import { origin, effects } => {
+                self.import(&origin, effects, None, turn)
+            }
+            commit::Message::LoadImport {
+                origin,
+                effects,
+                step,
+            } => self.import(&origin, effects, Some(step), turn),
+            _ if self.is_serving() => self.call_shard(turn, None, |shard, context, out| {
                 shard.deliver(context, message, out);
-            });
+            }),
+            _ => {}
         }
     }
 
@@ -227,6 +234,9 @@ impl Replica {
                 let events = Collector::new(range.clone(), after, len_max as usize);
                 self.watch(id, events, until.min(deadline), turn);
             }
+            ShardRequest::Load { load, ref step } => {
+                self.request_load(id, deadline, load, step.clone(), turn)
+            }
             _ => {
                 self.requests += 1;
                 let is_buffered = request.durability == Durability::Buffered && self.is_alone();
@@ -310,7 +320,7 @@ impl Replica {
     }
 
     /// INVARIANT group-2
-    fn hold(&mut self, held: Held, barrier: Barrier, out: &mut Output) {
+    pub(super) fn hold(&mut self, held: Held, barrier: Barrier, out: &mut Output) {
         let (revision, has_appended) = match barrier {
             Barrier::None => return held.release(out),
             _ if !self.is_serving() => return held.fail(Error::NotLeader, out),

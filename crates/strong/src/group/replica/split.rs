@@ -1,11 +1,14 @@
 //! Connects the shard's part in a split to the view, to Raft and to the metadata group.
 
+use bytes::Bytes;
 use ringwood_protocol::topology::Feature;
+use ringwood_wire::Encoded;
 
 use super::{Replica, Turn};
+use crate::format::Origin;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log;
-use crate::model::Revision;
+use crate::model::{LoadStep, Revision};
 use crate::shard::{Role, Shard, SplitSettings};
 
 impl Replica {
@@ -42,6 +45,10 @@ impl Replica {
                 .message_len_max
                 .min(settings.entry_len_max)
                 .div_ceil(2),
+            load_len_min: self
+                .host
+                .supports(Feature::BulkTransfers)
+                .then_some(settings.load_len_min),
             retention: settings.retire_after.max(turn.config.history),
             release_after: (self.host.supports(Feature::ReleasedShards))
                 .then_some(settings.retire_after),
@@ -56,13 +63,32 @@ impl Replica {
 
     /// Passes an import to the shard. The parent repeats one that a busy leader drops.
     #[cold]
-    pub(super) fn import(&mut self, origin: &[u8], effects: &[u8], turn: &mut Turn<'_>) {
-        if self.accepts_writes(turn.time()) {
-            let replicated = self.replicated(turn);
-            self.call_shard(turn, None, |shard, context, out| {
-                shard.import(context, origin, effects, replicated, out)
-            });
+    pub(super) fn import(
+        &mut self,
+        origin: &[u8],
+        effects: Bytes,
+        step: Option<LoadStep>,
+        turn: &mut Turn<'_>,
+    ) {
+        if !self.accepts_writes(turn.time()) {
+            return;
         }
+        if let Ok(next) = Origin::decode(origin)
+            && self.storage.shard.expects_import(&next)
+        {
+            match step {
+                Some(step) => return self.import_load(next, effects, step, turn.time()),
+                None => self.cancel_import_load(turn),
+            }
+        }
+        self.log_import(origin, &effects, turn);
+    }
+
+    pub(super) fn log_import(&mut self, origin: &[u8], effects: &[u8], turn: &mut Turn<'_>) {
+        let replicated = self.replicated(turn);
+        self.call_shard(turn, None, |shard, context, out| {
+            shard.import(context, origin, effects, replicated, out)
+        });
     }
 
     /// Returns the revision at which a poll for the events after `after` starts, and whether it may wait.

@@ -139,6 +139,26 @@ impl Storage {
         self.stored
     }
 
+    /// Returns whether the entry at `index` is applied and its state is stored. Otherwise that state is written
+    /// without the usual delay.
+    pub(super) fn store_through(&mut self, index: Index) -> bool {
+        let is_applied = self.applied.position.index >= index;
+        if is_applied && self.stored < index && self.state != StateWrite::Unneeded {
+            self.state = StateWrite::Due;
+        }
+        is_applied && self.stored >= index
+    }
+
+    /// Returns the last entry that a snapshot leaves out of its history, if any.
+    ///
+    /// The log is not compressed, so a long history would cost more than the state. A watcher that is that far
+    /// behind reads from another replica, or scans again.
+    pub(super) fn snapshot_floor(&self) -> Option<Position> {
+        let len = (self.shard.usage().bytes.unsigned_abs() / 4)
+            .max(self.host.settings.history_len_max / 8);
+        self.history.floor_keeping(len, self.stored)
+    }
+
     /// Returns whether too many entries wait to be written or applied, here or in all groups.
     pub(super) fn is_backlogged(&self) -> bool {
         let len_max = self.host.settings.backlog_len_max;

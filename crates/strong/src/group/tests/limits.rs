@@ -145,3 +145,25 @@ fn large_entries_take_the_request_link_while_the_bulk_link_is_dead() {
         assert!(cluster.now.since(began) < limit);
     }
 }
+
+#[test]
+fn a_snapshot_has_only_the_recent_part_of_a_large_history() {
+    let mut cluster = Cluster::new(1, 3, 3);
+    cluster.settings.history_len_max = 64 << 10;
+    cluster.crash(0);
+    cluster.start(0);
+    let write = |_| revision_of(cluster.call_leader(put("a", vec![7; 1000])));
+    let revisions = Vec::from_iter((0..40).map(write));
+    cluster.wipe(2);
+    cluster.converge();
+    let floor = cluster.status(2).floor;
+    assert!((revisions[25]..revisions[33]).contains(&floor));
+    let (events, _) = events_of(cluster.call(2, events_after(floor, 0)));
+    assert_eq!(events, events_of(cluster.call(0, events_after(floor, 0))).0);
+    let older = events_after(revisions[0], 0);
+    assert_eq!(
+        cluster.call(2, older.clone()),
+        Err(Error::HistoryCompacted { floor })
+    );
+    assert_eq!(events_of(cluster.call(0, older)).0.len(), 39);
+}

@@ -67,6 +67,9 @@ impl Server<'_> {
             (Message::Imported { from, receipt }, Some(handover), _) => {
                 handover.on_imported(now.monotonic, from, receipt);
             }
+            (Message::LoadRefused { from, pass }, Some(handover), _) => {
+                handover.on_load_refused(from, pass)
+            }
             (Message::Prepare { attempt, .. }, ..) if refuses_prepares => {
                 let vote = match self.standing.role {
                     // The caller repeats the request, and the coordinator plans it again.
@@ -99,13 +102,7 @@ impl Server<'_> {
         let (from, parent, pass, number) = (self.turn.shard, new.parent, new.pass, new.number);
         let old = self.turn.tenure.split.rows.origin.as_ref();
         if old != Some(&new) {
-            let is_next = match old {
-                None => number == 0,
-                Some(old) if old.stage >= Stage::Filled => false,
-                Some(old) if old.pass == pass => number == old.number + 1,
-                Some(old) => number == 0 && old.pass < pass,
-            };
-            if !is_next {
+            if !new.follows(old) {
                 return;
             }
             if self.turn.context.is_disk_full {
@@ -279,14 +276,23 @@ impl Server<'_> {
                 });
             }
             _ if split.is_closed => return None,
-            _ => Box::new(Handover::new(
-                now,
-                self.turn.shard,
-                division,
-                self.turn.context.last_index,
-                settings.chunk_len,
-                self.turn.context.has_lease_tables,
-            )),
+            earlier => {
+                let is_first = earlier.is_none_or(|one| one.children != children);
+                if !is_first {
+                    // A later pass needs a higher revision.
+                    self.turn.append(Effects::default(), false);
+                }
+                let len = self.turn.state.usage().bytes.unsigned_abs();
+                let loads_keys = is_first && settings.load_len_min.is_some_and(|min| len >= min);
+                Box::new(Handover::new(
+                    now,
+                    self.turn.shard,
+                    division,
+                    &self.turn.context,
+                    settings.chunk_len,
+                    loads_keys,
+                ))
+            }
         };
         if self.turn.context.is_disk_full {
             handover.fail(AbortReason::DiskFull);

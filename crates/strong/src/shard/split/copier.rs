@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_protocol::topology::AbortReason;
-use ringwood_wire::Encoded;
 
+use super::chunks::{Chunk, Chunks};
 use super::leases::Homes;
 use super::standing::Division;
 use crate::format::{Deadline, Effect, Effects, Expiring, Table, lease_of_key};
@@ -57,6 +57,7 @@ pub(super) struct Copier {
     /// Whether every member can read the home of a moved lease.
     may_move_leases: bool,
     homes: Homes,
+    output: [Chunks; 2],
     /// The first row that has not been copied, or `None` after the last table.
     cursor: Option<(Table, Bytes)>,
     /// The collections whose heads have been sent, with the range of their unsent elements.
@@ -73,10 +74,8 @@ pub(in crate::shard) struct Step {
     chunk_len: usize,
     /// The bytes that the step may still read beyond the cursor.
     budget: usize,
-    /// Each child's last chunk, and its size.
-    open: [(Effects, usize); 2],
-    /// The encoded [`Effects`] for each child, in order. A step yields at least one for each.
-    pub(super) chunks: [Vec<Bytes>; 2],
+    /// The imports for each child, in order. A step yields at least one for each.
+    pub(super) chunks: [Vec<Chunk>; 2],
     /// Set if the split cannot continue.
     pub(super) failure: Option<AbortReason>,
 }
@@ -103,11 +102,12 @@ impl Changed {
 }
 
 impl Copier {
-    pub(super) fn new(division: Division, may_move_leases: bool) -> Self {
+    pub(super) fn new(division: Division, may_move_leases: bool, loads_keys: bool) -> Self {
         Self {
             division,
             may_move_leases,
             homes: Homes::default(),
+            output: [loads_keys; 2].map(Chunks::new),
             cursor: Some((Table::Keys, Bytes::new())),
             unfinished: BTreeMap::new(),
             previous: None,
@@ -127,7 +127,6 @@ impl Copier {
             budget: chunk_len + changed.len,
             changed,
             chunk_len,
-            open: Default::default(),
             chunks: Default::default(),
             failure: None,
         }
@@ -142,7 +141,7 @@ impl Step {
     /// INVARIANT split-1: brings the children from the previous step's state to `state`.
     pub(in crate::shard) fn run(&mut self, state: &Arc<Frozen>) {
         let (view, previous) = (
-            state.view(),
+            state.view().without_caching(),
             self.copier.previous.replace(Arc::clone(state)),
         );
         let budget = self.budget;
@@ -156,8 +155,12 @@ impl Step {
             tracing::warn!(error = %halt.into_error(), "cannot read a shard; aborting its split");
             self.failure = Some(AbortReason::Stalled);
         }
-        self.close_chunk(0);
-        self.close_chunk(1);
+        let has_all_keys = !matches!(self.copier.cursor, Some((Table::Keys, _)));
+        self.chunks = self
+            .copier
+            .output
+            .each_mut()
+            .map(|one| one.take(has_all_keys));
     }
 
     /// Chooses the child of each lease. This comes first, so that a lease aborts the split before the copy.
@@ -282,11 +285,31 @@ impl Step {
             );
         }
         let side = self.copier.division.side_of_key(&key);
-        let record = found.record(Bytes::copy_from_slice)?;
+        let loads_keys = self.copier.output[side].loads_keys();
+        // A stored row goes into a load as it is, so its value needs no copy.
+        let (stored, mut stored_len) = (found.encoded().filter(|_| loads_keys), 0);
+        let record = found.record(|value| match stored {
+            Some(_) => {
+                stored_len = value.len();
+                Bytes::new()
+            }
+            None => Bytes::copy_from_slice(value),
+        })?;
         if let Some(id) = record.as_ref().and_then(elements_of) {
             self.copier.unfinished.insert((id, side), id.rows());
         }
-        self.push_key(side, key, None, record);
+        match record {
+            Some(record) if loads_keys => {
+                let mut usage = usage_change(&key, None, Some((&record).into()));
+                usage.bytes += (stored_len as u64).cast_signed();
+                let output = self.reserve(side, key.len() + record.value.len() + stored_len, usage);
+                match stored {
+                    Some(row) => output.keys.push_stored(&key, row),
+                    None => output.keys.push(&key, &record),
+                }
+            }
+            record => self.push_key(side, key, None, record),
+        }
         Ok(())
     }
 
@@ -334,20 +357,19 @@ impl Step {
     }
 
     fn push(&mut self, side: Side, effect: Effect, usage: Usage) {
-        let (len, open_len) = (ROW_OVERHEAD + effect.size(), self.open[side].1);
-        if open_len > 0 && open_len + len > self.chunk_len {
-            self.close_chunk(side);
-        }
-        self.budget = self.budget.saturating_sub(len);
-        let (chunk, chunk_len) = &mut self.open[side];
-        chunk.changes.push(effect);
-        chunk.usage += usage;
-        *chunk_len += len;
+        self.reserve(side, effect.size(), usage)
+            .effects
+            .changes
+            .push(effect);
     }
 
-    fn close_chunk(&mut self, side: Side) {
-        let (chunk, _) = std::mem::take(&mut self.open[side]);
-        self.chunks[side].push(chunk.to_vec().into());
+    /// Counts a row of `len` bytes, and returns the output that must take it.
+    fn reserve(&mut self, side: Side, len: usize, usage: Usage) -> &mut Chunks {
+        let (output, len) = (&mut self.copier.output[side], ROW_OVERHEAD + len);
+        self.budget = self.budget.saturating_sub(len);
+        output.reserve(len, self.chunk_len);
+        output.effects.usage += usage;
+        output
     }
 }
 

@@ -5,15 +5,15 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_wire::Encoded;
 
+use super::chunks::Chunk;
 use super::congestion::Congestion;
 use crate::commit::{Message, Receipt};
-use crate::format::{Effects, Origin, Stage};
+use crate::format::{Origin, Stage};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Revision, ShardId};
+use crate::model::{LoadStep, Revision, ShardId};
 
 /// The bounds of the pause before an import is sent again.
 const RESEND_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -22,8 +22,8 @@ const RESEND_PAUSE_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Feed {
     pub(super) child: ShardId,
-    /// The unconfirmed imports: the child's row after each one, and its effects.
-    queue: VecDeque<(Origin, Bytes)>,
+    /// The unconfirmed imports: the child's row after each one, and its content.
+    queue: VecDeque<(Origin, Chunk)>,
     /// The row of the newest import.
     last: Origin,
     send_at: Time,
@@ -43,7 +43,7 @@ impl Feed {
     pub(super) fn new(now: Time, child: ShardId, first: Origin) -> Self {
         Self {
             child,
-            queue: [(first.clone(), Effects::default().to_vec().into())].into(),
+            queue: [(first.clone(), Chunk::without_effects(None))].into(),
             last: first,
             send_at: now,
             congestion: Congestion::default(),
@@ -59,8 +59,15 @@ impl Feed {
         self.queue.len()
     }
 
+    /// Returns whether the import in flight belongs to a load of `pass`.
+    pub(super) fn is_loading(&self, pass: Revision) -> bool {
+        self.queue
+            .front()
+            .is_some_and(|(origin, chunk)| origin.pass == pass && chunk.step.is_some())
+    }
+
     /// Queues the chunks of a step at the revision `through`. The last one takes the child to `stage`.
-    pub(super) fn extend(&mut self, chunks: Vec<Bytes>, through: Revision, stage: Stage) {
+    pub(super) fn extend(&mut self, chunks: Vec<Chunk>, through: Revision, stage: Stage) {
         let last_number = self.last.number + chunks.len() as u64;
         self.last.through = through;
         for chunk in chunks {
@@ -74,22 +81,29 @@ impl Feed {
 
     /// Returns the oldest import, if it is new or its receipt is overdue, and the revision of its rows.
     pub(super) fn poll(&mut self, now: Time) -> Option<(ShardId, Message, Revision)> {
-        let (origin, effects) = self.queue.front().filter(|_| self.send_at <= now)?;
+        let (origin, Chunk { effects, step }) =
+            self.queue.front().filter(|_| self.send_at <= now)?;
         let pause = (now.since(self.confirmed_at) / 2).clamp(RESEND_PAUSE_MIN, RESEND_PAUSE_MAX);
         // Copies of one large value must not fill the link.
-        let mebibytes = u32::try_from(effects.len() >> 20).unwrap_or(u32::MAX);
+        let len = effects.len() + step.as_ref().map_or(0, LoadStep::size);
+        let mebibytes = u32::try_from(len >> 20).unwrap_or(u32::MAX);
         self.send_at = now.after(pause + RESEND_PAUSE_MIN * mebibytes);
         self.congestion.on_sent(now);
-        let message = Message::Import {
-            origin: origin.to_vec().into(),
-            effects: effects.clone(),
+        let (through, origin, effects) = (origin.through, origin.to_vec().into(), effects.clone());
+        let message = match step.clone() {
+            Some(step) => Message::LoadImport {
+                origin,
+                effects,
+                step,
+            },
+            None => Message::Import { origin, effects },
         };
-        Some((self.child, message, origin.through))
+        Some((self.child, message, through))
     }
 
     /// Returns whether `receipt` confirms the import in flight.
     pub(super) fn confirm(&mut self, now: Time, receipt: &Receipt) -> bool {
-        let is_named = |(sent, _): &mut (Origin, Bytes)| {
+        let is_named = |(sent, _): &mut (Origin, Chunk)| {
             (sent.pass, sent.number) == (receipt.pass, receipt.number)
         };
         let Some((origin, _)) = self.queue.pop_front_if(is_named) else {

@@ -15,6 +15,7 @@ use crate::commit::{Message, Receipt};
 use crate::format::{Effects, Origin, Stage};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Revision, ShardId};
+use crate::shard::interface::Context;
 
 /// A complete copy takes a step at least this often, which shows that the children still respond.
 const IDLE_STEP: Duration = Duration::from_millis(100);
@@ -51,6 +52,7 @@ pub(in crate::shard) struct Handover {
     /// When the copy first became complete.
     copied_at: Option<Time>,
     phase: Phase,
+    is_load_refused: bool,
     failure: Option<AbortReason>,
 }
 
@@ -69,19 +71,19 @@ enum Phase {
 }
 
 impl Handover {
-    /// Starts a pass at the leader's last entry, `pass`. A committed `pass` exceeds all earlier ones.
+    /// Starts a pass at the leader's last entry. A committed pass exceeds all earlier ones.
     pub(in crate::shard) fn new(
         now: Time,
         parent: ShardId,
         division: &Division,
-        pass: Revision,
+        context: &Context,
         chunk_len: usize,
-        may_move_leases: bool,
+        loads_keys: bool,
     ) -> Self {
         let (lower, upper) = division.children;
         let feed = |child, side: usize| {
             let span = division.spans[side].clone();
-            Feed::new(now, child, Origin::new(parent, span, pass))
+            Feed::new(now, child, Origin::new(parent, span, context.last_index))
         };
         Self {
             children: division.children,
@@ -89,11 +91,16 @@ impl Handover {
             feeds: [feed(lower, 0), feed(upper, 1)],
             changed: Changed::default(),
             admitted_len: 0,
-            copier: Some(Copier::new(division.clone(), may_move_leases)),
+            copier: Some(Copier::new(
+                division.clone(),
+                context.has_lease_tables,
+                loads_keys,
+            )),
             running: None,
             stepped_at: now,
             copied_at: None,
             phase: Phase::Copying(now),
+            is_load_refused: false,
             failure: None,
         }
     }
@@ -107,7 +114,7 @@ impl Handover {
     }
 
     pub(in crate::shard) const fn needs_new_pass(&self) -> bool {
-        self.changed.is_cleared
+        self.changed.is_cleared || self.is_load_refused
     }
 
     pub(in crate::shard) const fn is_draining(&self) -> bool {
@@ -217,6 +224,14 @@ impl Handover {
             Some(false) => {}
             None => self.fail(AbortReason::DiskFull),
         }
+    }
+
+    /// Makes the copy start again through the logs, unless the refusal is out of date.
+    pub(in crate::shard) fn on_load_refused(&mut self, from: ShardId, pass: Revision) {
+        self.is_load_refused |= self
+            .feeds
+            .iter()
+            .any(|feed| feed.child == from && feed.is_loading(pass));
     }
 
     pub(in crate::shard) fn fail(&mut self, reason: AbortReason) {

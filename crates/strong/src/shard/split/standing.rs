@@ -44,6 +44,8 @@ pub(crate) struct Division {
 pub(crate) struct SplitSettings {
     /// The size of an import, in bytes. A single row may exceed it.
     pub(crate) chunk_len: usize,
+    /// The size from which the keys are sent as a load, or `None` if some member does not support loads.
+    pub(crate) load_len_min: Option<u64>,
     /// How long a retired shard stays after its seal.
     pub(crate) retention: Duration,
     /// How long it keeps its rows, or `None` if some member does not support their release.

@@ -40,7 +40,9 @@ impl State {
         // The usage row lags behind `self.usage` until the state is written.
         let tables = Table::ALL
             .into_iter()
-            .filter(|&table| table != Table::Usage);
+            .filter(|&table| table != Table::Usage)
+            // INVARIANT load-2
+            .filter(|&table| table != Table::Keys || !self.is_loading);
         let view = self.view(Through::Applied, ReadTier::Disk);
         Box::new(Digest {
             state: view.freeze_whole(self.store.db.snapshot()),

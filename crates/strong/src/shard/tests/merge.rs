@@ -22,6 +22,7 @@ fn merging() -> ShardTable {
 fn review(shard: &mut Replicas, table: &ShardTable) -> Option<Report> {
     let settings = SplitSettings {
         chunk_len: 600,
+        load_len_min: None,
         retention: Duration::from_secs(1),
         release_after: Some(Duration::ZERO),
     };

@@ -11,6 +11,7 @@ pub(super) const LOWER: usize = 2;
 pub(super) const UPPER: usize = 3;
 pub(super) const SETTINGS: SplitSettings = SplitSettings {
     chunk_len: 600,
+    load_len_min: None,
     retention: Duration::from_secs(1),
     release_after: None,
 };

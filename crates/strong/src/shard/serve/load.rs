@@ -1,0 +1,63 @@
+//! Appends the entries of a [load](crate::load).
+//!
+//! The lock is a committed [staged write](crate::shard::staging) whose only piece deletes all keys. It holds
+//! back requests like any other, and a salvage applies the piece. A load that succeeds removes the piece
+//! without publishing it.
+
+use bytes::Bytes;
+use ringwood_wire::Encoded;
+
+use super::Server;
+use crate::format::{Effect, Effects, LOAD_PIECE, Progress, Table, piece_key};
+use crate::model::Usage;
+use crate::shard::staging::{Staging, TICKET, with_progress};
+
+/// An entry of a load.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LoadEntry {
+    Base,
+    Lock,
+    /// Unlocks the shard and keeps the keys, which add this usage.
+    Keep(Usage),
+    /// Unlocks the shard and deletes all keys.
+    Undo,
+}
+
+impl Server<'_> {
+    pub(in crate::shard) fn append_load_entry(&mut self, kind: LoadEntry) {
+        let mut entry = Effects::default();
+        match kind {
+            LoadEntry::Base => {}
+            LoadEntry::Lock => {
+                self.turn.tenure.pacing.begin(TICKET, true);
+                // Without a due time, the piece is never published.
+                self.turn.tenure.staging = Some(Staging::resume(Progress::LOADING));
+                entry.put_row(
+                    Table::Staged,
+                    piece_key(LOAD_PIECE),
+                    clear().to_vec().into(),
+                );
+                entry = with_progress(entry, Progress::LOADING);
+            }
+            LoadEntry::Keep(usage) => entry = self.unlock(Effects { usage, ..entry }),
+            LoadEntry::Undo => entry = self.unlock(clear()),
+        }
+        self.turn.append(entry, false);
+    }
+
+    fn unlock(&mut self, mut entry: Effects) -> Effects {
+        self.turn.tenure.staging = None;
+        self.turn.tenure.pacing.end(TICKET);
+        entry.delete_row(Table::Staged, piece_key(LOAD_PIECE));
+        entry.delete_row(Table::Staged, Bytes::new());
+        entry
+    }
+}
+
+fn clear() -> Effects {
+    let (table, from) = (Table::Keys, Bytes::new());
+    Effects {
+        changes: vec![Effect::Truncate { table, from }],
+        usage: Usage::default(),
+    }
+}
