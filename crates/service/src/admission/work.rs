@@ -45,6 +45,7 @@ pub(crate) fn of_strong(namespace: NamespaceId, request: &client::Request) -> Wo
         Strong::Scan(page) => ((page.scan.limit as usize).min(10 * RANGE_KEYS), 0),
         Strong::Leases { limit, .. } => (usize::from(*limit).min(RANGE_KEYS), 0),
         Strong::Pinned { .. } | Strong::Snapshot { .. } => (RANGE_KEYS, 0),
+        Strong::Load { step, .. } => (RANGE_KEYS, step.size()),
         Strong::Lease { .. } | Strong::Watch(_) | Strong::Lock(_) | Strong::Queue { .. } => {
             return Work::LIVENESS;
         }

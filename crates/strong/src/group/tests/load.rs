@@ -176,7 +176,11 @@ fn a_damaged_unsorted_or_abandoned_load_leaves_no_key_and_no_file() {
         while let Some(job) = db.next_job() {
             db.run(job).unwrap();
         }
-        cluster.nodes[1].disk.read_dir(Path::new("/db")).unwrap().len()
+        cluster.nodes[1]
+            .disk
+            .read_dir(Path::new("/db"))
+            .unwrap()
+            .len()
     };
     let intact = packed(Revision::NONE, 8, VALUE);
     let mut flipped = intact.to_vec();

@@ -43,7 +43,7 @@ fn copy_of(cluster: &Cluster, record: &CopyRecord) -> Slot {
         is_pipelined: true,
         is_compressed: true,
     };
-    let mut outgoing = Outgoing::start(store, record.slot, 1, Index::ZERO, chunks, permit());
+    let mut outgoing = Outgoing::start(store, record.slot, 1, Index::ZERO, None, chunks, permit());
     let (slot, mut incoming) = (store.allocate(), None::<Incoming>);
     while let Some(step) = outgoing.poll(now) {
         match (step, &mut incoming) {

@@ -277,8 +277,8 @@ impl Server<'_> {
             }
             _ if split.is_closed => return None,
             earlier => {
-                let is_first = earlier.is_none_or(|one| one.children != children);
-                if !is_first {
+                let is_first = earlier.as_ref().is_none_or(|one| one.children != children);
+                if earlier.is_some_and(|one| one.is_load_refused) {
                     // A later pass needs a higher revision.
                     self.turn.append(Effects::default(), false);
                 }

@@ -52,7 +52,7 @@ pub(in crate::shard) struct Handover {
     /// When the copy first became complete.
     copied_at: Option<Time>,
     phase: Phase,
-    is_load_refused: bool,
+    pub(in crate::shard) is_load_refused: bool,
     failure: Option<AbortReason>,
 }
 
