@@ -7,6 +7,7 @@
 //! ```
 //! `value` is empty for a delete, holds the exclusive end of a range delete, and starts with the
 //! expiry time for an expiring put. Entry `i` gets the batch's first sequence number plus `i`.
+//! In the log, the entry of a direct value has a pointer in place of the value.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -399,14 +400,14 @@ impl Batch {
             });
         }
         self.touched.add(keyspace)?;
-        let mut header = [0; HEADER_LEN];
-        header[0] = kind as u8;
-        header[1..5].copy_from_slice(&keyspace.number.0.to_le_bytes());
-        header[5..9].copy_from_slice(&len_u32(key.len()).to_le_bytes());
-        header[9..].copy_from_slice(&len_u32(prefix.len() + value_len).to_le_bytes());
+        let header = header(kind, keyspace.number, key.len(), prefix.len() + value_len);
         let changes = self.target();
         let bytes = &mut changes.bytes;
-        bytes.reserve(HEADER_LEN + key.len() + prefix.len() + value_len);
+        let len = HEADER_LEN + key.len() + prefix.len() + value_len;
+        if len > bytes.capacity() - bytes.len() {
+            // Leave some space, so that small changes after a large value do not make a copy of it.
+            bytes.reserve(len + len / 256);
+        }
         bytes.extend_from_slice(&header);
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(prefix);
@@ -423,6 +424,21 @@ impl Batch {
     }
 }
 
+#[inline]
+fn header(
+    kind: Kind,
+    keyspace: KeyspaceNumber,
+    key_len: usize,
+    value_len: usize,
+) -> [u8; HEADER_LEN] {
+    let mut header = [0; HEADER_LEN];
+    header[0] = kind as u8;
+    header[1..5].copy_from_slice(&keyspace.0.to_le_bytes());
+    header[5..9].copy_from_slice(&len_u32(key_len).to_le_bytes());
+    header[9..].copy_from_slice(&len_u32(value_len).to_le_bytes());
+    header
+}
+
 fn len_u32(len: usize) -> u32 {
     u32::try_from(len).expect("lengths are limited far below 4 GiB")
 }
@@ -435,6 +451,24 @@ pub(crate) struct BatchEntry<'a> {
     pub(crate) key: &'a [u8],
     /// The stored form of the value. An expiring value starts with its expiry time.
     pub(crate) value: &'a [u8],
+}
+
+impl<'a> BatchEntry<'a> {
+    /// Returns a change to the same key with another kind and stored value.
+    pub(crate) fn with_value(self, kind: Kind, value: &'a [u8]) -> Self {
+        Self {
+            kind,
+            value,
+            ..self
+        }
+    }
+
+    pub(crate) fn encode_to(self, out: &mut Vec<u8>) {
+        let header = header(self.kind, self.keyspace, self.key.len(), self.value.len());
+        for part in [&header, self.key, self.value] {
+            out.extend_from_slice(part);
+        }
+    }
 }
 
 /// Decodes the entries of concatenated batches. Iteration ends after the first error.
@@ -458,7 +492,7 @@ impl<'a> BatchReader<'a> {
         let field = |at: usize| {
             u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]])
         };
-        let kind = Kind::from_u8(header[0]).filter(|kind| !kind.is_separated())?;
+        let kind = Kind::from_u8(header[0])?;
         let (key, rest) = rest.split_at_checked(field(5) as usize)?;
         let (value, rest) = rest.split_at_checked(field(9) as usize)?;
         if key.len() > MAX_KEY_LEN || (kind == Kind::PutExpiring && value.len() < 8) {

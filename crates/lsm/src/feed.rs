@@ -14,7 +14,7 @@ use ringwood_env::UnixMillis;
 use crate::batch::{BatchEntry, BatchReader, KeyspaceId};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::key::{Kind, SeqNo, split_deadline};
-use crate::recovery::{SEQ_GAP, segment, written_segments};
+use crate::recovery::{DirectReader, SEQ_GAP, segment, written_segments};
 use crate::store::Store;
 use crate::wal::format::LogPosition;
 use crate::wal::{LiveSegment, Tail};
@@ -236,6 +236,7 @@ impl ChangeFeed {
             Tail::sync(&*self.store.options.disk, segment)?;
         }
         let mut tail = Tail::open(&*self.store.disk, segment)?;
+        let mut direct = DirectReader::new(&*self.store.disk, &self.store.options.path);
         let start = LogPosition::start_of(segment.number);
         let mut at = reading.place.log.map_or(start, |(at, _)| at.max(start));
         while let Some((header, payload)) = tail.frame(at.offset)? {
@@ -249,6 +250,10 @@ impl ChangeFeed {
                 })?;
                 let seq = header.first_seq.plus(offset);
                 if seq > reading.place.after {
+                    let value = direct
+                        .value(entry)
+                        .map_err(|error| self.gone_or(error, entry, seq))?;
+                    let entry = entry.with_value(entry.kind.inline(), &value);
                     reading.len += size_of::<Change>() + entry.key.len() + entry.value.len();
                     reading.changes.push(self.change(seq, entry));
                 }
@@ -299,6 +304,23 @@ impl ChangeFeed {
             keyspace: KeyspaceId::new(self.store.tag, entry.keyspace),
             key: entry.key.to_vec(),
             operation,
+        }
+    }
+
+    /// Returns the error for a direct value that cannot be read. After its flush, value log GC may
+    /// have deleted its file.
+    fn gone_or(&self, error: Error, entry: BatchEntry<'_>, seq: SeqNo) -> Error {
+        let is_missing =
+            matches!(&error, Error::Corruption(one) if one.kind == CorruptionKind::MissingFile);
+        match is_missing
+            && !self
+                .store
+                .manifest()
+                .state()
+                .is_unflushed(entry.keyspace, seq)
+        {
+            true => self.gone(),
+            false => error,
         }
     }
 

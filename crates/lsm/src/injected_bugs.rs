@@ -71,6 +71,28 @@ impl IngestionPlant {
     }
 }
 
+#[cfg(feature = "plant")]
+std::thread_local! {
+    static SKIPS_DIRECT_SYNCS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+/// Injects or removes a bug in the commits of this thread: a direct value is acknowledged before it
+/// is durable.
+#[cfg(feature = "plant")]
+pub fn skip_direct_value_syncs(skips: bool) {
+    SKIPS_DIRECT_SYNCS.set(skips);
+}
+
+#[cfg(feature = "plant")]
+pub(crate) fn skips_direct_value_syncs() -> bool {
+    SKIPS_DIRECT_SYNCS.get()
+}
+
+#[cfg(not(feature = "plant"))]
+pub(crate) const fn skips_direct_value_syncs() -> bool {
+    false
+}
+
 /// A point between two order-dependent steps, at which a test can act as a concurrent thread would.
 #[cfg_attr(not(feature = "plant"), allow(unreachable_pub))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -75,9 +75,9 @@ pub(crate) enum Kind {
     PutExpiring = 3,
     /// A tombstone for all keys from this key up to the value, exclusive.
     RangeDelete = 4,
-    /// Like `Put`, but the value is in a value log. Occurs only in tables.
+    /// Like `Put`, but the value is in a value log. Never occurs in a memtable.
     Pointer = 5,
-    /// Like `PutExpiring`, but the value is in a value log. Occurs only in tables.
+    /// Like `PutExpiring`, but the value is in a value log. Never occurs in a memtable.
     PointerExpiring = 7,
 }
 

@@ -147,5 +147,7 @@ pub use read::ValueEntry as Found;
 /// Injected bugs, which check that the engine's tests detect real defects. For tests only.
 #[cfg(feature = "plant")]
 pub mod plant {
-    pub use crate::injected_bugs::{IngestionPlant, Pause, Plant, at_next, plant};
+    pub use crate::injected_bugs::{
+        IngestionPlant, Pause, Plant, at_next, plant, skip_direct_value_syncs,
+    };
 }

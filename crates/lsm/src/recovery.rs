@@ -11,10 +11,11 @@
 //!   if the open then fails.
 //! - recovery-2: the sequence numbers of writes lost in a torn tail are never reissued.
 
+mod direct;
 mod directory;
 mod unlock;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use ringwood_env::{Clock, Disk, DiskLock, LatchedDisk, OpenMode, UnixMillis};
 
+pub(crate) use self::direct::DirectReader;
 use self::directory::enter_directory;
 pub(crate) use self::directory::{lock_store, lock_to_read, sync_name};
 pub use self::unlock::master_key_id;
@@ -51,6 +53,7 @@ use crate::store::{Contents, Limits, Log, Store, apply, log_tag_len};
 use crate::tables::TableCache;
 use crate::time::clock::ForwardClock;
 use crate::time::expiry::Expiry;
+use crate::util::locks::lock;
 use crate::wal::format::LogPosition;
 use crate::wal::{
     LiveSegment, LogWriter, Recovered, Segment, SegmentPool, TornTail, holds_frames,
@@ -221,7 +224,7 @@ pub(crate) fn open(
         if unlocked.needs_rewrite() {
             let _none_yet = segments.stop_recycling_below(manifest.numbers().next());
         }
-        remove_leftovers(&*disk, &options, &manifest, &mut segments)?;
+        remove_leftovers(&*disk, &options, &manifest, &keyspaces, &mut segments)?;
         unlocked.prepare_writes(&*disk, &mut manifest, &reserve)?;
     }
     let number = manifest.numbers().issue();
@@ -589,8 +592,13 @@ fn replay_log(
         (false, 0) => recover,
         (false, _) => recover_in_parallel,
     };
+    let (mut direct, mut owners) = (DirectReader::new(disk, &options.path), BTreeMap::new());
     let recovered = read(disk, &live, &mut |frame| {
-        let batches = BatchReader::new(frame.payload);
+        let payload = direct.resolve(state, frame.payload, frame.first_seq)?;
+        for (file, keyspace) in direct.take_used() {
+            owners.insert(file, Arc::clone(&keyspaces.all()[&keyspace].view().active));
+        }
+        let batches = BatchReader::new(&payload);
         check_keyspaces_known(options, state, batches.clone())?;
         let nobody = || Readers::At(&[]);
         let position = frame.position;
@@ -603,6 +611,11 @@ fn replay_log(
         seal_full_memtables(keyspaces, allowance.memtable_len(options), budget);
         Ok(())
     })?;
+    // INVARIANT direct-2: a replay can spread the values of one file over several memtables. The
+    // newest of them is flushed last, so it owns the file.
+    for (file, memtable) in owners {
+        lock(&memtable.direct).files.insert(file, 0);
+    }
     // Marker frames have a timestamp too, but no changes to replay.
     report.known_time = report.known_time.max(recovered.last_time_ms);
     // Every open lists a segment, and only a clean close releases the last one.
@@ -701,10 +714,12 @@ fn remove_leftovers(
     disk: &dyn Disk,
     options: &Options,
     manifest: &Manifest,
+    keyspaces: &Keyspaces,
     segments: &mut SegmentPool,
 ) -> Result<()> {
     let state = manifest.state();
-    let named = state.data_files();
+    let mut named = state.data_files();
+    named.extend(keyspaces.direct_logs().into_iter().map(|file| (file, 0)));
     let names = disk.read_dir(&options.path);
     for entry in names.map_err(|error| Error::io("list", &options.path, error))? {
         let leftover = match FileKind::parse(&entry.name) {

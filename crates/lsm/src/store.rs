@@ -5,6 +5,7 @@
 //! backpressure, inserting into memtables and sealing full memtables.
 
 mod contents;
+mod direct;
 pub(crate) mod install;
 pub(crate) mod jobs;
 pub(crate) mod keyspaces;
@@ -27,6 +28,7 @@ use ringwood_env::encryption::TAG_LEN;
 use ringwood_env::{Clock, Disk, LatchedDisk};
 
 pub(crate) use self::contents::Contents;
+use self::direct::DirectGroup;
 pub(crate) use self::limits::Limits;
 pub(crate) use self::log::Log;
 use crate::batch::{Batch, BatchReader, KeyspaceId, KeyspaceNumber, MalformedBatch, StoreTag};
@@ -371,16 +373,20 @@ impl fmt::Debug for Store {
 }
 
 impl CommitTarget for Store {
-    type Log<'a> = MutexGuard<'a, LogWriter>;
+    type Log<'a> = (MutexGuard<'a, LogWriter>, Option<Box<DirectGroup>>);
 
-    fn reserve_log(&self, frame: &Frame) -> Result<MutexGuard<'_, LogWriter>> {
+    fn reserve_log(&self, frame: &Frame) -> Result<Self::Log<'_>> {
         self.check_writable()?;
-        self.log_with_space_for(frame)
+        let Some(direct) = self.write_direct_values(frame)? else {
+            return Ok((self.log_with_space_for(frame)?, None));
+        };
+        let log = self.log_with_space_for(&direct.frame);
+        Ok((log.inspect_err(|_| direct.abandon(self))?, Some(direct)))
     }
 
     fn append(
         &self,
-        mut log: MutexGuard<'_, LogWriter>,
+        (mut log, mut direct): Self::Log<'_>,
         frame: &mut Frame,
         first_seq: SeqNo,
         durability: Durability,
@@ -390,7 +396,11 @@ impl CommitTarget for Store {
         if durability == Durability::Synced {
             self.counters.slow_writes.begin(begin);
         }
+        let frame = direct.as_mut().map_or(frame, |direct| &mut direct.frame);
         let result = log.write(frame, first_seq, durability, now_ms);
+        if let Some(direct) = direct {
+            direct.commit(first_seq);
+        }
         self.ask_for_spare(&log);
         if durability == Durability::Synced {
             let took = self.clock.monotonic().saturating_sub(begin);

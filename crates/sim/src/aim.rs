@@ -102,6 +102,10 @@ impl Plant {
                 mix = mix.without_faults().with_large_values();
                 (mix.cut_every, mix.ttl) = (6 * SECOND, 0.0);
             }
+            Self::ChunkNotSynced => {
+                mix = mix.without_faults().with_large_values();
+                mix.crash_every = 3 * SECOND;
+            }
             Self::Node(NodePlant::ChunksInOneRegion | NodePlant::RemoteManifestIgnored) => {
                 // A cut of the WAN stops all deletes, so single nodes pause instead.
                 mix = with_wan_cuts(mix.with_large_values(), None);

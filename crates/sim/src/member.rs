@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDisk};
 use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
-use ringwood_lsm::{Batch, Durability, Ticket};
+use ringwood_lsm::{Batch, Durability, Ticket, ValueLogOptions};
 use ringwood_node::Healer;
 use ringwood_node::{
     Cluster, ClusterParams, Deferred, Node, NodeConfig, NodeError, NodeInfo, OfflineMember,
@@ -221,6 +221,14 @@ impl Member {
             shown: 0,
             config,
         }
+    }
+
+    /// Uses value logs even for the small values of a simulation. Its chunks then become direct values.
+    pub(crate) fn separate_small_values(&mut self) {
+        self.config.data.value_log = Some(ValueLogOptions {
+            value_len_min: 32,
+            ..ValueLogOptions::default()
+        });
     }
 
     /// Starts the node from its disk. With an empty disk, the node joins the cluster in `joins` or

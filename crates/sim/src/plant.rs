@@ -46,6 +46,8 @@ pub enum Plant {
     AllIsOne,
     /// A recovery keeps one survivor, and the others join with empty disks.
     OneSurvivorKept,
+    /// The engine acknowledges a chunk before its value log is synced.
+    ChunkNotSynced,
     /// A bug in the node's replica code.
     Node(NodePlant),
     /// A bug in a coordinator.

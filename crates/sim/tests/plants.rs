@@ -188,6 +188,19 @@ fn bugs_in_large_values_are_detected() {
     assert_detected(Plant::Node, cases);
 }
 
+/// After a power failure, the node finds a pointer without its chunk and cannot start. The simulator
+/// panics if that happens on a disk without faults.
+#[test]
+fn chunk_that_is_acknowledged_before_its_sync_is_detected() {
+    let plant = Plant::ChunkNotSynced;
+    let is_detected = |&seed: &u64| match std::panic::catch_unwind(|| find(seed, plant, ANY)) {
+        Ok(found) => found.is_some(),
+        Err(panic) => panic.downcast_ref::<String>().unwrap().contains(".vlog"),
+    };
+    let seed = (0..30).find(is_detected).expect("no seed detects the bug");
+    World::new(plant.aimed_at(seed)).live().unwrap();
+}
+
 /// The other bugs need rare sequences of events. The tests of `ringwood_strong` and
 /// `ringwood_backup` cover them.
 #[test]

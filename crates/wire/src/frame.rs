@@ -309,6 +309,10 @@ impl Decoder {
         if taken.len() == len {
             return Some(Cow::Borrowed(taken));
         }
+        // Doubling would copy a large payload twice. A header alone must not cause an allocation.
+        if self.held.len() + taken.len() >= len / 4 {
+            self.held.reserve_exact(len - self.held.len());
+        }
         self.held.extend_from_slice(taken);
         (self.held.len() == len).then(|| Cow::Owned(core::mem::take(&mut self.held)))
     }

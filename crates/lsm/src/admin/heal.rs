@@ -5,8 +5,8 @@
 //! application may have another copy of those keys. Once it is prepared for their loss, `remove`
 //! replaces the file by its intact part.
 //!
-//! The manifest, the write-ahead log and the keyring have copies in memory, so the check rewrites
-//! them without any loss.
+//! The manifest, the write-ahead log with its direct values, and the keyring have copies in memory,
+//! so the check rewrites them without any loss.
 //!
 //! # Invariants
 //! - `heal-1`: a read of a damaged change fails until the application removes the damage. Nothing
@@ -96,6 +96,9 @@ impl Store {
             if let Some(Current | Keyring | Log(_) | Manifest(_)) = FileKind::parse(&entry.name) {
                 self.drop_cached_pages(&directory.join(entry.name));
             }
+        }
+        for file in self.contents.keyspaces.direct_logs() {
+            self.drop_cached_pages(&file.path(directory));
         }
         let found = self.verify_metadata()?;
         if !found.is_empty() {

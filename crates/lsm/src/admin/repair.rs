@@ -31,7 +31,7 @@ use std::sync::Arc;
 use ringwood_env::{Disk, LatchedDisk, UnixMillis};
 
 use crate::error::{Corruption, Error, Result};
-use crate::files::FileNumbers;
+use crate::files::{FileNumber, FileNumbers};
 use crate::key::SeqNo;
 use crate::manifest::{Edit, Manifest, State, next_unused_number};
 use crate::options::Options;
@@ -136,6 +136,8 @@ struct RepairContext<'a> {
     now: UnixMillis,
     report: RepairReport,
     quarantine: Vec<Quarantined>,
+    /// The value logs that the write-ahead log needs, if the repair keeps that log.
+    direct_logs: Vec<FileNumber>,
     /// The highest sequence number found in corrupt files.
     last_seq: SeqNo,
 }
@@ -152,6 +154,7 @@ impl<'a> RepairContext<'a> {
             now: options.clock.wall(),
             report: RepairReport::default(),
             quarantine: Vec::new(),
+            direct_logs: Vec::new(),
             last_seq: SeqNo::ZERO,
         })
     }

@@ -21,7 +21,7 @@ use crate::key::InternalKey;
 use crate::manifest::{KeyspaceState, Manifest, ObsoleteFiles, Reading, State, Table, Version};
 use crate::memory::slice::Slice;
 use crate::options::Options;
-use crate::recovery::{self, Purpose, TornLog};
+use crate::recovery::{self, DirectReader, Purpose, TornLog};
 use crate::sstable::{
     self, Block, BlockKind, LostBytes, Pointer, TableMeta, TableOwner, TableReader, ValueLogReader,
     Window,
@@ -146,7 +146,7 @@ impl Store {
     }
 
     /// Verifies the live log. A segment that becomes obsolete during the read may be recycled,
-    /// which looks like corruption, so the check is repeated in that case.
+    /// and flushed direct values may be deleted. Both look like corruption, so the check is then repeated.
     fn verify_logs(&self, check: &mut Check<'_>) -> Result<()> {
         let report = check.report.clone();
         loop {
@@ -155,8 +155,18 @@ impl Store {
             let state = self.manifest().state().clone();
             let live = recovery::written_segments(&self.options, &state, written);
             check.logs(&state, &live, None)?;
-            let is_current = self.manifest().state().min_log == state.min_log;
-            if is_current || check.report.problems.len() == report.problems.len() {
+            if check.report.problems.len() == report.problems.len() {
+                return Ok(());
+            }
+            self.distrust_direct_logs();
+            let progress = |state: &State| {
+                let flushed = state.keyspaces.iter().map(|(id, one)| (*id, one.flushed));
+                (
+                    state.min_log,
+                    state.has_direct_values.then(|| Vec::from_iter(flushed)),
+                )
+            };
+            if progress(self.manifest().state()) == progress(&state) {
                 return Ok(());
             }
         }
@@ -367,6 +377,7 @@ impl<'a> Check<'a> {
             self.log_header(segment);
         }
         let report = &mut self.report;
+        let mut direct = DirectReader::new(disk, &options.path);
         let read = wal::read_log(disk, live, &mut |frame| {
             let batches = BatchReader::new(frame.payload);
             let malformed = batches.clone().any(|entry| entry.is_err());
@@ -375,6 +386,12 @@ impl<'a> Check<'a> {
                 return Err(Corruption::new(frame.file, at, kind).into());
             }
             report.log_entries += batches.clone().count() as u64;
+            if let Err(error) = direct.resolve(state, frame.payload, frame.first_seq) {
+                let damage = corruption_of(error)?;
+                if !report.problems.contains(&damage) {
+                    report.problems.push(damage);
+                }
+            }
             recovery::check_keyspaces_known(options, state, batches)
         });
         match read.and_then(|log| recovery::check_tail(state, &log, noted).map(|()| log)) {

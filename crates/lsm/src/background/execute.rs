@@ -33,6 +33,7 @@ use crate::store::jobs::{ManualJob, WorkKind};
 use crate::store::keyspaces::OpenKeyspace;
 use crate::tables::TableRun;
 use crate::tables::values::ValueScan;
+use crate::util::locks::lock;
 use crate::util::rate_limiter::IoPriority;
 use crate::util::scoped_thread::spawn_scoped;
 
@@ -59,13 +60,18 @@ impl Store {
             return Ok(());
         }
         let memtables_only: Vec<_> = memtables.iter().map(|one| Arc::clone(&one.table)).collect();
+        let mut tables = self.new_files(keyspace, &view.version, false, References::default());
+        for memtable in memtables {
+            let mut direct = lock(&memtable.direct);
+            direct.open = None;
+            tables.reuse(&direct.placed);
+        }
         let flush = Flush {
             memtables: &memtables_only,
             snapshots: early.unwrap_or_else(|| self.read_points()),
             expiry_filter: keyspace.options.expiry_filter.clone(),
             now: self.clock.wall(),
-
-            tables: self.new_files(keyspace, &view.version, false, References::default()),
+            tables,
             rate: &self.limits.rate,
             // Closing does not cancel a flush: it is short, and the next open would have to repeat
             // it.

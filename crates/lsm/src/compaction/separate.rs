@@ -6,12 +6,14 @@
 //!   The retention rules have already been applied, so moves need no special handling of snapshots,
 //!   tombstones or concurrent writes.
 
+use std::collections::BTreeMap;
+
 use super::files::TableFiles;
 use super::output::NewTables;
 use crate::error::Result;
 use crate::files::{DataFile, FileNumber};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::key::{InternalKey, Kind};
+use crate::key::{InternalKey, Kind, SeqNo};
 use crate::options::KeyspaceOptions;
 use crate::sstable::{Pointer, References, TableWriter, ValueLogMeta, ValueLogWriter};
 use crate::tables::values::{self, ValueScan};
@@ -25,6 +27,8 @@ pub(crate) struct Separating<N> {
     /// The logs whose values move to the new logs. `values` reads them.
     drained: References,
     values: ValueScan,
+    /// The changes whose values are in a value log already.
+    placed: BTreeMap<SeqNo, Pointer>,
     log: Option<ValueLogWriter>,
     full: Vec<ValueLogMeta>,
     written: u64,
@@ -47,11 +51,17 @@ impl<N: FnMut() -> FileNumber> Separating<N> {
             log_len: options.table_len,
             drained,
             values,
+            placed: BTreeMap::new(),
             log: None,
             full: Vec::new(),
             written: 0,
             entry: Vec::new(),
         }
+    }
+
+    /// Makes the tables point to the direct values of these changes, instead of writing them again.
+    pub(crate) fn reuse(&mut self, placed: &BTreeMap<SeqNo, Pointer>) {
+        self.placed.extend(placed);
     }
 
     /// Returns the files created so far, and leaves their removal to the caller.
@@ -61,8 +71,9 @@ impl<N: FnMut() -> FileNumber> Separating<N> {
 
     /// Writes a large value, or a value from a drained log, to the new log. Returns `None` if the
     /// entry stays as it is.
-    fn place(&mut self, kind: Kind, value: &[u8]) -> Result<Option<Pointer>> {
-        let old = kind
+    fn place(&mut self, key: InternalKey<'_>, value: &[u8]) -> Result<Option<Pointer>> {
+        let old = key
+            .kind()
             .is_separated()
             .then(|| values::decode(value))
             .transpose()?;
@@ -72,6 +83,9 @@ impl<N: FnMut() -> FileNumber> Separating<N> {
         };
         if !moves {
             return Ok(None);
+        }
+        if let Some(&pointer) = self.placed.get(&key.seq()) {
+            return Ok(Some(pointer));
         }
         let log = match &mut self.log {
             Some(log) => log,
@@ -109,7 +123,7 @@ impl<N: FnMut() -> FileNumber> NewTables for Separating<N> {
             return table.add(key, stored);
         };
         let (mut deadline, value) = kind.split(stored);
-        let Some(pointer) = self.place(key.kind(), value)? else {
+        let Some(pointer) = self.place(key, value)? else {
             return table.add(key, stored);
         };
         if is_planted(Plant::CollectorDropsValue)

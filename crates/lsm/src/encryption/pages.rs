@@ -41,6 +41,9 @@ pub(crate) struct PageWriter {
 }
 
 impl PageWriter {
+    /// The bytes of data that fill a page.
+    pub(crate) const DATA_LEN: usize = DATA_LEN;
+
     pub(crate) fn new(keyring: &Keyring, number: FileNumber) -> Self {
         let (sealer, lease) = keyring.start_file(&context(number));
         Self {

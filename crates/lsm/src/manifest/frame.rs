@@ -48,7 +48,7 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) format: u32,
-    /// Always 0. Each record of an encrypted manifest names its own key.
+    /// 1 in an encrypted manifest of format 5, and otherwise 0. Each record names its own key.
     pub(super) key_id: u32,
     pub(super) number: FileNumber,
 }

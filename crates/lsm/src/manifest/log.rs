@@ -34,7 +34,9 @@ use crate::files::{CURRENT, FileKind, FileNumber, FileNumbers, KEYRING, manifest
 use crate::manifest::edit::Edit;
 use crate::manifest::frame::{self, Damage, Header, Records};
 use crate::manifest::state::State;
-use crate::manifest::{ENCRYPTED_FORMAT, FORMAT_VERSION, FORMATS_READ, cipher, current};
+use crate::manifest::{
+    DIRECT_FORMAT, ENCRYPTED_FORMAT, FORMAT_VERSION, FORMATS_READ, cipher, current,
+};
 
 /// Bytes of appended edits that trigger a new checkpoint. The threshold grows with the checkpoint's
 /// size.
@@ -54,6 +56,7 @@ pub(crate) struct Manifest {
     path: PathBuf,
     position: Position,
     format: u32,
+    is_encrypted: bool,
     /// The offset of the end of the file's checkpoint.
     checkpoint_end: u64,
     /// After a failed checkpoint, the file size at which to try again.
@@ -131,6 +134,7 @@ impl Manifest {
             path,
             position: replayed.position,
             format: replayed.format,
+            is_encrypted: replayed.is_encrypted,
             checkpoint_end: replayed.checkpoint_end,
             no_checkpoint_before: 0,
             damage: replayed.damage,
@@ -254,10 +258,20 @@ impl Manifest {
 
     /// Switches to an encrypted file if the store has keys and the current file is plain.
     pub(crate) fn encrypt_if_plain(&mut self) -> Result<()> {
-        match self.format != ENCRYPTED_FORMAT && data_keys_of(&*self.disk).is_some() {
+        match !self.is_encrypted && data_keys_of(&*self.disk).is_some() {
             true => self.rewrite(&[]),
             false => Ok(()),
         }
+    }
+
+    /// Switches to a file of the format in which the log may point to direct values.
+    pub(crate) fn allow_direct_values(&mut self) -> Result<()> {
+        if self.state.has_direct_values {
+            return Ok(());
+        }
+        let mut state = self.state_after(&[])?;
+        state.has_direct_values = true;
+        self.checkpoint(state)
     }
 
     fn state_after(&self, edits: &[Edit]) -> Result<State> {
@@ -307,7 +321,7 @@ impl Manifest {
     fn write(&mut self, payload: &[u8]) -> Result<()> {
         let Position { end, index, chain } = self.position;
         let keys = data_keys_of(&*self.disk);
-        assert_eq!(keys.is_some(), self.format == ENCRYPTED_FORMAT, "crypt-2");
+        assert_eq!(keys.is_some(), self.is_encrypted, "crypt-2");
         let mut record = Vec::new();
         let chain = encode_record(&mut record, keys.as_ref(), index, chain, payload);
         if let Err(error) = self.file.write_at(&record, end) {
@@ -410,7 +424,7 @@ impl Fresh {
             chain,
         };
         Ok(Self {
-            format: format_for(keys.as_ref()),
+            format: format_for(keys.as_ref(), &state),
             number,
             path,
             file,
@@ -426,6 +440,7 @@ impl Fresh {
         numbers: Arc<FileNumbers>,
     ) -> Manifest {
         Manifest {
+            is_encrypted: data_keys_of(&*disk).is_some(),
             disk,
             directory: directory.to_owned(),
             numbers,
@@ -446,8 +461,8 @@ impl Fresh {
 /// Encodes a whole file for `state`. Also returns the checksum that the next record chains to.
 fn encode_checkpoint(keys: Option<&DataKeys>, number: FileNumber, state: &State) -> (Vec<u8>, u32) {
     let header = Header {
-        format: format_for(keys),
-        key_id: 0,
+        format: format_for(keys, state),
+        key_id: u32::from(state.has_direct_values && keys.is_some()),
         number,
     };
     let (header, chain) = header.encode();
@@ -472,8 +487,11 @@ fn encode_record(
     frame::encode_record(out, index, chain, sealed.as_deref().unwrap_or(payload))
 }
 
-fn format_for(keys: Option<&DataKeys>) -> u32 {
-    keys.map_or(FORMAT_VERSION, |_| ENCRYPTED_FORMAT)
+fn format_for(keys: Option<&DataKeys>, state: &State) -> u32 {
+    match state.has_direct_values {
+        true => DIRECT_FORMAT,
+        false => keys.map_or(FORMAT_VERSION, |_| ENCRYPTED_FORMAT),
+    }
 }
 
 /// The result of [`Manifest::read`].
@@ -490,6 +508,7 @@ pub(crate) struct Reading {
 /// The result of replaying a manifest's bytes.
 struct Replayed {
     format: u32,
+    is_encrypted: bool,
     number: FileNumber,
     state: State,
     position: Position,
@@ -563,6 +582,7 @@ fn replay_into(
     let corruption = |(offset, kind): Damage| Corruption::new(path, offset as u64, kind);
     let (header, mut records) = Records::begin(bytes).map_err(corruption)?;
     let keys = check_header(header, keys, path)?;
+    state.has_direct_values = header.format == DIRECT_FORMAT;
     let mut checkpoint_end = None;
     let mut appended = None;
     while let Some(record) = records.next().map_err(corruption)? {
@@ -590,6 +610,7 @@ fn replay_into(
     Ok(Replayed {
         number: header.number,
         format: header.format,
+        is_encrypted: keys.is_some(),
         state: State::default(),
         position: Position {
             end: end as u64,
@@ -612,12 +633,17 @@ fn check_header<'k>(
         return Err(Error::UnsupportedFormat {
             path: path.to_owned(),
             found: header.format,
-            supported: ENCRYPTED_FORMAT,
+            supported: DIRECT_FORMAT,
         });
     }
     let corrupt = |kind| Err(Corruption::new(path, 0, kind).into());
-    match (header.format == ENCRYPTED_FORMAT, keys) {
-        _ if header.key_id != 0 => corrupt(CorruptionKind::Encoding),
+    match (
+        header.format == ENCRYPTED_FORMAT || header.key_id == 1,
+        keys,
+    ) {
+        _ if header.key_id > u32::from(header.format == DIRECT_FORMAT) => {
+            corrupt(CorruptionKind::Encoding)
+        }
         (true, Some(_)) => Ok(keys),
         (true, None) => Err(Error::encryption(
             path.parent().unwrap_or(path),

@@ -39,5 +39,8 @@ pub(crate) const FORMAT_VERSION: u32 = 3;
 /// The format version of an encrypted store. It has the contents of [`FORMAT_VERSION`].
 const ENCRYPTED_FORMAT: u32 = 4;
 
+/// The format version of a plain or encrypted store whose log may point to direct values.
+const DIRECT_FORMAT: u32 = 5;
+
 /// The readable format versions. An older directory is upgraded by its first change.
-const FORMATS_READ: std::ops::RangeInclusive<u32> = 1..=ENCRYPTED_FORMAT;
+const FORMATS_READ: std::ops::RangeInclusive<u32> = 1..=DIRECT_FORMAT;

@@ -36,6 +36,8 @@ pub(crate) struct State {
     pub(crate) last_seq: SeqNo,
     /// The lower bound for the store's clock, in milliseconds.
     pub(crate) clock_high: u64,
+    /// Whether the log may point to direct values. The format version stores this, not an edit.
+    pub(crate) has_direct_values: bool,
 }
 
 /// One keyspace and its tables.
@@ -230,6 +232,11 @@ impl State {
             edits.push(Edit::MinKeptLog { number: first });
         }
         edits
+    }
+
+    /// Whether recovery needs the change `seq` to `keyspace` from the log.
+    pub(crate) fn is_unflushed(&self, keyspace: KeyspaceNumber, seq: SeqNo) -> bool {
+        (self.keyspaces.get(&keyspace)).is_some_and(|keyspace| seq > keyspace.flushed)
     }
 
     /// All retained and live segments.

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringwood_env::disk::DIRECT_ALIGNMENT;
 use ringwood_env::{Disk, DiskFile, OpenMode};
 
 use super::format::{BlockHandle, BlockKind, Encoding, append_block, len_u32};
@@ -42,6 +43,13 @@ impl Output {
             synced: 0,
             fingerprint: 0,
         })
+    }
+
+    /// Opens the file again, so that a disk which paces the writes to new files does not pace it.
+    pub(super) fn reopen(&mut self, disk: &dyn Disk) -> Result<()> {
+        let file = disk.open(&self.path, OpenMode::Write);
+        self.file = file.map_err(|error| self.failed("open", error))?;
+        Ok(())
     }
 
     /// Appends bytes that are not a block, such as the file header.
@@ -102,6 +110,17 @@ impl Output {
         Ok((BlockHandle { offset, len }, check))
     }
 
+    /// Fills the current page with zeros, and writes all buffered bytes.
+    pub(super) fn end_page(&mut self) -> Result<()> {
+        let page_len = match self.pages {
+            Some(_) => PageWriter::DATA_LEN,
+            None => DIRECT_ALIGNMENT,
+        };
+        let len = self.offset().next_multiple_of(page_len as u64) - self.written;
+        (self.buffer).resize(usize::try_from(len).expect("it is in memory"), 0);
+        self.flush()
+    }
+
     fn flush(&mut self) -> Result<()> {
         let len = self.buffer.len();
         let written = match &mut self.pages {
@@ -114,7 +133,7 @@ impl Output {
         Ok(())
     }
 
-    fn sync(&mut self) -> Result<()> {
+    pub(super) fn sync(&mut self) -> Result<()> {
         self.synced = self.written;
         self.file.sync().map_err(|error| self.failed("sync", error))
     }

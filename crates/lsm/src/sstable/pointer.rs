@@ -22,6 +22,9 @@ pub(crate) struct Pointer {
 }
 
 impl Pointer {
+    /// The longest encoding: two varints of 64 bits, one of 32 bits, and the check.
+    pub(crate) const ENCODED_LEN_MAX: usize = 10 + 10 + 5 + 4;
+
     pub(crate) fn encode_to(self, out: &mut Vec<u8>) {
         for number in [self.log.get(), self.block.offset, self.block.len.into()] {
             varint::put(out, number);

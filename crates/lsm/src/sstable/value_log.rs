@@ -1,4 +1,4 @@
-//! Value logs: files that store large values in key order (Lu et al., "WiscKey", 2016).
+//! Value logs: files that store large values (Lu et al., "WiscKey", 2016).
 //!
 //! The manifest module tracks which value logs exist, and `compaction::value_log_gc` decides when
 //! values move.
@@ -7,6 +7,9 @@
 //! A sequence of blocks of kind [`BlockKind::Value`], with no header or footer. A block's checksum
 //! is seeded with its location, and a pointer stores half of that checksum. A pointer therefore
 //! yields either its own value or an error.
+//!
+//! Flushes and compactions write values in key order. Direct values are in commit order, and zeros
+//! fill the last page of each commit group.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -24,6 +27,7 @@ use super::pointer::Pointer;
 use crate::cursor::ReadTier;
 use crate::error::{CorruptionKind, Result};
 use crate::files::FileNumber;
+use crate::injected_bugs::skips_direct_value_syncs;
 use crate::memory::slice::Slice;
 use crate::options::Compression;
 use crate::suspects::Suspects;
@@ -61,6 +65,22 @@ impl ValueLogWriter {
         })
     }
 
+    /// Creates a value log that grows with [`sync_pages`](Self::sync_pages) while writers wait.
+    pub(crate) fn create_growing(
+        disk: &dyn Disk,
+        path: &Path,
+        number: FileNumber,
+        compression: Compression,
+    ) -> Result<Self> {
+        let mut writer = Self::create(disk, path, number, compression)?;
+        writer.out.reopen(disk)?;
+        Ok(writer)
+    }
+
+    pub(crate) fn number(&self) -> FileNumber {
+        self.number
+    }
+
     pub(crate) fn add(&mut self, value: &[u8]) -> Result<Pointer> {
         let (encoding, stored) = self.compressor.compress(value);
         append(&mut self.out, self.number, encoding, value.len(), stored)
@@ -87,6 +107,16 @@ impl ValueLogWriter {
     /// The current size in bytes.
     pub(crate) fn len(&self) -> u64 {
         self.out.offset()
+    }
+
+    /// Makes the values so far durable, and the file complete. The next value starts a new page, so
+    /// a torn write cannot damage these values, and no page is encrypted twice.
+    pub(crate) fn sync_pages(&mut self) -> Result<()> {
+        self.out.end_page()?;
+        match skips_direct_value_syncs() {
+            true => Ok(()),
+            false => self.out.sync(),
+        }
     }
 
     /// Finishes and syncs the file. The caller must sync the directory.

@@ -29,6 +29,7 @@ use crate::injected_bugs::{Plant, is_planted};
 use crate::key::SeqNo;
 use crate::manifest::{Edit, Manifest, Table, ValueLog, Version};
 use crate::options::KeyspaceOptions;
+use crate::sstable::ValueLogMeta;
 use crate::store::Store;
 use crate::store::keyspaces::OpenKeyspace;
 use crate::store::view::{LoggedMemtable, View};
@@ -99,12 +100,15 @@ impl Store {
         for usage in keyspace.view().version.value_logs().iter() {
             usage.log.mark_obsolete();
         }
+        let last_view = keyspace.view_owned();
         keyspace.change_view(|_| View {
             active: self.new_memtable(),
             sealed: Vec::new(),
             version: Arc::default(),
         });
         drop(manifest);
+        self.discard_direct_logs(&last_view);
+        drop(last_view);
         self.update_pressure();
         self.jobs.wake();
         Ok(())
@@ -124,7 +128,14 @@ impl Store {
             .iter()
             .filter_map(|memtable| memtable.table.last_seq())
             .max();
-        let added = self.added_at(0, made);
+        let mut added = self.added_at(0, made);
+        // INVARIANT direct-2: these files are not new, so a failure leaves them to the memtables.
+        // After a success, those to which the table does not point become obsolete.
+        for memtable in memtables {
+            for (&number, &len) in &lock(&memtable.direct).files {
+                (added.value_logs).push(self.contents.live(ValueLogMeta { number, len }));
+            }
+        }
         let mut manifest = self.manifest();
         if keyspace.is_dropped() {
             drop(manifest);

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use arc_swap::{ArcSwap, Guard};
 use ringwood_env::UnixMillis;
 
 use crate::batch::KeyspaceNumber;
 use crate::error::{Error, Result};
+use crate::files::DataFile;
 use crate::key::SeqNo;
 use crate::manifest::Version;
 use crate::options::KeyspaceOptions;
 use crate::store::view::{LoggedMemtable, View};
+use crate::util::locks::lock;
 
 /// A keyspace with its sealed memtables. The references are weak, so that each memtable is freed as
 /// soon as it is flushed.
@@ -32,6 +34,8 @@ pub(crate) struct OpenKeyspace {
     pub(crate) ingesting: Mutex<()>,
     /// The key prefixes of the open backfills.
     pub(crate) backfills: Mutex<Vec<Vec<u8>>>,
+    /// Selects the keys whose large values are direct values.
+    pub(crate) direct_keys: OnceLock<fn(&[u8]) -> bool>,
 }
 
 impl OpenKeyspace {
@@ -58,6 +62,7 @@ impl OpenKeyspace {
             dropped: AtomicBool::new(false),
             ingesting: Mutex::default(),
             backfills: Mutex::default(),
+            direct_keys: OnceLock::new(),
         })
     }
 
@@ -171,6 +176,23 @@ impl Keyspaces {
     pub(crate) fn expire_within(&self, after: UnixMillis, until: UnixMillis) -> bool {
         let all = self.all();
         all.values().any(|one| one.expires_within(after, until))
+    }
+
+    /// Returns the value logs that belong to memtables.
+    pub(crate) fn direct_logs(&self) -> Vec<DataFile> {
+        let mut files = Vec::new();
+        for keyspace in self.all().values() {
+            for memtable in keyspace.view_owned().memtables() {
+                files.extend(
+                    lock(&memtable.direct)
+                        .files
+                        .keys()
+                        .copied()
+                        .map(DataFile::ValueLog),
+                );
+            }
+        }
+        files
     }
 
     /// Records that an active memtable has reached `filled` bytes.

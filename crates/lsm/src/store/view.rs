@@ -1,9 +1,12 @@
 //! [`View`]: the memtables and tables of one keyspace, replaced atomically so that readers need no lock. RocksDB calls this a super version.
 
-use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+mod direct_logs;
 
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use self::direct_logs::DirectLogs;
 use crate::files::FileNumber;
 use crate::key::SeqNo;
 use crate::manifest::Version;
@@ -15,6 +18,8 @@ pub(crate) struct LoggedMemtable {
     pub(crate) table: Arc<Memtable>,
     /// The number of that segment, or 0 while the memtable is empty.
     first_log: AtomicU64,
+    /// The commit leader holds this lock while it writes direct values.
+    pub(crate) direct: Mutex<DirectLogs>,
 }
 
 impl LoggedMemtable {
@@ -22,6 +27,7 @@ impl LoggedMemtable {
         Arc::new(Self {
             table: Memtable::reserving(budget),
             first_log: AtomicU64::new(0),
+            direct: Mutex::default(),
         })
     }
 
@@ -30,6 +36,14 @@ impl LoggedMemtable {
     pub(crate) fn note_log(&self, log: FileNumber) {
         if self.first_log.load(Ordering::Relaxed) == 0 {
             self.first_log.store(log.get(), Ordering::Release);
+        }
+    }
+
+    /// Undoes [`note_log`](Self::note_log) if no change has followed. No flush would release the
+    /// segment of an empty memtable. Only the commit leader may call this.
+    pub(crate) fn unpin_log_if_empty(&self) {
+        if self.table.is_empty() {
+            self.first_log.store(0, Ordering::Release);
         }
     }
 

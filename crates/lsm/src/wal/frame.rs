@@ -14,8 +14,9 @@ use super::format::{FRAME_HEADER_LEN, FrameHeader, PAGE_LEN};
 use crate::batch::{BatchReader, Changes};
 use crate::memory::budget::{Consumer, MemoryBudget, Reservation, allocated_len};
 
-/// The most memory that [`Frame::clear`] keeps for the next group.
-const KEPT_LEN: usize = 1 << 20;
+/// The most memory that [`Frame::clear`] keeps for the next group. It suffices for a value of 1 MiB
+/// with its key and metadata, so a stream of such values does not allocate twice for each.
+const KEPT_LEN: usize = (1 << 20) + (16 << 10);
 const INITIAL_LEN: usize = 64 << 10;
 
 /// The batches of one commit group.

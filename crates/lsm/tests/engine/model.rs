@@ -28,6 +28,7 @@ fn a_store_shows_what_a_sorted_map_does() {
         "compactions",
         "ingestions added as they are",
         "ingestions merged",
+        "logs replayed in a store with direct values",
         "restarts with three levels or more",
         "opened after a clean close",
         "rewrites completed",

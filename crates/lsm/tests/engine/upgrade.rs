@@ -47,7 +47,7 @@ pub fn changes() -> Expected {
     Expected::from([("data", model)])
 }
 
-fn is_of_format(disk: &FaultyDisk, format: u32) -> bool {
+pub fn is_of_format(disk: &FaultyDisk, format: u32) -> bool {
     let current = disk.read_file(Path::new(PATH).join("CURRENT")).unwrap();
     current.starts_with(format!("ringwood format {format} ").as_bytes())
 }

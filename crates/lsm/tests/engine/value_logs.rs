@@ -1,6 +1,8 @@
 //! Tests of value logs: the bytes written, the space kept, and the effect of corruption. The model
 //! and crash tests check read results, with value logs enabled at random.
 
+mod direct;
+
 use std::ops::Bound::Unbounded;
 use std::path::Path;
 

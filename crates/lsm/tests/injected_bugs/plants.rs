@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringwood_env::FaultPlan;
-use ringwood_lsm::plant::{IngestionPlant, Plant, plant};
+use ringwood_lsm::plant::{IngestionPlant, Plant, plant, skip_direct_value_syncs};
 use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options, ReadOptions};
 
 use crate::many_keys;
@@ -90,6 +90,14 @@ fn every_planted_defect_of_ingestion_is_found() {
         must_find(&format!("{defect:?}"), &FaultPlan::default(), 3000);
     }
     plant(None);
+}
+
+#[test]
+fn direct_1_value_that_is_acknowledged_before_its_sync_is_found() {
+    let _exclusive = crate::exclusive();
+    skip_direct_value_syncs(true);
+    must_find("direct values are not synced", &FaultPlan::default(), 100);
+    skip_direct_value_syncs(false);
 }
 
 /// Every write increments a counter and uses one sequence number, so the two must agree in every

@@ -119,10 +119,11 @@ impl Upload {
         let put = Put { value, ..put };
         node.require(Feature::LargeValues)?;
         Validator::new(&node.shared, namespace).upload(&put, options.len, node.now())?;
-        (node
-            .shared
-            .upgrade_format(NodeFormat::of(Feature::LargeValues)))
-        .map_err(NodeError::from)?;
+        let feature = match node.supports(Feature::DirectChunks) {
+            true => Feature::DirectChunks,
+            false => Feature::LargeValues,
+        };
+        (node.shared.upgrade_format(NodeFormat::of(feature))).map_err(NodeError::from)?;
         let chunks = Chunks::of(io, namespace)?;
         let len_max = CHUNK_LEN.min(node.shared.limits.batch_len_max / 2);
         let chunk_len = u32::try_from(options.chunk_len.min(len_max).max(1));

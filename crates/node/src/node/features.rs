@@ -115,6 +115,9 @@ impl NodeInner {
         if format >= NodeFormat::of(Feature::BatchedLog) {
             self.store.enable_journal();
         }
+        if format >= NodeFormat::of(Feature::DirectChunks) {
+            self.store.enable_direct_chunks();
+        }
         Ok(())
     }
 }

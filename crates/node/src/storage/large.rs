@@ -19,11 +19,11 @@ use ringwood_types::{Hlc, Kind, Object, PartitionId, RecordHead};
 use super::garbage_forecast::Lifetime;
 use super::partition_store::{Change, PartitionStore, Write};
 use super::purge::StableClocks;
-use super::stored_key::{PREFIX_LEN, StoredKey, namespace_range};
+use super::stored_key::{PREFIX_LEN, StoredKey, namespace_range, split};
 use super::versioning::PartitionGuard;
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
-use crate::namespace::Namespace;
+use crate::namespace::{Namespace, owner_id};
 
 pub(crate) use keys::{CHUNK_PREFIX, RECORD_PREFIX, RecordKind, UploadRecord, chunk_checksum};
 pub use keys::{UploadId, chunk_key};
@@ -51,6 +51,16 @@ pub(crate) struct KeyPage {
 }
 
 impl PartitionStore {
+    /// Keeps the bytes of chunks out of the write-ahead log, on whichever path they arrive. The store
+    /// must have a node format that includes this.
+    pub(crate) fn enable_direct_chunks(&self) {
+        self.data.enable_direct_values(|stored_key| {
+            split(stored_key).is_some_and(|(namespace, _, key)| {
+                owner_id(namespace) != namespace && key.first() == Some(&CHUNK_PREFIX)
+            })
+        });
+    }
+
     /// Calls [`check_upload_open`](Self::check_upload_open) if `write` stores a manifest.
     #[inline]
     pub(super) fn admit_write(

@@ -108,6 +108,10 @@ fn siblings() -> Policy {
 
 impl Store {
     fn new(policy: Policy) -> Self {
+        Self::open(policy, |_| {})
+    }
+
+    fn open(policy: Policy, prepare: fn(&mut NodeConfig)) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let clock = Arc::new(ManualClock::new(1_800_000_000_000));
         let mut config = NodeConfig::new(directory.path());
@@ -115,6 +119,7 @@ impl Store {
         config.partitions = ringwood_node::PartitionCount::new(4);
         // Chunks and manifests are exempt from this limit.
         config.value_len_max = 8;
+        prepare(&mut config);
         let node = Node::open(config).unwrap();
         Self {
             namespace: node.namespace_admin().create("files", policy).unwrap(),
@@ -195,6 +200,26 @@ impl Store {
             run(reclaimer.step(self));
         }
     }
+}
+
+#[test]
+fn chunks_skip_the_log_unless_the_upgrade_is_held() {
+    // The configuration holds only a store that exists already.
+    let store = Store::open(Policy::default(), |config| {
+        Node::open(config.clone()).unwrap().close().unwrap();
+        config.hold_upgrade = true;
+    });
+    let is_logged = || {
+        let before = store.node.engine().statistics().log_bytes;
+        let options = UploadOptions::default();
+        let upload = run(Upload::begin(&store, &store.namespace, put("k"), options)).unwrap();
+        run(upload.write_chunk(&store, 0, vec![7; options.chunk_len].into())).unwrap();
+        assert!(store.has_chunks(run(upload.seal(&store)).unwrap().manifest()));
+        store.node.engine().statistics().log_bytes - before >= options.chunk_len as u64
+    };
+    assert!(is_logged());
+    store.node.finish_upgrade_locally().unwrap();
+    assert!(!is_logged());
 }
 
 #[test]

@@ -128,6 +128,8 @@ features! {
     46 => ListenerReports, protocol 15, "a shared answer of Sentinel";
     /// The snapshot of a shard is compressed, and its receiver writes the rows straight to tables.
     50 => BulkTransfers, protocol 15, "a compressed snapshot of a shard";
+    /// Chunks go straight to value logs, which needs storage format 5.
+    53 => DirectChunks, protocol 15, "writing chunks outside the log";
     /// A retired shard deletes its rows before its history ends.
     55 => ReleasedShards, protocol 15, "deleting the rows of a retired shard";
     /// Scrubs and tombstone GC stay slow although streaming has no limit.

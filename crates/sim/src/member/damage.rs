@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringwood_env::SeededRandom;
 use ringwood_env::faulty::{BadSector, CrashMode, FaultPlan};
-use ringwood_lsm::{Options, ValueLogOptions};
+use ringwood_lsm::Options;
 use ringwood_protocol::topology::GroupMember;
 
 use super::Member;
@@ -44,10 +44,7 @@ impl Member {
         self.config.engine.cache_len_max = random.chance(0.7).then_some(0);
         self.config.data.block_len = 1024;
         if random.chance(0.4) {
-            self.config.data.value_log = Some(ValueLogOptions {
-                value_len_min: 32,
-                ..ValueLogOptions::default()
-            });
+            self.separate_small_values();
         }
     }
 

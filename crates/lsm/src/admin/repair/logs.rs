@@ -1,5 +1,6 @@
 //! Repair of the write-ahead log. An intact log is left alone. Otherwise all of its intact frames
-//! are flushed to L0 tables.
+//! are flushed to L0 tables. A tombstone replaces a damaged direct value, so that no older value
+//! reappears.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,19 +11,19 @@ use crate::background::flush::Flush;
 use crate::batch::{BatchEntry, BatchReader, KeyspaceNumber};
 use crate::compaction::files::TableFiles;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
-use crate::files::FileKind;
-use crate::key::{InternalKey, SeqNo};
+use crate::files::{DataFile, FileKind};
+use crate::key::{InternalKey, Kind, SeqNo};
 use crate::manifest::{Edit, LogPart, State};
 use crate::memtable::Memtable;
 use crate::options::KeyspaceOptions;
 use crate::range_tombstone::Readers;
-use crate::recovery;
+use crate::recovery::{self, DirectReader};
 use crate::sstable::{TableOptions, TableOwner};
 use crate::util::rate_limiter::RateLimiter;
 use crate::wal::{self, LiveSegment};
 
 use super::catalog::Catalog;
-use super::{DataLoss, Quarantined, RepairContext};
+use super::{DataLoss, KeyRange, Quarantined, RepairContext};
 
 /// Adds the log's changes to `state` as tables, unless normal recovery can replay the log.
 pub(super) fn repair(
@@ -33,18 +34,22 @@ pub(super) fn repair(
 ) -> Result<()> {
     let segments = if catalog.is_trusted {
         let live = recovery::live_segments(context.options, &catalog.state);
+        let mut direct = DirectReader::new(&*context.disk, &context.options.path);
         let read = wal::read_log(&*context.disk, &live, &mut |frame| {
             let batches = BatchReader::new(frame.payload);
             if batches.clone().any(|entry| entry.is_err()) {
                 let (at, kind) = (frame.position.offset, CorruptionKind::Encoding);
                 return Err(Corruption::new(frame.file, at, kind).into());
             }
+            direct.resolve(&catalog.state, frame.payload, frame.first_seq)?;
             recovery::check_keyspaces_known(context.options, &catalog.state, batches)
         });
+        let direct_logs = direct.take_used();
         match read {
             Ok(sound) => {
                 let Err(error) = recovery::check_tail(&catalog.state, &sound, noted) else {
                     context.report.healed.extend(sound.corrected);
+                    context.direct_logs.extend(direct_logs.into_keys());
                     return Ok(());
                 };
                 let damage = corruption_of(error)?;
@@ -107,6 +112,7 @@ fn replay(
     let disk = Arc::clone(&context.disk);
     let mut malformed = Vec::new();
     let mut replay = Replay {
+        direct: DirectReader::new(&*disk, &context.options.path),
         context,
         state,
         memtables: BTreeMap::new(),
@@ -169,6 +175,7 @@ fn lose(
 struct Replay<'r, 'b> {
     context: &'r mut RepairContext<'b>,
     state: &'r mut State,
+    direct: DirectReader<'r>,
     memtables: BTreeMap<KeyspaceNumber, Arc<Memtable>>,
     /// Keyspaces that could not be recreated. Their changes are skipped.
     skipped: BTreeSet<KeyspaceNumber>,
@@ -180,17 +187,55 @@ impl Replay<'_, '_> {
         if !self.knows(entry.keyspace) || seq <= self.state.keyspaces[&entry.keyspace].flushed {
             return Ok(());
         }
+        let (kind, value) = match self.direct.value(entry) {
+            Ok(value) => {
+                self.context.report.log_entries_saved += 1;
+                (entry.kind.inline(), value)
+            }
+            // A file that exists but cannot be opened may be intact.
+            Err(
+                error @ Error::Io {
+                    operation: "open", ..
+                },
+            ) => return Err(error),
+            Err(error) => {
+                self.lose_value(entry, corruption_of(error)?);
+                (Kind::Delete, Vec::new().into())
+            }
+        };
         let memtable = self
             .memtables
             .entry(entry.keyspace)
             .or_insert_with(Memtable::new);
-        let key = InternalKey::new(entry.key, seq, entry.kind);
-        memtable.insert_for(key, entry.value, || Readers::At(&[]));
-        self.context.report.log_entries_saved += 1;
+        let key = InternalKey::new(entry.key, seq, kind);
+        memtable.insert_for(key, &value, || Readers::At(&[]));
         if memtable.filled() >= self.context.options.memtable_len() {
             self.flush(entry.keyspace)?;
         }
         Ok(())
+    }
+
+    /// Reports a damaged direct value, and quarantines its file unless a table points into it.
+    fn lose_value(&mut self, entry: BatchEntry<'_>, damage: Corruption) {
+        let (path, key) = (damage.file.clone(), Some(entry.key.to_vec()));
+        self.context.problem(damage);
+        self.context.report.lost.push(DataLoss {
+            file: path.clone(),
+            keyspace: Some(self.state.keyspaces[&entry.keyspace].name.clone()),
+            keys: vec![KeyRange {
+                start: key.clone(),
+                end: key,
+            }],
+            entries: Some(1),
+            ..DataLoss::default()
+        });
+        let is_unused = |file| !self.state.data_files().contains_key(&file);
+        let quarantined = Quarantined { path, link: true };
+        if !self.context.quarantine.contains(&quarantined)
+            && DataFile::of(&quarantined.path).is_some_and(is_unused)
+        {
+            self.context.quarantine.push(quarantined);
+        }
     }
 
     /// Whether the keyspace exists. Creates it if the manifest never had it.

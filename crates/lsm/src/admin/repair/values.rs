@@ -61,6 +61,7 @@ pub(super) fn quarantine_orphans(context: &mut RepairContext<'_>, state: &State)
     let tables = state.keyspaces.values().flat_map(|one| one.tables.values());
     let needed: BTreeSet<_> = tables
         .flat_map(|(_, meta)| meta.references.logs())
+        .chain(context.direct_logs.iter().copied())
         .collect();
     let directory = &context.options.path;
     let names = context.disk.read_dir(directory);

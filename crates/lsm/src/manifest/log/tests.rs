@@ -303,7 +303,7 @@ fn numbers_pass_by_every_name_in_the_directory() {
 #[test]
 fn another_format_is_refused() {
     let header = Header {
-        format: 5,
+        format: 6,
         key_id: 0,
         number: FileNumber::new(1),
     };
@@ -311,8 +311,8 @@ fn another_format_is_refused() {
     assert!(matches!(
         replay(None, Path::new("m"), &bytes),
         Err(Error::UnsupportedFormat {
-            found: 5,
-            supported: 4,
+            found: 6,
+            supported: 5,
             ..
         })
     ));

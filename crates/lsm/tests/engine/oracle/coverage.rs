@@ -31,6 +31,7 @@ pub const REACHED_IN_LONG_RUNS: &[&str] = &[
     "keyspace changes of unknown outcome that happened",
     "lives with a bad sector",
     "logs replayed",
+    "logs replayed in a store with direct values",
     "opened",
     "opened after a clean close",
     "opened during a conversion",

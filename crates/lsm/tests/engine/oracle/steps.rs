@@ -570,6 +570,7 @@ impl World {
         }
         if let Some(space) = self.allow("create", created)? {
             self.spaces.insert(name, space.id().number());
+            self.enable_direct_values();
         }
         Ok(())
     }

@@ -59,6 +59,8 @@ pub struct World {
     pub options: Options,
     pub keys: Keys,
     pub ingestions: Ingestions,
+    /// Whether most keys get direct values.
+    pub has_direct_values: bool,
     pub data: Data,
     pub habits: Habits,
     pub interlude: Interlude,
@@ -123,6 +125,7 @@ impl World {
             options,
             keys: Keys::new(seed),
             ingestions: Ingestions::new(seed),
+            has_direct_values: seed % 5 < 2,
             habits,
             interlude,
             coverage,
@@ -357,13 +360,29 @@ impl World {
         self.coverage.note_if(report.replayed > 0, "logs replayed");
         self.coverage
             .note_if(!report.healed.is_empty(), "damage healed");
+        let current = self.disk.read_file("store/CURRENT").unwrap_or_default();
+        self.coverage.note_if(
+            report.replayed > 0 && current.starts_with(b"ringwood format 5"),
+            "logs replayed in a store with direct values",
+        );
         let manifests = self.disk.paths().into_iter();
         let mut manifests = manifests.filter(|path| path.starts_with("store/MANIFEST-"));
         let grown = manifests.any(|path| path != "store/MANIFEST-000001");
         self.coverage
             .note_if(grown, "opened from a manifest written anew");
         self.check_keys()?;
+        self.enable_direct_values();
         self.check_recovered(restart)
+    }
+
+    /// Enables direct values in all keyspaces, if this run has them.
+    pub fn enable_direct_values(&self) {
+        if self.has_direct_values {
+            for name in self.db().keyspaces() {
+                self.space(&name)
+                    .enable_direct_values(|key| !key.ends_with(b"7"));
+            }
+        }
     }
 
     /// E1, E2: the recovered state is one of those that the restart allows.

@@ -58,6 +58,9 @@ impl Nodes {
             if mix.page_skips_max > 0 {
                 member.limit_page_skips(mix.page_skips_max);
             }
+            if mix.large {
+                member.separate_small_values();
+            }
             if mix.damage.is_some() {
                 member.prepare_for_damage(random);
             }
