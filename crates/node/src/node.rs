@@ -48,6 +48,7 @@ use crate::request::limits::Limits;
 use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
 use crate::storage::hint_store::HintStore;
+use crate::storage::load::Loads;
 use crate::storage::{MajorityTime, PartitionStore, Rejection};
 
 use arrivals::Arrivals;
@@ -107,6 +108,7 @@ pub struct Node {
 #[derive(Debug)]
 pub(crate) struct NodeInner {
     pub(crate) store: PartitionStore,
+    pub(crate) loads: Loads,
     /// The hints stored for other nodes.
     pub(crate) hints: HintStore,
     pub(crate) intents: IntentState,

@@ -55,10 +55,7 @@ impl Maintenance<'_> {
     /// Discards the unfinished tables of streams and restores that have stopped. This is a part of
     /// [`sweep`](Self::sweep).
     pub fn drop_idle_loads(self) {
-        self.shared
-            .store
-            .loads
-            .drop_idle(self.shared.clock.monotonic());
+        self.shared.loads.drop_idle(self.shared.clock.monotonic());
     }
 
     /// Folds the dot journal into the stored clocks if it is long enough. This is a part of

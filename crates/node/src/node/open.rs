@@ -40,6 +40,7 @@ use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
 use crate::storage::hint_store::HintStore;
 use crate::storage::hint_store::regions::{self, RegionHints};
+use crate::storage::load::Loads;
 use crate::storage::{
     IncrementIdRetention, MajorityClock, MajorityExpiry, PartitionStore, ReplicatedPartitions,
     VersionAllocator,
@@ -119,6 +120,7 @@ impl Node {
         let node = Self {
             shared: Arc::new(NodeInner {
                 hints: HintStore::open(db.clone(), hints)?,
+                loads: Loads::new(identity.ring.partitions()),
                 intents: IntentState::default(),
                 healing: Default::default(),
                 check_interval: config.check_interval,

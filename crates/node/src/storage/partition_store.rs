@@ -20,7 +20,6 @@ use ringwood_types::{
     Dot, Epoch, Hlc, NamespaceId, PartitionId, Record, RecordHead, Ring, Version,
 };
 
-use super::load::slots::Loads;
 use crate::error::{NodeError, Outcome};
 use crate::namespace::{Namespace, State};
 
@@ -99,7 +98,6 @@ pub(crate) struct PartitionStore {
     /// Counts replicated writes that were discarded because a later version was already stored.
     pub(crate) discarded: Counter,
     pub(crate) garbage: GarbageForecast,
-    pub(crate) loads: Loads,
     pub(crate) majority: Arc<MajorityClock>,
     /// Allows one clock reconciliation at a time, because each one scans a whole partition.
     pub(super) reconciling: Mutex<()>,
@@ -121,7 +119,6 @@ impl PartitionStore {
     ) -> Self {
         Self {
             garbage: GarbageForecast::open(ring.partitions(), &system),
-            loads: Loads::new(ring.partitions()),
             db,
             system,
             data,

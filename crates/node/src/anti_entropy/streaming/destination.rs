@@ -62,7 +62,14 @@ impl Streaming<'_> {
         let run = store
             .stream_session(partition)
             .map_err(|error| failure_of(&error.into()))?;
-        let run = store.loads.slot(partition).position().cloned().or(run);
+        let run = self
+            .node
+            .shared
+            .loads
+            .slot(partition)
+            .position()
+            .cloned()
+            .or(run);
         let run = run.filter(|run| run.matches(source, destination, path));
         let after = run.and_then(|run| run.after);
         let held = match path {
@@ -143,7 +150,7 @@ impl Streaming<'_> {
         pull: &PullRequest,
         chunk: &PulledChunk,
     ) -> Result<Page, Rejection> {
-        let mut slot = self.store.loads.slot(pull.partition);
+        let mut slot = self.node.shared.loads.slot(pull.partition);
         let before = self.store.stream_session(pull.partition)?;
         let run = self.session_of(pull, chunk, slot.position().or(before.as_ref()))?;
         // ORDER: the source may have purged tombstones up to its floor. This replica must reject

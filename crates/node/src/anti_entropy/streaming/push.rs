@@ -124,7 +124,7 @@ tracing::debug!(partition = %request.partition, ?cause, "refused to load restore
             .catalog
             .find_id(request.namespace)
             .map_err(|_| Rejection::UnknownEpoch)?;
-        let slot = &mut *store.loads.slot(partition);
+        let slot = &mut *self.node.shared.loads.slot(partition);
         let run = match request.step {
             Step::Reserve {} => {
                 store.begin_push(slot, (&namespace, partition), epoch, None, now)?

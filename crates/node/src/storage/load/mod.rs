@@ -17,11 +17,11 @@
 //!   it. No version is compared with that row until the write has completed.
 
 mod push;
-pub(super) mod slots;
+mod slots;
 mod stream;
 
 pub(crate) use push::Run;
-pub(crate) use slots::RUN_LEN;
+pub(crate) use slots::{Loads, RUN_LEN};
 pub(crate) use stream::StreamLoader;
 
 use std::sync::Arc;
@@ -37,17 +37,18 @@ use super::replica_write::{Rejection, ReplicatedVersion};
 use super::stored_key::PREFIX_LEN;
 use super::versioning::PartitionGuard;
 use crate::namespace::Namespace;
-use slots::Load;
+use slots::{Load, Slot};
 
 impl PartitionStore {
     /// Opens a load of a locked partition, whose slot must be empty.
     fn begin_load(
         &self,
+        slot: &Slot,
         guard: &mut PartitionGuard<'_>,
         (namespace, partition): (&Arc<Namespace>, PartitionId),
         is_origin: bool,
     ) -> Result<Load, Rejection> {
-        let permit = self.loads.permit().ok_or(Rejection::WrongRole)?;
+        let permit = slot.permit().ok_or(Rejection::WrongRole)?;
         // INVARIANT catalog-2: the range delete of a later drop hides the rows.
         namespace.check_alive()?;
         let (prefix, _) = partition_range(namespace.id(), partition);

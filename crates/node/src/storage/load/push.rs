@@ -79,7 +79,7 @@ impl PartitionStore {
         {
             return Err(Rejection::WrongRole);
         }
-        let load = self.begin_load(&mut guard, (namespace, partition), run.is_none())?;
+        let load = self.begin_load(slot, &mut guard, (namespace, partition), run.is_none())?;
         let run = if let Some(run) = run {
             guard.observe(run.0.time, now).map_err(Rejection::Skew)?;
             run

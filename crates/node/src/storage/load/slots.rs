@@ -1,6 +1,6 @@
 //! The open table loads of a node, at most one for each partition.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use ringwood_lsm::Backfill;
@@ -33,7 +33,8 @@ pub(crate) struct Slot {
     /// clears this, so a slow or failing stream does not repeat the same pages for ever.
     pub(super) penalty: usize,
     /// The monotonic time of the last page.
-    pub(super) used_at: Duration,
+    used_at: Duration,
+    permits: Weak<()>,
 }
 
 #[derive(Debug)]
@@ -60,10 +61,17 @@ pub(super) struct Load {
 }
 
 impl Loads {
-    pub(in crate::storage) fn new(partitions: PartitionCount) -> Self {
+    pub(crate) fn new(partitions: PartitionCount) -> Self {
+        let permits = Arc::default();
+        let slot = |_| {
+            Mutex::new(Slot {
+                permits: Arc::downgrade(&permits),
+                ..Slot::default()
+            })
+        };
         Self {
-            slots: partitions.iter().map(|_| Mutex::default()).collect(),
-            permits: Arc::default(),
+            slots: partitions.iter().map(slot).collect(),
+            permits,
         }
     }
 
@@ -85,13 +93,16 @@ impl Loads {
             }
         }
     }
-
-    pub(super) fn permit(&self) -> Option<Arc<()>> {
-        Some(Arc::clone(&self.permits)).filter(|permit| Arc::strong_count(permit) <= 1 + OPEN_MAX)
-    }
 }
 
 impl Slot {
+    /// Returns `None` if the node has too many open loads.
+    pub(super) fn permit(&self) -> Option<Arc<()>> {
+        self.permits
+            .upgrade()
+            .filter(|permit| Arc::strong_count(permit) <= 1 + OPEN_MAX)
+    }
+
     /// Returns the position of a stream that has staged rows beyond its stored position.
     pub(crate) fn position(&self) -> Option<&StreamSession> {
         match self.open.as_deref()? {

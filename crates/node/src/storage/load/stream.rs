@@ -122,9 +122,9 @@ impl<'a> StreamLoader<'a> {
         let mut guard = self.store.lock_in_epoch(partition, self.epoch)?;
         // The ordinary path handles a dropped namespace, and reports a store that accepts no writes.
         if !guard.replica_state(partition).is_in_sync
-            && let Ok(load) = self
-                .store
-                .begin_load(&mut guard, (namespace, partition), false)
+            && let Ok(load) =
+                self.store
+                    .begin_load(self.slot, &mut guard, (namespace, partition), false)
         {
             self.open = Some((load, self.time));
             self.slot.penalty = RUN_LEN;
