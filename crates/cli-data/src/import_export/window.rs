@@ -26,7 +26,8 @@ use super::summary::Summary;
 
 /// Maximum size of one request. The server's limits apply if they are lower.
 const BATCH_BYTES: usize = 2 << 20;
-const BATCH_ITEMS: usize = 500;
+/// The items of one partition share a replicated write, so a batch should have several for each.
+const BATCH_ITEMS: usize = 2000;
 
 /// Consecutive items of an import, distributed over the sending threads.
 pub(super) struct Window {
