@@ -69,7 +69,7 @@ pub(crate) enum Action {
     Commit {
         lock: Index,
     },
-    /// The load has ended. This order has no number and gets no response.
+    /// The load has ended. The member ignores the number of this order, and does not respond.
     Close,
 }
 

@@ -79,14 +79,18 @@ impl Salvage {
             if chosen.contains(&copy.group.shard) {
                 continue;
             }
-            let replay = Replay::of(store, copy)?;
-            // An older copy may have decisions that were never committed.
             let is_best = seen.insert(copy.group.shard);
+            let replay = match Replay::of(store, copy) {
+                Err(_) if !is_best => continue,
+                replay => replay?,
+            };
+            // An older copy may have decisions that were never committed.
             for row in replay.decisions.values().filter(|_| is_best) {
                 committed.extend(decode::<DecisionRow>("decision", row)?.0.prepares);
             }
-            // INVARIANT split-8: a copy without its rows must not hide an older one.
-            if !replay.evidence.split.is_released() {
+            // INVARIANT split-8: a copy without its rows must not hide an older one. Only the metadata can
+            // show which keys of that older copy the children have replaced.
+            if !replay.evidence.split.is_released() || salvage.sharding.is_none() {
                 chosen.insert(copy.group.shard);
                 shards.push((ShardId::new(copy.group.shard), replay));
             }

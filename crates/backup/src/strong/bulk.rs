@@ -47,6 +47,7 @@ enum Extent {
 struct Packer {
     namespace: u32,
     sharding: Sharding,
+    value_len_max: usize,
     /// The shard and the key of the latest selected record.
     last: Option<(ShardId, Bytes)>,
     selected: Vec<Record>,
@@ -115,7 +116,11 @@ async fn load_shard(
 ) -> Result<Option<(Tally, Extent)>> {
     let is_wanted = |one: &SegmentRef| (one.namespaces.0..=one.namespaces.1).contains(&id);
     let mut records = Merged::new(store, &index.layers, Sections::All, is_wanted);
-    let mut packer = Packer::new(id, replicas.node().strong_layout(namespace).sharding);
+    let mut packer = Packer::new(
+        id,
+        replicas.node().strong_layout(namespace).sharding,
+        replicas.node().value_len_max(namespace),
+    );
     let len_max = || request_len(replicas).min(STEP_LEN_MAX) as u64;
     while packer.add(records.next().await?, len_max()) {}
     // A load that ends within its first step is not worth its cost.
@@ -161,6 +166,18 @@ async fn send(
         let error = match replicas.strong(namespace, request.clone()).await {
             Ok(Response::Load(load)) => return Ok(load),
             Ok(_) | Err(NodeError::Strong(model::Error::Moved)) => return Ok(None),
+            // A repeated start would wait for another flush.
+            Err(NodeError::Strong(model::Error::TimedOut))
+                if matches!(
+                    request,
+                    Request::Load {
+                        step: LoadStep::Begin,
+                        ..
+                    }
+                ) =>
+            {
+                return Ok(None);
+            }
             Err(error) => request_error(error),
         };
         backoff
@@ -170,10 +187,11 @@ async fn send(
 }
 
 impl Packer {
-    fn new(namespace: u32, sharding: Sharding) -> Self {
+    fn new(namespace: u32, sharding: Sharding, value_len_max: usize) -> Self {
         Self {
             namespace,
             sharding,
+            value_len_max,
             last: None,
             selected: Vec::new(),
             step: (0, 0),
@@ -195,15 +213,17 @@ impl Packer {
 
     fn select(&mut self, record: Record) {
         let (shard, len) = (self.sharding.of_key(&record.key.key), record.bytes());
-        let is_foreign = self.last.as_ref().is_some_and(|last| last.0 != shard);
+        // The ordinary restore reports a value that exceeds the limit.
+        let is_too_large = is_plain(&record) && record.values[0].data.len() > self.value_len_max;
+        let ends_load = is_too_large || self.last.as_ref().is_some_and(|last| last.0 != shard);
         self.step = (self.step.0 + 1, self.step.1 + len);
-        if is_plain(&record) && !is_foreign {
+        if is_plain(&record) && !ends_load {
             self.last = Some((shard, record.key.key.clone()));
             self.selected.push(record);
         } else {
             self.skipped_len += len;
             // Skipped records are read twice, which the load must outweigh.
-            self.has_ended = is_foreign || self.skipped_len > self.tally.bytes + LOAD_LEN_MIN;
+            self.has_ended = ends_load || self.skipped_len > self.tally.bytes + LOAD_LEN_MIN;
         }
     }
 

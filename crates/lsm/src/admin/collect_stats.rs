@@ -91,11 +91,13 @@ impl Store {
     }
 
     fn files_in_use(&self) -> BTreeSet<PathBuf> {
+        let direct = self.contents.keyspaces.direct_logs();
         let (manifest, directory) = (self.manifest(), &self.options.path);
         let data = manifest
             .state()
             .data_files()
             .into_keys()
+            .chain(direct)
             .map(|file| file.path(directory));
         let logs = manifest
             .state()

@@ -109,6 +109,7 @@ impl Store {
                 self.change_keys(&manifest, keyring.master(), keyring.data_keys())?;
             }
             drop(manifest);
+            self.distrust_direct_logs();
             self.restart_log()?;
             self.flush_all()?;
         }

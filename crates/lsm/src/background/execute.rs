@@ -61,6 +61,13 @@ impl Store {
         }
         let memtables_only: Vec<_> = memtables.iter().map(|one| Arc::clone(&one.table)).collect();
         let mut tables = self.new_files(keyspace, &view.version, false, References::default());
+        let placed = || {
+            memtables
+                .iter()
+                .map(|one| lock(&one.direct).placed.len())
+                .sum::<usize>()
+        };
+        let reused = placed();
         for memtable in memtables {
             let mut direct = lock(&memtable.direct);
             direct.open = None;
@@ -78,6 +85,11 @@ impl Store {
             cancelled: &NEVER,
         };
         let made = flush.run()?.expect("it is never cancelled");
+        if placed() < reused {
+            // A verification has found damage in the value logs meanwhile. Write the values from memory.
+            self.remove_files(&made.files());
+            return self.flush_keyspace(keyspace);
+        }
         self.counters.flushes.add(1);
         self.counters.flush_bytes.add(made.statistics.bytes_written);
         self.install_flush(keyspace, memtables, made)

@@ -538,7 +538,15 @@ impl CurrentFile {
             return Err(without_current(directory, names, keys.as_ref()));
         };
         let current = current::decode(&current_path, &bytes)?;
-        if current.format == ENCRYPTED_FORMAT && keys.is_none() {
+        // Format 5 may be plain, and the manifest that would show that may be damaged.
+        let is_encrypted_log = |entry: &DirEntry| {
+            matches!(FileKind::parse(&entry.name), Some(FileKind::Log(_)))
+                && crate::wal::is_encrypted(disk, &directory.join(&entry.name))
+        };
+        if keys.is_none()
+            && (current.format == ENCRYPTED_FORMAT
+                || current.format == DIRECT_FORMAT && names.iter().any(is_encrypted_log))
+        {
             return Err(Error::encryption(
                 directory,
                 EncryptionProblem::KeyringMissing,

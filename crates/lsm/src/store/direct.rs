@@ -49,7 +49,7 @@ pub(crate) struct DirectGroup {
 /// The values of one group in the value log of one memtable.
 struct Append {
     memtable: Arc<LoggedMemtable>,
-    /// The value log, from before its creation.
+    /// The value log's number. It is set before the creation, so that `abandon` can delete a partial file.
     file: Option<FileNumber>,
     /// The size of the value log with these values.
     len: u64,
@@ -224,13 +224,17 @@ impl Store {
 
 impl DirectGroup {
     /// Hands the values to their memtables, once the frame may be in the log at `first_seq`.
+    /// That includes a failed write of the log.
     pub(super) fn commit(self, first_seq: SeqNo) {
         for append in self.appends {
             let mut logs = lock(&append.memtable.direct);
             logs.files
                 .extend(append.file.map(|file| (file, append.len)));
-            for (index, pointer) in append.pointers {
-                logs.placed.insert(first_seq.plus(index), pointer);
+            // A verification may have found damage since the append, and closed the file.
+            if logs.open.is_some() {
+                for (index, pointer) in append.pointers {
+                    logs.placed.insert(first_seq.plus(index), pointer);
+                }
             }
         }
     }

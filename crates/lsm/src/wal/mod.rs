@@ -59,6 +59,6 @@ pub(crate) use reader::{Recovered, TornTail, holds_frames, read_log};
 pub(crate) use recover::{recover, recover_in_parallel};
 pub(crate) use salvage::salvage;
 pub(crate) use segment::{FIRST_LEN, Preparation, Segment, SegmentPool, segment_len_for};
-pub(crate) use segment_reader::LiveSegment;
+pub(crate) use segment_reader::{LiveSegment, is_encrypted};
 pub(crate) use tail::Tail;
 pub(crate) use writer::LogWriter;

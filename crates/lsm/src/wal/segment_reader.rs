@@ -343,3 +343,12 @@ pub(super) fn open(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>> {
             _ => Error::io("open", path, error),
         })
 }
+
+/// Returns whether the segment at `path` has an intact header that shows it to be encrypted.
+pub(crate) fn is_encrypted(disk: &dyn Disk, path: &Path) -> bool {
+    let mut page = [0; PAGE_LEN];
+    let read = disk
+        .open(path, OpenMode::Read)
+        .and_then(|file| file.read_at(&mut page, 0));
+    read.is_ok() && SegmentHeader::decode(&page).is_ok_and(|header| header.seal.is_some())
+}

@@ -31,7 +31,6 @@ use ringwood_strong::model::{
 use super::io::{Chunks, LargeIo, WRITE_LEVEL, retry};
 use crate::dispatch::Execution;
 use crate::error::NodeError;
-use crate::identity::NodeFormat;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
 use crate::node::Node;
@@ -119,11 +118,7 @@ impl Upload {
         let put = Put { value, ..put };
         node.require(Feature::LargeValues)?;
         Validator::new(&node.shared, namespace).upload(&put, options.len, node.now())?;
-        let feature = match node.supports(Feature::DirectChunks) {
-            true => Feature::DirectChunks,
-            false => Feature::LargeValues,
-        };
-        (node.shared.upgrade_format(NodeFormat::of(feature))).map_err(NodeError::from)?;
+        node.enable_large_values()?;
         let chunks = Chunks::of(io, namespace)?;
         let len_max = CHUNK_LEN.min(node.shared.limits.batch_len_max / 2);
         let chunk_len = u32::try_from(options.chunk_len.min(len_max).max(1));

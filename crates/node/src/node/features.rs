@@ -83,6 +83,16 @@ impl Node {
         }
     }
 
+    /// Raises the format before an upload, and keeps its chunks out of the log if all members support that.
+    pub(crate) fn enable_large_values(&self) -> Result<(), NodeError> {
+        if !self.supports(Feature::DirectChunks) {
+            return self.raise_format(NodeFormat::of(Feature::LargeValues));
+        }
+        self.raise_format(NodeFormat::of(Feature::DirectChunks))?;
+        self.shared.store.enable_direct_chunks();
+        Ok(())
+    }
+
     /// Unlike `upgrade_format`, this leaves the dot journal of a standalone node off.
     pub(super) fn raise_format(&self, format: NodeFormat) -> Result<(), NodeError> {
         let node = &self.shared;

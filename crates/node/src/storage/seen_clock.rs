@@ -51,6 +51,8 @@ pub(super) struct SeenClock {
     load: Weak<LoadWatch>,
 }
 
+pub(super) type ChangedKeys = BTreeSet<Box<[u8]>>;
+
 /// The part of an open table load that the partition's writers and readers must know.
 #[derive(Debug)]
 pub(super) struct LoadWatch {
@@ -58,12 +60,12 @@ pub(super) struct LoadWatch {
     prefix: [u8; PREFIX_LEN],
     /// Whether this replica has minted the dots of the rows, so that its seen-clock already covers them.
     pub(super) is_origin: bool,
-    changed: Mutex<BTreeSet<Box<[u8]>>>,
+    changed: Mutex<ChangedKeys>,
 }
 
 impl LoadWatch {
     /// Returns the user keys that were written since the load began, or were in flight then.
-    pub(super) fn changed(&self) -> MutexGuard<'_, BTreeSet<Box<[u8]>>> {
+    pub(super) fn changed(&self) -> MutexGuard<'_, ChangedKeys> {
         self.changed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -126,8 +126,8 @@ features! {
     45 => AnnotatedHeads, protocol 15, "a TTL on a hash field";
     /// The Redis listeners exchange reports, and agree on the node that Sentinel names.
     46 => ListenerReports, protocol 15, "a shared answer of Sentinel";
-    /// The snapshot of a shard is compressed, and its receiver writes the rows straight to tables.
-    50 => BulkTransfers, protocol 15, "a compressed snapshot of a shard";
+    /// Snapshots, splits, streams and restores send compressed rows, which go straight to tables.
+    50 => BulkTransfers, protocol 15, "a bulk transfer of sorted rows";
     /// Chunks go straight to value logs, which needs storage format 5.
     53 => DirectChunks, protocol 15, "writing chunks outside the log";
     /// A retired shard deletes its rows before its history ends.

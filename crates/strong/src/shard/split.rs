@@ -57,6 +57,8 @@ pub(super) struct SplitState {
     /// The rows after the leader's last entry.
     pub(super) rows: SplitRows,
     pub(super) handover: Option<Box<Handover>>,
+    /// Whether this leader has begun a pass. Only the first one loads keys, because a load can make a busy split fail.
+    pub(super) has_begun_pass: bool,
     pub(super) merger: Option<Box<Merger>>,
     pub(super) release: Release,
     /// The latest report, and when to repeat it.

@@ -56,6 +56,8 @@ pub(super) struct State {
     locks: BTreeMap<Bytes, LockSet>,
     /// Whether a load has locked the shard at `applied`. The keys then differ between the copies.
     pub(super) is_loading: bool,
+    /// The leader's entry that keeps the keys of a load. They are in no overlay, so every read depends on it.
+    pub(super) loaded_at: Revision,
     /// The rows of the split table at `applied`.
     pub(super) split: SplitRows,
     /// Empty unless this replica leads.
@@ -131,6 +133,7 @@ impl State {
         Ok(Self {
             locks,
             is_loading: staged == Some(Progress::LOADING),
+            loaded_at: Revision::NONE,
             split,
             store,
             slot,
@@ -189,6 +192,9 @@ impl State {
         );
         (view.usage, view.deletions) = (self.usage, Some(&self.deletions));
         view.usage += self.proposed_usage;
+        if through == Through::Proposed {
+            view.observe(self.loaded_at);
+        }
         view
     }
 
@@ -226,6 +232,7 @@ impl State {
     /// Forgets the uncommitted entries, which another leader may replace (`shard-2`).
     pub(super) fn drop_proposals(&mut self) {
         self.proposals.clear();
+        self.loaded_at = Revision::NONE;
         self.pins.drop_after(self.applied);
         (self.proposed_usage, self.deletions) = Default::default();
         if !is_planted(Plant::OverlayKept) {

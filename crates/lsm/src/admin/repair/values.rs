@@ -116,7 +116,7 @@ fn note(loss: &mut DataLoss, key: &[u8], pointer: Pointer) {
     *loss.entries.get_or_insert(0) += 1;
     let key = Some(key.to_vec());
     match (loss.bytes.last_mut(), loss.keys.last_mut()) {
-        (Some(bytes), Some(keys)) if bytes.end == pointer.block.offset => {
+        (Some(bytes), Some(keys)) if bytes.end == pointer.block.offset && keys.end <= key => {
             bytes.end = pointer.block.end();
             keys.end = key;
         }

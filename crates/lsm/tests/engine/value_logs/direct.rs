@@ -138,7 +138,11 @@ fn encrypted_directory_without_its_keyring_is_not_taken_for_a_plain_one() {
     let disk = after_a_crash(&Store::half_flushed(encrypted_options).disk);
     ringwood_env::Disk::remove_file(&disk, "/store/KEYRING".as_ref()).unwrap();
     let options = plain_options(&disk);
-    for error in [repair(&options).err(), Db::open(options).err()] {
+    let with_manifest = [repair(&options).err(), Db::open(plain_options(&disk)).err()];
+    for path in disk.paths().iter().filter(|path| path.contains("MANIFEST")) {
+        ringwood_env::Disk::remove_file(&disk, path.as_ref()).unwrap();
+    }
+    for error in with_manifest.into_iter().chain([repair(&options).err()]) {
         let Some(Error::Encryption { problem, .. }) = error else {
             panic!("{error:?}");
         };

@@ -34,6 +34,7 @@ use super::export::partition_range;
 use super::garbage_forecast::Lifetime;
 use super::partition_store::PartitionStore;
 use super::replica_write::{Rejection, ReplicatedVersion};
+use super::seen_clock::ChangedKeys;
 use super::stored_key::PREFIX_LEN;
 use super::versioning::PartitionGuard;
 use crate::namespace::Namespace;
@@ -101,7 +102,7 @@ impl PartitionStore {
         &self,
         load: Load,
         now: UnixMillis,
-    ) -> Result<(Backfilled, Vec<Box<[u8]>>), Rejection> {
+    ) -> Result<(Backfilled, ChangedKeys), Rejection> {
         let mut guard = self.lock_in_epoch(load.partition, load.epoch)?;
         // INVARIANT load-2, ceiling-1 and ahead-1. The commit syncs this record first.
         guard.observe_stored(load.latest, now);
@@ -112,7 +113,7 @@ impl PartitionStore {
         let rows = load.rows.commit()?;
         // A writer that has missed the rows holds this lock until it has recorded its key.
         let mut guard = self.allocator.lock(&[load.partition]);
-        let changed = Vec::from_iter(std::mem::take(&mut *load.watch.changed()));
+        let changed = std::mem::take(&mut *load.watch.changed());
         if !changed.is_empty() {
             // INVARIANT load-5.
             let ticket = guard.submit(&self.db, &mut self.barrier()?, Durability::Buffered)?;

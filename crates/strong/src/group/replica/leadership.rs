@@ -58,6 +58,8 @@ pub(super) struct Leadership {
 
     pub(super) snapshots: BTreeMap<Member, Outgoing>,
     pub(super) loading: Option<Box<Loading>>,
+    /// The base of the latest load that has succeeded.
+    pub(super) kept_load: Option<Index>,
     pub(super) paused: BTreeMap<Member, Pause>,
     pub(super) bulk_link: BulkLink,
     /// The followers whose disk is full, with Raft's time at which that knowledge expires.

@@ -225,6 +225,11 @@ impl Replica {
         if waiting.base.is_none() && waiting.step == LoadStep::Begin {
             return self.begin_load(loading, waiting, turn);
         }
+        let kept = self.leadership.as_ref().and_then(|one| one.kept_load);
+        if matches!(waiting.step, LoadStep::Finish { .. }) && kept.is_some() && kept == waiting.base
+        {
+            return Decision::Accept; // the first response was lost
+        }
         let running = loading.running.as_mut();
         let Some(load) = running.filter(|one| Some(one.sender.base.index) == waiting.base) else {
             return Decision::Refuse;
@@ -244,6 +249,9 @@ impl Replica {
             LoadStep::Begin => Decision::Accept,
             LoadStep::Finish { usage } if load.is_locked => {
                 self.end_load(loading, LoadEntry::Keep(*usage), turn);
+                if let Some(leadership) = &mut self.leadership {
+                    leadership.kept_load = waiting.base;
+                }
                 Decision::Accept
             }
             LoadStep::Finish { .. } if self.storage.shard.is_idle() => {

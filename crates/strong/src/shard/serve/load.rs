@@ -42,7 +42,10 @@ impl Server<'_> {
             LoadEntry::Keep(usage) => entry = self.unlock(Effects { usage, ..entry }),
             LoadEntry::Undo => entry = self.unlock(clear()),
         }
-        self.turn.append(entry, false);
+        let revision = self.turn.append(entry, false);
+        if matches!(kind, LoadEntry::Keep(_)) {
+            self.turn.state.loaded_at = revision;
+        }
     }
 
     fn unlock(&mut self, mut entry: Effects) -> Effects {

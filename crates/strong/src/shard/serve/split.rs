@@ -277,7 +277,7 @@ impl Server<'_> {
             }
             _ if split.is_closed => return None,
             earlier => {
-                let is_first = earlier.as_ref().is_none_or(|one| one.children != children);
+                let is_first = !std::mem::replace(&mut split.has_begun_pass, true);
                 if earlier.is_some_and(|one| one.is_load_refused) {
                     // A later pass needs a higher revision.
                     self.turn.append(Effects::default(), false);
@@ -288,8 +288,9 @@ impl Server<'_> {
                     now,
                     self.turn.shard,
                     division,
-                    &self.turn.context,
+                    self.turn.context.last_index,
                     settings.chunk_len,
+                    self.turn.context.has_lease_tables,
                     loads_keys,
                 ))
             }

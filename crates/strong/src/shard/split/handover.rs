@@ -15,7 +15,6 @@ use crate::commit::{Message, Receipt};
 use crate::format::{Effects, Origin, Stage};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Revision, ShardId};
-use crate::shard::interface::Context;
 
 /// A complete copy takes a step at least this often, which shows that the children still respond.
 const IDLE_STEP: Duration = Duration::from_millis(100);
@@ -76,14 +75,15 @@ impl Handover {
         now: Time,
         parent: ShardId,
         division: &Division,
-        context: &Context,
+        pass: Revision,
         chunk_len: usize,
+        may_move_leases: bool,
         loads_keys: bool,
     ) -> Self {
         let (lower, upper) = division.children;
         let feed = |child, side: usize| {
             let span = division.spans[side].clone();
-            Feed::new(now, child, Origin::new(parent, span, context.last_index))
+            Feed::new(now, child, Origin::new(parent, span, pass))
         };
         Self {
             children: division.children,
@@ -91,11 +91,7 @@ impl Handover {
             feeds: [feed(lower, 0), feed(upper, 1)],
             changed: Changed::default(),
             admitted_len: 0,
-            copier: Some(Copier::new(
-                division.clone(),
-                context.has_lease_tables,
-                loads_keys,
-            )),
+            copier: Some(Copier::new(division.clone(), may_move_leases, loads_keys)),
             running: None,
             stepped_at: now,
             copied_at: None,
