@@ -154,7 +154,12 @@ impl Frame {
 
     fn reserve(&mut self, len: usize) {
         if len > self.memory.len() {
-            let mut larger = PageAligned::new(len.max(2 * self.memory.len()));
+            let mut capacity = len.max(2 * self.memory.len());
+            // A buffer just below the kept size would double once more, only to shrink again.
+            if capacity > KEPT_LEN / 2 {
+                capacity = capacity.max(KEPT_LEN);
+            }
+            let mut larger = PageAligned::new(capacity);
             larger.bytes_mut()[..self.len].copy_from_slice(&self.memory.bytes()[..self.len]);
             self.replace_memory(larger);
         }
