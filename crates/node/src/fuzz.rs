@@ -70,6 +70,7 @@ pub fn sorted_rows(bytes: &[u8]) {
         PushResponse::decode(bytes),
     );
     let _ = PackedRows::decode(bytes).map(|rows| rows.unpack());
+    let _ = PackedRows::of_encoded(bytes).unpack();
 }
 
 /// Parses arbitrary bytes as the messages of shipping, and decompresses a shipment.

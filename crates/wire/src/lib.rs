@@ -1,6 +1,7 @@
 //! The wire protocol between Ringwood nodes.
 //!
 //! - [`encoded`]: the binary encoding of message bodies.
+//! - [`packed`]: the compression of rows in bulk transfers.
 //! - [`kind`]: the table of message kinds.
 //! - [`version`]: protocol version negotiation.
 //! - [`frame`]: framing and checksums on a byte stream.
@@ -18,6 +19,7 @@ pub mod encoded;
 pub mod frame;
 pub mod handshake;
 pub mod kind;
+pub mod packed;
 pub mod version;
 
 mod deprecated;

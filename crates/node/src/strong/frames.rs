@@ -73,6 +73,8 @@ pub(super) fn finish(node: &Node, mut frame: Frame) -> Option<Frame> {
     let is_admitted = node.admits_peer(frame.to)
         && Envelope::open(&frame.payload).is_none_or(|(one, _)| node.admits_peer(one.to));
     let DurableWatermark { disk, change } = node.replica().watermark();
+    // Doubling the capacity would copy a large payload.
+    frame.payload.reserve_exact(WATERMARK_LEN);
     frame.payload.extend(disk.to_le_bytes());
     frame.payload.extend(change.to_le_bytes());
     is_admitted.then_some(frame)

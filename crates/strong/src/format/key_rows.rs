@@ -1,19 +1,12 @@
-//! [`KeyRows`]: sorted rows of the keys table, packed for a load.
-//!
-//! ```text
-//! XXH3 of the rest (8 bytes) | size of the rows (4 bytes) | LZ4 block with the rows
-//! ```
+//! [`KeyRows`]: sorted rows of the keys table, [`packed`] for a load.
 //!
 //! The rows are pairs of byte strings, as in the chunks of a snapshot. Their keys lack the slot and the table.
 
-use std::mem;
-
 use bytes::Bytes;
-use ringwood_wire::{Reader, Writer};
-use xxhash_rust::xxh3::xxh3_64;
+use ringwood_wire::{Reader, Writer, packed};
 
 use super::rows::record_header;
-use crate::model::{Record, limits};
+use crate::model::Record;
 
 /// The rows of one [`LoadStep`](crate::model::LoadStep).
 #[derive(Debug, Default)]
@@ -39,27 +32,21 @@ impl KeyRows {
         self.rows.bytes(row);
     }
 
-    /// Removes the rows, and returns them compressed. A shard refuses more than the size of two transactions.
+    /// Removes the rows, and returns them compressed.
     pub fn pack(&mut self) -> Bytes {
-        let rows = mem::take(&mut self.rows);
-        let block = lz4::block::compress(rows.as_slice(), None, true).unwrap_or_default();
-        [&xxh3_64(&block).to_le_bytes()[..], &block].concat().into()
+        let rows = packed::pack(self.rows.as_slice());
+        self.rows.clear();
+        rows
     }
 
     /// Calls `store` with each row of `packed` and its key, to which it adds `prefix`. Returns `None` if the rows
     /// are damaged.
-    pub(crate) fn unpack<E>(
-        packed: &[u8],
+    pub fn unpack<E>(
+        packed: &Bytes,
         prefix: &[u8],
         mut store: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Option<Result<(), E>> {
-        let (checksum, block) = packed.split_first_chunk()?;
-        let len = u32::from_le_bytes(*block.first_chunk()?) as usize;
-        if u64::from_le_bytes(*checksum) != xxh3_64(block) || len > 2 * limits::TRANSACTION_LEN_MAX
-        {
-            return None;
-        }
-        let rows = lz4::block::decompress(block, None).ok()?;
+        let rows = packed::unpack(packed)?;
         let (mut rest, mut key) = (Reader(&rows), prefix.to_vec());
         while !rest.is_empty() {
             key.truncate(prefix.len());

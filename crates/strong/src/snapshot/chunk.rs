@@ -1,15 +1,13 @@
 //! The chunks of a snapshot, and their compression.
 
 use bytes::Bytes;
-use ringwood_wire::{Encoded, Reader, Writer, encoded_fields, encoded_variants};
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields, encoded_variants, packed};
 
 use super::Receipt;
 use crate::log::{Applied, Position};
 
 /// An upper bound on the bytes that a row occupies in a batch in addition to its key and value.
 const ROW_OVERHEAD: usize = 24;
-/// Larger content is not compressed. This bounds the time and the memory that one message can demand.
-const EXPANDED_LEN_MAX: usize = 2 << 20;
 
 /// One message of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,15 +33,15 @@ pub(crate) enum Content {
     State { rows: Rows },
     /// Rows of the log. The last chunk is of this kind.
     Log { rows: Rows, is_last: bool },
-    /// An LZ4 block with `len` bytes of an encoded `State` or `Log`.
-    Compressed { len: u32, block: Bytes },
+    /// The [`packed`] rows of a `Log`, or of a `State` if `is_last` is `None`.
+    Compressed { is_last: Option<bool>, block: Bytes },
 }
 
 encoded_variants!(Content {
     1 => Offer { applied, floor },
     2 => State { rows },
     3 => Log { rows, is_last },
-    4 => Compressed { len, block },
+    4 => Compressed { is_last, block },
 });
 
 /// Sorted rows in one buffer, encoded like a list of pairs. Their keys lack the slot.
@@ -53,7 +51,6 @@ pub(crate) struct Rows {
     encoded: Bytes,
 }
 
-#[derive(Default)]
 pub(super) struct RowsBuilder {
     count: usize,
     encoded: Writer,
@@ -85,41 +82,45 @@ impl Content {
         matches!(self, Self::Log { is_last: true, .. })
     }
 
-    /// Compresses rows, unless that saves less than an eighth.
     pub(super) fn compress(self) -> Self {
-        let plain = match &self {
-            Self::State { rows } | Self::Log { rows, .. }
-                if rows.encoded.len() < EXPANDED_LEN_MAX - ROW_OVERHEAD =>
-            {
-                self.to_vec()
-            }
+        let (rows, is_last) = match &self {
+            Self::State { rows } => (rows, None),
+            Self::Log { rows, is_last } => (rows, Some(*is_last)),
             _ => return self,
         };
-        match (
-            u32::try_from(plain.len()),
-            lz4::block::compress(&plain, None, false),
-        ) {
-            (Ok(len), Ok(block)) if block.len() < plain.len() / 8 * 7 => Self::Compressed {
-                len,
-                block: block.into(),
-            },
-            _ => self,
+        Self::Compressed {
+            is_last,
+            block: packed::pack(&rows.encoded),
         }
     }
 
     /// Returns the content as a `State` or a `Log`, or `None` if it is neither or is malformed.
     pub(super) fn expand(self) -> Option<Self> {
-        let content = match self {
-            Self::Compressed { len, block } if len as usize <= EXPANDED_LEN_MAX => {
-                Self::decode(&lz4::block::decompress(&block, Some(len.cast_signed())).ok()?).ok()?
+        match self {
+            Self::Offer { .. } => None,
+            Self::State { .. } | Self::Log { .. } => Some(self),
+            Self::Compressed { is_last, block } => {
+                let rows = Rows::of_pairs(packed::unpack(&block)?)?;
+                Some(match is_last {
+                    Some(is_last) => Self::Log { rows, is_last },
+                    None => Self::State { rows },
+                })
             }
-            plain => plain,
-        };
-        matches!(content, Self::State { .. } | Self::Log { .. }).then_some(content)
+        }
     }
 }
 
 impl Rows {
+    /// Returns `None` if the last row is incomplete.
+    fn of_pairs(encoded: Bytes) -> Option<Self> {
+        let (mut rest, mut count) = (Reader(&encoded), 0);
+        while !rest.is_empty() {
+            rest.bytes().zip(rest.bytes())?;
+            count += 1;
+        }
+        Some(Self { count, encoded })
+    }
+
     pub(super) const fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -155,6 +156,12 @@ impl Encoded for Rows {
 }
 
 impl RowsBuilder {
+    pub(super) fn with_capacity(len: usize) -> Self {
+        let mut encoded = Writer::new();
+        encoded.reserve(len);
+        Self { count: 0, encoded }
+    }
+
     /// Returns whether a row fits into a chunk of `len_max` bytes. The first row always fits.
     pub(super) fn fits(&self, key: &[u8], value: &[u8], len_max: usize) -> bool {
         let len = self.encoded.len() + (self.count + 1) * ROW_OVERHEAD + key.len() + value.len();
@@ -180,7 +187,7 @@ mod tests {
     use super::*;
 
     fn rows() -> Rows {
-        let mut rows = RowsBuilder::default();
+        let mut rows = RowsBuilder::with_capacity(0);
         rows.push(b"", &[7; 300]);
         rows.push(b"key", b"");
         rows.finish()
@@ -198,23 +205,23 @@ mod tests {
 
     #[test]
     fn compressed_rows_expand_only_if_they_are_whole() {
-        let plain = Content::State { rows: rows() };
-        let Content::Compressed { len, block } = plain.clone().compress() else {
-            panic!("not compressed");
+        let log = |is_last| Content::Log {
+            rows: rows(),
+            is_last,
         };
-        let expand = |len, end| {
+        for plain in [Content::State { rows: rows() }, log(false), log(true)] {
+            let compressed = plain.clone().compress();
+            assert!(compressed.to_vec().len() < 100);
+            assert_eq!(compressed.expand(), Some(plain));
+        }
+        let block = packed::pack(&rows().encoded[..100]);
+        assert_eq!(
             Content::Compressed {
-                len,
-                block: block.slice(..end),
+                is_last: None,
+                block
             }
-            .expand()
-        };
-        assert_eq!(expand(len, block.len()), Some(plain));
-        assert!((0..block.len()).all(|end| expand(len, end).is_none()));
-        assert!(
-            [0, len - 1, u32::MAX]
-                .iter()
-                .all(|&len| expand(len, block.len()).is_none())
+            .expand(),
+            None
         );
     }
 }

@@ -283,7 +283,7 @@ impl Cursor {
 
     fn read_content(&mut self) -> Result<Content, Error> {
         let first_key = self.slot.prefix().to_vec();
-        let mut rows = RowsBuilder::default();
+        let mut rows = RowsBuilder::with_capacity(self.chunks.len_max);
         let (content, next) = match &self.next {
             Next::End => unreachable!("a finished cursor is not read"),
             Next::Offer(floor) => {

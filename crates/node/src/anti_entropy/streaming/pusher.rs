@@ -114,7 +114,7 @@ impl Pusher {
         self.len += entries.len();
         Some(self.request(Step::Rows {
             run,
-            rows: PackedRows::of_encoded(entries.into_vec()),
+            rows: PackedRows::of_encoded(entries.as_slice()),
         }))
     }
 

@@ -1,22 +1,14 @@
 //! Sorted rows of a partition on the wire: their encoding, their compression and their validation.
-//!
-//! # Format
-//! ```text
-//! PackedRows   length of the entries u32, or 0 if they are not compressed | bytes: LZ4 block of StreamEntry …
-//! ```
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_types::{NamespaceId, PartitionId};
-use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields, packed};
 
 use crate::namespace::Namespace;
 use crate::request::limits::check_key;
 use crate::storage::{PartitionKey, PartitionStore, Rejection, ReplicatedVersion};
 use crate::validate::is_valid_record;
-
-/// Larger pages are not compressed. This bounds the memory that one message can demand.
-const EXPANDED_LEN_MAX: u32 = 4 << 20;
 
 /// One stored record of the source. It may be a tombstone or have expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,17 +69,13 @@ fn read_entry(from: &mut Reader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<St
     })
 }
 
-/// A list of [`StreamEntry`] in one buffer, which is compressed if that saves an eighth.
+/// A list of [`StreamEntry`] in one [`packed`] buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PackedRows {
-    expanded_len: u32,
     bytes: Bytes,
 }
 
-encoded_fields!(PackedRows {
-    expanded_len,
-    bytes
-});
+encoded_fields!(PackedRows { bytes });
 
 impl PackedRows {
     pub(super) fn of(entries: &[StreamEntry]) -> Self {
@@ -99,35 +87,18 @@ impl PackedRows {
                 .sum(),
         );
         entries.iter().for_each(|entry| entry.write(&mut plain));
-        Self::of_encoded(plain.into_vec())
+        Self::of_encoded(plain.as_slice())
     }
 
-    pub(super) fn of_encoded(plain: Vec<u8>) -> Self {
-        if let Ok(expanded_len @ ..=EXPANDED_LEN_MAX) = u32::try_from(plain.len())
-            && let Ok(block) = lz4::block::compress(&plain, None, false)
-            && block.len() < plain.len() / 8 * 7
-        {
-            return Self {
-                expanded_len,
-                bytes: block.into(),
-            };
-        }
+    pub(crate) fn of_encoded(plain: &[u8]) -> Self {
         Self {
-            expanded_len: 0,
-            bytes: plain.into(),
+            bytes: packed::pack(plain),
         }
     }
 
     /// Returns the entries, which share one buffer, or `None` if they are malformed.
     pub(crate) fn unpack(&self) -> Option<Vec<StreamEntry>> {
-        let plain = match self.expanded_len {
-            0 => self.bytes.clone(),
-            len @ ..=EXPANDED_LEN_MAX => {
-                let plain = lz4::block::decompress(&self.bytes, Some(len.cast_signed())).ok();
-                plain.filter(|plain| plain.len() == len as usize)?.into()
-            }
-            _ => return None,
-        };
+        let plain = packed::unpack(&self.bytes)?;
         let (mut from, mut entries) = (Reader(&plain), Vec::new());
         while !from.is_empty() {
             entries.push(read_entry(&mut from, |part| plain.slice_ref(part))?);
@@ -173,22 +144,10 @@ mod tests {
             deadline: Some(5),
             record: vec![7; 300].into(),
         });
-        let packed = PackedRows::of(&entries);
-        let (len, end) = (packed.expanded_len, packed.bytes.len());
-        let unpack = |expanded_len, end| {
-            PackedRows {
-                expanded_len,
-                bytes: packed.bytes.slice(..end),
-            }
-            .unpack()
-        };
-        assert!(end < 100);
-        assert_eq!(unpack(len, end).unwrap(), entries);
-        assert!((0..end).all(|end| unpack(len, end).is_none()));
+        assert_eq!(PackedRows::of(&entries).unpack().unwrap(), entries);
+        let first = entries[0].to_vec();
         assert!(
-            [0, len - 1, len + 1, u32::MAX]
-                .iter()
-                .all(|&len| unpack(len, end).is_none())
+            (1..first.len()).all(|end| PackedRows::of_encoded(&first[..end]).unpack().is_none())
         );
     }
 }
