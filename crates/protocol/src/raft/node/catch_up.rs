@@ -27,9 +27,11 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    /// Notes that the follower lacks the entry `prev`, which ends a chunk if that chunk was lost.
+    /// Notes that the follower lacks the entry `prev`, so it has dropped the chunk that follows it. An earlier
+    /// chunk was lost or has been overtaken.
     pub(super) fn on_rejection(&mut self, prev: Index) {
-        if prev.next() < self.next() && self.ends.contains(&prev.next()) {
+        let first = prev.next();
+        if first < self.next() && (first == self.from || self.ends.contains(&first)) {
             self.until = Time::ZERO;
         }
     }
@@ -41,7 +43,7 @@ impl CatchUp {
 
     /// Moves the window to `from`, the first entry that the follower needs.
     pub(super) fn advance(&mut self, from: Index, is_lost: bool, until: Time) {
-        if from > self.from && from <= self.next() {
+        if !is_lost && from > self.from && from <= self.next() {
             self.ends.retain(|&end| end > from);
             (self.from, self.until) = (from, until);
             self.acknowledged += 1;
@@ -71,5 +73,33 @@ impl CatchUp {
             self.ends.push_back(first.plus(count as u64));
         }
         is_expected
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The chunk with entry 4 overtakes the one with entry 3. The two responses can arrive in either order.
+    #[test]
+    fn rejected_chunk_is_sent_again_although_the_overtaken_one_is_acknowledged() {
+        let (now, until) = (Time::from_micros(1), Time::from_micros(2));
+        let acknowledge = |window: &mut CatchUp, next| {
+            window.advance(Index::new(next), window.until <= now, until);
+            let first = window.start_read(Index::new(4))?;
+            window.on_read(first, 1).then_some(first.get())
+        };
+        for is_rejection_first in [true, false] {
+            let window = &mut CatchUp::default();
+            assert_eq!(
+                [1, 2, 3, 3].map(|next| acknowledge(window, next)),
+                [1, 2, 3, 4].map(Some)
+            );
+            if !is_rejection_first {
+                assert_eq!(acknowledge(window, 4), None);
+            }
+            window.on_rejection(Index::new(3));
+            assert_eq!(acknowledge(window, 4), Some(4));
+        }
     }
 }
