@@ -218,9 +218,11 @@ impl Store {
         {
             retention.snapshots = vec![self.commit.published()];
         }
+        let tombstones = self.compaction_tombstones(plan, &retention.snapshots)?;
         let compaction = Compaction {
-            inputs: self.compaction_inputs(plan)?,
-            tombstones: self.compaction_tombstones(plan, &retention.snapshots)?,
+            inputs: self
+                .compaction_inputs(plan, |table| !retention.drops_all(table, &tombstones))?,
+            tombstones,
             retention,
             cuts: Cuts::beside(
                 plan.table_len,
@@ -320,7 +322,11 @@ impl Store {
         Ok(false)
     }
 
-    fn compaction_inputs(&self, plan: &CompactionPlan) -> Result<MergeCursor> {
+    fn compaction_inputs(
+        &self,
+        plan: &CompactionPlan,
+        is_needed: impl Fn(&Table) -> bool,
+    ) -> Result<MergeCursor> {
         let read = BlockRead {
             fill_cache: false,
             read_ahead: self.options.compaction_read_ahead(),
@@ -328,17 +334,18 @@ impl Store {
         };
         let mut sources: Vec<Box<dyn Cursor>> = Vec::new();
         for (level, tables) in &plan.inputs {
+            let tables = Vec::from_iter(tables.iter().filter(|table| is_needed(table)).cloned());
             if *level == 0 {
                 // L0 tables may overlap, so each is a separate source.
-                for table in tables {
+                for table in &tables {
                     sources.push(Box::new(
                         self.tables.reader(table, ReadTier::Disk)?.cursor(read),
                     ));
                 }
-            } else {
+            } else if !tables.is_empty() {
                 let run = TableRun {
-                    run: Arc::new(SortedRun::new(tables.clone()).expect("they are of one level")),
                     positions: 0..tables.len(),
+                    run: Arc::new(SortedRun::new(tables).expect("they are of one level")),
                     cache: Arc::clone(&self.tables),
                     read,
                 };

@@ -146,7 +146,13 @@ impl Store {
                         .or_else(|| pressed.pick_as_last_resort())
                 }
                 Some(space_left) => picker.without_delay().within(space_left).pick(),
-                None => picker.while_written(view.has_unflushed()).pick(),
+                None => {
+                    // An ingestion empties the memtables, but its commit would wait for the compaction.
+                    let is_ingesting = keyspace.stagings.load(Ordering::Relaxed) > 0;
+                    picker
+                        .while_written(is_ingesting || view.has_unflushed())
+                        .pick()
+                }
             };
             // Cache the empty result. Workers poll after every event in any keyspace, and writers
             // wait for this lock meanwhile.

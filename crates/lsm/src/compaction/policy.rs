@@ -70,7 +70,7 @@ pub(crate) struct Picker<'a> {
     /// Whether compactions also move values opportunistically. That uses space long before it frees
     /// any.
     tidies: bool,
-    /// Whether a memtable has unflushed changes.
+    /// Whether a memtable has unflushed changes, or an ingestion is open.
     is_written: bool,
     /// Whether a memtable is waiting for its flush.
     pub(super) is_flushing: bool,

@@ -29,6 +29,7 @@ use crate::injected_bugs::{Plant, is_planted};
 use crate::key::{InternalKey, Kind, SeqNo, split_deadline};
 use crate::options::ExpiryFilter;
 use crate::range_tombstone::{RangeTombstone, RangeTombstoneCursor, RangeTombstones, Readers};
+use crate::sstable::TableMeta;
 
 /// The inputs to the retention rules.
 pub(crate) struct Retention<'a> {
@@ -53,6 +54,22 @@ impl Retention<'_> {
     #[inline]
     fn newest_in(&self, stripe: usize) -> SeqNo {
         self.snapshots.get(stripe).copied().unwrap_or(SeqNo::MAX)
+    }
+
+    /// Whether `tombstones` hide all entries of `table` from every reader, so that it need not be read.
+    pub(crate) fn drops_all(&self, table: &TableMeta, tombstones: &RangeTombstones) -> bool {
+        let newest = self.newest_in(self.stripe(table.first_seq));
+        let mut next = table.smallest().user;
+        for fragment in tombstones.clip(next, None) {
+            if fragment.start > next || fragment.newest(newest) <= Some(table.last_seq) {
+                break;
+            }
+            next = fragment.end;
+            if next > table.largest().user {
+                return true;
+            }
+        }
+        false
     }
 
     /// The range tombstones that must be kept.

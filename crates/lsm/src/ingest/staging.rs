@@ -2,6 +2,7 @@
 
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use ringwood_env::UnixMillis;
 
@@ -51,9 +52,10 @@ impl Staging {
             store.commit.skip_seq(&leader, &**store)?;
             (pending, store.seal_unless_empty(keyspace, &leader))
         };
+        let staging = Self::new(store, keyspace, pending);
         // INVARIANT ingest-1
         store.wait_for_flush(&[older])?;
-        Ok(Self::new(store, keyspace, pending))
+        Ok(staging)
     }
 
     pub(crate) fn new(
@@ -61,6 +63,7 @@ impl Staging {
         keyspace: &Arc<OpenKeyspace>,
         pending: PendingIngestion,
     ) -> Self {
+        keyspace.stagings.fetch_add(1, Relaxed);
         Self {
             store: Arc::clone(store),
             keyspace: Arc::clone(keyspace),
@@ -191,6 +194,7 @@ impl Drop for Staging {
         for file in self.files.take_names() {
             self.store.contents.obsolete.push(file);
         }
+        self.keyspace.stagings.fetch_sub(1, Relaxed);
         self.store.jobs.wake();
     }
 }

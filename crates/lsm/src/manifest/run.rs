@@ -64,12 +64,6 @@ impl SortedRun {
         Self::of_sorted(tables)
     }
 
-    /// Inserts a table. Fails if it overlaps another.
-    pub(crate) fn insert(&mut self, table: Arc<Table>) -> Result<(), Overlap> {
-        *self = self.with(vec![table], |_| false)?;
-        Ok(())
-    }
-
     pub(crate) fn tables(&self) -> &[Arc<Table>] {
         &self.tables
     }
@@ -100,10 +94,19 @@ impl SortedRun {
 
     /// Like [`SortedRun::overlapping`], but only the tables with range tombstones.
     pub(crate) fn range_deletes(&self, start: &[u8], end: Bound<&[u8]>) -> &[Arc<Table>] {
-        let tables = &self.range_deletes;
-        let first = tables.partition_point(|table| !table.reaches(start));
-        overlapping_from(&tables[first..], end)
+        overlapping_in(&self.range_deletes, start, end)
     }
+}
+
+/// Like [`SortedRun::overlapping`], for tables that could form a run.
+#[inline]
+pub(super) fn overlapping_in<'a>(
+    tables: &'a [Arc<Table>],
+    start: &[u8],
+    end: Bound<&[u8]>,
+) -> &'a [Arc<Table>] {
+    let first = tables.partition_point(|table| !table.reaches(start));
+    overlapping_from(&tables[first..], end)
 }
 
 fn overlapping_from<'a>(tables: &'a [Arc<Table>], end: Bound<&[u8]>) -> &'a [Arc<Table>] {

@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::files::FileNumber;
-use crate::manifest::run::{Overlap, SortedRun};
+use crate::manifest::run::{Overlap, SortedRun, overlapping_in};
 use crate::manifest::table::Table;
 use crate::manifest::value_logs::ValueLogs;
 use crate::manifest::{BOTTOM, LEVELS};
@@ -199,13 +199,13 @@ fn at_level<T>(items: &[(usize, T)], level: usize) -> impl Iterator<Item = &T> {
 /// INVARIANT version-2: places each table just above the highest older table that it overlaps.
 fn sublevels(mut tables: Vec<Arc<Table>>) -> Result<Vec<Arc<SortedRun>>, Overlap> {
     tables.sort_unstable_by_key(|table| (table.last_seq, table.number));
-    let mut runs: Vec<SortedRun> = Vec::new();
+    let mut runs: Vec<Vec<Arc<Table>>> = Vec::new();
     for table in tables {
         let end = end_of(&table);
         let start = table.smallest().user;
         let mut above = 0;
         for (i, run) in runs.iter().enumerate() {
-            let older = run.overlapping(start, end);
+            let older = overlapping_in(run, start, end);
             // An overlapping table must be entirely older, or there is no valid order.
             if older.iter().any(|older| older.last_seq >= table.first_seq) {
                 return Err(Overlap);
@@ -215,11 +215,14 @@ fn sublevels(mut tables: Vec<Arc<Table>>) -> Result<Vec<Arc<SortedRun>>, Overlap
             }
         }
         if above == runs.len() {
-            runs.push(SortedRun::default());
+            runs.push(Vec::new());
         }
-        runs[above].insert(table)?;
+        let at = runs[above].partition_point(|other| !other.reaches(start));
+        runs[above].insert(at, table);
     }
-    Ok(runs.into_iter().map(Arc::new).collect())
+    runs.into_iter()
+        .map(|run| SortedRun::new(run).map(Arc::new))
+        .collect()
 }
 
 /// The upper bound of a table's keys.

@@ -18,6 +18,7 @@
 //! Because each header precedes its payload, a salvage can walk the blocks without an index, and
 //! can find the next block after corruption by trying each offset.
 
+use twox_hash::XxHash3_64;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::error::CorruptionKind;
@@ -145,7 +146,8 @@ impl BlockHeader {
 
     /// Whether `payload` matches the header's length and checksum.
     pub(super) fn matches(&self, payload: &[u8]) -> bool {
-        payload.len() == self.stored_len && xxh3_64_with_seed(payload, self.hash) == self.checksum
+        payload.len() == self.stored_len
+            && XxHash3_64::oneshot_with_seed(self.hash, payload) == self.checksum
     }
 
     pub(super) fn block_len(&self) -> usize {
@@ -170,7 +172,7 @@ pub(super) fn append_block(
     header[9] = encoding as u8;
     let hash = xxh3_64_with_seed(&header[..CHECKED_LEN], seed(number, offset));
     header[CHECKED_LEN..16].copy_from_slice(&low_half(hash).to_le_bytes());
-    header[16..].copy_from_slice(&xxh3_64_with_seed(payload, hash).to_le_bytes());
+    header[16..].copy_from_slice(&XxHash3_64::oneshot_with_seed(hash, payload).to_le_bytes());
     out.extend_from_slice(&header);
     out.extend_from_slice(payload);
     check_of(&header)

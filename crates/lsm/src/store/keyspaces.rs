@@ -32,6 +32,8 @@ pub(crate) struct OpenKeyspace {
     dropped: AtomicBool,
     /// Held while an ingestion is committed.
     pub(crate) ingesting: Mutex<()>,
+    /// The number of open ingestions and backfills.
+    pub(crate) stagings: AtomicUsize,
     /// The key prefixes of the open backfills.
     pub(crate) backfills: Mutex<Vec<Vec<u8>>>,
     /// Selects the keys whose large values are direct values.
@@ -61,6 +63,7 @@ impl OpenKeyspace {
             view,
             dropped: AtomicBool::new(false),
             ingesting: Mutex::default(),
+            stagings: AtomicUsize::new(0),
             backfills: Mutex::default(),
             direct_keys: OnceLock::new(),
         })
