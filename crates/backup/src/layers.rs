@@ -109,6 +109,9 @@ impl<'a, S: Store> Merged<'a, S> {
 
     /// Removes the smallest key from all layers, and returns its record in the newest one.
     fn take_first(&mut self) -> Option<Record> {
+        if let [only] = &mut self.cursors[..] {
+            return only.head.take();
+        }
         let heads = self.cursors.iter().filter_map(|one| one.head.as_ref());
         let first = heads.map(|head| &head.key).min()?.clone();
         let mut newest = None;

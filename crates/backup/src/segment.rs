@@ -243,7 +243,7 @@ pub(crate) enum Sections {
     All,
 }
 
-type Section = Decoder<'static, bytes::buf::Reader<Bytes>>;
+type Section = Entries<Decoder<'static, bytes::buf::Reader<Bytes>>>;
 
 /// Decodes a downloaded segment one record at a time.
 pub(crate) struct SegmentReader {
@@ -283,7 +283,9 @@ impl SegmentReader {
         let cipher = Cipher::of_object(store, name)?;
         let open = |section: &str, stored: Bytes| {
             let frame = cipher.open(name, section, stored)?;
-            Decoder::with_buffer(frame.reader()).map_err(|why| Error::corrupt(name, why))
+            Decoder::with_buffer(frame.reader())
+                .map(Entries::new)
+                .map_err(|why| Error::corrupt(name, why))
         };
         Ok(Self {
             name: name.clone(),
@@ -309,25 +311,59 @@ impl SegmentReader {
 
     fn read_record(&mut self) -> io::Result<Record> {
         let malformed = || io::Error::other("an entry is malformed");
-        let mut record = decode_key(&read_entry(&mut self.keys)?).ok_or_else(malformed)?;
+        let mut record = decode_key(&self.keys.next()?).ok_or_else(malformed)?;
         if let (Some(section), Some(_)) = (&mut self.values, record.fingerprint) {
-            let values = decode_values(&read_entry(section)?);
+            let values = decode_values(&section.next()?);
             (record.values, record.kind) = values.ok_or_else(malformed)?;
         }
         Ok(record)
     }
 }
 
-fn read_entry(from: &mut impl Read) -> io::Result<Bytes> {
-    let mut len = [0; size_of::<u32>()];
-    from.read_exact(&mut len)?;
-    let len = u32::from_le_bytes(len);
-    if len > ENTRY_LEN_MAX {
-        return Err(io::Error::other("an entry exceeds the size limit"));
+/// Splits a stream into entries. Neighbouring entries share one read and one buffer.
+struct Entries<R> {
+    from: R,
+    buffer: Bytes,
+}
+
+impl<R: Read> Entries<R> {
+    const READ_AHEAD: usize = 32 << 10;
+
+    const fn new(from: R) -> Self {
+        Self {
+            from,
+            buffer: Bytes::new(),
+        }
     }
-    let mut entry = vec![0; len as usize];
-    from.read_exact(&mut entry)?;
-    Ok(entry.into())
+
+    fn next(&mut self) -> io::Result<Bytes> {
+        self.fill(size_of::<u32>())?;
+        let len = self.buffer.get_u32_le();
+        if len > ENTRY_LEN_MAX {
+            return Err(io::Error::other("an entry exceeds the size limit"));
+        }
+        self.fill(len as usize)?;
+        Ok(self.buffer.split_to(len as usize))
+    }
+
+    /// Ensures that the buffer has `len` bytes.
+    fn fill(&mut self, len: usize) -> io::Result<()> {
+        let mut filled = self.buffer.len();
+        if filled >= len {
+            return Ok(());
+        }
+        let mut buffer = vec![0; len + Self::READ_AHEAD];
+        buffer[..filled].copy_from_slice(&self.buffer);
+        while filled < len {
+            match self.from.read(&mut buffer[filled..])? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                read => filled += read,
+            }
+        }
+        buffer.truncate(filled);
+        self.buffer = buffer.into();
+        Ok(())
+    }
 }
 
 pub(crate) fn decode_key(entry: &Bytes) -> Option<Record> {
@@ -394,6 +430,6 @@ mod tests {
                 decodes(&changed);
             }
         }
-        assert!(read_entry(&mut &u32::MAX.to_le_bytes()[..]).is_err());
+        assert!(Entries::new(&u32::MAX.to_le_bytes()[..]).next().is_err());
     }
 }

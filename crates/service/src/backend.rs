@@ -331,14 +331,12 @@ impl Backend {
         if to != self.node.identity().node {
             return self.member()?.ask(to, request, within).await;
         }
-        let _permit = match request.has_rows() {
-            true => Some(self.scheduler().slice(Work::BACKGROUND).await),
-            false => None,
-        };
-        let (node, request) = (self.node.clone(), request.clone());
-        spawn_blocking(move || node.streaming().push(node.now(), &request))
-            .await
-            .ok()
+        let (node, owned) = (self.node.clone(), request.clone());
+        let step = move || node.streaming().push(node.now(), &owned);
+        match request.has_rows() {
+            true => self.scheduler().run_slice(Work::BACKGROUND, step).await,
+            false => spawn_blocking(step).await.ok(),
+        }
     }
 
     /// Waits for the turn of background work that sends no request. Returns whether short requests are late.

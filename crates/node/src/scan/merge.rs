@@ -110,6 +110,14 @@ struct Head {
 }
 
 impl Range {
+    /// Returns `false` for the long pages in which a backup passes over a whole partition. A client's scan of
+    /// one partition has a prefix, and thus an upper bound.
+    fn fills_cache(&self) -> bool {
+        self.partitions.len() > 1
+            || self.bounds.upper.is_some()
+            || self.page_entries <= PREFETCH_MAX
+    }
+
     /// Returns the number of entries to prefetch on the first visit: slightly more than a
     /// partition's share of a page, or only one if most partitions will contribute nothing.
     fn first_prefetch(&self) -> usize {
@@ -136,6 +144,7 @@ impl Merge {
         now: UnixMillis,
     ) -> Result<Self, NodeError> {
         let (first_prefetch, visit_skips) = (range.first_prefetch(), range.visit_skips());
+        let fills_cache = range.fills_cache();
         let Range {
             namespace,
             partitions,
@@ -144,7 +153,7 @@ impl Merge {
             ..
         } = range;
         let snapshot = store.db().snapshot();
-        let iter = store.iter(namespace, &snapshot, !shown.is_live_only())?;
+        let iter = store.iter(namespace, &snapshot, !shown.is_live_only(), fills_cache)?;
         let source = |&partition: &PartitionId| Source {
             partition,
             prefetched: VecDeque::new(),

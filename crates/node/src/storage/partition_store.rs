@@ -425,11 +425,13 @@ impl PartitionStore {
         namespace: NamespaceId,
         snapshot: &Snapshot,
         show_expired: bool,
+        fill_cache: bool,
     ) -> Result<Iter, NodeError> {
         let Range { start, end } = namespace_range(namespace);
         let options = ReadOptions {
             snapshot: Some(snapshot),
             show_expired,
+            fill_cache,
             ..ReadOptions::default()
         };
         let range = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));

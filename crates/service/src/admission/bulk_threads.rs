@@ -2,7 +2,7 @@
 //!
 //! A window limits how many slices run, but even one slice can keep a core from a short request. An
 //! unprivileged thread cannot regain its priority, so these threads form a runtime of their own. Work
-//! that holds the lock of a partition, or holds back the writes of a shard,
+//! that reads or writes rows under the lock of a partition, or holds back the writes of a shard,
 //! must not use them.
 
 use std::sync::LazyLock;

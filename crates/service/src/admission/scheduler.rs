@@ -26,6 +26,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::bulk_threads;
 use super::deadline::Deadline;
 use crate::error::ServiceError;
+use crate::task::spawn_blocking_on;
 use crate::waits::WaitKind;
 
 /// The number of sample counters. Namespaces whose ids differ by a multiple of it share one.
@@ -125,6 +126,16 @@ impl Scheduler {
     /// Waits until a slice of a job or of a transfer may start. It is never refused.
     pub(crate) async fn slice(&self, work: Work) -> Permit<'_> {
         self.submit_boxed(work, None).await.unwrap_or_default()
+    }
+
+    /// Runs a blocking [slice](Self::slice), at a low priority if short requests compete with it.
+    pub(crate) async fn run_slice<T: Send + 'static>(
+        &self,
+        work: Work,
+        step: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let _permit = self.slice(work).await;
+        spawn_blocking_on(&self.threads_for(work), step).await.ok()
     }
 
     /// Returns whether `work` may start without a permit.

@@ -98,6 +98,11 @@ impl Job {
         }
     }
 
+    /// Sets whether the job gives way to short requests.
+    pub(super) fn in_bulk(self, is_bulk: bool) -> Self {
+        Self { is_bulk, ..self }
+    }
+
     pub(super) fn of_shard(replica: u64, job: shard::Job) -> Self {
         Self {
             replica,

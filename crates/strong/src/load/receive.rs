@@ -92,6 +92,11 @@ impl Receiver {
         Some(move || tables.perform(&action).map(|()| tables))
     }
 
+    /// Returns whether the current job only writes rows. The others take locks that all writers need.
+    pub(crate) fn adds_rows(&self) -> bool {
+        matches!(self.received.get(&self.done), Some(Action::Add { .. }))
+    }
+
     pub(crate) fn on_done(&mut self, tables: Box<Tables>) {
         self.received.remove(&self.done);
         (self.done, self.tables) = (self.done + 1, Some(tables));

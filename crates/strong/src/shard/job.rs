@@ -136,10 +136,11 @@ impl Job {
         matches!(self.read, Read::Long(_))
     }
 
-    /// Returns whether the job belongs to a request of the bulk class.
+    /// Returns whether the job gives way to short requests.
     pub(crate) const fn is_bulk(&self) -> bool {
         match &self.read {
-            Read::Load(_) | Read::Copy(_) | Read::Inspect | Read::Search(_) => false,
+            Read::Copy(step) => step.may_wait,
+            Read::Load(_) | Read::Inspect | Read::Search(_) => false,
             Read::Scan(scan) => scan.limit as usize > Class::SHORT_KEYS_MAX,
             Read::Long(_) | Read::Pinned(_) => true,
         }
@@ -153,7 +154,7 @@ impl Job {
     /// Performs the read.
     #[must_use]
     pub fn run(self) -> JobResult {
-        let view = self.state.view();
+        let (view, is_bulk) = (self.state.view(), self.is_bulk());
         let done = match self.read {
             Read::Load(evaluate) => {
                 evaluate(&self.state);
@@ -169,7 +170,16 @@ impl Job {
                 Done::Searched(search)
             }
             Read::Long(evaluation) => Done::Long(evaluation.run(&self.state)),
-            Read::Scan(scan) => Done::Page(read_page(&view, &scan).map_err(Halt::into_error)),
+            Read::Scan(scan) => {
+                // A backup or an export reads each row once.
+                let is_pass = is_bulk && scan.range.end.is_none();
+                let view = if is_pass {
+                    view.without_caching()
+                } else {
+                    view
+                };
+                Done::Page(read_page(&view, &scan).map_err(Halt::into_error))
+            }
             Read::Pinned(pinned) => {
                 let response = read_pinned(&view, &pinned.0, pinned.1);
                 Done::Pinned(response.map_err(Halt::into_error), view.revision())

@@ -7,7 +7,7 @@
 
 use ringwood_lsm::Iter;
 use ringwood_wire::{Encoded, Reader, Writer};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use twox_hash::XxHash3_64;
 
 /// The hashes of a range of records. Each covers the key, the record and its expiry time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Fingerprints {
 pub(super) fn hash(entry: &Iter, salt: u64) -> u64 {
     let deadline = entry.deadline().unwrap_or(u64::MAX).to_le_bytes();
     let parts = [entry.key(), &deadline, entry.value()];
-    (parts.iter()).fold(salt, |seed, part| xxh3_64_with_seed(part, seed))
+    (parts.iter()).fold(salt, |seed, part| XxHash3_64::oneshot_with_seed(seed, part))
 }
 
 impl Encoded for Fingerprints {

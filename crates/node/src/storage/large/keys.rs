@@ -21,7 +21,8 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use twox_hash::XxHash3_64;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The first byte of the key of a chunk.
 pub(crate) const CHUNK_PREFIX: u8 = b'c';
@@ -79,7 +80,10 @@ pub fn chunk_key(upload: UploadId, index: u32) -> Bytes {
 
 /// Returns the checksum of the chunk that is stored under `key`.
 pub(crate) fn chunk_checksum(key: &[u8], bytes: &[u8]) -> String {
-    format!("{:016x}", xxh3_64_with_seed(bytes, xxh3_64(key)))
+    format!(
+        "{:016x}",
+        XxHash3_64::oneshot_with_seed(xxh3_64(key), bytes)
+    )
 }
 
 /// One of the three records of an upload.

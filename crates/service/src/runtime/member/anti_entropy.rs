@@ -23,7 +23,7 @@ use super::command::ClusterCommand;
 use crate::admission::Scheduler;
 use crate::peer::Peers;
 use crate::runtime::replication::ReplicationDriver;
-use crate::task::{TaskSet, spawn_blocking};
+use crate::task::{TaskSet, spawn_blocking, spawn_blocking_on};
 use crate::waits::WaitTag;
 
 /// Timeout of an RPC that transfers a page, a scrub step or a batch of hints.
@@ -46,7 +46,9 @@ pub(super) async fn next_page(
             .streaming()
             .next_pull(partition, source.incarnation, path, page_len)
     };
-    let pull = spawn_blocking(next).await.map_err(|_| Failure::Void)??;
+    let pull = spawn_blocking_on(&scheduler.threads_for(Work::BACKGROUND), next)
+        .await
+        .map_err(|_| Failure::Void)??;
     let deadline = Instant::now() + TRANSFER_TIMEOUT;
     let pulled = peers.call(source.node, &pull, deadline).await;
     let pulled = pulled.map_err(|_| Failure::Unreachable)?;

@@ -176,10 +176,10 @@ impl MemberRpcHandler {
         &self,
         step: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let (scheduler, work) = (&self.driver.scheduler, Work::BACKGROUND.for_peer());
-        let _permit = scheduler.slice(work).await;
-        // The step takes the lock of its partition, so it keeps the normal priority.
-        spawn_blocking(step).await.ok()
+        self.driver
+            .scheduler
+            .run_slice(Work::BACKGROUND.for_peer(), step)
+            .await
     }
 
     async fn call_cluster_task<T>(

@@ -74,6 +74,8 @@ pub(in crate::shard) struct Step {
     chunk_len: usize,
     /// The bytes that the step may still read beyond the cursor.
     budget: usize,
+    /// Whether the step mainly moves the cursor. Otherwise the parent's writes may be waiting for it.
+    pub(in crate::shard) may_wait: bool,
     /// The imports for each child, in order. A step yields at least one for each.
     pub(super) chunks: [Vec<Chunk>; 2],
     /// Set if the split cannot continue.
@@ -122,6 +124,7 @@ impl Copier {
     /// Prepares a step whose chunks have about `chunk_len` bytes.
     pub(super) fn step(self, changed: Changed, chunk_len: usize) -> Step {
         Step {
+            may_wait: !self.is_complete() && changed.len < chunk_len / 8,
             copier: self,
             // The cursor must be faster than a client that writes ascending keys.
             budget: chunk_len + changed.len,

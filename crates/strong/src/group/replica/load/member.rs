@@ -58,12 +58,13 @@ impl Replica {
             && let Some(job) = receiver.next_job()
         {
             let base = receiver.base;
-            turn.out
-                .jobs
-                .push(Job::load(self.token, move || Done::Ingested {
+            turn.out.jobs.push(
+                Job::load(self.token, move || Done::Ingested {
                     base,
                     result: job(),
-                }));
+                })
+                .in_bulk(receiver.adds_rows()),
+            );
         }
     }
 
