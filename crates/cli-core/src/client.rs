@@ -103,6 +103,7 @@ pub struct Client {
     sdk: ringwood_client::Client,
     data: Namespace,
     options: Options,
+    batch_advice: batch::Advice,
 }
 
 impl Client {
@@ -156,7 +157,12 @@ impl Client {
         if let Some(sloppy) = options.sloppy {
             data = data.with_sloppy(sloppy);
         }
-        Ok(Self { sdk, data, options })
+        Ok(Self {
+            sdk,
+            data,
+            options,
+            batch_advice: batch::Advice::default(),
+        })
     }
 
     /// Returns a client with its own connections that waits this long for each server.

@@ -43,6 +43,7 @@ pub(crate) mod token_file;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use figment::value::Value;
@@ -84,6 +85,8 @@ pub(crate) struct Config {
     pub(crate) server: ServerConfig,
     /// The memory for the data of running Redis commands, in bytes.
     pub(crate) command_bytes: usize,
+    /// The number of worker threads, or `None` for one on each core.
+    pub(crate) threads: Option<NonZeroUsize>,
     /// `None` for a standalone node.
     pub(crate) member: Option<MemberConfig>,
     /// Whether a member with a damaged store rebuilds itself.
@@ -476,6 +479,7 @@ impl Loaded {
             node,
             server,
             command_bytes: limits.command_bytes.len(),
+            threads: NonZeroUsize::new(self.raw.threads),
             member: self.member(tls.peers, &mut warnings)?,
             tls_files: tls.files,
             audit: self.audit(&mut warnings)?,

@@ -139,7 +139,7 @@ pub struct Statistics {
     pub flush_bytes: u64,
     /// Number of compactions, including trivial moves.
     pub compactions: u64,
-    /// Bytes of tables that compactions read.
+    /// Bytes of the input tables of compactions, including deleted ones that needed no read.
     pub compaction_read_bytes: u64,
     /// Bytes of tables that compactions wrote.
     pub compaction_written_bytes: u64,

@@ -18,6 +18,6 @@ pub use progress::{InboundStream, RepairBacklog, StreamTotals};
 pub(crate) use scrub::history as scrub_history;
 pub use scrub::{Scrub, ScrubOutcome, ScrubRequest, ScrubResponse, ScrubSession, ScrubStep};
 pub use streaming::{
-    Fingerprints, PackedRows, PullRequest, PullResponse, PulledChunk, PushRequest, PushResponse,
-    Pusher, ReplicaStatus, StatusRequest, StatusResponse, StreamEntry, Streaming,
+    BegunPull, Fingerprints, PackedRows, PullRequest, PullResponse, PulledChunk, PushRequest,
+    PushResponse, Pusher, ReplicaStatus, StatusRequest, StatusResponse, StreamEntry, Streaming,
 };

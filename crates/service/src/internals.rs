@@ -9,7 +9,7 @@ pub use crate::backend::Backend;
 use crate::backup::LedgerRegister;
 pub use crate::gate::{Gate, Pass, loggable};
 pub use crate::mass_deletion::MassDeletion;
-pub use crate::task::{TaskSet, spawn, spawn_blocking};
+pub use crate::task::{THREAD_KEEP_ALIVE, TaskSet, spawn, spawn_blocking};
 
 /// The state that a service shares with the administration of its node.
 pub struct Internals {

@@ -17,6 +17,7 @@
 mod diagnostics;
 mod disk_threads;
 mod faults;
+mod lane_use;
 mod member;
 mod pubsub;
 mod redis_listener;

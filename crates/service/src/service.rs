@@ -349,6 +349,12 @@ impl Service {
             .finish(trace, request, &self.backend.replication.disk_monitor)
     }
 
+    /// Returns the size in bytes above which a batch would delay the short requests of other namespaces, if there are any.
+    #[must_use]
+    pub fn advised_batch_len(&self, namespace: &Namespace) -> Option<u32> {
+        self.backend.scheduler().advised_batch_len(namespace.id())
+    }
+
     /// Returns the maximum number of items in a batch.
     #[must_use]
     pub fn batch_items_max(&self) -> usize {

@@ -7,11 +7,16 @@ use std::any::Any;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
+
+/// How long an idle blocking thread should stay. Tokio uses these threads in turn, so with a long time a
+/// steady load keeps all threads of an earlier burst, each with megabytes of freed memory.
+pub const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(150);
 
 /// The result of a task, without its type.
 pub(crate) type Erased = Box<dyn Any + Send>;

@@ -20,4 +20,5 @@ pub use events::EVENTS_MAX;
 pub use health::Health;
 pub use histogram::{Histogram, LatencyCounts};
 pub use log_limiter::LogLimiter;
+pub(crate) use page::seconds;
 pub use page::{Page, label};

@@ -2,6 +2,8 @@
 //! a raw request.
 
 use std::io::{self, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, UNIX_EPOCH};
 
 use ringwood_api::json::{EntryReply, KeyText};
@@ -67,6 +69,17 @@ impl Write for ByteCounter {
     }
 }
 
+/// The batch size in bytes that the servers have last advised. The clones of a client share it.
+#[derive(Clone, Debug)]
+pub(super) struct Advice(Arc<AtomicUsize>);
+
+impl Default for Advice {
+    /// The first batch is small, because the cluster may be serving other clients.
+    fn default() -> Self {
+        Self(Arc::new(AtomicUsize::new(160 << 10)))
+    }
+}
+
 impl Client {
     /// Sends a batch and returns the server's report.
     ///
@@ -87,6 +100,17 @@ impl Client {
             .ok_or_else(|| response.unexpected(INCOMPLETE))
     }
 
+    /// Returns how many of the items with these encoded sizes the next [`Self::put_batch`] can take without
+    /// delaying other clients. The result is at least 1.
+    pub fn advised_items(&self, lens: impl Iterator<Item = usize>) -> usize {
+        const ITEM_LEN_MIN: usize = 1 << 10;
+        let fitting = lens.scan(self.batch_advice.0.load(Relaxed), |left, len| {
+            left.checked_sub(len.max(ITEM_LEN_MIN))
+                .map(|rest| *left = rest)
+        });
+        fitting.count().max(1)
+    }
+
     /// Sends a batch of puts. Each of the `items` is encoded as JSON and ends with a comma.
     ///
     /// # Errors
@@ -99,6 +123,12 @@ impl Client {
         body.pop_if(|last| *last == b',');
         body.extend_from_slice(b"]}");
         let response = self.calls().encoded_batch(body).undecoded().wait()?;
+        let advice = response
+            .header("ringwood-batch-bytes")
+            .and_then(|len| len.parse().ok());
+        self.batch_advice
+            .0
+            .store(advice.unwrap_or(usize::MAX), Relaxed);
         if is_all_stored(response.body(), items.len()) {
             return Ok(PutReport::AllStored);
         }

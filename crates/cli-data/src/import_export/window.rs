@@ -218,8 +218,9 @@ impl Lane {
                 bytes += item.encoded.len();
                 bytes <= bytes_max && item.value_len <= limits.value_len
             };
-            let count = items.iter().take(count_max).take_while(fits).count();
-            let (batch, rest) = items.split_at(count.max(1));
+            let fitting = items.iter().take(count_max).take_while(fits);
+            let (batch, rest) =
+                items.split_at(client.advised_items(fitting.map(|item| item.encoded.len())));
             self.send_batch(batch, client, retry, sent)?;
             items = rest;
         }

@@ -12,6 +12,7 @@ mod systemd;
 
 use std::io;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::{Path, absolute};
 use std::time::{Duration, Instant};
 
@@ -130,6 +131,17 @@ fn describe_access(config: &ServerConfig) -> &'static str {
     }
 }
 
+fn start_runtime(threads: Option<NonZeroUsize>) -> std::io::Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if let Some(threads) = threads {
+        builder.worker_threads(threads.get());
+    }
+    builder
+        .thread_keep_alive(ringwood_service::internals::THREAD_KEEP_ALIVE)
+        .enable_all()
+        .build()
+}
+
 /// Runs a node with `config`. `load` reads the configuration again for a reload.
 fn serve(
     mut config: Config,
@@ -140,9 +152,7 @@ fn serve(
     let started = Instant::now();
     memory::configure(config.node.engine.memory_budget);
     ringwood_service::data::redis::WORKING_MEMORY.set_capacity(config.command_bytes);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
+    let runtime = start_runtime(config.threads)?;
     // Install the handlers first, so that no signal kills a node that is starting.
     let (stop, hangups) = {
         let _entered = runtime.enter();

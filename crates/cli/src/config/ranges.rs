@@ -41,9 +41,10 @@ pub(super) struct Number<'a> {
 pub(super) fn numbers(raw: &mut Raw) -> Vec<Number<'_>> {
     const ANY: RangeInclusive<u64> = 0..=u64::MAX;
     const POSITIVE: RangeInclusive<u64> = 1..=u64::MAX;
-    let Raw { grace, audit, cluster, storage: s, limits: l, tracing: t, .. } = raw;
+    let Raw { grace, threads, audit, cluster, storage: s, limits: l, tracing: t, .. } = raw;
     vec![
         key("grace", grace, 0..=DAY).clamps(ANY),
+        key("threads", threads, 0..=1024),
         key("audit.rotate_size", &mut audit.rotate_size, 4 * KIB..=TIB).or_zero(),
         key("audit.keep_files", &mut audit.keep_files, 1..=MILLION).or_zero(),
         key("tracing.slow_threshold", &mut t.slow_threshold, 0..=DAY),

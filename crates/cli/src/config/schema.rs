@@ -41,6 +41,9 @@ pub(crate) struct Raw {
     pub(super) allow_from: Names,
     /// How long requests in flight may continue after a shutdown signal.
     pub(super) grace: Span,
+    /// Number of threads that serve clients and other nodes. With 0, there is one for each core that the
+    /// process may use. Disk reads, the log and compactions have further threads.
+    pub(super) threads: usize,
     #[serde(deserialize_with = "object")]
     pub(super) cluster: RawCluster,
     #[serde(deserialize_with = "object")]
@@ -393,6 +396,7 @@ impl Default for Raw {
             insecure: false,
             allow_from: Names::default(),
             grace: Span(10_000),
+            threads: 0,
             cluster: RawCluster::default(),
             http: RawHttp::default(),
             resp: RawResp::default(),

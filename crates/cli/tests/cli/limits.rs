@@ -125,3 +125,24 @@ fn status_and_repl_handle_thousands_of_namespaces() {
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(server.run(&["-n", "n2999", "get", "k"]).out, "v");
 }
+
+#[test]
+fn number_of_threads_sets_the_lanes() {
+    for (threads, lanes) in [("threads=1", 1), ("threads=4", 3)] {
+        let directory = tempfile::tempdir().unwrap();
+        let server = Server::start_with(
+            directory.path(),
+            &["--default-mode", "strong", "--set", threads],
+        );
+        server.run(&["put", "key", "value"]).assert_ok();
+        let page = ringwood_testkit::http::call("GET", &server.url, "/metrics", "").unwrap();
+        let samples = page
+            .lines()
+            .filter(|line| line.starts_with("ringwood_lane_busy_seconds_total{kind=\"strong\""));
+        let busy: Vec<f64> = samples
+            .map(|line| line.split_once(' ').unwrap().1.parse().unwrap())
+            .collect();
+        assert_eq!(busy.len(), lanes);
+        assert!(busy.iter().sum::<f64>() > 0.0);
+    }
+}

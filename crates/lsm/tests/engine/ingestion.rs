@@ -211,3 +211,46 @@ fn concurrent_ingestions_are_atomic_beside_writers_and_compactions() {
     });
     assert_eq!(count(&data), 24 * 99);
 }
+
+#[test]
+fn compaction_skips_deleted_tables_unless_a_snapshot_needs_them() {
+    let disk = FaultyDisk::new(1);
+    let (db, data) = open(options(&disk));
+    staged(&data, 0..5000).commit().unwrap();
+    let snapshot = db.snapshot();
+    data.delete_range(&key(1), &key(4999), Durability::Buffered)
+        .unwrap();
+    data.compact().unwrap();
+    assert_eq!(scan(&data, &read_at(Some(&snapshot))).unwrap().len(), 5000);
+
+    let disk = FaultyDisk::new(1);
+    let (_db, data) = open(options(&disk));
+    staged(&data, 0..5000).commit().unwrap();
+    // A read of this table would fail the compaction.
+    let table = disk
+        .paths()
+        .into_iter()
+        .filter(|path| path.ends_with(".sst"))
+        .nth(5)
+        .unwrap();
+    (100..200).for_each(|offset| assert!(disk.flip(&table, offset, 0)));
+    data.delete_range(&key(1), &key(4999), Durability::Buffered)
+        .unwrap();
+    data.compact().unwrap();
+    assert_eq!(count(&data), 2);
+}
+
+#[test]
+fn l0_accumulates_while_an_ingestion_is_open() {
+    let (db, data) = open(options(&FaultyDisk::new(1)));
+    let ingestion = staged(&data, 1..100);
+    for _ in 0..KeyspaceOptions::default().l0_trigger {
+        data.put(&key(0), b"", Durability::Buffered).unwrap();
+        db.flush().unwrap();
+    }
+    run_jobs(&db);
+    assert_eq!(db.statistics().compactions, 0);
+    ingestion.commit().unwrap();
+    run_jobs(&db);
+    assert_eq!(data.statistics().levels[0].tables, 0);
+}

@@ -38,6 +38,7 @@ pub use message::{PullRequest, PullResponse, PulledChunk};
 pub use push::{PushRequest, PushResponse};
 pub use pusher::Pusher;
 pub use rows::{PackedRows, StreamEntry};
+pub use source::BegunPull;
 pub use status::{ReplicaStatus, StatusRequest, StatusResponse};
 
 /// A node's part in streaming and in exchanging replica statuses. See [`Node::streaming`].

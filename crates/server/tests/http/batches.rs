@@ -145,3 +145,32 @@ async fn coordinated_batches_count_their_keys() {
         assert_eq!(counted, (2, 1, 3), "{path}");
     }
 }
+
+#[tokio::test]
+async fn batch_size_is_advised_only_beside_another_namespace() {
+    let server = Running::start().await;
+    let (mut client, body) = (server.client().await, json!({"items": [put(0, "")]}));
+    client.create_namespace(&json!({"name": "bulk"})).await;
+    let path = "/v1/namespaces/bulk/batch";
+    for _ in 0..2 {
+        assert_eq!(
+            client
+                .json("POST", path, &body)
+                .await
+                .header("ringwood-batch-bytes"),
+            None
+        );
+    }
+    // A namespace is active for only a second after its request, so a stalled machine needs another try.
+    for _ in 0..100 {
+        batch(&mut client, "/v1/batch", &[put(0, "")]).await;
+        if let Some(len) = client
+            .json("POST", path, &body)
+            .await
+            .header("ringwood-batch-bytes")
+        {
+            return assert!((129 << 10..=1 << 20).contains(&len.parse::<u32>().unwrap()));
+        }
+    }
+    panic!("the node gave no advice");
+}

@@ -16,6 +16,7 @@ const NICENESS: i32 = 10;
 static POOL: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     let mut builder = Builder::new_multi_thread();
     builder.enable_time().thread_name("ringwood-bulk");
+    builder.thread_keep_alive(crate::task::THREAD_KEEP_ALIVE);
     builder.on_thread_start(lower_priority).build().ok()
 });
 

@@ -190,6 +190,13 @@ impl Scheduler {
         self.lock().machine.slice_share().slice_len()
     }
 
+    /// Returns the size that a client's batches should not exceed, if another namespace sends short requests.
+    pub(crate) fn advised_batch_len(&self, namespace: NamespaceId) -> Option<u32> {
+        // A smaller batch would count as a short request, and bypass the window of bulk work.
+        self.has_neighbour(namespace)
+            .then(|| self.slice_len().max(160 << 10))
+    }
+
     /// Returns the runtime of low priority, if a namespace other than `namespace` sends short requests.
     pub(crate) fn bulk_runtime(&self, namespace: NamespaceId) -> Option<&'static Handle> {
         self.has_neighbour(namespace).then(bulk_threads::handle)?

@@ -262,6 +262,7 @@ impl ReplicationDriver {
         );
         self.queued.render(page);
         self.render_scheduler(page);
+        self.render_lane_use(page);
         self.diagnostics.namespaces.render(&self.node, page);
         self.tracer.render_metrics(page);
         page.single(

@@ -30,6 +30,7 @@ use ringwood_wire::Kind;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::lane_use::LaneUse;
 use super::pubsub::HubAudience;
 use crate::admission::{Deadline, Scheduler};
 use crate::peer::Peers;
@@ -89,6 +90,10 @@ impl StrongRuntime {
             last_id: AtomicU64::new(0),
             started: Instant::now(),
         }
+    }
+
+    pub(super) fn lane_use(&self) -> Vec<&LaneUse> {
+        Vec::from_iter(self.lanes.get().into_iter().flat_map(|lanes| &lanes.busy))
     }
 
     /// Runs a request on a strong namespace. The request starts with this call, so that the future

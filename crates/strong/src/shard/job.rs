@@ -38,6 +38,8 @@ enum Read {
     Load(Box<dyn FnOnce(&Frozen) + Send>),
     Long(Box<LongEvaluation>),
     Scan(Scan),
+    /// A page of a snapshot. Backups and exports read each row once, so it does not fill the cache.
+    PinnedScan(Scan),
     Copy(Box<Step>),
     Inspect,
     Search(Box<ChunkSearch>),
@@ -83,6 +85,14 @@ impl Job {
             ticket,
             state,
             read: Read::Scan(scan),
+        }
+    }
+
+    pub(super) const fn pinned_scan(ticket: u64, state: Arc<Frozen>, scan: Scan) -> Self {
+        Self {
+            ticket,
+            state,
+            read: Read::PinnedScan(scan),
         }
     }
 
@@ -141,7 +151,9 @@ impl Job {
         match &self.read {
             Read::Copy(step) => step.may_wait,
             Read::Load(_) | Read::Inspect | Read::Search(_) => false,
-            Read::Scan(scan) => scan.limit as usize > Class::SHORT_KEYS_MAX,
+            Read::Scan(scan) | Read::PinnedScan(scan) => {
+                scan.limit as usize > Class::SHORT_KEYS_MAX
+            }
             Read::Long(_) | Read::Pinned(_) => true,
         }
     }
@@ -154,7 +166,7 @@ impl Job {
     /// Performs the read.
     #[must_use]
     pub fn run(self) -> JobResult {
-        let (view, is_bulk) = (self.state.view(), self.is_bulk());
+        let view = self.state.view();
         let done = match self.read {
             Read::Load(evaluate) => {
                 evaluate(&self.state);
@@ -170,15 +182,9 @@ impl Job {
                 Done::Searched(search)
             }
             Read::Long(evaluation) => Done::Long(evaluation.run(&self.state)),
-            Read::Scan(scan) => {
-                // A backup or an export reads each row once.
-                let is_pass = is_bulk && scan.range.end.is_none();
-                let view = if is_pass {
-                    view.without_caching()
-                } else {
-                    view
-                };
-                Done::Page(read_page(&view, &scan).map_err(Halt::into_error))
+            Read::Scan(scan) => Done::Page(read_page(&view, &scan).map_err(Halt::into_error)),
+            Read::PinnedScan(scan) => {
+                Done::Page(read_page(&view.without_caching(), &scan).map_err(Halt::into_error))
             }
             Read::Pinned(pinned) => {
                 let response = read_pinned(&view, &pinned.0, pinned.1);

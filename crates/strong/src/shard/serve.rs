@@ -90,7 +90,7 @@ impl Server<'_> {
                 resume_after: None,
             }),
             ShardRequest::ScanPinned { scan, revision } => {
-                let job = |ticket, state| Job::scan(ticket, state, scan);
+                let job = |ticket, state| Job::pinned_scan(ticket, state, scan);
                 return self.read_pinned(id, deadline, revision, job);
             }
             ShardRequest::ReadPinned { read, revision } => {

@@ -5,6 +5,7 @@
 //! - `source-1` (9): a chunk contains every stored version in its range that its seen-clock covers.
 //!   The source takes the clock, waits until all writes that it covers are visible, and then reads.
 
+use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use ringwood_lsm::Iter;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::Failure;
 use ringwood_protocol::topology::{Attestation, Feature};
-use ringwood_types::{DotSet, Object, RecordHead, Sibling};
+use ringwood_types::{DotSet, Epoch, Object, RecordHead, Sibling};
 
 use super::Streaming;
 use super::message::{PullRequest, PullResponse, PulledChunk};
@@ -27,11 +28,40 @@ use crate::storage::{PREFIX_LEN, PartitionKey, PartitionStatus};
 /// disk.
 const READ_LEN_MAX: usize = 16 << 20;
 
+/// A pull between its two halves.
+#[must_use]
+pub struct BegunPull(Result<SourceState, ReadError>);
+
+/// The state of this replica before it reads a chunk.
+struct SourceState {
+    applied: Epoch,
+    status: PartitionStatus,
+    /// Whether the destination may lack any version.
+    has_news: bool,
+}
+
+impl fmt::Debug for BegunPull {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BegunPull").finish_non_exhaustive()
+    }
+}
+
 impl Streaming<'_> {
     /// Reads the chunk of a partition that another replica has requested. Blocks on disk I/O.
     #[must_use]
     pub fn pull(&self, pull: &PullRequest) -> PullResponse {
-        match self.read_chunk(pull) {
+        self.finish_pull(pull, self.begin_pull(pull))
+    }
+
+    /// The first half of [`Self::pull`]. It is short, but holds the partition's lock and writes to the log.
+    pub fn begin_pull(&self, pull: &PullRequest) -> BegunPull {
+        BegunPull(self.sync_source(pull))
+    }
+
+    /// The second half of [`Self::pull`], which reads the rows.
+    #[must_use]
+    pub fn finish_pull(&self, pull: &PullRequest, begun: BegunPull) -> PullResponse {
+        match begun.0.and_then(|source| self.read_chunk(pull, source)) {
             Ok(chunk) => PullResponse::Chunk(chunk),
             Err(ReadError::Refused(failure)) => PullResponse::Failed(failure),
             Err(ReadError::Node(error)) => {
@@ -55,7 +85,7 @@ impl Streaming<'_> {
         }
     }
 
-    fn read_chunk(&self, pull: &PullRequest) -> Result<PulledChunk, ReadError> {
+    fn sync_source(&self, pull: &PullRequest) -> Result<SourceState, ReadError> {
         let partition = pull.partition;
         let view = self.node.shared.view.load_full();
         let view = view.filter(|view| partition.index() < view.ring().partitions().get() as usize);
@@ -69,6 +99,23 @@ impl Streaming<'_> {
             self.store.db().wait_for(ticket)?;
             status = now;
         }
+        Ok(SourceState {
+            applied,
+            status,
+            has_news,
+        })
+    }
+
+    fn read_chunk(
+        &self,
+        pull: &PullRequest,
+        source: SourceState,
+    ) -> Result<PulledChunk, ReadError> {
+        let SourceState {
+            applied,
+            status,
+            has_news,
+        } = source;
         // INVARIANT load-3.
         if status.has_staged_dots {
             return Err(ReadError::Refused(Failure::Behind));
@@ -92,7 +139,7 @@ impl Streaming<'_> {
             true => self.read_items(pull)?,
             false => Contents::default(),
         };
-        if self.store.replica_state(partition).incarnation != Some(incarnation) {
+        if self.store.replica_state(pull.partition).incarnation != Some(incarnation) {
             // The partition may have been cleaned up during the read.
             return Err(ReadError::Refused(Failure::Void));
         }

@@ -24,7 +24,7 @@ actions! {
     POST "/v1/batch" "/v1/namespaces/{ns}/batch" "/api/v1/kv/batch" => run,
         "batch" Write Batch, body: json::<BatchBody>(), compat_body: json::<CompatBatchBody>(),
         reply: json::<BatchReply>(), query: "r w sloppy durability encoding",
-        headers: "Idempotency-Key", reply_headers: "Idempotent-Replayed";
+        headers: "Idempotency-Key", reply_headers: "Idempotent-Replayed Ringwood-Batch-Bytes";
 }
 
 async fn run(call: &mut Call<'_>) -> Result<FullResponse> {
@@ -48,6 +48,11 @@ async fn run(call: &mut Call<'_>) -> Result<FullResponse> {
     let valid = items.iter().flatten().cloned().collect();
     let batched = writer.batch(&call.context, valid).await?;
     let mut response = replies::batch(call, batched, |next| respond(body, items, next));
+    if let Some(len) = call.app.service.advised_batch_len(&namespace) {
+        response
+            .headers_mut()
+            .insert("ringwood-batch-bytes", len.into());
+    }
     if let Some(reservation) = reservation {
         response.body_mut().hold(reservation);
     }

@@ -168,6 +168,10 @@ pub(super) fn response_header(name: &str) -> Header {
             String,
             "The ids of the cluster and the node, as `CLUSTER/NODE`",
         ),
+        "Ringwood-Batch-Bytes" => (
+            Integer,
+            "Size above which a batch would delay other clients",
+        ),
         "Idempotent-Replayed" => (String, "`true` if this is the result of an earlier request"),
         "Accept-Ranges" => (String, "`bytes`, for a value larger than 16 KiB"),
         "Content-Range" => (String, "The returned byte range and the value's length"),

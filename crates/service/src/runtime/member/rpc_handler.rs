@@ -23,7 +23,7 @@ use super::shipping::ShippingDriver;
 use crate::peer::{Peers, RpcHandler};
 use crate::runtime::faults::{Fault, FaultsRequest};
 use crate::runtime::replication::ReplicationDriver;
-use crate::task::spawn_blocking;
+use crate::task::{spawn_blocking, spawn_blocking_on};
 
 /// The [`RpcHandler`] of a cluster member.
 pub(super) struct MemberRpcHandler {
@@ -55,15 +55,7 @@ impl MemberRpcHandler {
                         .to_vec(),
                 )
             }
-            Kind::Pull => {
-                let pull = PullRequest::decode(&payload).ok()?;
-                let node = self.node.clone();
-                self.run_slice(move || {
-                    let streaming = node.streaming();
-                    streaming.compress(streaming.pull(&pull)).to_vec()
-                })
-                .await
-            }
+            Kind::Pull => self.pull(PullRequest::decode(&payload).ok()?).await,
             Kind::PushRequest => {
                 let (request, node) = (PushRequest::decode(&payload).ok()?, self.node.clone());
                 drop(payload);
@@ -169,6 +161,25 @@ impl MemberRpcHandler {
             }
             _ => None,
         }
+    }
+
+    /// Reads a chunk of a partition. Only the part that delays no writer gets a low priority.
+    async fn pull(&self, pull: PullRequest) -> Option<Vec<u8>> {
+        let (scheduler, work) = (&self.driver.scheduler, Work::BACKGROUND.for_peer());
+        let (_permit, node) = (scheduler.slice(work).await, self.node.clone());
+        let (begun, node, pull) =
+            spawn_blocking(move || (node.streaming().begin_pull(&pull), node, pull))
+                .await
+                .ok()?;
+        let read = move || {
+            let streaming = node.streaming();
+            streaming
+                .compress(streaming.finish_pull(&pull, begun))
+                .to_vec()
+        };
+        spawn_blocking_on(&scheduler.threads_for(work), read)
+            .await
+            .ok()
     }
 
     /// Runs a step of the background job of another node, when the scheduler lets it start.

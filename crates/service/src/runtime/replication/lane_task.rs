@@ -25,6 +25,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::ReplicationDriver;
 use crate::admission::Reservation;
+use crate::runtime::lane_use::LaneUse;
 use crate::waits::{self, Wait, WaitKind};
 
 /// The maximum number of inputs that one poll takes from the inbox. It bounds the length of a turn.
@@ -34,7 +35,11 @@ const INBOX_CHUNK: usize = 128;
 type Calls = FuturesUnordered<BoxFuture<'static, LaneInput<()>>>;
 
 /// Runs a lane until its driver is dropped.
-pub(super) async fn run(driver: Weak<ReplicationDriver>, inbox: UnboundedReceiver<LaneInput<()>>) {
+pub(super) async fn run(
+    driver: Weak<ReplicationDriver>,
+    inbox: UnboundedReceiver<LaneInput<()>>,
+    busy: LaneUse,
+) {
     let mut task = LaneTask {
         lane: Lane::new(StreamTuning::default()),
         inbox,
@@ -54,7 +59,9 @@ pub(super) async fn run(driver: Weak<ReplicationDriver>, inbox: UnboundedReceive
         let Some(driver) = held.take().or_else(|| driver.upgrade()) else {
             return;
         };
+        let began = Instant::now();
         task.turn(&driver);
+        busy.add(began.elapsed());
         held = (!task.lane.is_idle()).then_some(driver);
     }
 }

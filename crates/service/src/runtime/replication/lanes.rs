@@ -17,6 +17,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::{ReplicationDriver, lane_task};
+use crate::runtime::lane_use::LaneUse;
+use crate::telemetry::Page;
 use crate::waits::WaitTag;
 
 /// The load at which a lane is busy, in keys whose clients are waiting.
@@ -29,6 +31,7 @@ pub(super) struct LaneHandle {
     /// Admission control bounds the number of requests, and so the length of this queue.
     inputs: mpsc::UnboundedSender<LaneInput<()>>,
     load: AtomicUsize,
+    busy: LaneUse,
 }
 
 /// A client that waits for a lane. Dropping it early abandons the request.
@@ -134,13 +137,26 @@ impl ReplicationDriver {
         })
     }
 
+    pub(super) fn render_lane_use(&self, page: &mut Page) {
+        let [eventual, bulk] = [&self.lanes, &self.bulk_lanes]
+            .map(|lanes| Vec::from_iter(lanes.get().into_iter().flatten().map(|lane| &lane.busy)));
+        LaneUse::render(
+            &[
+                ("eventual", eventual),
+                ("bulk", bulk),
+                ("strong", self.strong.lane_use()),
+            ],
+            page,
+        );
+    }
+
     /// Starts one lane for each worker thread of `runtime`.
     fn start_lanes(self: &Arc<Self>, runtime: &Handle) -> Box<[LaneHandle]> {
         let start = |_| {
             let (inputs, receiver) = mpsc::unbounded_channel();
-            runtime.spawn(lane_task::run(Arc::downgrade(self), receiver));
-            let load = AtomicUsize::new(0);
-            LaneHandle { inputs, load }
+            let (load, busy) = (AtomicUsize::new(0), LaneUse::default());
+            runtime.spawn(lane_task::run(Arc::downgrade(self), receiver, busy.clone()));
+            LaneHandle { inputs, load, busy }
         };
         (0..runtime.metrics().num_workers()).map(start).collect()
     }
@@ -176,6 +192,7 @@ mod tests {
         let lanes = loads.map(|load| LaneHandle {
             inputs: mpsc::unbounded_channel().0,
             load: load.into(),
+            busy: LaneUse::default(),
         });
         let lane = choose(&lanes, load);
         (lanes.iter().position(|one| std::ptr::eq(one, lane))).unwrap()

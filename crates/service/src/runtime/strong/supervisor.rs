@@ -19,6 +19,7 @@ use super::ClusterLink;
 use super::queue::{self, Sender};
 use super::task::{End, Task};
 use crate::admission::Scheduler;
+use crate::runtime::lane_use::LaneUse;
 use crate::runtime::pubsub::HubAudience;
 
 /// More lanes would only make the batches and the frames smaller.
@@ -31,6 +32,7 @@ const RESTART_PAUSE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct LaneHandles {
     pub(super) count: NonZeroUsize,
     pub(super) queues: Vec<Sender>,
+    pub(super) busy: Vec<LaneUse>,
     pub(super) frames: Arc<ArcSwap<StrongReceiver>>,
 }
 
@@ -70,12 +72,14 @@ pub(super) fn start(
             started,
         )
     };
-    let (tasks, lanes) = (receivers.into_iter().map(task).collect(), create());
+    let (tasks, lanes) = (Vec::from_iter(receivers.into_iter().map(task)), create());
+    let busy = tasks.iter().map(|task| task.busy.clone()).collect();
     let frames = Arc::new(ArcSwap::from_pointee(lanes[0].receiver()));
     tokio::spawn(supervise(tasks, lanes, create, Arc::clone(&frames)));
     LaneHandles {
         count,
         queues,
+        busy,
         frames,
     }
 }

@@ -24,6 +24,7 @@ use super::ClusterLink;
 use super::queue::{Message, Receiver};
 use super::sampler::Sampler;
 use crate::admission::Scheduler;
+use crate::runtime::lane_use::LaneUse;
 use crate::task::spawn_blocking_on;
 
 /// The longest wait of a bulk job for the scheduler. The writes of its shard may wait too.
@@ -60,6 +61,7 @@ pub(super) struct Task {
     scheduler: Arc<Scheduler>,
     cluster: Arc<OnceLock<ClusterLink>>,
     started: Instant,
+    pub(super) busy: LaneUse,
 }
 
 impl Task {
@@ -79,6 +81,7 @@ impl Task {
             scheduler,
             cluster,
             started,
+            busy: LaneUse::default(),
         }
     }
 
@@ -123,9 +126,9 @@ impl Task {
                 }
             }
             let due = turn.map_err(|_| End::Failed)?;
-            if strong.is_metered() {
-                strong.add_busy(self.now().since(now));
-            }
+            let took = self.now().since(now);
+            strong.add_busy(took);
+            self.busy.add(took);
             self.messages.set_idle(true);
             poll_fn(|context| self.poll_events(context, timer.as_mut(), due, &mut strong)).await?;
             // Tokio runs a newly woken task next. Let the other ready requests join this turn.

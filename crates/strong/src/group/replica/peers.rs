@@ -8,7 +8,7 @@ use ringwood_protocol::topology::Feature;
 use ringwood_types::NodeId;
 
 use super::super::interface::Output;
-use super::super::job::{Done, Job};
+use super::super::job::Done;
 use super::super::message::{Body, Route, entries_of};
 use super::super::mix;
 use super::bulk_link::Link;
@@ -304,13 +304,10 @@ impl Replica {
     pub(super) fn continue_snapshot(&mut self, to: Member, turn: &mut Turn<'_>) {
         while let Some(step) = self.snapshot_to(to).and_then(|one| one.poll(turn.time())) {
             match step {
-                Step::Read(cursor) => {
-                    let job = Job::new(self.token, move || Done::Chunk {
-                        to,
-                        read: cursor.read(),
-                    });
-                    turn.out.jobs.push(job.in_bulk(true));
-                }
+                Step::Read(cursor) => self.start_job(turn.out, move || Done::Chunk {
+                    to,
+                    read: cursor.read(),
+                }),
                 Step::Send(chunk) => self.send(to, Body::Chunk { chunk }, turn),
             }
         }
