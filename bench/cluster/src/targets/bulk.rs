@@ -32,6 +32,9 @@ use super::{REBUILT_NODE, light};
 const REST: Duration = Duration::from_secs(4);
 /// The end of a longer job is reported before its row is complete.
 const LONG_JOB: Duration = Duration::from_secs(30);
+/// The engine defers the last flush and compaction of a load by 30 seconds. Without this wait, their cost
+/// would count towards a later job.
+const DEFERRAL: Duration = Duration::from_secs(35);
 const HEADER: &str = "\
 | Mode | Value bytes | Build | Job | Seconds | MB/s | CPU s/GB | CPU s/GB of the command | Bytes written per byte \
 | Peak MiB | Light client's p99, ms (eventual; strong) |\n|---|--:|---|---|--:|--:|--:|--:|--:|--:|--:|";
@@ -182,6 +185,10 @@ fn run_job(site: &mut Site<'_>, job: Job, company: Company) -> Result<String> {
     let (bytes, time) = result.context("the job did not run")??;
     if time > LONG_JOB {
         eprintln!("{job:?} took {time:.0?}; waiting for the end of its compactions");
+    }
+    if matches!(job, Job::Load | Job::Import) && company == Company::Without {
+        eprintln!("waiting for the deferred flushes and compactions of the load");
+        sleep(DEFERRAL);
     }
     let after = Usage::at_rest(&site.system, site.input.timeout())?;
     let per_byte = |amount: f64| match bytes {
