@@ -149,7 +149,10 @@ async fn coordinated_batches_count_their_keys() {
 #[tokio::test]
 async fn batch_size_is_advised_only_beside_another_namespace() {
     let server = Running::start().await;
-    let (mut client, body) = (server.client().await, json!({"items": [put(0, "")]}));
+    let (mut client, body) = (
+        Client::connect(server.address).await,
+        json!({"items": [put(0, "")]}),
+    );
     client.create_namespace(&json!({"name": "bulk"})).await;
     let path = "/v1/namespaces/bulk/batch";
     for _ in 0..2 {
