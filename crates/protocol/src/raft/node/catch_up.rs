@@ -6,7 +6,7 @@
 
 use alloc::collections::VecDeque;
 
-use super::super::index::Index;
+use super::super::index::{Index, Term};
 use crate::time::Time;
 
 /// The maximum number of unacknowledged chunks per follower.
@@ -19,6 +19,8 @@ pub(super) struct CatchUp {
     from: Index,
     /// The entry that follows each chunk in flight.
     ends: VecDeque<Index>,
+    /// The term of the last entry in flight.
+    last_term: Term,
     /// Whether the caller is reading the next chunk.
     is_reading: bool,
     acknowledged: usize,
@@ -27,13 +29,18 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    /// Notes that the follower lacks the entry `prev`, so it has dropped the chunk that follows it. An earlier
-    /// chunk was lost or has been overtaken.
+    /// Notes that the follower lacks the entry `prev`. If that borders a chunk in flight, some chunk was lost
+    /// or has been overtaken.
     pub(super) fn on_rejection(&mut self, prev: Index) {
         let first = prev.next();
-        if first < self.next() && (first == self.from || self.ends.contains(&first)) {
+        if self.ends.contains(&first) || first == self.from && !self.ends.is_empty() {
             self.until = Time::ZERO;
         }
+    }
+
+    /// Returns the last entry in flight, if any.
+    pub(super) fn last_sent(&self) -> Option<(Index, Term)> {
+        Some((self.ends.back()?.previous(), self.last_term))
     }
 
     /// Returns the first entry of the next chunk.
@@ -65,12 +72,13 @@ impl CatchUp {
         starts.then(|| self.next())
     }
 
-    /// Adds a chunk of `count` entries to the window. Returns `false` if it is not the expected one.
-    pub(super) fn on_read(&mut self, first: Index, count: usize) -> bool {
+    /// Adds the entries from `first` to `last` to the window. Returns `false` if it is not the expected one.
+    pub(super) fn on_read(&mut self, first: Index, (last, term): (Index, Term)) -> bool {
         let is_expected = self.is_reading && first == self.next();
         if is_expected {
             self.is_reading = false;
-            self.ends.push_back(first.plus(count as u64));
+            self.ends.push_back(last.next());
+            self.last_term = term;
         }
         is_expected
     }
@@ -87,7 +95,9 @@ mod tests {
         let acknowledge = |window: &mut CatchUp, next| {
             window.advance(Index::new(next), window.until <= now, until);
             let first = window.start_read(Index::new(4))?;
-            window.on_read(first, 1).then_some(first.get())
+            window
+                .on_read(first, (first, Term::ZERO))
+                .then_some(first.get())
         };
         for is_rejection_first in [true, false] {
             let window = &mut CatchUp::default();

@@ -52,10 +52,15 @@ impl<M: MemberId> RaftNode<M> {
             }
         }
         if beat {
-            // Every log matches at index zero, so the follower responds with its commit index.
+            // A busy follower drops chunks silently, and then rejects a heartbeat that names the last one.
+            // Every log matches at index zero, so without a chunk it responds with its commit index.
+            let (prev, prev_term) = window
+                .last_sent()
+                .filter(|_| is_active)
+                .unwrap_or((Index::ZERO, Term::ZERO));
             let body = Body::Append {
-                prev: Index::ZERO,
-                prev_term: Term::ZERO,
+                prev,
+                prev_term,
                 entries: Vec::new(),
                 commit: Index::ZERO,
                 round: self.round,
@@ -66,10 +71,12 @@ impl<M: MemberId> RaftNode<M> {
 
     /// Sends entries from the disk, if the follower still needs them.
     pub(super) fn fetched(&mut self, to: M, prev_term: Term, entries: Vec<Entry<M>>) {
-        let (Some(peer), Some(first)) = (self.peers.get_mut(&to), entries.first()) else {
+        let (Some(peer), Some(first), Some(last)) =
+            (self.peers.get_mut(&to), entries.first(), entries.last())
+        else {
             return;
         };
-        if peer.next <= first.index && peer.catch_up.on_read(first.index, entries.len()) {
+        if peer.next <= first.index && peer.catch_up.on_read(first.index, (last.index, last.term)) {
             let body = Body::Append {
                 prev: first.index.previous(),
                 prev_term,
@@ -177,12 +184,9 @@ mod tests {
 
     #[test]
     fn lost_chunk_is_sent_again() {
-        assert!(
-            round_trips(nodes(), Some(20)).unwrap() < 40,
-            "no timeout is needed"
-        );
         for lost in 1..=LAST.get() {
-            assert!(round_trips(nodes(), Some(lost)).is_some(), "{lost}");
+            let trips = round_trips(nodes(), Some(lost)).unwrap();
+            assert!(trips < 40, "chunk {lost} has waited for a timeout: {trips}");
         }
     }
 
