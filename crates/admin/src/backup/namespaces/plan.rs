@@ -151,7 +151,7 @@ impl RestoredNamespaces<'_> {
         }
         let detail = format!(
             "namespace {name:?} {obstacle}, so nothing was restored. Restore it under another name with \
-             `-n NAME --as NEW`, or replace it with `--overwrite`"
+             `-n NAME --as NEW`, or replace it with `--overwrite`. To restore only another namespace, name it with `-n`"
         );
         Err(ServiceError::new(Code::NamespaceNotEmpty, detail))
     }
