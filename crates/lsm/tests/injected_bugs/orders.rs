@@ -235,7 +235,8 @@ fn ingests_beside_a_compaction() -> bool {
         .unwrap();
     let mut ingestion = data.ingest().unwrap();
     ingestion.put(b"m", b"").unwrap();
-    for _ in 0..KeyspaceOptions::default().l0_trigger {
+    // Beside an open ingestion, L0 grows to three times its trigger.
+    for _ in 0..3 * KeyspaceOptions::default().l0_trigger {
         data.put(b"a", b"", Durability::Buffered).unwrap();
         data.put(b"z", b"", Durability::Buffered).unwrap();
         db.flush().unwrap();
