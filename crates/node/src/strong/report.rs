@@ -25,6 +25,13 @@ impl Strong {
         })
     }
 
+    /// Returns whether the owner must pass the duration of each turn to [`add_busy`](Self::add_busy).
+    #[inline]
+    #[must_use]
+    pub const fn is_metered(&self) -> bool {
+        self.busy.is_some()
+    }
+
     /// Counts the duration of a turn towards the [load](Self::load).
     pub fn add_busy(&mut self, duration: Duration) {
         self.busy = self.busy.map(|busy| busy + duration);
