@@ -85,6 +85,16 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// The errors of `unlink(2)`.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
+    /// Like [`remove_file`](Self::remove_file), but another thread may free the file's space in steps
+    /// after the call, so that other I/O does not wait for it. The default frees the space at once.
+    /// After a crash, a file whose removal was not durable may return without its end.
+    ///
+    /// # Errors
+    /// The errors of `unlink(2)`.
+    fn remove_file_gradually(&self, path: &Path) -> io::Result<()> {
+        self.remove_file(path)
+    }
+
     /// Removes an empty directory.
     ///
     /// # Errors
@@ -187,6 +197,16 @@ pub trait DiskFile: Debug + Send + Sync {
     /// The errors of `fdatasync(2)`. Do not retry after a failure; see the [module
     /// documentation](self).
     fn sync(&self) -> io::Result<()>;
+
+    /// Starts to send the changed pages among the first `len` bytes to the device, after those of the
+    /// previous call have arrived. This shortens the next [`sync`](Self::sync), but makes nothing durable.
+    /// The default does nothing.
+    ///
+    /// # Errors
+    /// The errors of `sync_file_range(2)`. Treat them like those of a sync, which may not report them again.
+    fn write_back(&self, _len: u64) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Returns the file's size in bytes.
     ///

@@ -171,6 +171,11 @@ impl Disk for LatchedDisk {
             .change_name("remove", path, || self.disk.remove_file(path))
     }
 
+    fn remove_file_gradually(&self, path: &Path) -> io::Result<()> {
+        self.latch
+            .change_name("remove", path, || self.disk.remove_file_gradually(path))
+    }
+
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         self.latch
             .change_name("remove directory", path, || self.disk.remove_dir(path))
@@ -236,6 +241,12 @@ impl DiskFile for LatchedFile {
     fn sync(&self) -> io::Result<()> {
         let _one = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
         self.latch.sync("sync", &self.path, || self.file.sync())
+    }
+
+    fn write_back(&self, len: u64) -> io::Result<()> {
+        let _one = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        self.latch
+            .sync("write back", &self.path, || self.file.write_back(len))
     }
 
     fn len(&self) -> io::Result<u64> {

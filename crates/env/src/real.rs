@@ -6,6 +6,7 @@
 #![allow(clippy::disallowed_methods)] // the one place that touches the file system
 
 mod file_identity;
+mod gradual_removal;
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
@@ -76,6 +77,10 @@ impl Disk for RealDisk {
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
+    }
+
+    fn remove_file_gradually(&self, path: &Path) -> io::Result<()> {
+        gradual_removal::remove(path)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
@@ -193,6 +198,10 @@ impl DiskFile for RealFile {
 
     fn sync(&self) -> io::Result<()> {
         platform::sync_file(&self.file)
+    }
+
+    fn write_back(&self, len: u64) -> io::Result<()> {
+        platform::write_back(&self.file, len)
     }
 
     fn len(&self) -> io::Result<u64> {

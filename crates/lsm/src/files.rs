@@ -13,12 +13,25 @@
 //! One counter issues all numbers and never reuses them, so a higher number means a newer file.
 
 use std::fmt;
+use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use ringwood_env::DiskFile;
 
 /// A large file is synced each time this many bytes have been written. This bounds how long other
 /// I/O, especially the log, can wait behind it.
 pub(crate) const SYNCED_EVERY: u64 = 4 << 20;
+/// Between those syncs, its pages go to the device in slices of this size. The device then works while
+/// the next slice is computed, and the log waits for one slice at most.
+const WRITEBACK_LEN: u64 = 512 << 10;
+
+/// Sends the slices that the bytes `appended` have completed to the device.
+pub(crate) fn write_back(file: &dyn DiskFile, appended: Range<u64>) -> io::Result<()> {
+    let mut completed = appended.start / WRITEBACK_LEN..appended.end / WRITEBACK_LEN;
+    completed.try_for_each(|slice| file.write_back((slice + 1) * WRITEBACK_LEN))
+}
 
 /// The unique number of a file within a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

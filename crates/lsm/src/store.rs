@@ -355,7 +355,14 @@ impl Store {
             return;
         }
         let _names = self.hold_file_names();
-        match self.options.disk.remove_file(path) {
+        let removed = match self.options.threads == 0
+            || self.limits.space.is_full()
+            || self.disk.withheld() > 0
+        {
+            true => self.options.disk.remove_file(path),
+            false => self.options.disk.remove_file_gradually(path),
+        };
+        match removed {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(path = %path.display(), %error, "cannot remove an obsolete file; the next open will retry");
             }

@@ -5,7 +5,8 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::num::NonZero;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
@@ -53,6 +54,41 @@ pub(crate) fn read_cached_at(file: &File, buf: &mut [u8], offset: u64) -> bool {
 /// Makes the contents and the size of a file durable.
 pub(crate) fn sync_file(file: &File) -> io::Result<()> {
     file.sync_data()
+}
+
+/// Waits for the running writeback of the first `len` bytes, and starts that of their changed pages.
+#[allow(unsafe_code)]
+pub(crate) fn write_back(file: &File, len: u64) -> io::Result<()> {
+    // A length of 0 would mean the whole file.
+    let Ok(len @ 1..) = i64::try_from(len) else {
+        return Ok(());
+    };
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE;
+    // SAFETY: the call takes no pointers, and the descriptor is open.
+    if unsafe { libc::sync_file_range(file.as_raw_fd(), 0, len, flags) } == 0 {
+        return Ok(());
+    }
+    let error = io::Error::last_os_error();
+    match error.raw_os_error() {
+        // Some sandboxes lack or forbid the call. The next sync then writes all pages.
+        Some(libc::ENOSYS | libc::EOPNOTSUPP | libc::EPERM) => Ok(()),
+        _ => Err(error),
+    }
+}
+
+/// Returns whether no process can read the removed `file`, except through this handle.
+#[allow(unsafe_code)]
+pub(crate) fn is_last_handle(file: &File) -> bool {
+    const F_SETSIG: libc::c_int = 10;
+    // SAFETY: these commands take no pointers, and the descriptor is open.
+    let set =
+        |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
+    // The kernel grants a write lease only to the sole user of a file. An open through `/proc` would
+    // signal the holder. The usual signal ends a process, whereas this one is ignored.
+    file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
+        && set(F_SETSIG, libc::SIGURG)
+        && set(libc::F_SETLEASE, libc::F_WRLCK)
+        && set(libc::F_SETLEASE, libc::F_UNLCK)
 }
 
 /// Makes the entries of a directory durable.

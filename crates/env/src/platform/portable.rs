@@ -38,6 +38,16 @@ pub(crate) fn sync_file(file: &File) -> io::Result<()> {
     Ok(retry_on_intr(|| full_sync(file))?)
 }
 
+/// Does nothing, because no portable call starts a writeback without waiting for it.
+pub(crate) fn write_back(_file: &File, _len: u64) -> io::Result<()> {
+    Ok(())
+}
+
+/// Returns `false`, because no portable call reveals the other handles of a file.
+pub(crate) fn is_last_handle(_file: &File) -> bool {
+    false
+}
+
 /// Makes the entries of a directory durable.
 pub(crate) fn sync_directory(directory: &File) -> io::Result<()> {
     sync_file(directory)

@@ -33,6 +33,22 @@ macro_rules! contract {
             }
 
             #[test]
+            fn write_back_keeps_the_contents() {
+                let (file, mut buf) = (file_with(b"abc"), [0; 3]);
+                for len in [0, 2, 1 << 20] {
+                    platform::write_back(&file, len).unwrap();
+                }
+                file.read_exact_at(&mut buf, 0).unwrap();
+                assert_eq!(buf, *b"abc");
+            }
+
+            #[test]
+            fn file_with_a_name_has_no_last_handle() {
+                let named = tempfile::NamedTempFile::new().unwrap();
+                assert!(!platform::is_last_handle(named.as_file()));
+            }
+
+            #[test]
             fn cached_read_fills_the_whole_buffer_or_declines() {
                 let (file, mut buf) = (file_with(b"hello"), [0; 3]);
                 assert!(!platform::read_cached_at(&file, &mut buf, 1) || buf == *b"ell");

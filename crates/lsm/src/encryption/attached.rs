@@ -80,6 +80,10 @@ impl<T: Attachment> Disk for Attached<T> {
         self.disk.remove_file(path)
     }
 
+    fn remove_file_gradually(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_file_gradually(path)
+    }
+
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         self.disk.remove_dir(path)
     }

@@ -138,7 +138,13 @@ impl Staging {
             let key = InternalKey::new(row.key, self.pending.seq(), row.kind);
             let table = match &mut self.table {
                 Some(table) => table,
-                none => none.insert(self.files.create()?),
+                none => {
+                    let table = none.insert(self.files.create()?);
+                    if store.options.threads > 0 {
+                        table.sync_in_background();
+                    }
+                    table
+                }
             };
             self.files.add(table, key, row.value)?;
             if table.weight() >= self.keyspace.options.table_len {

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 
 use ringwood_env::disk::DIRECT_ALIGNMENT;
 use ringwood_env::{Disk, DiskFile, OpenMode};
@@ -10,7 +11,7 @@ use ringwood_env::{Disk, DiskFile, OpenMode};
 use super::format::{BlockHandle, BlockKind, Encoding, append_block, len_u32};
 use crate::encryption::{PageWriter, keyring_of};
 use crate::error::{Error, Result};
-use crate::files::{FileNumber, SYNCED_EVERY};
+use crate::files::{FileNumber, SYNCED_EVERY, write_back};
 
 /// Bytes buffered before a write.
 const BUFFER_LEN: usize = 256 << 10;
@@ -24,9 +25,24 @@ pub(super) struct Output {
     buffer: Vec<u8>,
     written: u64,
     synced: u64,
+    writeback: Writeback,
     /// The sum of the checks of all blocks so far.
     pub(super) fingerprint: u64,
 }
+
+/// How the written pages reach the device.
+enum Writeback {
+    /// In slices, between which the log has its turn.
+    InSlices,
+    /// In slices, on another thread that also runs the periodic syncs.
+    InBackground(BackgroundSync),
+    /// Only with a sync, because clients wait for this file.
+    AtOnce,
+}
+
+/// The running sync of a file, if any. Dropping this waits for it.
+#[derive(Default)]
+struct BackgroundSync(Option<JoinHandle<io::Result<()>>>);
 
 impl Output {
     pub(super) fn create(disk: &dyn Disk, path: &Path, number: FileNumber) -> Result<Self> {
@@ -41,6 +57,7 @@ impl Output {
             buffer: Vec::with_capacity(BUFFER_LEN + BUFFER_LEN / 16),
             written: 0,
             synced: 0,
+            writeback: Writeback::InSlices,
             fingerprint: 0,
         })
     }
@@ -49,7 +66,13 @@ impl Output {
     pub(super) fn reopen(&mut self, disk: &dyn Disk) -> Result<()> {
         let file = disk.open(&self.path, OpenMode::Write);
         self.file = file.map_err(|error| self.failed("open", error))?;
+        self.writeback = Writeback::AtOnce;
         Ok(())
+    }
+
+    /// Lets the periodic syncs run on another thread while the next blocks are computed.
+    pub(super) fn sync_in_background(&mut self) {
+        self.writeback = Writeback::InBackground(BackgroundSync::default());
     }
 
     /// Appends bytes that are not a block, such as the file header.
@@ -104,7 +127,7 @@ impl Output {
             self.flush()?;
         }
         if self.written - self.synced >= SYNCED_EVERY {
-            self.sync()?;
+            self.start_sync()?;
         }
         let len = len_u32(len);
         Ok((BlockHandle { offset, len }, check))
@@ -130,10 +153,39 @@ impl Output {
         written.map_err(|error| self.failed("write", error))?;
         self.written += len as u64;
         self.buffer.clear();
+        if matches!(self.writeback, Writeback::InSlices) {
+            let started = write_back(&*self.file, self.written - len as u64..self.written);
+            started.map_err(|error| self.failed("sync", error))?;
+        }
         Ok(())
     }
 
+    fn start_sync(&mut self) -> Result<()> {
+        self.await_sync()?;
+        let (file, unsynced) = (Arc::clone(&self.file), self.synced..self.written);
+        let sync = move || write_back(&*file, unsynced).and_then(|()| file.sync());
+        if let Writeback::InBackground(background) = &mut self.writeback
+            && let Ok(running) = thread::Builder::new()
+                .name("ringwood-sync".into())
+                .spawn(sync)
+        {
+            (background.0, self.synced) = (Some(running), self.written);
+            return Ok(());
+        }
+        self.sync()
+    }
+
+    fn await_sync(&mut self) -> Result<()> {
+        let Writeback::InBackground(background) = &mut self.writeback else {
+            return Ok(());
+        };
+        background
+            .wait()
+            .map_err(|error| self.failed("sync", error))
+    }
+
     pub(super) fn sync(&mut self) -> Result<()> {
+        self.await_sync()?;
         self.synced = self.written;
         self.file.sync().map_err(|error| self.failed("sync", error))
     }
@@ -151,5 +203,23 @@ impl Output {
 
     fn failed(&self, operation: &'static str, error: io::Error) -> Error {
         Error::io(operation, &self.path, error)
+    }
+}
+
+impl BackgroundSync {
+    fn wait(&mut self) -> io::Result<()> {
+        let Some(running) = self.0.take() else {
+            return Ok(());
+        };
+        running
+            .join()
+            .unwrap_or_else(|_| Err(io::Error::other("the syncing thread has panicked")))
+    }
+}
+
+impl Drop for BackgroundSync {
+    fn drop(&mut self) {
+        // The file is abandoned, and the disk's latch has recorded any failure.
+        let _ = self.wait();
     }
 }

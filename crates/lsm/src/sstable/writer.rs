@@ -113,6 +113,11 @@ impl TableWriter {
         })
     }
 
+    /// Lets the periodic syncs run on another thread. [`finish`](Self::finish) waits for them.
+    pub(crate) fn sync_in_background(&mut self) {
+        self.out.sync_in_background();
+    }
+
     /// Appends an entry.
     ///
     /// # Panics
@@ -120,9 +125,12 @@ impl TableWriter {
     /// time.
     pub(crate) fn add(&mut self, key: InternalKey<'_>, value: &[u8]) -> Result<()> {
         let is_first = self.properties.meta.entries == 0;
-        let is_new_user = is_first || self.last_user != key.user;
+        let is_new_user = is_first || *self.last_user < *key.user;
         if !is_first {
-            assert!(self.last_key() < key, "entries come in order");
+            assert!(
+                is_new_user || self.last_key() < key,
+                "entries come in order"
+            );
             self.cut_block_before(key, value.len())?;
         }
         self.properties

@@ -31,7 +31,7 @@ use super::format::{
     FIRST_FRAME, FRAME_HEADER_LEN, LogPosition, PAGE_LEN, RESERVED_LEN, SegmentHeader, to_usize,
 };
 use crate::error::{Error, Result};
-use crate::files::{FileNumber, SYNCED_EVERY, log_path};
+use crate::files::{FileNumber, SYNCED_EVERY, log_path, write_back};
 use crate::key::SeqNo;
 use crate::options::Durability;
 
@@ -196,7 +196,9 @@ fn write_zeros(file: &dyn DiskFile, len: u64) -> io::Result<()> {
         if offset > 0 && offset.is_multiple_of(SYNCED_EVERY) {
             file.sync()?;
         }
-        file.write_at(&zeros[..CHUNK_LEN.min(to_usize(len - offset))], offset)
+        let end = len.min(offset + CHUNK_LEN as u64);
+        file.write_at(&zeros[..to_usize(end - offset)], offset)?;
+        write_back(file, offset..end)
     })
 }
 

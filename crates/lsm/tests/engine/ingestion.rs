@@ -254,3 +254,31 @@ fn l0_accumulates_while_an_ingestion_is_open() {
     run_jobs(&db);
     assert_eq!(data.statistics().levels[0].tables, 0);
 }
+
+#[test]
+fn failed_sync_on_the_helper_thread_fails_the_ingestion() {
+    use ringwood_env::faulty::{Class, Failure, Fault, FaultPlan, Operation};
+    for fails in [false, true] {
+        let disk = FaultyDisk::new(1);
+        let mut options = options(&disk);
+        options.threads = 1;
+        let db = Db::open(options).unwrap();
+        let uncompressed = KeyspaceOptions {
+            compression: Compression::None,
+            bottom_compression: Compression::None,
+            ..KeyspaceOptions::default()
+        };
+        let data = data_keyspace(&db, uncompressed);
+        let mut ingestion = data.ingest().unwrap();
+        if fails {
+            disk.set_plan(FaultPlan::fail(Failure::once(
+                Class::Only(Operation::Sync),
+                1,
+                Fault::Io,
+            )));
+        }
+        let staged = (0..10_000).try_for_each(|i| ingestion.put(&key(i), &[7; 900]));
+        assert_eq!(staged.and_then(|()| ingestion.commit()).is_err(), fails);
+        assert_eq!(count(&data), if fails { 0 } else { 10_000 });
+    }
+}

@@ -76,6 +76,10 @@ impl Disk for SlicedDisk {
         self.disk.remove_file(path)
     }
 
+    fn remove_file_gradually(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_file_gradually(path)
+    }
+
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         self.disk.remove_dir(path)
     }
@@ -153,6 +157,10 @@ impl DiskFile for SlicedFile {
 
     fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> bool {
         self.file.read_cached_at(buf, offset)
+    }
+
+    fn write_back(&self, len: u64) -> io::Result<()> {
+        self.file.write_back(len)
     }
 
     fn len(&self) -> io::Result<u64> {
