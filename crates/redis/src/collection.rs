@@ -22,10 +22,12 @@
 //! A hash or set has an annotated head while it keeps the `order` of its members, or has a second tree
 //! for the `expiry` of its fields. `lifetime` ends a hash together with its last field.
 
+mod branch;
 mod build;
 mod expiry;
 mod leaf;
 pub(crate) mod lifetime;
+mod links;
 mod node;
 mod order;
 mod rows;
@@ -452,8 +454,8 @@ impl<R: Rows> Collection<R> {
 
     /// Copies the rows of an unchanged collection to `to`. The same head is valid for the copy.
     pub(crate) fn copy_rows(mut self, to: &mut R) -> Result<(), R::Error> {
-        self.pages.copy(&mut self.members.root, to)?;
-        self.pages.copy(&mut self.scores.root, to)
+        self.pages.copy(&self.members.root, to)?;
+        self.pages.copy(&self.scores.root, to)
     }
 
     /// Returns the memory of the decoded roots, in bytes.

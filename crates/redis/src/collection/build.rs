@@ -5,7 +5,8 @@ use std::mem;
 use bytes::Bytes;
 
 use super::leaf::{Leaf, LeafBuilder, Value, entry_size};
-use super::node::{Child, Node, SIZE_MAX, Separator};
+use super::links::link_size;
+use super::node::{Node, SIZE_MAX, separator};
 use super::order::Order;
 use super::rows::{Pages, Rows};
 use super::{Collection, Element, Shape, member_hash, ordered_score};
@@ -119,34 +120,27 @@ impl TreeBuilder {
     /// Returns the root. The other nodes are written when it is saved.
     fn finish<R: Rows>(mut self, pages: &mut Pages<R>) -> Node {
         self.leaves.push(self.open.finish());
-        let mut keys = vec![Separator::default()];
+        let mut keys = vec![Vec::new()];
         keys.extend(
             self.leaves
                 .windows(2)
-                .map(|pair| Separator::between(&pair[0], &pair[1])),
+                .map(|pair| separator(&pair[0], &pair[1])),
         );
         let mut level = Vec::from_iter(
             keys.into_iter()
                 .zip(self.leaves.into_iter().map(Node::Leaf)),
         );
         while level.len() > 1 {
-            let mut size = 0;
             for (key, node) in mem::take(&mut level) {
-                let height = node.height() + 1;
-                let mut child = Child::new(key, pages.allocate(), node);
-                size += child.size();
                 match level.last_mut() {
                     // With two children in a branch, the height is logarithmic even with long keys.
-                    Some((_, Node::Branch(_, children)))
-                        if size <= SIZE_MAX || children.len() < 2 =>
+                    Some((_, Node::Branch(parent)))
+                        if parent.links().size() + link_size(&key) <= SIZE_MAX
+                            || parent.links().count() < 2 =>
                     {
-                        children.push(child)
+                        parent.adopt(parent.links().count(), &key, pages.allocate(), node);
                     }
-                    _ => {
-                        let key = mem::take(&mut child.key);
-                        size = child.size();
-                        level.push((key, Node::Branch(height, vec![child])));
-                    }
+                    _ => level.push((key, Node::Branch(pages.parent_of(node)))),
                 }
             }
         }

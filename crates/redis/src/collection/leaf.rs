@@ -213,7 +213,7 @@ pub(super) fn entry_size(key_len: usize, value: &Value<impl AsRef<[u8]>>) -> usi
 
 /// Reads a key after its length.
 #[inline]
-fn read_key<'a>(from: &mut Reader<'a>) -> Option<&'a [u8]> {
+pub(super) fn read_key<'a>(from: &mut Reader<'a>) -> Option<&'a [u8]> {
     let len = read_number(from)?;
     from.take(usize::try_from(len).ok()?)
 }

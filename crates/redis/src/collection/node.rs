@@ -9,52 +9,28 @@
 //!
 //! All numbers but the height are varints.
 
-use std::mem;
-use std::ops::Deref;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_wire::{Reader, Writer};
 
+use super::leaf::Leaf;
 pub(super) use super::leaf::{Entry, RowId, Value};
-use super::leaf::{Leaf, read_number, write_number};
+pub(super) use super::links::LEN_MAX;
+use super::links::{Link, Links};
 
 /// A node above this size, in bytes, is split. Every change of a node logs the whole node.
 pub(super) const SIZE_MAX: usize = 1024;
 
-/// The maximum number of entries in a tree. It keeps sums of counts far from an overflow.
-pub(super) const LEN_MAX: u64 = 1 << 48;
-
 /// The maximum height of a node. It bounds the recursion through damaged rows.
 const HEIGHT_MAX: u8 = 48;
 
-/// The longest separator that needs no memory of its own, in bytes.
-const SHORT_LEN: usize = 22;
+pub(super) type Branch = super::branch::Branch<Node>;
 
 #[derive(Debug)]
 pub(super) enum Node {
     Leaf(Leaf),
-    /// A height of at least 1, and at least one child.
-    Branch(u8, Vec<Child>),
-}
-
-/// The key of a child. Most are short, and a copy costs less than a shared reference to the row.
-#[derive(Debug)]
-pub(super) enum Separator {
-    Short(u8, [u8; SHORT_LEN]),
-    Long(Box<[u8]>),
-}
-
-#[derive(Debug)]
-pub(super) struct Child {
-    /// Above all keys of the previous children, and not above any key of this one. Searches
-    /// ignore the key of a first child.
-    pub(super) key: Separator,
-    pub(super) row: RowId,
-    pub(super) len: u64,
-    /// The content of the row, once it has been read.
-    pub(super) node: Option<Box<Node>>,
-    /// Whether `node` differs from the row.
-    pub(super) is_dirty: bool,
+    Branch(Branch),
 }
 
 impl Node {
@@ -64,14 +40,14 @@ impl Node {
     pub(super) fn len(&self) -> u64 {
         match self {
             Self::Leaf(entries) => entries.len() as u64,
-            Self::Branch(_, children) => children.iter().map(|child| child.len).sum(),
+            Self::Branch(branch) => branch.links().len(),
         }
     }
 
     pub(super) const fn height(&self) -> u8 {
         match self {
             Self::Leaf(_) => 0,
-            Self::Branch(height, _) => *height,
+            Self::Branch(branch) => branch.height,
         }
     }
 
@@ -79,7 +55,7 @@ impl Node {
     pub(super) fn size(&self) -> usize {
         match self {
             Self::Leaf(entries) => entries.sizes().sum(),
-            Self::Branch(_, children) => children.iter().map(Child::size).sum(),
+            Self::Branch(branch) => branch.links().size(),
         }
     }
 
@@ -87,12 +63,12 @@ impl Node {
     pub(super) fn memory(&self) -> usize {
         match self {
             Self::Leaf(entries) => entries.len() * size_of::<Entry>(),
-            Self::Branch(_, children) => size_of_val(&children[..]),
+            Self::Branch(branch) => branch.links().memory(),
         }
     }
 
     /// If the node is too large, removes its upper half, and returns it with its separating key.
-    pub(super) fn split(&mut self) -> Option<(Separator, Self)> {
+    pub(super) fn split(&mut self) -> Option<(Vec<u8>, Self)> {
         let size = Some(self.size()).filter(|&size| size > SIZE_MAX)?;
         match self {
             Self::Leaf(entries) if entries.len() >= 2 => {
@@ -103,25 +79,24 @@ impl Node {
                     lower > size / 2
                 });
                 let upper = entries.split_off(middle?.max(1));
-                Some((Separator::between(entries, &upper), Self::Leaf(upper)))
+                Some((separator(entries, &upper), Self::Leaf(upper)))
             }
             // Both halves keep two children, so the height is logarithmic even with long keys.
-            Self::Branch(height, children) if children.len() >= 4 => {
-                let mut upper = children.split_off(children.len() / 2);
-                Some((mem::take(&mut upper[0].key), Self::Branch(*height, upper)))
+            Self::Branch(lower) if lower.links().count() >= 4 => {
+                let (middle, mut upper) = (lower.links().count() / 2, Branch::empty(lower.height));
+                let key = lower.links().get(middle).key.into();
+                upper.take_from(lower, middle, &[]);
+                Some((key, Self::Branch(upper)))
             }
             _ => None,
         }
     }
 
     /// Reverses a [split](Self::split). `upper` has the same height.
-    pub(super) fn merge(&mut self, key: Separator, upper: Self) {
+    pub(super) fn merge(&mut self, key: &[u8], upper: Self) {
         match (self, upper) {
             (Self::Leaf(entries), Self::Leaf(upper)) => entries.append(&upper),
-            (Self::Branch(_, children), Self::Branch(_, mut upper)) => {
-                upper[0].key = key;
-                children.extend(upper);
-            }
+            (Self::Branch(lower), Self::Branch(mut upper)) => lower.take_from(&mut upper, 0, key),
             _ => unreachable!("the height of a child is checked when it is read"),
         }
     }
@@ -131,15 +106,7 @@ impl Node {
         to.u8(self.height());
         match self {
             Self::Leaf(entries) => entries.encode(to),
-            Self::Branch(_, children) => {
-                to.varint(children.len() as u64);
-                for child in children {
-                    to.varint(child.key.len() as u64);
-                    to.put(&child.key);
-                    write_number(to, child.row);
-                    write_number(to, child.len);
-                }
-            }
+            Self::Branch(branch) => branch.links().encode(to),
         }
     }
 
@@ -150,85 +117,35 @@ impl Node {
         if height == 0 {
             return Leaf::decode(row, from, count).map(Self::Leaf);
         }
-        let mut children = Vec::with_capacity(count + 1);
-        for _ in 0..count {
-            children.push(Child {
-                key: Separator::read(from)?,
-                row: read_number(from)?,
-                len: read_number(from).filter(|len| (1..=LEN_MAX).contains(len))?,
-                node: None,
-                is_dirty: false,
-            });
-        }
-        Some(Self::Branch(height, children))
+        Some(Self::Branch(Branch::new(
+            height,
+            Links::decode(from, count)?,
+        )))
     }
 }
 
-impl Separator {
-    /// Returns the shortest key that separates two leaves, neither of which is empty.
-    pub(super) fn between(lower: &Leaf, upper: &Leaf) -> Self {
-        let (before, after) = (lower.key(lower.len() - 1), upper.key(0));
-        let shared = before.iter().zip(after).take_while(|(a, b)| a == b).count();
-        Self::new(&after[..after.len().min(shared + 1)])
+impl Branch {
+    pub(super) fn empty(height: u8) -> Self {
+        Self::new(height, Arc::default())
     }
 
-    /// Reads a key after its length. A copy of fixed size needs no call, and its excess is ignored.
-    #[inline]
-    fn read(from: &mut Reader<'_>) -> Option<Self> {
-        let len = usize::try_from(read_number(from)?).ok()?;
-        let rest = from.0;
-        let key = from.take(len)?;
-        Some(match (u8::try_from(len), rest.first_chunk::<SHORT_LEN>()) {
-            (Ok(short_len), Some(bytes)) if len <= SHORT_LEN => Self::Short(short_len, *bytes),
-            _ => Self::new(key),
-        })
-    }
-
-    fn new(key: &[u8]) -> Self {
-        match u8::try_from(key.len()) {
-            Ok(0) => Self::default(),
-            Ok(len) if key.len() <= SHORT_LEN => {
-                let mut short = [0; SHORT_LEN];
-                short[..key.len()].copy_from_slice(key);
-                Self::Short(len, short)
-            }
-            _ => Self::Long(key.into()),
-        }
+    /// Adds `node` as the child `at`. It will be stored in `row`.
+    pub(super) fn adopt(&mut self, at: usize, key: &[u8], row: RowId, node: Node) {
+        self.insert(
+            at,
+            Link {
+                key,
+                row,
+                len: node.len(),
+            },
+            node,
+        );
     }
 }
 
-impl Default for Separator {
-    fn default() -> Self {
-        Self::Short(0, [0; SHORT_LEN])
-    }
-}
-
-impl Deref for Separator {
-    type Target = [u8];
-
-    #[inline]
-    fn deref(&self) -> &[u8] {
-        match self {
-            Self::Short(len, short) => &short[..usize::from(*len)],
-            Self::Long(long) => long,
-        }
-    }
-}
-
-impl Child {
-    /// Returns the bytes that the child counts towards the size of its parent.
-    pub(super) fn size(&self) -> usize {
-        self.key.len() + 12
-    }
-
-    /// Creates the link to a node that is not stored yet.
-    pub(super) fn new(key: Separator, row: RowId, node: Node) -> Self {
-        Self {
-            key,
-            row,
-            len: node.len(),
-            node: Some(Box::new(node)),
-            is_dirty: true,
-        }
-    }
+/// Returns the shortest key that separates two leaves, neither of which is empty.
+pub(super) fn separator(lower: &Leaf, upper: &Leaf) -> Vec<u8> {
+    let (before, after) = (lower.key(lower.len() - 1), upper.key(0));
+    let shared = before.iter().zip(after).take_while(|(a, b)| a == b).count();
+    after[..after.len().min(shared + 1)].into()
 }

@@ -9,7 +9,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use ringwood_wire::{Reader, Writer};
 
-use super::node::{Child, Node, RowId, Separator, Value};
+use super::links::Link;
+use super::node::{Branch, Node, RowId, Value};
 
 /// A value above this size, in bytes, gets a row of its own, so that changes of its neighbours do
 /// not copy it.
@@ -80,24 +81,32 @@ pub(super) struct Pages<R> {
 }
 
 impl<R: Rows> Pages<R> {
-    /// Returns the node of a child of a branch with `height`, and keeps it in memory.
-    pub(super) fn load<'c>(
+    /// Returns the child `at` of `branch`, and keeps it in memory.
+    pub(super) fn load<'b>(
         &mut self,
-        child: &'c mut Child,
-        height: u8,
-    ) -> Result<&'c mut Node, R::Error> {
-        let node = match child.node.take() {
-            Some(node) => node,
-            None => Box::new(self.take(child, height)?),
-        };
-        Ok(&mut **child.node.insert(node))
+        branch: &'b mut Branch,
+        at: usize,
+    ) -> Result<&'b mut Node, R::Error> {
+        let height = branch.height;
+        branch.load(at, |child| self.read_node(child, height))
     }
 
-    /// Like [`load`](Self::load), and passes the node to the caller.
-    pub(super) fn take(&mut self, child: &mut Child, height: u8) -> Result<Node, R::Error> {
-        if let Some(node) = child.node.take() {
-            return Ok(*node);
-        }
+    /// Removes the child `at` from `branch`, deletes its row, and returns it.
+    pub(super) fn detach(&mut self, branch: &mut Branch, at: usize) -> Result<Node, R::Error> {
+        self.load(branch, at)?;
+        let (row, node) = branch.remove(at);
+        self.release(row).and(Ok(node))
+    }
+
+    /// Returns a new branch whose only child is `node`.
+    pub(super) fn parent_of(&mut self, node: Node) -> Branch {
+        let mut parent = Branch::empty(node.height() + 1);
+        parent.adopt(0, &[], self.allocate(), node);
+        parent
+    }
+
+    /// Reads a child of a branch with `height`.
+    fn read_node(&mut self, child: Link<'_>, height: u8) -> Result<Node, R::Error> {
         let row = self.read(child.row)?;
         let mut from = Reader(&row);
         let node = Node::decode(&row, &mut from).filter(|node| {
@@ -111,24 +120,22 @@ impl<R: Rows> Pages<R> {
     /// Writes the changed nodes below `root`. A long root leaves the head, as the only child of a new root.
     pub(super) fn save(&mut self, root: &mut Node) -> Result<(), R::Error> {
         if self.is_long(root.size()) {
-            let (height, long) = (root.height() + 1, mem::replace(root, Node::EMPTY));
-            let child = Child::new(Separator::default(), self.allocate(), long);
-            *root = Node::Branch(height, vec![child]);
+            *root = Node::Branch(self.parent_of(mem::replace(root, Node::EMPTY)));
         }
         self.save_children(root).map(drop)
     }
 
     /// Writes the rows below the stored `node` to `to`, under the same numbers.
-    pub(super) fn copy(&mut self, node: &mut Node, to: &mut R) -> Result<(), R::Error> {
+    pub(super) fn copy(&mut self, node: &Node, to: &mut R) -> Result<(), R::Error> {
         match node {
             Node::Leaf(entries) => {
                 for row in entries.rows(0..entries.len()).flat_map(pieces) {
                     to.set(&row.to_be_bytes(), Some(self.get(row)?))?;
                 }
             }
-            Node::Branch(height, children) => {
-                for child in children {
-                    let (mut node, mut row) = (self.take(child, *height)?, Writer::new());
+            Node::Branch(branch) => {
+                for child in (0..branch.links().count()).map(|at| branch.links().get(at)) {
+                    let (node, mut row) = (self.read_node(child, branch.height)?, Writer::new());
                     node.encode(&mut row);
                     let row = Bytes::from(row.into_vec());
                     let piece_len = if is_divided(child.row) {
@@ -139,7 +146,7 @@ impl<R: Rows> Pages<R> {
                     for (number, piece) in pieces(child.row).zip(row.chunks(piece_len)) {
                         to.set(&number.to_be_bytes(), Some(row.slice_ref(piece)))?;
                     }
-                    self.copy(&mut node, to)?;
+                    self.copy(&node, to)?;
                 }
             }
         }
@@ -177,21 +184,15 @@ impl<R: Rows> Pages<R> {
 
     /// Returns whether a child has moved to other rows, which changes `node` too.
     fn save_children(&mut self, node: &mut Node) -> Result<bool, R::Error> {
-        let Node::Branch(_, children) = node else {
+        let Node::Branch(branch) = node else {
             return Ok(false);
         };
-        let mut has_moved = false;
-        for child in children {
-            let Some(node) = &mut child.node else {
-                continue;
-            };
-            child.is_dirty |= self.save_children(node)?;
-            if mem::take(&mut child.is_dirty) {
-                let row = self.write_node(node, child.row)?;
-                has_moved |= mem::replace(&mut child.row, row) != row;
-            }
-        }
-        Ok(has_moved)
+        branch.save_loaded(
+            |child, row, is_dirty| match self.save_children(child)? || is_dirty {
+                true => self.write_node(child, row),
+                false => Ok(row),
+            },
+        )
     }
 
     /// Replaces the node at `row`, and returns its new place. It moves only if it is or was long.

@@ -12,7 +12,7 @@
 use std::mem;
 use std::ops::{ControlFlow, Range};
 
-use super::node::{Child, Entry, Node, SIZE_MAX, Separator};
+use super::node::{Branch, Entry, Node, SIZE_MAX};
 use super::rows::{Pages, Rows};
 
 #[derive(Debug)]
@@ -40,10 +40,10 @@ impl Tree {
                         (at < entries.len() && entries.key(at) == key).then(|| entries.entry(at));
                     return Ok((rank + at as u64, entry));
                 }
-                Node::Branch(height, children) => {
-                    let at = children[1..].partition_point(|child| child.key[..] <= *key);
-                    rank += children[..at].iter().map(|child| child.len).sum::<u64>();
-                    node = pages.load(&mut children[at], *height)?;
+                Node::Branch(branch) => {
+                    let at = branch.links().search(key);
+                    rank += branch.links().lens().take(at).sum::<u64>();
+                    node = pages.load(branch, at)?;
                 }
             }
         }
@@ -70,11 +70,9 @@ impl Tree {
     ) -> Result<(), R::Error> {
         put(&mut self.root, pages, rank, entry, replaces)?;
         if let Some((key, upper)) = self.root.split() {
-            let height = upper.height() + 1;
-            let lower = mem::replace(&mut self.root, Node::EMPTY);
-            let halves = [(Separator::default(), lower), (key, upper)];
-            let children = halves.map(|(key, node)| Child::new(key, pages.allocate(), node));
-            self.root = Node::Branch(height, children.into());
+            let mut root = pages.parent_of(mem::replace(&mut self.root, Node::EMPTY));
+            root.adopt(1, &key, pages.allocate(), upper);
+            self.root = Node::Branch(root);
         }
         Ok(())
     }
@@ -86,14 +84,10 @@ impl Tree {
         ranks: Range<u64>,
     ) -> Result<(), R::Error> {
         remove(&mut self.root, pages, ranks)?;
-        while let Node::Branch(height, children) = &mut self.root {
-            self.root = match &mut children[..] {
-                [] => Node::EMPTY,
-                [only] => {
-                    let node = pages.take(only, *height)?;
-                    pages.release(only.row)?;
-                    node
-                }
+        while let Node::Branch(branch) = &mut self.root {
+            self.root = match branch.links().count() {
+                0 => Node::EMPTY,
+                1 => pages.detach(branch, 0)?,
                 _ => break,
             };
         }
@@ -117,11 +111,11 @@ fn visit<R: Rows>(
                 }
             }
         }
-        Node::Branch(height, children) => {
-            let parts = parts(children, &ranks);
+        Node::Branch(branch) => {
+            let parts = parts(branch, &ranks);
             for part in directed(0..parts.len(), reverse) {
                 let (at, ranks) = parts[part].clone();
-                let node = pages.load(&mut children[at], *height)?;
+                let node = pages.load(branch, at)?;
                 if visit(node, pages, ranks, reverse, visitor)?.is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
@@ -139,8 +133,8 @@ fn put<R: Rows>(
     entry: Entry,
     replaces: bool,
 ) -> Result<bool, R::Error> {
-    let (height, children) = match node {
-        Node::Branch(height, children) => (*height, children),
+    let branch = match node {
+        Node::Branch(branch) => branch,
         Node::Leaf(entries) => {
             let replaced = indexes(&(rank..rank + u64::from(replaces)), entries.len());
             if !replaced.is_empty() && entries.has_inline(replaced.start, &entry) {
@@ -153,26 +147,24 @@ fn put<R: Rows>(
             return Ok(true);
         }
     };
-    let mut at = 0;
-    // A new entry between two children goes to the side of the separating key that it belongs to.
-    while let Some(next) = children.get(at + 1)
-        && rank >= children[at].len
-        && (replaces || rank > children[at].len || next.key[..] <= entry.key[..])
-    {
-        rank -= children[at].len;
+    let (links, mut at) = (branch.links(), 0);
+    for len in links.lens().take(links.count() - 1) {
+        // A new entry between two children goes to the side of the separating key that it belongs to.
+        if rank < len || rank == len && !replaces && *links.get(at + 1).key > entry.key[..] {
+            break;
+        }
+        rank -= len;
         at += 1;
     }
-    let child = &mut children[at];
-    let node = pages.load(child, height)?;
+    let node = pages.load(branch, at)?;
     if !put(node, pages, rank, entry, replaces)? {
         return Ok(false);
     }
     let upper = node.split();
     let len = node.len();
-    let has_changed = upper.is_some() || len != child.len;
-    (child.len, child.is_dirty) = (len, true);
+    let has_changed = branch.mark_changed(at, len) || upper.is_some();
     if let Some((key, upper)) = upper {
-        children.insert(at + 1, Child::new(key, pages.allocate(), upper));
+        branch.adopt(at + 1, &key, pages.allocate(), upper);
     }
     Ok(has_changed)
 }
@@ -182,8 +174,8 @@ fn remove<R: Rows>(
     pages: &mut Pages<R>,
     ranks: Range<u64>,
 ) -> Result<(), R::Error> {
-    let (height, children) = match node {
-        Node::Branch(height, children) => (*height, children),
+    let branch = match node {
+        Node::Branch(branch) => branch,
         Node::Leaf(entries) => {
             let removed = indexes(&ranks, entries.len());
             entries
@@ -194,18 +186,18 @@ fn remove<R: Rows>(
         }
     };
     // From the last child to the first, so that a removal does not move the remaining parts.
-    let parts = parts(children, &ranks);
+    let parts = parts(branch, &ranks);
     for (at, ranks) in parts.iter().rev().cloned() {
-        let child = &mut children[at];
-        let node = pages.load(child, height)?;
+        let node = pages.load(branch, at)?;
         remove(node, pages, ranks)?;
-        (child.len, child.is_dirty) = (node.len(), true);
-        if child.len == 0 {
-            pages.release(children.remove(at).row)?;
+        let len = node.len();
+        branch.mark_changed(at, len);
+        if len == 0 {
+            pages.detach(branch, at)?;
         }
     }
     match parts.first() {
-        Some(&(at, _)) => merge_if_small(children, pages, height, at),
+        Some(&(at, _)) => merge_if_small(branch, pages, at),
         None => Ok(()),
     }
 }
@@ -213,38 +205,37 @@ fn remove<R: Rows>(
 /// Merges the child `at` with a neighbour if it is less than a quarter full and both fit into one
 /// node.
 fn merge_if_small<R: Rows>(
-    children: &mut Vec<Child>,
+    branch: &mut Branch,
     pages: &mut Pages<R>,
-    height: u8,
     at: usize,
 ) -> Result<(), R::Error> {
-    let changed = children.get(at).and_then(|child| child.node.as_deref());
-    if children.len() < 2 || changed.is_none_or(|node| node.size() >= SIZE_MAX / 4) {
+    if branch.links().count() < 2
+        || branch
+            .loaded(at)
+            .is_none_or(|node| node.size() >= SIZE_MAX / 4)
+    {
         return Ok(());
     }
     let upper_at = at.max(1);
-    let mut size = 0;
-    for child in &mut children[upper_at - 1..=upper_at] {
-        size += pages.load(child, height)?.size();
-    }
-    if size > SIZE_MAX {
+    if pages.load(branch, upper_at - 1)?.size() + pages.load(branch, upper_at)?.size() > SIZE_MAX {
         return Ok(());
     }
-    let mut upper = children.remove(upper_at);
-    let upper_node = pages.take(&mut upper, height)?;
-    let lower = &mut children[upper_at - 1];
-    pages.load(lower, height)?.merge(upper.key, upper_node);
-    (lower.len, lower.is_dirty) = (lower.len + upper.len, true);
-    pages.release(upper.row)
+    let key = branch.links().get(upper_at).key.to_vec();
+    let upper = pages.detach(branch, upper_at)?;
+    let lower = pages.load(branch, upper_at - 1)?;
+    lower.merge(&key, upper);
+    let len = lower.len();
+    branch.mark_changed(upper_at - 1, len);
+    Ok(())
 }
 
 /// Returns the children that hold some of `ranks`, each with those ranks relative to its start.
-fn parts(children: &[Child], ranks: &Range<u64>) -> Vec<(usize, Range<u64>)> {
+fn parts(branch: &Branch, ranks: &Range<u64>) -> Vec<(usize, Range<u64>)> {
     let mut start = 0;
-    let parts = children.iter().enumerate().filter_map(|(at, child)| {
-        let relative = |rank: u64| rank.saturating_sub(start).min(child.len);
+    let parts = branch.links().lens().enumerate().filter_map(|(at, len)| {
+        let relative = |rank: u64| rank.saturating_sub(start).min(len);
         let part = relative(ranks.start)..relative(ranks.end);
-        start += child.len;
+        start += len;
         (!part.is_empty()).then_some((at, part))
     });
     parts.collect()
