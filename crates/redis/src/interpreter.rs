@@ -144,11 +144,7 @@ impl Interpreter for Redis {
     }
 
     fn as_plain_put(&self, code: &[Bytes]) -> Option<PlainPut> {
-        plain_set(code).map(|(key, value)| PlainPut {
-            key: key.clone(),
-            value: value.clone(),
-            output: Bytes::from_static(b"+OK\r\n"),
-        })
+        plain_set(code)
     }
 }
 

@@ -15,9 +15,10 @@
 use bytes::Bytes;
 use ringwood_strong::model::limits::{LARGE_PROGRAM_LEN_MAX, OUTPUT_LEN_MAX};
 use ringwood_strong::model::{Program, ShardId};
+use ringwood_strong::program::PlainPut;
 use ringwood_wire::{Reader, Writer};
 
-use crate::command::{Command, Id};
+use crate::command::{Command, args};
 use crate::resp::Protocol;
 
 const FORMAT: u8 = 1;
@@ -73,7 +74,10 @@ pub fn pack_within<'a>(
     program.commands = 0;
     let counts = commands.clone().map(|command| command.args().len());
     // The reply of a plain `SET` needs no room.
-    let is_set = args == 3 && commands.clone().all(|one| one.spec().id == Id::Set);
+    let is_set = commands
+        .clone()
+        .next()
+        .is_some_and(|first| first.args().len() == args && parse_plain_set(first.args()).is_some());
     let room = (room != OUTPUT_LEN_MAX && !is_set).then_some(room);
     program.code.push(header(protocol, batch, room, counts));
     for command in commands {
@@ -91,14 +95,36 @@ pub fn report_events(program: &mut Program) {
     program.code[0] = header.into();
 }
 
-/// Returns the key and the value if `code` is one `SET` without options.
-pub(crate) fn plain_set(code: &[Bytes]) -> Option<(&Bytes, &Bytes)> {
-    let [header, name, key, value] = code else {
-        return None;
+/// Returns the put that `code` consists of, if it is one [plain `SET`](parse_plain_set).
+pub(crate) fn plain_set(code: &[Bytes]) -> Option<PlainPut> {
+    let (header, args) = code.split_first()?;
+    let is_one_command =
+        matches!(header[..], [FORMAT, 2 | 3, 0 | 1, count] if usize::from(count) == args.len());
+    let (value, ttl_ms) = is_one_command.then(|| parse_plain_set(args))??;
+    Some(PlainPut {
+        key: args[1].clone(),
+        value: value.clone(),
+        ttl_ms,
+        output: Bytes::from_static(b"+OK\r\n"),
+    })
+}
+
+/// Returns the value and the TTL in milliseconds of a valid command that sets a string unconditionally.
+#[inline]
+fn parse_plain_set(args: &[Bytes]) -> Option<(&Bytes, Option<u64>)> {
+    let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    let (value, time, unit_ms) = match args {
+        [name, _, value] if is(name, "set") => return Some((value, None)),
+        [name, _, value, unit, time] if is(name, "set") && is(unit, "ex") => (value, time, 1000),
+        [name, _, value, unit, time] if is(name, "set") && is(unit, "px") => (value, time, 1),
+        [name, _, time, value] if is(name, "setex") => (value, time, 1000),
+        [name, _, time, value] if is(name, "psetex") => (value, time, 1),
+        _ => return None,
     };
-    let is_set =
-        matches!(header[..], [FORMAT, 2 | 3, 0 | 1, 3]) && name.eq_ignore_ascii_case(b"set");
-    is_set.then_some((key, value))
+    let time = u32::try_from(args::integer(time).ok()?)
+        .ok()
+        .filter(|&time| time > 0)?;
+    Some((value, Some(u64::from(time) * unit_ms)))
 }
 
 /// Returns the first part of a program whose commands have these numbers of arguments.
@@ -161,5 +187,55 @@ impl<'a> Code<'a> {
             room,
             commands,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_set_has_at_most_a_valid_relative_ttl() {
+        let ttl_of = |line: &str| {
+            let command = Command::parse(
+                line.split(' ')
+                    .map(|word| Bytes::from(word.to_owned()))
+                    .collect(),
+            )
+            .unwrap();
+            let put = plain_set(
+                &pack_within(
+                    ShardId::new(0),
+                    [&command],
+                    Protocol::Resp2,
+                    Batch::Pipeline,
+                    4096,
+                )
+                .code,
+            )?;
+            assert_eq!([put.key, put.value], ["k", "7"]);
+            Some(put.ttl_ms)
+        };
+        assert_eq!(ttl_of("SET k 7"), Some(None));
+        for line in [
+            "set k 7 EX 2",
+            "SET k 7 px 2000",
+            "SETEX k 2 7",
+            "PSETEX k 2000 7",
+        ] {
+            assert_eq!(ttl_of(line), Some(Some(2000)), "{line}");
+        }
+        for options in [
+            "EX 0",
+            "EX -1",
+            "EX +2",
+            "EXAT 2",
+            "NX GET",
+            "EX 2 NX",
+            "KEEPTTL",
+            "EX 9223372036854775807",
+        ] {
+            assert_eq!(ttl_of(&format!("SET k 7 {options}")), None, "{options}");
+        }
     }
 }

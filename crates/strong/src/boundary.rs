@@ -52,7 +52,7 @@ pub fn is_empty(db: &Db, group: GroupId) -> Result<bool, Error> {
         return Ok(false);
     };
     let has_rows = |table| rows_of(&state, slot, table).map(|rows| rows.valid());
-    Ok(!has_rows(Table::Requests)? && !has_rows(Table::Keys)?)
+    Ok(!has_rows(Table::Requests)? && !has_rows(Table::Results)? && !has_rows(Table::Keys)?)
 }
 
 fn latest_copy(db: &Db, group: GroupId) -> Result<Option<(Keyspace, Slot)>, Error> {

@@ -48,7 +48,7 @@ pub trait Interpreter: Debug + Send + Sync {
     /// Any error discards all writes of the program.
     fn run(&self, code: &[Bytes], store: &mut dyn Store) -> Result<Vec<Bytes>, Halt>;
 
-    /// Recognizes code that only [puts](Store::put) one plain value without an expiry time, whatever
+    /// Recognizes code that only [puts](Store::put) one plain value, whatever
     /// the key holds. The leader may then store the value and return the output without a run.
     fn as_plain_put(&self, _code: &[Bytes]) -> Option<PlainPut> {
         None
@@ -62,6 +62,8 @@ pub struct PlainPut {
     pub key: Bytes,
     /// The value.
     pub value: Bytes,
+    /// The time to live, in milliseconds.
+    pub ttl_ms: Option<u64>,
     /// The only part of the program's output, if the value is stored.
     pub output: Bytes,
 }

@@ -87,6 +87,7 @@ use crate::model::{Error, Now, Revision, ShardId, Sharding, Usage};
 use crate::program::{Halt, Interpreter};
 
 use deletions::Deletions;
+use idempotency::Records;
 use serve::Server;
 use staging::Staging;
 use state::{State, Through};
@@ -195,6 +196,7 @@ impl Shard {
             view.rows::<PreparedRow>(Table::Prepared)?;
             view.rows::<DecisionRow>(Table::Decisions)?;
             view.bytes(Table::Staged, &[])?;
+            Records::load(view)?;
             LeaseTimers::load(view).map(drop)
         }
         let in_memory = self.state.view(Through::Applied, ReadTier::Memory);
@@ -530,6 +532,7 @@ impl Shard {
         for (_, DecisionRow(decision)) in view.rows(Table::Decisions)? {
             committer.restore_decision(now, decision);
         }
+        self.tenure.timers.records = Records::load(&view)?;
         if self.tenure.timers.leases.count() == 0 || !is_planted(Plant::DeposedLeaderRevokesLease) {
             self.tenure.timers.leases = LeaseTimers::load(&view)?;
             self.tenure.timers.resume(now, self.tenure.began);

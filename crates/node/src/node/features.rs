@@ -75,10 +75,10 @@ impl Node {
         self.raise_format(NodeFormat::of(Feature::Splits))
     }
 
-    /// Raises the format before a lease is granted, unless the cluster does not log checkpoints yet.
-    pub(crate) fn enable_lease_checkpoints(&self) -> Result<(), NodeError> {
-        match self.supports(Feature::LeaseCheckpoints) {
-            true => self.raise_format(NodeFormat::of(Feature::LeaseCheckpoints)),
+    /// Raises the format before a write for which a shard uses `feature` whenever the cluster supports it.
+    pub(crate) fn enable_if_supported(&self, feature: Feature) -> Result<(), NodeError> {
+        match self.supports(feature) {
+            true => self.raise_format(NodeFormat::of(feature)),
             false => Ok(()),
         }
     }

@@ -314,6 +314,7 @@ impl Node {
         if transaction.needs_large_values() {
             self.require(Feature::LargeValues)?;
         }
+
         // The limits of values apply to a large value, and not to its manifest.
         let puts_manifest = transaction.puts_manifest();
         for operation in transaction.operations() {
@@ -326,8 +327,11 @@ impl Node {
             {
                 self.check_lease(namespace, lease, key)?;
             } else if matches!(operation, Operation::Grant { .. }) {
-                self.enable_lease_checkpoints()?;
+                self.enable_if_supported(Feature::LeaseCheckpoints)?;
             }
+        }
+        if transaction.sets_deadline() {
+            self.enable_if_supported(Feature::SparseDeadlines)?;
         }
         let counters = &self.shared.counters;
         for operation in &transaction.then {

@@ -134,6 +134,8 @@ features! {
     55 => ReleasedShards, protocol 15, "deleting the rows of a retired shard";
     /// Scrubs and tombstone GC stay slow although streaming has no limit.
     56 => UnlimitedStreaming, protocol 15, "streaming without a limit";
+    /// A shard expires its idempotency records by period, and keeps the index row of a prolonged TTL.
+    57 => SparseDeadlines, protocol 15, "a sparse index of deadlines";
 }
 
 impl Feature {

@@ -15,6 +15,8 @@ use crate::model::{Change, CollectionId, DeleteCause, Event, KeyRange, Record, R
 
 /// The format of a log entry.
 const FORMAT: u8 = 1;
+/// The write of one key has fewer changes than this, with its index rows and its idempotency record.
+const SHARING_CHANGES_MAX: usize = 8;
 
 /// The changes that one log entry makes.
 ///
@@ -94,6 +96,22 @@ impl Effect {
         }
     }
 
+    /// Reads a put whose value makes up most of `entry`, and shares its memory. Leaves any other effect unread.
+    #[inline]
+    fn read_shared_put(from: &mut Reader<'_>, entry: &Arc<[u8]>) -> Option<Self> {
+        let mut rest = Reader(from.0.strip_prefix(&[1])?);
+        let (key, mut record) = (rest.bytes()?, Record::read_metadata(&mut rest)?);
+        let value = rest
+            .bytes()
+            .filter(|value| 2 * value.len() >= entry.len())?;
+        let entry = Bytes::from_owner(Arc::clone(entry));
+        (*from, record.value) = (rest, entry.slice_ref(value));
+        Some(Self::Put {
+            key: entry.slice_ref(key),
+            record,
+        })
+    }
+
     /// Returns the table and the key of the row that changes, or `None` for a range.
     #[must_use]
     pub const fn row(&self) -> Option<(Table, &Bytes)> {
@@ -110,17 +128,13 @@ impl Effects {
     /// its memory. Other values are copied, because each of them would keep the whole entry alive.
     pub(crate) fn decode_within(encoded: &[u8], entry: &Arc<[u8]>) -> Result<Self, Malformed> {
         let shared = || {
-            // The format, one change, and the tag of a put.
-            let from = &mut Reader(encoded.strip_prefix(&[FORMAT, 1, 0, 0, 0, 1])?);
-            let (key, mut record) = (from.bytes()?, Record::read_metadata(from)?);
-            let value = from
-                .bytes()
-                .filter(|value| 2 * value.len() >= entry.len())?;
+            let from = &mut Reader(encoded.strip_prefix(&[FORMAT])?);
+            let count = u32::from_le_bytes(from.array()?) as usize;
+            let mut changes = (count <= SHARING_CHANGES_MAX).then(|| Vec::with_capacity(count))?;
+            for _ in 0..count {
+                changes.push(Effect::read_shared_put(from, entry).or_else(|| Effect::read(from))?);
+            }
             let usage = Usage::decode(from.0).ok()?;
-            let entry = Bytes::from_owner(Arc::clone(entry));
-            record.value = entry.slice_ref(value);
-            let key = entry.slice_ref(key);
-            let changes = vec![Effect::Put { key, record }];
             Some(Self { changes, usage })
         };
         shared().map_or_else(|| Self::decode(encoded), Ok)

@@ -9,6 +9,7 @@ use ringwood_wire::{Encoded, Reader, Writer};
 
 use super::effects::Effects;
 use super::lease::{LeaseCheckpoint, LeaseHome, LeaseRow, lease_of_key};
+use super::results::ResultKey;
 use super::split::SplitRows;
 use super::staged::Progress;
 use super::table::{Slot, Table};
@@ -46,6 +47,10 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
             DecisionRow::decode(value).is_ok_and(|row| DecisionRow::key(row.0.attempt) == key)
         }
         Table::Requests => RequestRow::decode(value).is_ok(),
+        Table::Results => ResultKey::parse(key).is_some_and(|key| match key {
+            ResultKey::Marker(_) => value.is_empty(),
+            ResultKey::Record(_) => <(UnixMillis, RequestRow)>::decode(value).is_ok(),
+        }),
         Table::Usage => key.is_empty() && Usage::decode(value).is_ok(),
         Table::Elements => CollectionId::of_row_key(key).is_some(),
         Table::Fence => key.is_empty() && UnixMillis::decode(value).is_ok(),

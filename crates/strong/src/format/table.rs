@@ -129,11 +129,13 @@ pub enum Table {
     LeaseCheckpoints = 14,
     /// The positions of the leases that a split has moved to their keys.
     LeaseHomes = 15,
+    /// Like [`Requests`](Self::Requests), but grouped by the period in which the results expire.
+    Results = 16,
 }
 
 impl Table {
     /// All tables, in the order of their keys.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Keys,
         Self::Deadlines,
         Self::Leases,
@@ -148,6 +150,7 @@ impl Table {
         Self::Split,
         Self::LeaseCheckpoints,
         Self::LeaseHomes,
+        Self::Results,
     ];
 
     /// The number of bytes that precede the row key in an engine key.

@@ -24,6 +24,9 @@ pub struct Record {
     pub lease: Option<LeaseId>,
     /// The time at which the leader deletes the key.
     pub expires_at: Option<UnixMillis>,
+    /// The milliseconds by which the key's row in the deadline index precedes `expires_at`, until the sweep
+    /// reaches that row. Only the leader sets and uses this.
+    pub index_lead: u32,
     /// The media type of the value.
     pub content_type: Option<String>,
     /// The value, or the header of a collection.
@@ -31,6 +34,11 @@ pub struct Record {
     /// Set if the key is the head of a collection. A collection has no media type.
     pub collection: Option<Collection>,
 }
+
+/// The tags of the expiry. The last one needs peer protocol 15.
+const NO_EXPIRY: u8 = 0;
+const EXPIRY: u8 = 1;
+const EXPIRY_WITH_LEAD: u8 = 2;
 
 /// The tags of the field that holds either the media type or the collection.
 const UNTYPED: u8 = 0;
@@ -81,7 +89,13 @@ impl Record {
         self.created.write(to);
         self.version.write(to);
         self.lease.write(to);
-        self.expires_at.write(to);
+        match (self.expires_at, self.index_lead) {
+            (Some(time), lead @ 1..) => {
+                to.u8(EXPIRY_WITH_LEAD);
+                (time, lead).write(to);
+            }
+            (expires_at, _) => expires_at.write(to),
+        }
         match (&self.collection, &self.content_type) {
             (Some(collection), _) => {
                 to.u8(COLLECTION);
@@ -103,9 +117,17 @@ impl Record {
             created: Encoded::read(from)?,
             version: Encoded::read(from)?,
             lease: Encoded::read(from)?,
-            expires_at: Encoded::read(from)?,
             ..Self::default()
         };
+        match from.u8()? {
+            NO_EXPIRY => {}
+            EXPIRY => record.expires_at = Some(Encoded::read(from)?),
+            EXPIRY_WITH_LEAD => {
+                record.expires_at = Some(Encoded::read(from)?);
+                record.index_lead = u32::read(from).filter(|&lead| lead > 0)?;
+            }
+            _ => return None,
+        }
         match from.u8()? {
             UNTYPED => {}
             MEDIA_TYPE => record.content_type = Some(Encoded::read(from)?),

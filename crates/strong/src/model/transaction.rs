@@ -1,15 +1,15 @@
 //! [`Transaction`]: conditions and operations that take effect atomically.
 
 use bytes::Bytes;
+use ring::digest::{SHA256, digest};
 use ringwood_wire::{Encoded, Writer, encoded_fields};
-use sha2::{Digest, Sha256};
 
 use super::Program;
 use super::condition::{Check, Condition};
 use super::error::{Error, Limit};
 use super::id::ShardId;
 use super::limits;
-use super::operation::Operation;
+use super::operation::{Expiry, Operation, Put};
 use super::queue::WaiterId;
 use super::sharding::Sharding;
 
@@ -62,6 +62,7 @@ impl Transaction {
     pub fn with_idempotency_key(mut self, key: Bytes) -> Self {
         self.idempotency = None;
         let mut encoded = Writer::new();
+        encoded.reserve(self.size());
         if self.has_programs() {
             // A retry after a split names other shards.
             let mut unplaced = self.clone();
@@ -74,8 +75,11 @@ impl Transaction {
         } else {
             self.write(&mut encoded);
         }
-        let digest = Sha256::digest(encoded.into_vec());
-        let half = digest.first_chunk().expect("SHA-256 yields 32 bytes");
+        let hash = digest(&SHA256, encoded.as_slice());
+        let half = hash
+            .as_ref()
+            .first_chunk()
+            .expect("SHA-256 yields 32 bytes");
         self.idempotency = Some(Idempotency {
             key,
             fingerprint: u128::from_le_bytes(*half),
@@ -119,6 +123,20 @@ impl Transaction {
             )
         };
         self.has_programs() || self.conditions.iter().any(is_new)
+    }
+
+    /// Returns whether the transaction has an idempotency key, or sets an expiry time outside a program.
+    #[must_use]
+    pub fn sets_deadline(&self) -> bool {
+        self.idempotency.is_some()
+            || self.operations().any(|operation| match operation {
+                Operation::Put {
+                    put: Put { expiry, .. },
+                }
+                | Operation::Increment { expiry, .. }
+                | Operation::Expire { expiry, .. } => *expiry != Expiry::Never,
+                _ => false,
+            })
     }
 
     /// Returns whether any operation runs a program.

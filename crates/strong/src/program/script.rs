@@ -51,6 +51,7 @@ impl Interpreter for Script {
             ["put", key, "0", value] => Some(PlainPut {
                 key: bytes(key),
                 value: bytes(value),
+                ttl_ms: None,
                 output: bytes("ok"),
             }),
             _ => None,

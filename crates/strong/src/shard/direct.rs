@@ -43,6 +43,7 @@ impl DirectReader {
             revision: Revision::NONE,
             leases: 0,
             has_lease_tables: false,
+            has_sparse_deadlines: false,
             is_disk_full: false,
             is_quota_reached: false,
             entry_len_max: usize::MAX,

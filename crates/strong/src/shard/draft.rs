@@ -7,6 +7,7 @@
 //! A draft never hides an overdue key. It reports the key, and the leader logs the key's deletion
 //! and evaluates again (`shard-4`).
 
+mod deadlines;
 mod evict;
 mod store;
 mod strings;
@@ -36,6 +37,7 @@ use crate::program::{Halt, Interpreter, ROW_WORK};
 use undo::{Undo, UndoLog};
 use writes::{Footprint, KeyChange, Writes};
 
+pub(super) use deadlines::{Indexed, move_deadline};
 pub(super) use writes::usage_change;
 
 /// An upper bound on the size of the effect that changes the row of a lease, in bytes.
@@ -56,6 +58,8 @@ pub(super) struct Environment {
     pub(super) leases: usize,
     /// See [`Context::has_lease_tables`](super::Context::has_lease_tables).
     pub(super) has_lease_tables: bool,
+    /// See [`Context::has_sparse_deadlines`](super::Context::has_sparse_deadlines).
+    pub(super) has_sparse_deadlines: bool,
     pub(super) is_disk_full: bool,
     pub(super) is_quota_reached: bool,
     /// The maximum size of a log entry, in bytes.
@@ -240,13 +244,26 @@ impl<'a> Draft<'a> {
 
     /// Like [`get`](Self::get), for a key that is likely to be read again.
     pub(super) fn get_and_keep(&mut self, key: &Bytes) -> Result<Option<Record>, Halt> {
+        self.inspect_and_keep(key, Record::clone)
+    }
+
+    /// Like [`get_and_keep`](Self::get_and_keep), for a caller that needs only a part of the record.
+    fn inspect_and_keep<T>(
+        &mut self,
+        key: &Bytes,
+        look: impl FnOnce(&Record) -> T,
+    ) -> Result<Option<T>, Halt> {
         if let Some(own) = self.written(key) {
-            return Ok(own.cloned());
+            return Ok(own.map(look));
         }
         if self.kept.as_ref().is_none_or(|(kept, _)| kept != key) {
             self.kept = Some((key.clone(), self.read(key)?));
         }
-        Ok(self.kept.as_ref().and_then(|(_, record)| record.clone()))
+        Ok(self
+            .kept
+            .as_ref()
+            .and_then(|(_, record)| record.as_ref())
+            .map(look))
     }
 
     /// Returns the keys in `range`, in ascending order.

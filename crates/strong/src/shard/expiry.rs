@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::draft::{Draft, deletion_size};
+use super::draft::{Draft, Indexed, deletion_size};
 use super::view::malformed;
 use crate::format::{Deadline, Expiring, Table};
 use crate::model::{DeleteCause, KeyRange};
@@ -47,8 +47,8 @@ pub(super) struct SweepPlan {
     /// The first index row.
     from: Bytes,
     rows: usize,
-    /// The part of `rows` that makes up for new rows.
-    pub(super) extra_rows: usize,
+    /// The number of clients' new rows that later sweeps must still make up for.
+    pub(super) still_added: usize,
     pub(super) pause: Duration,
 }
 
@@ -65,7 +65,7 @@ impl SweepPlan {
         Self {
             from,
             rows,
-            extra_rows,
+            still_added: added - extra_rows,
             pause: Duration::from_millis(millis as u64),
         }
     }
@@ -116,13 +116,10 @@ pub(super) fn sweep(draft: &mut Draft<'_>, plan: &SweepPlan) -> Result<Option<By
         })?;
     for deadline in due {
         match deadline.kind {
-            Expiring::Key => match draft.get(&deadline.key)? {
-                Some(record) if record.expires_at == Some(deadline.time) => {
-                    draft.delete(&deadline.key, (&record).into(), DeleteCause::Expired)?;
-                }
-                // Clearing the shard has left this row behind.
-                _ => (draft.changes.effects).delete_row(Table::Deadlines, deadline.row_key()),
-            },
+            Expiring::Key => {
+                let moved = sweep_key(draft, deadline)?;
+                next = next.into_iter().chain(moved).min();
+            }
             Expiring::Request => {
                 let effects = &mut draft.changes.effects;
                 effects.delete_row(Table::Deadlines, deadline.row_key());
@@ -131,6 +128,40 @@ pub(super) fn sweep(draft: &mut Draft<'_>, plan: &SweepPlan) -> Result<Option<By
         }
     }
     Ok(next)
+}
+
+/// Deletes the due index row of a key, and the key if it is overdue. Returns the new row of a key that
+/// expires later.
+fn sweep_key(draft: &mut Draft<'_>, row: Deadline) -> Result<Option<Bytes>, Halt> {
+    let (record, now) = (draft.get(&row.key)?, draft.environment.now);
+    // Clearing the shard leaves rows behind. Their keys are missing, or have later rows.
+    let indexed = record
+        .as_ref()
+        .and_then(Indexed::of)
+        .filter(|one| one.first_due <= row.time);
+    if let Some((record, indexed)) = record.zip(indexed)
+        && record.is_overdue(now)
+        && indexed.row_times().any(|time| time == row.time)
+    {
+        draft.delete(&row.key, (&record).into(), DeleteCause::Expired)?;
+        return Ok(None);
+    }
+    draft
+        .changes
+        .effects
+        .delete_row(Table::Deadlines, row.row_key());
+    let Some(Indexed {
+        expires_at: time, ..
+    }) = indexed
+    else {
+        return Ok(None);
+    };
+    let moved = Deadline { time, ..row }.row_key();
+    draft
+        .changes
+        .effects
+        .put_row(Table::Deadlines, moved.clone(), Bytes::new());
+    Ok(Some(moved))
 }
 
 /// Returns whether an entry can delete one more key after `earlier` keys. `keys_len` includes it.

@@ -33,6 +33,8 @@ pub struct Context {
     pub is_quota_reached: bool,
     /// Whether every member can read the checkpoints and the homes of leases.
     pub has_lease_tables: bool,
+    /// Whether every member can read the table of results, and sweep an index row that precedes its deadline.
+    pub has_sparse_deadlines: bool,
     /// The size of the largest entry that the log can store, in bytes. The leader appends no larger
     /// one. A value above [`limits::TRANSACTION_LEN_MAX`] has no effect.
     pub entry_len_max: usize,
@@ -50,6 +52,7 @@ impl Default for Context {
             is_disk_full: false,
             is_quota_reached: false,
             has_lease_tables: true,
+            has_sparse_deadlines: true,
             entry_len_max: limits::TRANSACTION_LEN_MAX,
             step_work: usize::MAX,
             interpreter: &NoInterpreter,

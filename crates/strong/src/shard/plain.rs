@@ -1,8 +1,8 @@
-//! The leader's short path for a get or a put of one key.
+//! The leader's short path for a get or a put of one key, with or without a TTL and an idempotency key.
 //!
 //! A general evaluation builds a task, a draft, an undo log and a set of locks. A request needs none of
-//! them if the shard has no locks, the key is in memory, and no row but the key's own changes. In every
-//! other case, including every error, this path changes nothing and leaves the request to `serve`.
+//! them if the shard has no locks, the key is in memory, and neither a lease nor a collection changes. In
+//! every other case, including every error, this path changes nothing and leaves the request to `serve`.
 //!
 //! # Invariant
 //! - `plain-1`: the short path yields the entry, the response and the barrier of a general evaluation.
@@ -10,25 +10,32 @@
 use bytes::Bytes;
 use ringwood_lsm::ReadTier;
 
+use super::draft::{Indexed, move_deadline};
 use super::interface::Barrier;
 use super::request::{RequestId, ShardRequest, ShardResponse};
 use super::state::Through;
 use super::turn::Turn;
+use super::view::View;
+use crate::commit::Committer;
 use crate::format::{Effect, Effects};
 use crate::model::{
-    Expiry, OpResult, Operation, Program, ReadMode, Record, Revision, Transaction, Usage, Verdict,
-    limits,
+    OpResult, Operation, Program, ReadMode, Record, Transaction, Usage, Verdict, limits,
 };
 use crate::program::PlainPut;
 
 /// Serves `request` on a leader that holds no locks. Returns `None` if it needs a general evaluation.
-pub(super) fn serve(turn: &mut Turn<'_>, id: RequestId, request: &ShardRequest) -> Option<()> {
+pub(super) fn serve(
+    turn: &mut Turn<'_>,
+    committer: &Committer<RequestId>,
+    id: RequestId,
+    request: &ShardRequest,
+) -> Option<()> {
     match request {
         ShardRequest::Get {
             key,
             mode: ReadMode::Leader | ReadMode::Follower,
         } => get(turn, id, key),
-        ShardRequest::Transact { transaction } => transact(turn, id, transaction),
+        ShardRequest::Transact { transaction } => transact(turn, committer, id, transaction),
         _ => None,
     }
 }
@@ -49,22 +56,32 @@ fn get(turn: &mut Turn<'_>, id: RequestId, key: &[u8]) -> Option<()> {
     Some(())
 }
 
-fn transact(turn: &mut Turn<'_>, id: RequestId, transaction: &Transaction) -> Option<()> {
-    let ([], [operation], [], None) = (
+fn transact(
+    turn: &mut Turn<'_>,
+    committer: &Committer<RequestId>,
+    id: RequestId,
+    transaction: &Transaction,
+) -> Option<()> {
+    let ([], [operation], []) = (
         &transaction.conditions[..],
         &transaction.then[..],
         &transaction.otherwise[..],
-        &transaction.idempotency,
     ) else {
         return None;
     };
-    let (revision, result) = match operation {
-        Operation::Put { put } if put.expiry == Expiry::Never && put.lease.is_none() => {
-            let content_type = put.content_type.clone();
-            let effects = effects_of_put(turn, put.key.clone(), put.value.clone(), content_type)?;
-            let (revision, expires_at) = (turn.append(effects, true), None);
+    let (revision, now) = (turn.context.last_index.next(), turn.context.now);
+    let (key, record, result) = match operation {
+        Operation::Put { put } if put.lease.is_none() => {
+            let expires_at = put.expiry.time(now.latest());
+            let record = Record {
+                expires_at,
+                content_type: put.content_type.clone(),
+                value: put.value.clone(),
+                ..Record::default()
+            };
             (
-                revision,
+                put.key.clone(),
+                record,
                 OpResult::Stored {
                     revision,
                     expires_at,
@@ -72,26 +89,66 @@ fn transact(turn: &mut Turn<'_>, id: RequestId, transaction: &Transaction) -> Op
             )
         }
         Operation::Run { program } => {
-            let put = put_of_program(turn, program)?;
-            let effects = effects_of_put(turn, put.key, put.value, None)?;
-            let (grows, output) = (effects.usage.bytes >= 0, vec![put.output]);
-            (turn.append(effects, grows), OpResult::Ran { output })
+            let PlainPut {
+                key,
+                value,
+                ttl_ms,
+                output,
+            } = put_of_program(turn, program)?;
+            let expires_at = ttl_ms
+                .or(program.default_ttl_ms)
+                .map(|ttl| now.latest().saturating_add(ttl));
+            (
+                key,
+                Record {
+                    expires_at,
+                    value,
+                    ..Record::default()
+                },
+                OpResult::Ran {
+                    output: vec![output],
+                },
+            )
         }
         _ => return None,
     };
-    let verdict = Verdict {
+    let view = turn.state.view(Through::Proposed, ReadTier::Memory);
+    let mut effects = effects_of_put(turn, &view, key, record)?;
+    let result = Ok(Verdict {
         results: vec![result],
         revision,
         ..Verdict::default()
-    };
-    let response = ShardResponse::Verdict { verdict };
-    turn.respond(id, Ok(response), Barrier::Appended(revision));
+    });
+    if let Some(request) = &transaction.idempotency {
+        let records = &turn.tenure.timers.records;
+        // A retired shard accepts such a request only to replay its result.
+        if turn.tenure.split.is_closed
+            || committer.is_running(request)
+            || records.replay(&view, request, now.wall).ok()?.is_some()
+        {
+            return None;
+        }
+        records
+            .record(&mut effects, request, &result, &turn.context)
+            .ok()?;
+    }
+    // The general evaluation has the exact limits.
+    if effects.size() > turn.context.entry_len_max.min(limits::TRANSACTION_LEN_MAX) / 2 {
+        return None;
+    }
+    let grows = matches!(operation, Operation::Put { .. }) || effects.usage.bytes >= 0;
+    turn.append(effects, grows);
+    turn.respond(
+        id,
+        result.map(|verdict| ShardResponse::Verdict { verdict }),
+        Barrier::Appended(revision),
+    );
     Some(())
 }
 
-/// Returns the put that `program` consists of, if that is valid and gets no expiry time.
+/// Returns the put that `program` consists of, if that is valid.
 fn put_of_program(turn: &Turn<'_>, program: &Program) -> Option<PlainPut> {
-    if program.is_read_only || program.default_ttl_ms.is_some() {
+    if program.is_read_only {
         return None;
     }
     let put = turn.context.interpreter.as_plain_put(&program.code)?;
@@ -101,40 +158,46 @@ fn put_of_program(turn: &Turn<'_>, program: &Program) -> Option<PlainPut> {
     is_valid.then_some(put)
 }
 
-/// Returns the effects of a put, if it changes only the key's row and no limit or waiter is in its way.
-#[inline(always)]
+/// Returns the effects of storing `record`, unless a lease, a collection, an expiry, a limit or a waiter is in the way.
+#[inline]
 fn effects_of_put(
     turn: &Turn<'_>,
+    view: &View<'_>,
     key: Bytes,
-    value: Bytes,
-    content_type: Option<String>,
+    mut record: Record,
 ) -> Option<Effects> {
-    let context = &turn.context;
-    if context.is_disk_full || context.is_quota_reached || turn.tenure.queues.contains(&key) {
+    let (context, now) = (&turn.context, turn.context.now.wall);
+    if context.is_disk_full
+        || context.is_quota_reached
+        || record.is_overdue(now)
+        || turn.tenure.queues.contains(&key)
+    {
         return None;
     }
-    let view = turn.state.view(Through::Proposed, ReadTier::Memory);
-    let old = view.inspect(&key, |old, value| {
-        let is_one_row =
-            old.lease.is_none() && old.expires_at.is_none() && old.collection.is_none();
-        is_one_row.then_some((old.created, old.version, key.len() + value.len()))
-    });
-    let old = old.ok()?;
-    let (created, version, old_len) = old.unwrap_or(Some((Revision::NONE, 0, 0)))?;
+    let old = view
+        .inspect(&key, |old, value| {
+            (record.created, record.version) = (old.created, old.version);
+            let is_plain = old.lease.is_none() && old.collection.is_none() && !old.is_overdue(now);
+            is_plain.then_some((Indexed::of(old), key.len() + value.len()))
+        })
+        .ok()?;
+    let (old_expiry, old_len) = old.unwrap_or(Some((None, 0)))?;
+    record.version += 1;
     let usage = Usage {
         keys: old.is_none().into(),
-        bytes: i64::try_from(key.len() + value.len()).ok()? - i64::try_from(old_len).ok()?,
+        bytes: i64::try_from(key.len() + record.value.len()).ok()? - i64::try_from(old_len).ok()?,
     };
-    let record = Record {
-        created,
-        version: version + 1,
-        content_type,
-        value,
-        ..Record::default()
+    let mut effects = Effects {
+        changes: Vec::with_capacity(2),
+        usage,
     };
-    let changes = vec![Effect::Put { key, record }];
-    let effects = Effects { changes, usage };
-    // The general evaluation has the exact limits.
-    let len_max = context.entry_len_max.min(limits::TRANSACTION_LEN_MAX) / 2;
-    (effects.size() <= len_max).then_some(effects)
+    move_deadline(
+        &mut effects,
+        &key,
+        old_expiry,
+        Some(&mut record),
+        context.has_sparse_deadlines.then(|| context.now.latest()),
+    );
+    effects.changes.push(Effect::Put { key, record });
+    Some(effects)
 }

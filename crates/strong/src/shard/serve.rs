@@ -30,7 +30,7 @@ use super::state::Through;
 use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
 use super::turn::Turn;
 use super::view::Extent;
-use super::{evaluate, expiry, idempotency, plain, staging};
+use super::{evaluate, expiry, plain, staging};
 use crate::commit::{self, Committer, LockSet};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Revision, Transaction};
@@ -72,10 +72,10 @@ impl Server<'_> {
         }
         self.turn.tenure.coupling.count();
         // INVARIANT shard-3
-        if self.committer.is_some()
-            && (self.is_unlocked() || is_planted(Plant::ShortPathIgnoresLocks))
+        if let Some(committer) = &self.committer
+            && (committer.is_unlocked() || is_planted(Plant::ShortPathIgnoresLocks))
             && !self.turn.tenure.pacing.holds_writes()
-            && plain::serve(&mut self.turn, id, &request).is_some()
+            && plain::serve(&mut self.turn, committer, id, &request).is_some()
         {
             return;
         }
@@ -220,6 +220,7 @@ impl Server<'_> {
         let mut environment = self.turn.environment(false);
         environment.seed ^= task.ticket;
         let sweep = self.turn.tenure.timers.plan_sweep(self.turn.sharding);
+        let records = self.turn.tenure.timers.records.clone();
         let state = self
             .turn
             .state
@@ -229,7 +230,9 @@ impl Server<'_> {
             let mut view = state.view();
             view.meter = Some(&meter);
             // An error occurs again when the shard repeats the evaluation.
-            let _ = Draft::evaluate(&view, environment, |draft| work.load(draft, &sweep));
+            let _ = Draft::evaluate(&view, environment, |draft| {
+                work.load(draft, &sweep, &records)
+            });
         });
         self.turn.out.push(Output::Run(job));
     }
@@ -283,8 +286,13 @@ impl Server<'_> {
         environment.may_be_large = transaction.may_be_large();
         if let Some(request) = &transaction.idempotency
             && !transaction.is_read_only()
-            && let Err(error) =
-                idempotency::record(&mut changes.effects, request, &result, &environment)
+            && let Err(error) = self
+                .turn
+                .tenure
+                .timers
+                .records
+                .record(&mut changes.effects, request, &result, &self.turn.context)
+                .and_then(|()| Ok(environment.check_entry(changes.effects.size())?))
         {
             (result, changes) = (Err(error), Changes::default());
         }
@@ -321,13 +329,21 @@ impl Server<'_> {
         {
             return Ok(false);
         }
-        let record = self.evaluate(run, |draft| idempotency::replay(draft.view, request))?;
-        let (result, barrier) = match record.result {
-            Ok(None) => return Ok(false),
-            // The entry of the first attempt may be uncommitted, and then its outcome is this one's.
-            Ok(Some(result)) => (result, Barrier::Appended(record.observed)),
-            Err(error) => (Err(error), Barrier::Confirmed(record.observed)),
-        };
+        let view = self.turn.state.view(self.through(), run.tier);
+        let (result, barrier) =
+            match self
+                .turn
+                .tenure
+                .timers
+                .records
+                .replay(&view, request, self.turn.context.now.wall)
+            {
+                Ok(None) => return Ok(false),
+                // The entry of the first attempt may be uncommitted, and then its outcome is this one's.
+                Ok(Some(result)) => (result, Barrier::Appended(view.revision())),
+                Err(Halt::Failed(error)) => (Err(error), Barrier::Confirmed(view.revision())),
+                Err(Halt::WouldBlock) => return Err(Wait::Load),
+            };
         let result = result.map(|verdict| ShardResponse::Verdict { verdict });
         self.respond(run, result, barrier);
         Ok(true)

@@ -89,15 +89,13 @@ impl SplitState {
 }
 
 /// Returns the entry that deletes the imported rows of a child, which amount to `usage`.
-pub(super) fn discard_imports(usage: Usage, uses_lease_tables: bool) -> Effects {
+pub(super) fn discard_imports(usage: Usage, recent_tables: Vec<Table>) -> Effects {
     let mut effects = Effects::default();
     effects.usage -= usage;
     let tables = copier::TABLES
         .into_iter()
-        .chain([Table::Elements, Table::LeaseHomes]);
-    // A member before peer protocol 15 cannot decode an entry that names one of these tables.
-    let is_recent = |table| matches!(table, Table::LeaseCheckpoints | Table::LeaseHomes);
-    for table in tables.filter(|&table| uses_lease_tables || !is_recent(table)) {
+        .filter(|&table| table < Table::LeaseCheckpoints);
+    for table in tables.chain([Table::Elements]).chain(recent_tables) {
         let from = Bytes::new();
         effects.changes.push(Effect::Truncate { table, from });
     }

@@ -90,6 +90,7 @@ impl Work {
         &self,
         draft: &mut Draft<'_>,
         sweep: &expiry::SweepPlan,
+        records: &idempotency::Records,
     ) -> Result<(), Halt> {
         match self {
             Self::Transact(transaction)
@@ -97,7 +98,7 @@ impl Work {
                 part: transaction, ..
             } => {
                 if let Some(request) = &transaction.idempotency {
-                    idempotency::replay(draft.view, request)?;
+                    records.replay(draft.view, request, draft.environment.now)?;
                 }
                 evaluate::transact(draft, transaction).map(drop)
             }

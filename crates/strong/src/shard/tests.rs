@@ -11,6 +11,7 @@ mod operations;
 mod plain;
 mod programs;
 mod queues;
+mod records;
 mod replication;
 mod split;
 mod staging;

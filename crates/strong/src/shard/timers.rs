@@ -1,4 +1,5 @@
-//! The leader's timers: one for each lease, and one for the next sweep of the deadline index.
+//! The leader's timers: for each lease, for the next sweep of the deadline index, and for the oldest
+//! period of idempotency records.
 //!
 //! Timers are not replicated. A new leader continues each lease from its latest checkpoint, and sweeps
 //! the index from the start.
@@ -8,9 +9,11 @@ mod leases;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 
 use super::expiry::SweepPlan;
+use super::idempotency::Records;
 use crate::format::{Deadline, Effect, Effects, Table};
 use crate::model::{Now, Revision, Sharding};
 
@@ -29,6 +32,9 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     pub(super) leases: LeaseTimers,
+    pub(super) records: Records,
+    /// The time of the next check for expired records.
+    records_due: Option<Time>,
     /// No row of the deadline index precedes this key. `None` if the index is empty.
     sweep_from: Option<Bytes>,
     sweep: Sweep,
@@ -50,7 +56,10 @@ impl Timers {
             Sweep::At(time) => Some(time),
             Sweep::Idle | Sweep::Running => None,
         };
-        sweep.into_iter().chain(self.leases.next_deadline()).min()
+        [sweep, self.records_due, self.leases.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Starts and stops timers for an entry that the leader is about to append.
@@ -67,6 +76,12 @@ impl Timers {
                 (Table::Deadlines, Some(_)) => {
                     self.added = self.added.map(|added| added + 1);
                     self.sweep_by(now, key);
+                }
+                (Table::Requests | Table::Results, Some(value)) => {
+                    self.records.observe(*table, key, value);
+                    if self.records_due.is_none() {
+                        self.schedule_records(now);
+                    }
                 }
                 (Table::Leases | Table::LeaseCheckpoints | Table::LeaseHomes, _) => {
                     if *table == Table::Leases && value.is_none() && self.leases.has_checkpoint(key)
@@ -90,6 +105,7 @@ impl Timers {
         self.leases.resume(now.monotonic, last);
         self.stop_sweeping();
         self.sweep_by(now, &Bytes::new());
+        self.schedule_records(now);
     }
 
     /// Makes a sweep reach the index row `row_key` when that row is due.
@@ -122,10 +138,11 @@ impl Timers {
 
     /// Schedules the sweep that starts at the index row `next`.
     pub(super) fn finish_sweep(&mut self, now: Now, plan: &SweepPlan, next: Option<Bytes>) {
-        let added = self.added.take().unwrap_or(0);
+        // The rows that the sweep itself has moved do not count.
+        self.added = None;
         let wait = next.as_ref().map(|next| match wait_for(now, next) {
             Duration::ZERO => {
-                self.added = Some(added.saturating_sub(plan.extra_rows));
+                self.added = Some(plan.still_added);
                 plan.pause.min(SWEEP_INTERVAL_MIN)
             }
             wait => wait.max(SWEEP_INTERVAL_MIN),
@@ -139,12 +156,50 @@ impl Timers {
     }
 
     pub(super) fn stop_sweeping(&mut self) {
-        (self.sweep, self.sweep_from) = (Sweep::Idle, None);
+        (self.sweep, self.sweep_from, self.records_due) = (Sweep::Idle, None, None);
+    }
+
+    /// Returns the entry that deletes a period of expired records, if one is due and the leader `may_write`.
+    pub(super) fn take_expired_records(&mut self, now: Now, may_write: bool) -> Option<Effects> {
+        self.records_due.filter(|due| *due <= now.monotonic)?;
+        let effects = may_write
+            .then(|| self.records.take_expired(now.wall))
+            .flatten();
+        self.schedule_records(now);
+        effects
+    }
+
+    /// Returns those tables of peer protocol 15 that may have rows. An entry must name no other of them,
+    /// because an earlier release could not decode it.
+    pub(super) fn recent_tables(&self) -> Vec<Table> {
+        let of_leases = self
+            .leases
+            .uses_lease_tables()
+            .then_some([Table::LeaseCheckpoints, Table::LeaseHomes]);
+        of_leases
+            .into_iter()
+            .flatten()
+            .chain(self.records.next_expiry().map(|_| Table::Results))
+            .collect()
+    }
+
+    fn schedule_records(&mut self, now: Now) {
+        let due = |time| {
+            now.monotonic
+                .after(wait_until(now, time).max(RETRY_INTERVAL))
+        };
+        self.records_due = self.records.next_expiry().map(due);
     }
 }
 
 /// Returns the time until the index row `row_key` is due. The empty key is due at once.
 fn wait_for(now: Now, row_key: &[u8]) -> Duration {
-    let time = Deadline::of_row_key(row_key).map_or(0, |deadline| deadline.time);
+    wait_until(
+        now,
+        Deadline::of_row_key(row_key).map_or(0, |deadline| deadline.time),
+    )
+}
+
+fn wait_until(now: Now, time: UnixMillis) -> Duration {
     Duration::from_millis(time.saturating_sub(now.wall)).min(SWEEP_INTERVAL_MAX)
 }

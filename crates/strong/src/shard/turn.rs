@@ -9,6 +9,7 @@ use ringwood_protocol::topology::ShardState;
 use ringwood_wire::{Encoded, Writer};
 
 use super::draft::{Changes, Draft, Environment, Evaluated};
+use super::evaluate;
 use super::interface::{Barrier, Context, Output};
 use super::meter::Meter;
 use super::pacing::Pacing;
@@ -21,7 +22,6 @@ use super::state::{State, Through};
 use super::tasks::Work;
 use super::timers::Timers;
 use super::view::Extent;
-use super::{evaluate, idempotency};
 use crate::cache::Recency;
 use crate::commit::{AttemptId, Decision, Evaluation, Host, LockSet, Message, Release};
 use crate::format::{Command, DecisionRow, Effect, Effects, PreparedRow, Table};
@@ -105,6 +105,7 @@ impl Turn<'_> {
             revision: self.context.last_index.next(),
             leases: self.tenure.timers.leases.count(),
             has_lease_tables: self.context.has_lease_tables,
+            has_sparse_deadlines: self.context.has_sparse_deadlines,
             is_disk_full: self.context.is_disk_full,
             is_quota_reached: self.context.is_quota_reached,
             entry_len_max: self.context.entry_len_max.min(limits::TRANSACTION_LEN_MAX),
@@ -340,7 +341,10 @@ impl Host for Turn<'_> {
         let mut changes = changes.unwrap_or_default();
         let (effects, environment) = (&mut changes.effects, self.environment(false));
         if let Some((request, result)) = record {
-            idempotency::record(effects, request, result, &environment)?;
+            self.tenure
+                .timers
+                .records
+                .record(effects, request, result, &self.context)?;
         }
         if let Some(decision) = decision {
             let row = DecisionRow(decision.clone()).to_vec();

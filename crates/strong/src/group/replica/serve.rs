@@ -286,6 +286,7 @@ impl Replica {
             is_disk_full: self.host.store.db.is_disk_full() || self.is_quorum_full(),
             is_quota_reached: turn.is_quota_reached,
             has_lease_tables: self.host.supports(Feature::LeaseCheckpoints),
+            has_sparse_deadlines: self.host.supports(Feature::SparseDeadlines),
             entry_len_max: self.host.settings.entry_len_max,
             step_work: self.host.settings.step_work,
             interpreter: self.host.settings.interpreter,

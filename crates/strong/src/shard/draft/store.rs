@@ -4,7 +4,6 @@
 //! rows may grow. The space is therefore not checked for each element. It is checked for the whole
 //! command when that updates the header, and for the whole program at its end.
 
-use std::collections::BTreeMap;
 use std::mem;
 use std::ops::ControlFlow;
 
@@ -17,6 +16,7 @@ use super::undo::{Undo, UndoLog};
 use super::{Draft, Environment, Writes};
 use crate::cache::{Candidate, Census, Query};
 use crate::format::{LeaseRow, Table, lease_of_key};
+use crate::id_map::IdMap;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{
     Collection, CollectionId, DeleteCause, Error, KeyRange, Kind, LeaseId, Limit, Program, Record,
@@ -49,7 +49,7 @@ impl Draft<'_> {
             marked_read_len: 0,
             first_key: None,
             keys_visited: 0,
-            recent: BTreeMap::new(),
+            recent: IdMap::default(),
         };
         let output = interpreter.run(&program.code, &mut store)?;
         self.undo = UndoLog::default();
@@ -116,7 +116,8 @@ struct ShardStore<'r, 'a> {
     first_key: Option<Bytes>,
     keys_visited: usize,
     /// The stored elements that a writing program has read last. A write needs their sizes again.
-    recent: BTreeMap<Bytes, Option<Bytes>>,
+    /// They are found by the hash of their row key.
+    recent: IdMap<u64, (Bytes, Option<Bytes>)>,
 }
 
 impl Store for ShardStore<'_, '_> {
@@ -239,7 +240,7 @@ impl Store for ShardStore<'_, '_> {
     }
 
     fn element(&mut self, key: &Bytes, row: &[u8]) -> Result<Option<Bytes>, Halt> {
-        let collection = self.record(key)?.and_then(|record| record.collection);
+        let collection = self.inspect(key, |record| record.collection)?.flatten();
         let value = match collection.filter(|_| row.len() <= limits::KEY_LEN_MAX) {
             Some(collection) => self.read_element(collection, &collection.id.row_key(row))?,
             None => None,
@@ -381,6 +382,14 @@ impl Store for ShardStore<'_, '_> {
 impl ShardStore<'_, '_> {
     /// Reads the record of `key`. An invalid key does not exist.
     fn record(&mut self, key: &Bytes) -> Result<Option<Record>, Halt> {
+        self.inspect(key, Record::clone)
+    }
+
+    fn inspect<T>(
+        &mut self,
+        key: &Bytes,
+        look: impl FnOnce(&Record) -> T,
+    ) -> Result<Option<T>, Halt> {
         let environment = &self.draft.environment;
         if !(1..=limits::KEY_LEN_MAX).contains(&key.len()) {
             return Ok(None);
@@ -397,7 +406,7 @@ impl ShardStore<'_, '_> {
             self.draft.changes.spans_groups =
                 first != key && routing.group(first) != routing.group(key);
         }
-        self.draft.get_and_keep(key)
+        self.draft.inspect_and_keep(key, look)
     }
 
     fn read_element(
@@ -413,7 +422,10 @@ impl ShardStore<'_, '_> {
             // This draft has created the collection.
             None if collection.id.revision > self.draft.environment.last => Ok(None),
             None => {
-                if let Some(value) = self.recent.get(row_key) {
+                let hash = xxh3_64(row_key);
+                if let Some((known, value)) = self.recent.get(&hash)
+                    && known == row_key
+                {
                     return Ok(value.clone());
                 }
                 let value = self.draft.view.bytes(Table::Elements, row_key)?;
@@ -421,7 +433,7 @@ impl ShardStore<'_, '_> {
                     self.recent.clear();
                 }
                 if value.as_ref().map_or(0, Bytes::len) <= RECENT_LEN_MAX {
-                    self.recent.insert(row_key.clone(), value.clone());
+                    self.recent.insert(hash, (row_key.clone(), value.clone()));
                 }
                 Ok(value)
             }

@@ -10,9 +10,8 @@ use ringwood_env::UnixMillis;
 use ringwood_wire::Encoded;
 
 use super::Environment;
-use crate::format::{
-    Deadline, Effect, Effects, Expiring, LeaseRow, Table, lease_key, lease_member_key,
-};
+use super::deadlines::{Indexed, move_deadline};
+use crate::format::{Effect, Effects, LeaseRow, Table, lease_key, lease_member_key};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{
     Collection, CollectionId, DeleteCause, Kind, LeaseId, Record, Revision, Usage, limits,
@@ -43,7 +42,7 @@ pub(in crate::shard) struct Footprint {
     pub(in crate::shard) revision: Revision,
     pub(super) value_len: usize,
     pub(super) lease: Option<LeaseId>,
-    expires_at: Option<UnixMillis>,
+    deadline: Option<Indexed>,
     collection: Option<Collection>,
     pub(super) kind: Kind,
 }
@@ -54,7 +53,7 @@ impl From<&Record> for Footprint {
             revision: record.revision,
             value_len: record.value.len(),
             lease: record.lease,
-            expires_at: record.expires_at,
+            deadline: Indexed::of(record),
             collection: record.collection,
             kind: record.kind(),
         }
@@ -72,7 +71,8 @@ impl KeyChange {
     pub(super) fn size(&self, key: &[u8]) -> usize {
         let after = self.after.as_ref().ok();
         let index_rows = |state: Footprint| {
-            usize::from(state.expires_at.is_some()) + usize::from(state.lease.is_some())
+            state.deadline.map_or(0, |one| one.row_times().count())
+                + usize::from(state.lease.is_some())
         };
         let states = self.before.into_iter().chain(after.map(Into::into));
         let rows = 1 + states.map(index_rows).sum::<usize>();
@@ -94,8 +94,8 @@ impl Writes {
         // A renamed collection leaves one key and stays in another.
         let (mut left, mut kept) = (Vec::new(), BTreeSet::new());
         for (key, change) in self.keys {
-            let KeyChange { before, after } = *change;
-            update_indexes(effects, &key, before, after.as_ref().ok().map(Into::into));
+            let KeyChange { before, mut after } = *change;
+            update_indexes(effects, environment, &key, before, after.as_mut().ok());
             let stored = before.and_then(|before| before.collection);
             left.extend(stored.filter(|one| one.elements_len > 0).map(|one| one.id));
             match (after, before) {
@@ -168,27 +168,29 @@ fn clear(effects: &mut Effects, now: UnixMillis) {
 /// Moves `key` within the deadline index and between leases.
 fn update_indexes(
     effects: &mut Effects,
+    environment: &Environment,
     key: &Bytes,
     before: Option<Footprint>,
-    after: Option<Footprint>,
+    after: Option<&mut Record>,
 ) {
-    let deadline = |state: Option<Footprint>| {
-        let (time, kind, key) = (state?.expires_at?, Expiring::Key, key.clone());
-        Some(Deadline { time, kind, key }.row_key())
-    };
-    let member = |state: Option<Footprint>| Some(lease_member_key(state?.lease?, key));
-    for (table, old, new) in [
-        (Table::Deadlines, deadline(before), deadline(after)),
-        (Table::LeaseKeys, member(before), member(after)),
-    ] {
-        if old == new {
-            continue;
-        }
-        if let Some(old) = old {
-            effects.delete_row(table, old);
-        }
-        if let Some(new) = new {
-            effects.put_row(table, new, Bytes::new());
-        }
+    let (old, new) = (
+        before.and_then(|one| one.lease),
+        after.as_ref().and_then(|one| one.lease),
+    );
+    let keep_after = environment
+        .has_sparse_deadlines
+        .then_some(environment.ttl_start);
+    move_deadline(
+        effects,
+        key,
+        before.and_then(|one| one.deadline),
+        after,
+        keep_after,
+    );
+    if let Some(lease) = old.filter(|_| old != new) {
+        effects.delete_row(Table::LeaseKeys, lease_member_key(lease, key));
+    }
+    if let Some(lease) = new.filter(|_| old != new) {
+        effects.put_row(Table::LeaseKeys, lease_member_key(lease, key), Bytes::new());
     }
 }

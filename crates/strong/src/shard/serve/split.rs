@@ -163,7 +163,7 @@ impl Server<'_> {
                 .view(Through::Proposed, ReadTier::Memory)
                 .usage;
             let timers = mem::take(&mut self.turn.tenure.timers);
-            effects = split::discard_imports(usage, timers.leases.uses_lease_tables());
+            effects = split::discard_imports(usage, timers.recent_tables());
         }
         split::adopt_checkpoints(&mut effects, origin.through, self.turn.context.last_index);
         self.append_origin(origin, effects);
@@ -372,8 +372,8 @@ impl Server<'_> {
             }
             Some(search) if search.is_done => {
                 state.rows.seal = Some(seal.released());
-                let uses_lease_tables = self.turn.tenure.timers.leases.uses_lease_tables();
-                let effects = search.into_effects(seal, view.usage, uses_lease_tables);
+                let recent_tables = self.turn.tenure.timers.recent_tables();
+                let effects = search.into_effects(seal, view.usage, recent_tables);
                 self.turn.append(effects, false);
             }
             Some(search) => {

@@ -51,6 +51,10 @@ impl Server<'_> {
             self.start(None, Work::EndLease(lease));
         }
         self.log_checkpoints();
+        let may_write = !self.turn.tenure.pacing.holds_writes();
+        if let Some(effects) = self.turn.tenure.timers.take_expired_records(now, may_write) {
+            self.turn.append(effects, false);
+        }
         if self.turn.tenure.timers.begin_sweep(now) {
             self.start(None, Work::Sweep);
         }

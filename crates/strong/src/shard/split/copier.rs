@@ -25,7 +25,7 @@ use crate::shard::draft::usage_change;
 use crate::shard::view::{Found, Frozen, View, malformed};
 
 /// The tables that the cursor passes over, in order. Prepares and decisions stay in the parent.
-pub(super) const TABLES: [Table; 7] = [
+pub(super) const TABLES: [Table; 8] = [
     Table::Keys,
     Table::Deadlines,
     Table::Leases,
@@ -33,6 +33,7 @@ pub(super) const TABLES: [Table; 7] = [
     Table::Requests,
     Table::Fence,
     Table::LeaseCheckpoints,
+    Table::Results,
 ];
 /// The bytes that a row counts in addition to its data. This bounds the number of rows in a chunk.
 const ROW_OVERHEAD: usize = 128;
@@ -348,7 +349,9 @@ impl Step {
                 }
                 Some(side)
             }
-            Table::Requests if is_planted(Plant::RecordsFollowFirstKey) => Some(0),
+            // INVARIANT records-1: a child deletes the marker itself, together with the records.
+            Table::Results if value.is_none() => return Ok(()),
+            Table::Requests | Table::Results if is_planted(Plant::RecordsFollowFirstKey) => Some(0),
             Table::Fence if is_planted(Plant::FenceNotCopied) => return Ok(()),
             _ => None,
         };

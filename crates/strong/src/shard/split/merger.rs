@@ -15,6 +15,7 @@ use crate::format::Table;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{KeyRange, Revision, ShardId};
 use crate::program::Halt;
+use crate::shard::idempotency::Records;
 use crate::shard::view::View;
 
 /// The merge is aborted if the child has no leader for this long.
@@ -105,8 +106,7 @@ pub(in crate::shard) fn inspect(view: &View<'_>) -> Inspection {
         AbortReason::Stalled
     };
     if has_rows(view, Table::Keys).map_err(unreadable)? && !is_planted(Plant::MergeDropsKeys)
-        || has_rows(view, Table::Requests).map_err(unreadable)?
-            && !is_planted(Plant::MergeDropsRecords)
+        || has_records(view).map_err(unreadable)? && !is_planted(Plant::MergeDropsRecords)
     {
         return Err(AbortReason::NotEmpty);
     }
@@ -114,6 +114,10 @@ pub(in crate::shard) fn inspect(view: &View<'_>) -> Inspection {
         .row(Table::Fence, &[])
         .map_err(unreadable)?
         .unwrap_or(0))
+}
+
+fn has_records(view: &View<'_>) -> Result<bool, Halt> {
+    Ok(Records::load(view)?.next_expiry().is_some() || has_rows(view, Table::Requests)?)
 }
 
 fn has_rows(view: &View<'_>, table: Table) -> Result<bool, Halt> {

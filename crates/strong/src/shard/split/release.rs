@@ -24,8 +24,6 @@ const TABLES: [Table; 5] = [
     Table::LeaseKeys,
     Table::Requests,
 ];
-/// An entry may name these only if the shard uses them, because they need node format 12.
-const LEASE_TABLES: [Table; 2] = [Table::LeaseCheckpoints, Table::LeaseHomes];
 
 /// A leader's progress towards the entry that releases the rows.
 #[derive(Debug, Default)]
@@ -120,12 +118,11 @@ impl ChunkSearch {
         self,
         seal: Seal,
         usage: Usage,
-        uses_lease_tables: bool,
+        recent_tables: Vec<Table>,
     ) -> Effects {
-        let of_leases = LEASE_TABLES.into_iter().filter(|_| uses_lease_tables);
         let whole = TABLES
             .into_iter()
-            .chain(of_leases)
+            .chain(recent_tables)
             .map(|table| (table, Bytes::new()));
         let ranges = whole.chain(self.from.map(|from| (Table::Elements, from)));
         let truncations = ranges.map(|(table, from)| Effect::Truncate { table, from });

@@ -218,6 +218,8 @@ fn idempotency_key_replays_the_result_for_its_window() {
     shard.wait(599_000);
     assert_eq!(shard.transact(add(1)), Ok(replayed));
     shard.wait(2_000);
+    assert!(!shard.transact(add(2)).unwrap().replayed);
+    shard.wait(602_000);
     assert_eq!(shard.stored_tables(), [Table::Keys, Table::Usage]);
     assert_eq!(shard.leader.next_deadline(), None);
 }

@@ -16,7 +16,13 @@ fn random_operation(random: &SeededRandom, lease: LeaseId) -> Operation {
     };
     match random.below(12) {
         0 => Operation::Delete { key: bytes(key) },
-        1 => put_with(key, Expiry::After { millis: 3 }, None),
+        1 | 8 | 9 => put_with(
+            key,
+            Expiry::After {
+                millis: random.below(12),
+            },
+            None,
+        ),
         2 => put_with(key, Expiry::Never, Some(lease)),
         3 => run(format!("put {key} 1 head, set {key} 0 element")),
         4..8 => run(format!("put {key} 0 {value}")),
@@ -43,6 +49,7 @@ fn plain_1_short_path_equals_the_general_evaluation() {
             shard.context.entry_len_max = 4096;
             shard.context.is_disk_full = event == 0;
             shard.context.is_quota_reached = event == 1;
+            shard.context.has_sparse_deadlines = event != 8;
             match event {
                 2..5 => shard.commit(),
                 5..8 => drop(shard.stored_tables()),
@@ -50,6 +57,10 @@ fn plain_1_short_path_equals_the_general_evaluation() {
             }
         }
         let mut transaction = Transaction::of(random_operation(&random, lease));
+        transaction.idempotency = random.chance(0.5).then(|| Idempotency {
+            key: bytes(&random.below(1000).to_string()),
+            fingerprint: random.below(2).into(),
+        });
         let plain = ShardRequest::Transact {
             transaction: transaction.clone(),
         };
