@@ -30,7 +30,6 @@ use super::action::{Action, Route};
 use super::app::App;
 use super::console;
 use super::handlers::call::{Call, is_read};
-use super::handlers::raw::plain;
 use super::handlers::{self, ACTIONS, raw};
 use super::limits::Limits;
 use super::remote::Remote;
@@ -113,8 +112,9 @@ impl Service<Request<Incoming>> for Router {
                 raw::respond(&parts.method, &headers, fetched, &mut chunks)
             }
             Ok(Some(Read::Pending(read))) => {
-                let is_plain = plain::is_requested(&parts.method, &headers);
-                return finish_read(remote, parts, exchange, read, is_plain);
+                let is_conditional =
+                    headers.range.is_some() || preconditions::are_present(&headers);
+                return finish_read(remote, parts, exchange, read, is_conditional);
             }
             Ok(None) => return respond(remote, parts, body, Some(exchange)),
             Err(problem) => Err(problem),
@@ -173,7 +173,7 @@ fn finish_read(
     mut parts: Parts,
     exchange: Exchange,
     read: GuardedRead,
-    is_plain: bool,
+    is_conditional: bool,
 ) -> ResponseFuture {
     let remote = Arc::clone(remote);
     ResponseFuture::boxed(async move {
@@ -188,10 +188,11 @@ fn finish_read(
         let mut chunks = None;
         let mut result = match app.service.keys().finish_get(&context, read).await {
             Ok(fetched) => {
-                if is_plain && let Some(headers) = plain::headers(&fetched, &exchange.id) {
-                    return exchange.finish_plain(app, &parts, headers, plain::body(fetched));
-                }
-                let headers = KnownHeaders::of(&parts.headers);
+                // No other header of the request affects the encoding.
+                let headers = match is_conditional {
+                    true => KnownHeaders::of(&parts.headers),
+                    false => KnownHeaders::default(),
+                };
                 raw::respond(&parts.method, &headers, fetched, &mut chunks)
             }
             Err(error) => Err(error.into()),
@@ -451,22 +452,6 @@ impl Exchange {
         if *method == Method::HEAD && response.status() != StatusCode::NOT_MODIFIED {
             strip_body(&mut response);
         }
-        response
-    }
-
-    /// Like [`finish`](Self::finish), for the parts of a [`plain`] response.
-    #[inline]
-    fn finish_plain(
-        &self,
-        app: &App,
-        request: &Parts,
-        mut headers: HeaderMap,
-        body: ResponseBody,
-    ) -> FullResponse {
-        self.record(app, request, None, StatusCode::OK, &mut headers);
-        self.add_epoch(app, &mut headers);
-        let mut response = FullResponse::new(body);
-        *response.headers_mut() = headers;
         response
     }
 

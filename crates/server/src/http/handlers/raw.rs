@@ -4,7 +4,6 @@
 //! can complete a cached read without a future.
 
 mod encode;
-pub(crate) mod plain;
 
 use std::mem::take;
 use std::sync::Arc;

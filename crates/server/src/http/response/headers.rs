@@ -98,7 +98,7 @@ pub(crate) fn add_replicas(headers: &mut HeaderMap, acks: &ReplicaAcks) {
     headers.append(REPLICAS, replica_count_header(acks));
     // Operators choose node names. The header is omitted if the names are not valid in one.
     if let Some(names) = acks.joined_names()
-        && let Ok(names) = HeaderValue::from_str(names)
+        && let Some(names) = text_header(names.as_bytes())
     {
         headers.append(NODES, names);
     }

@@ -26,16 +26,16 @@ use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, empty, entries, records};
 use crate::http::transport::response_body::ResponseBody;
 
-pub(super) const CREATE_REVISION: HeaderName = HeaderName::from_static("ringwood-create-revision");
+const CREATE_REVISION: HeaderName = HeaderName::from_static("ringwood-create-revision");
 const NAMESPACE_ID: HeaderName = HeaderName::from_static("ringwood-namespace-id");
 const LEASE: HeaderName = HeaderName::from_static("ringwood-lease");
 /// Room for all headers of a usual response.
 const HEADERS: usize = 10;
 /// A stored value may be a web page. In a browser, this policy gives it no origin and no scripts.
-pub(super) const SANDBOX: HeaderValue = HeaderValue::from_static("default-src 'none'; sandbox");
-pub(super) const UNTYPED: HeaderValue = HeaderValue::from_static("application/octet-stream");
+const SANDBOX: HeaderValue = HeaderValue::from_static("default-src 'none'; sandbox");
+const UNTYPED: HeaderValue = HeaderValue::from_static("application/octet-stream");
 /// Only responses with larger values advertise `Accept-Ranges`.
-pub(super) const ACCEPT_RANGES_LEN: usize = 16 << 10;
+const ACCEPT_RANGES_LEN: usize = 16 << 10;
 
 const CONTEXT_LEN: usize = ContextToken::TIME_LEN;
 
@@ -243,7 +243,7 @@ fn describe(
 
 /// Returns the header values of the ETag and the context, which share one allocation.
 #[inline]
-pub(super) fn version_headers(etag: &Etag, context: &ContextToken) -> (HeaderValue, HeaderValue) {
+fn version_headers(etag: &Etag, context: &ContextToken) -> (HeaderValue, HeaderValue) {
     let mut etag = match context.as_ref() {
         context if context.len() == CONTEXT_LEN => {
             let mut texts = [0; Etag::LEN + CONTEXT_LEN];
@@ -267,7 +267,7 @@ fn add_expiry(headers: &mut HeaderMap, deadline: Option<UnixMillis>) {
 
 /// Returns the `Content-Type` header for a value with the `stored` media type. The most common types
 /// need no allocation.
-pub(super) fn content_type(stored: Option<&str>) -> HeaderValue {
+fn content_type(stored: Option<&str>) -> HeaderValue {
     match stored {
         None | Some("application/octet-stream") => UNTYPED,
         Some("application/json") => const { HeaderValue::from_static("application/json") },
