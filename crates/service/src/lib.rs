@@ -22,6 +22,7 @@
 //! | [`network`] | Allow-lists of addresses, and trusted proxies |
 //! | [`admission`] | Deadlines, memory budgets, the in-flight limit and write backpressure |
 //! | [`runtime`] | Runs the node's sans-I/O state machines on Tokio |
+//! | [`threads`] | The threads that serve requests, and the choice between one and all of them |
 //! | [`peer`] | RPC between nodes |
 //! | [`tls`] | Certificates, TLS for clients, and mutual TLS between nodes |
 //! | [`trace`], [`waits`] | The slow log, the export of spans, and the waits that they show |
@@ -48,6 +49,7 @@ pub mod runtime;
 mod service;
 mod task;
 pub mod telemetry;
+pub mod threads;
 pub mod tls;
 pub mod trace;
 pub mod waits;

@@ -12,7 +12,6 @@ mod systemd;
 
 use std::io;
 use std::net::SocketAddr;
-use std::num::NonZeroUsize;
 use std::path::{Path, absolute};
 use std::time::{Duration, Instant};
 
@@ -25,6 +24,7 @@ use ringwood_node::{Cluster, DEFAULT_NAMESPACE, Mode, Node, NodeConfig};
 use ringwood_server::{BindError, BoundListener, ServerConfig};
 use ringwood_service::audit::AuditLog;
 use ringwood_service::runtime::{Joining, MemberConfig, Rebuild};
+use ringwood_service::threads::Threads;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
@@ -131,17 +131,6 @@ fn describe_access(config: &ServerConfig) -> &'static str {
     }
 }
 
-fn start_runtime(threads: Option<NonZeroUsize>) -> std::io::Result<tokio::runtime::Runtime> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if let Some(threads) = threads {
-        builder.worker_threads(threads.get());
-    }
-    builder
-        .thread_keep_alive(ringwood_service::internals::THREAD_KEEP_ALIVE)
-        .enable_all()
-        .build()
-}
-
 /// Runs a node with `config`. `load` reads the configuration again for a reload.
 fn serve(
     mut config: Config,
@@ -152,14 +141,15 @@ fn serve(
     let started = Instant::now();
     memory::configure(config.node.engine.memory_budget);
     ringwood_service::data::redis::WORKING_MEMORY.set_capacity(config.command_bytes);
-    let runtime = start_runtime(config.threads)?;
+    let threads = Threads::start(config.threads)?;
+    let runtime = threads.pool();
     // Install the handlers first, so that no signal kills a node that is starting.
     let (stop, hangups) = {
         let _entered = runtime.enter();
         (interrupt::stop_signal()?, signal(SignalKind::hangup())?)
     };
     let log = Log::start(&config)?;
-    let systemd = Systemd::starting(&runtime);
+    let systemd = Systemd::starting(runtime);
     for warning in config.warnings.iter().chain(&config.world_readable_secrets) {
         tracing::warn!("{warning}");
     }
@@ -294,7 +284,7 @@ fn serve(
     });
     // All responses have been sent or abandoned. Do not wait for long tasks, such as a verification
     // whose client has disconnected, or a lookup of a seed.
-    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    threads.shutdown(SHUTDOWN_TIMEOUT);
     if let Some(audit_log) = audit_log {
         audit_log.close();
     }

@@ -57,13 +57,13 @@ impl Acceptor {
         protocol: ClientProtocol,
     ) -> Option<Stream> {
         let Some(tls) = &self.tls else {
-            return Some(Stream::Plain(socket));
+            return Some(Stream::Plain(socket.into()));
         };
         let deadline = Instant::now() + self.handshake_timeout;
         // Without the boxes, the task of every connection would have room for these futures.
         let plain = match Box::pin(tls.accept(socket, client, protocol, deadline)).await? {
             Accepted::Open(stream) => return Some(stream),
-            Accepted::NeedsTls(socket) => Stream::Plain(socket),
+            Accepted::NeedsTls(socket) => Stream::Plain(socket.into()),
         };
         match protocol {
             ClientProtocol::Http => Box::pin(fixed_response::serve(plain, require_tls)).await,

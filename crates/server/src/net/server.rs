@@ -22,6 +22,7 @@ use ringwood_service::admission::GaugeGuard;
 use ringwood_service::encryption::KeyFiles;
 use ringwood_service::network::AllowList;
 use ringwood_service::runtime::{Member, ReplicationDriver};
+use ringwood_service::threads::movable;
 use ringwood_service::tls::{ClientProtocol as Protocol, Stream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -254,20 +255,20 @@ impl Server {
         let (app, stage) = (Arc::clone(&self.app), self.stage.subscribe());
         let opening = self.open(stream, client, protocol);
         if let Protocol::Resp = protocol {
-            tokio::spawn(async move {
+            tokio::spawn(movable(async move {
                 let _permit = permit;
                 let Some(stream) = opening.await else { return };
                 resp::connection::serve(stream, client, local, &app, stage).await;
-            });
+            }));
             return;
         }
-        tokio::spawn(async move {
+        tokio::spawn(movable(async move {
             let _permit = permit;
             let _counted = GaugeGuard::below(&app.metrics.connections, usize::MAX);
             let Some(stream) = opening.await else { return };
             let router = Dispatcher::new(Arc::clone(&app), client.ip());
             connection::serve(stream, router, &app.limits, &app.responses, stage).await;
-        });
+        }));
     }
 
     /// Returns the future that starts a connection. A shutdown does not wait for a handshake.

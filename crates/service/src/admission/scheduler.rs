@@ -253,6 +253,9 @@ impl Scheduler {
         if work.class() == Class::Short && self.samples_of(work).load(Relaxed) < SAMPLES_PER_ROUND {
             self.samples_of(work).fetch_add(1, Relaxed);
         }
+        if work.class() == Class::Bulk {
+            crate::threads::note_bulk_work();
+        }
         let mut turn = None;
         let decision = self.update(|state, now| {
             let waiter = || {

@@ -24,6 +24,7 @@ use super::keepalive::Keepalive;
 use super::queue_memory::{Permit, QueueMemory};
 use super::reachability::{Outage, Reachability};
 use super::{IDLE_TIMEOUT, PeerConfig, WRITE_LEN};
+use crate::threads::movable;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
@@ -86,7 +87,7 @@ impl Link {
             reachability,
             numbering: Mutex::default(),
             memory,
-            task: tokio::spawn(task.run()).abort_handle(),
+            task: tokio::spawn(movable(task.run())).abort_handle(),
         }
     }
 

@@ -36,6 +36,7 @@ use super::responses::{
 use super::{BYTES_MAX, IDLE_TIMEOUT, PeerConfig, cost, socket};
 use crate::network::AllowList;
 use crate::telemetry::LogLimiter;
+use crate::threads::{movable, spawn_nearby};
 use crate::tls::HandshakeError;
 
 /// Maximum open connections, including unauthenticated ones.
@@ -203,10 +204,10 @@ impl PeerListener {
             unauthenticated.push_back(evict);
             let (config, handler) = (config.clone(), Arc::clone(&handler));
             let (generations, rejections) = (Arc::clone(&generations), Arc::clone(&rejections));
-            connections.spawn(async move {
+            connections.spawn(movable(async move {
                 let why = serve_connection(stream, evicted, &config, &handler, &generations).await;
                 log_ending(from, &why, &rejections);
-            });
+            }));
         }
     }
 }
@@ -385,7 +386,12 @@ async fn receive<O: RpcHandler>(
                     // and the caller treats the outcome as unknown.
                     if let Some(request) = for_task {
                         let responses = responses.clone();
-                        tokio::spawn(async move { drop(responses.send(request.await).await) });
+                        let task: BoxFuture<'static, ()> =
+                            Box::pin(async move { drop(responses.send(request.await).await) });
+                        match kind {
+                            Kind::TimedReplicaBatch => spawn_nearby(task),
+                            _ => drop(tokio::spawn(task)),
+                        }
                     }
                     continue;
                 }

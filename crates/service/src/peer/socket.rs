@@ -32,7 +32,7 @@ pub(super) async fn connect(
                 result => return Ok(result?),
             }
         }
-        Ok(Stream::Plain(connect_tcp(address).await?))
+        Ok(Stream::Plain(connect_tcp(address).await?.into()))
     };
     let connected = timeout_at(Instant::now() + TIMEOUT, connect).await;
     connected.unwrap_or(Err(ConnectionError::HandshakeTimeout))
@@ -45,7 +45,7 @@ pub(super) async fn accept(
 ) -> Result<Stream, ConnectionError> {
     let socket = without_delay(socket)?;
     let Some(tls) = tls else {
-        return Ok(Stream::Plain(socket));
+        return Ok(Stream::Plain(socket.into()));
     };
     let deadline = Instant::now() + TIMEOUT;
     match Box::pin(tls.accept(socket, deadline)).await? {

@@ -97,7 +97,7 @@ impl Port {
         // INVARIANT tls-1
         Ok(match self.mode {
             Mode::Required => Accepted::NeedsTls(socket),
-            Mode::Optional => Accepted::Open(Stream::Plain(socket)),
+            Mode::Optional => Accepted::Open(Stream::Plain(socket.into())),
         })
     }
 

@@ -11,15 +11,17 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
+use crate::threads::MovableSocket;
+
 /// The size of the read buffer below TLS, in bytes. It holds a record of the maximum size, which
 /// rustls alone would read with five system calls.
 const READ_BUFFER_LEN: usize = 17 << 10;
 
 /// The socket below a TLS connection.
-pub(super) type Socket = BufReader<TcpStream>;
+pub(super) type Socket = BufReader<MovableSocket>;
 
 pub(super) fn buffered(socket: TcpStream) -> Socket {
-    BufReader::with_capacity(READ_BUFFER_LEN, socket)
+    BufReader::with_capacity(READ_BUFFER_LEN, socket.into())
 }
 
 /// A connection with or without TLS.
@@ -28,7 +30,7 @@ pub(super) fn buffered(socket: TcpStream) -> Socket {
 #[derive(Debug)]
 pub enum Stream {
     /// Plain text.
-    Plain(TcpStream),
+    Plain(MovableSocket),
     /// TLS, after its handshake.
     Tls(Box<TlsStream<Socket>>),
 }

@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
 
 use hyper::rt::Executor;
+use ringwood_service::threads::spawn_nearby;
 
 /// Polls a future once on the calling task, and spawns it unless it has completed.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +22,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for EagerExecutor {
         // As on a task of its own, a panic ends only this stream.
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(&mut context)));
         if matches!(polled, Ok(Poll::Pending)) {
-            tokio::spawn(future);
+            spawn_nearby(future);
         }
     }
 }

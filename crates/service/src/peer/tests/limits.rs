@@ -38,7 +38,8 @@ async fn dialled() -> (Arc<Peers>, Connection) {
     let config = config(2, 7, None);
     let handshake = Handshake::accept(config.local.clone(), config.challenge());
     let connection =
-        connection::perform_handshake(Stream::Plain(stream), handshake, None, &|_| Ok(())).await;
+        connection::perform_handshake(Stream::Plain(stream.into()), handshake, None, &|_| Ok(()))
+            .await;
     let mut connection = connection.unwrap();
     connection.incoming.next().await.unwrap();
     (peers, connection)

@@ -290,9 +290,13 @@ async fn liar(answer: impl Fn(u64) -> Vec<u8> + Send + 'static) -> SocketAddr {
             let (stream, _) = listener.accept().await.unwrap();
             let config = config(2, 7, None);
             let handshake = Handshake::accept(config.local.clone(), config.challenge());
-            let Ok(mut connection) =
-                connection::perform_handshake(Stream::Plain(stream), handshake, None, &|_| Ok(()))
-                    .await
+            let Ok(mut connection) = connection::perform_handshake(
+                Stream::Plain(stream.into()),
+                handshake,
+                None,
+                &|_| Ok(()),
+            )
+            .await
             else {
                 continue;
             };

@@ -72,7 +72,8 @@ async fn peers_3_large_message_before_the_handshake_is_rejected() {
     let config = config(2, 7, None);
     let handshake = Handshake::accept(config.local.clone(), config.challenge());
     let why =
-        connection::perform_handshake(Stream::Plain(stream), handshake, None, &|_| Ok(())).await;
+        connection::perform_handshake(Stream::Plain(stream.into()), handshake, None, &|_| Ok(()))
+            .await;
     assert!(matches!(
         why,
         Err(ConnectionError::Frame(FrameError::TooLong { .. }))

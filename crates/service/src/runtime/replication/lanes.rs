@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::{ReplicationDriver, lane_task};
 use crate::runtime::lane_use::LaneUse;
 use crate::telemetry::Page;
+use crate::threads;
 use crate::waits::WaitTag;
 
 /// The load at which a lane is busy, in keys whose clients are waiting.
@@ -115,10 +116,10 @@ impl ReplicationDriver {
             let outcome = Pin::new(&mut receiver).poll(context);
             if let Some(request) = request.take() {
                 let lanes = match bulk_runtime() {
-                    Some(runtime) => self.bulk_lanes.get_or_init(|| self.start_lanes(runtime)),
-                    None => self
-                        .lanes
-                        .get_or_init(|| self.start_lanes(&Handle::current())),
+                    Some(runtime) => self
+                        .bulk_lanes
+                        .get_or_init(|| self.start_lanes(Some(runtime))),
+                    None => self.lanes.get_or_init(|| self.start_lanes(None)),
                 };
                 let lane = choose(lanes, load);
                 lane.load.fetch_add(load, Relaxed);
@@ -138,6 +139,12 @@ impl ReplicationDriver {
     }
 
     pub(super) fn render_lane_use(&self, page: &mut Page) {
+        page.single(
+            "ringwood_threads_gathered",
+            "gauge",
+            "1 while requests run on a single thread, and 0 while they may use all threads.",
+            u8::from(threads::is_gathered()),
+        );
         let [eventual, bulk] = [&self.lanes, &self.bulk_lanes]
             .map(|lanes| Vec::from_iter(lanes.get().into_iter().flatten().map(|lane| &lane.busy)));
         LaneUse::render(
@@ -150,12 +157,17 @@ impl ReplicationDriver {
         );
     }
 
-    /// Starts one lane for each worker thread of `runtime`.
-    fn start_lanes(self: &Arc<Self>, runtime: &Handle) -> Box<[LaneHandle]> {
+    /// Starts one lane for each worker thread of `bulk_runtime`, or else of the current runtime.
+    fn start_lanes(self: &Arc<Self>, bulk_runtime: Option<&Handle>) -> Box<[LaneHandle]> {
+        let runtime = bulk_runtime.map_or_else(Handle::current, Handle::clone);
         let start = |_| {
             let (inputs, receiver) = mpsc::unbounded_channel();
             let (load, busy) = (AtomicUsize::new(0), LaneUse::default());
-            runtime.spawn(lane_task::run(Arc::downgrade(self), receiver, busy.clone()));
+            let lane = lane_task::run(Arc::downgrade(self), receiver, busy.clone());
+            runtime.spawn(match bulk_runtime {
+                Some(_) => Box::pin(lane),
+                None => threads::movable(lane),
+            });
             LaneHandle { inputs, load, busy }
         };
         (0..runtime.metrics().num_workers()).map(start).collect()

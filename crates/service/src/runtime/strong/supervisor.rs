@@ -21,6 +21,7 @@ use super::task::{End, Task};
 use crate::admission::Scheduler;
 use crate::runtime::lane_use::LaneUse;
 use crate::runtime::pubsub::HubAudience;
+use crate::threads::movable;
 
 /// More lanes would only make the batches and the frames smaller.
 const LANES_MAX: usize = 16;
@@ -94,7 +95,8 @@ async fn supervise(
     loop {
         let began = Instant::now();
         let pairs = tasks.drain(..).zip(lanes);
-        let running = Vec::from_iter(pairs.map(|(task, lane)| tokio::spawn(task.run(lane))));
+        let running =
+            Vec::from_iter(pairs.map(|(task, lane)| tokio::spawn(movable(task.run(lane)))));
         // ORDER: the new lanes read the disk, which must have all writes of the old ones.
         for lane in running {
             match lane.await {
