@@ -5,14 +5,15 @@
 //! CPU time. A node therefore has two runtimes. The *pool* has a worker for each core and owns all tasks.
 //! While one core is enough, the pool lends the [`movable`] tasks to the *solo thread*.
 //!
-//! Timers, failure detection and the acceptance of connections stay in the pool.
+//! The timeouts of requests, failure detection and the acceptance of connections stay in the pool.
 //!
 //! | Module | Responsibility |
 //! |---|---|
 //! | `governor` | Decides when the tasks gather on the solo thread, and when they spread again |
 //! | `loan` | Moves one task to the solo thread and back |
 //! | `nearby` | Runs the short tasks that movable tasks start |
-//! | `socket` | Makes a socket follow its task |
+//! | `probe` | Shows the governor the state of the solo thread |
+//! | `socket`, `timer` | Make a socket or the timer of a lane follow its task |
 //!
 //! # Invariant
 //! - `threads-1`: a blocked solo thread keeps only the movable task that blocks it. The pool takes the
@@ -21,9 +22,11 @@
 mod governor;
 mod loan;
 mod nearby;
+mod probe;
 mod socket;
 #[cfg(test)]
 mod tests;
+mod timer;
 
 use std::cell::RefCell;
 use std::io;
@@ -38,7 +41,9 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Notify, mpsc};
 
 use crate::task::THREAD_KEEP_ALIVE;
+use probe::Probe;
 pub use socket::MovableSocket;
+pub(crate) use timer::MovableTimer;
 
 /// The solo thread of this process. A program that embeds a node on its own runtime has none.
 static INSTALLED: OnceLock<Arc<Solo>> = OnceLock::new();
@@ -69,6 +74,7 @@ struct Solo {
     /// Has a permit if some movable task has run often since the governor last looked.
     activity: Notify,
     has_bulk_work: AtomicBool,
+    probe: Probe,
     nearby: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
 }
 
@@ -127,6 +133,7 @@ impl Threads {
             spread: Notify::new(),
             activity: Notify::new(),
             has_bulk_work: AtomicBool::new(false),
+            probe: Probe::default(),
             nearby,
         });
         pool.spawn(loan::run(Arc::clone(&solo), nearby::run(requests).boxed()));
@@ -190,7 +197,7 @@ impl Solo {
             }
         }
         CURRENT.set(Some(Arc::clone(self)));
-        let _guards = (Leave, self.pool.enter());
+        let _guards = (Leave, self.probe.begin_poll(), self.pool.enter());
         poll()
     }
 

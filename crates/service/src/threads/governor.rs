@@ -9,17 +9,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use ringwood_env::thread_cpu_time;
 use rustix::time::{ClockId, clock_gettime};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::Solo;
+use super::probe::Reading;
 
-/// The interval between two probes of the solo thread, and the time that it has for its response.
-const PROBE_INTERVAL: Duration = Duration::from_millis(25);
-/// The number of probes over which the use of the solo thread is averaged.
-const PROBES_PER_ROUND: usize = 3;
-/// The share of a core above which the solo thread is saturated.
+/// The interval between two probes of the solo thread. A poll that spans a whole interval counts as blocked.
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The share of a core above which the solo thread is saturated, as an average over two intervals.
 const THREAD_USE_MAX: f64 = 0.85;
 /// The tasks gather again if the whole process has used less than this share of a core for `CALM_PERIOD`.
 const PROCESS_USE_MAX: f64 = 0.7;
@@ -40,7 +39,7 @@ pub(super) enum Cause {
 pub(super) async fn run(solo: Arc<Solo>, has_spare_cores: bool) {
     loop {
         solo.activity.notified().await;
-        if probe(&solo).await.is_some() {
+        if !solo.probe.is_blocked() {
             solo.set_gathered(true);
             let cause = watch(&solo, has_spare_cores).await;
             solo.set_gathered(false);
@@ -55,37 +54,31 @@ pub(super) async fn run(solo: Arc<Solo>, has_spare_cores: bool) {
 
 /// Returns once the gathered tasks should spread.
 pub(super) async fn watch(solo: &Solo, has_spare_cores: bool) -> Cause {
-    let (mut active_at, mut previous) = (Instant::now(), None::<(Instant, Duration)>);
-    let mut probes = 0_usize;
+    let (mut active_at, mut readings) = (Instant::now(), [None; 3]);
     while active_at.elapsed() < IDLE_AFTER {
-        let Some((now, used)) = probe(solo).await else {
-            return Cause::Blocked;
-        };
+        readings = [readings[1], readings[2], solo.probe.ask()];
         if has_spare_cores && solo.has_bulk_work.swap(false, Relaxed) {
             return Cause::BulkWork;
         }
         if has_spare_cores
-            && probes.is_multiple_of(PROBES_PER_ROUND)
-            && let Some((began, used_before)) = previous.replace((now, used))
-            && used.saturating_sub(used_before) > (now - began).mul_f64(THREAD_USE_MAX)
+            && let [Some(first), _, Some(last)] = readings
+            && is_saturated(first, last)
         {
             return Cause::Saturated;
         }
         if solo.activity.notified().now_or_never().is_some() {
-            active_at = now;
+            active_at = Instant::now();
         }
-        probes += 1;
         sleep(PROBE_INTERVAL).await;
+        if solo.probe.is_blocked() {
+            return Cause::Blocked;
+        }
     }
     Cause::Idle
 }
 
-/// Reads the clock and the CPU time on the solo thread. Returns `None` if it does not respond in time.
-async fn probe(solo: &Solo) -> Option<(Instant, Duration)> {
-    let reading = solo
-        .thread
-        .spawn(async { (Instant::now(), thread_cpu_time()) });
-    timeout(PROBE_INTERVAL, reading).await.ok()?.ok()
+fn is_saturated(first: Reading, last: Reading) -> bool {
+    last.used.saturating_sub(first.used) > (last.at - first.at).mul_f64(THREAD_USE_MAX)
 }
 
 /// Observes the process for one period, and returns whether one thread would have been enough.

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, yield_now};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::governor::Cause;
 use super::*;
@@ -24,8 +24,10 @@ async fn start_responder(solo: &Arc<Solo>) -> (TcpStream, JoinHandle<()>) {
         .unwrap();
     let mut socket = MovableSocket::from(listener.accept().await.unwrap().0);
     let respond = async move {
+        let mut timer = MovableTimer::new(Instant::now());
         while socket.read_u8().await.is_ok() {
-            sleep(Duration::from_micros(1)).await;
+            timer.get().reset(Instant::now() + Duration::from_millis(1));
+            std::future::poll_fn(|context| timer.get().poll(context)).await;
             socket.write_u8(Solo::is_current().into()).await.unwrap();
         }
     };
@@ -124,8 +126,7 @@ fn nearby_task_runs_on_the_solo_thread_until_the_tasks_spread() {
 fn governor_gathers_active_tasks_and_spreads_them_for_bulk_work() {
     with_threads(async |solo| {
         solo.has_bulk_work.store(true, Relaxed);
-        // On a busy machine, the thread can seem blocked.
-        while governor::watch(solo, true).await != Cause::BulkWork {}
+        assert_eq!(governor::watch(solo, true).await, Cause::BulkWork);
         tokio::spawn(governor::run(Arc::clone(solo), false));
         let active = async {
             while !Solo::is_current() {

@@ -21,11 +21,12 @@ use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Kind};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::yield_now;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::Instant;
 
 use super::ReplicationDriver;
 use crate::admission::Reservation;
 use crate::runtime::lane_use::LaneUse;
+use crate::threads::MovableTimer;
 use crate::waits::{self, Wait, WaitKind};
 
 /// The maximum number of inputs that one poll takes from the inbox. It bounds the length of a turn.
@@ -45,7 +46,7 @@ pub(super) async fn run(
         inbox,
         inputs: Vec::new(),
         calls: Calls::new(),
-        timer: Box::pin(sleep_until(Instant::now())),
+        timer: MovableTimer::new(Instant::now()),
         timer_at: None,
     };
     // An idle lane must not keep the node open.
@@ -72,7 +73,7 @@ struct LaneTask {
     /// The inputs of the next turn.
     inputs: Vec<LaneInput<()>>,
     calls: Calls,
-    timer: Pin<Box<Sleep>>,
+    timer: MovableTimer,
     /// The time at which `timer` fires, unless it has fired.
     timer_at: Option<Time>,
 }
@@ -96,7 +97,7 @@ impl LaneTask {
             self.inputs.push(input);
             can_proceed = true;
         }
-        if self.timer_at.is_some() && self.timer.as_mut().poll(context).is_ready() {
+        if self.timer_at.is_some() && self.timer.get().poll(context).is_ready() {
             (self.timer_at, can_proceed) = (None, true);
         }
         match can_proceed {
@@ -118,7 +119,7 @@ impl LaneTask {
         if let Some(due) = self.lane.next_deadline()
             && self.timer_at.is_none_or(|at| due < at)
         {
-            self.timer.as_mut().reset(driver.instant(due));
+            self.timer.get().reset(driver.instant(due));
             self.timer_at = Some(due);
         }
     }

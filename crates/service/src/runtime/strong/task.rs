@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 use tokio::task::{JoinError, JoinSet, spawn_blocking, yield_now};
-use tokio::time::{Instant, Sleep, sleep_until, timeout};
+use tokio::time::{Instant, Sleep, timeout};
 
 use super::ClusterLink;
 use super::queue::{Message, Receiver};
@@ -26,6 +26,7 @@ use super::sampler::Sampler;
 use crate::admission::Scheduler;
 use crate::runtime::lane_use::LaneUse;
 use crate::task::spawn_blocking_on;
+use crate::threads::MovableTimer;
 
 /// The longest wait of a bulk job for the scheduler. The writes of its shard may wait too.
 const BULK_PATIENCE: Duration = Duration::from_millis(100);
@@ -101,7 +102,7 @@ impl Task {
     }
 
     async fn drive(&mut self, mut strong: Strong) -> Result<Infallible, End> {
-        let mut timer = pin!(sleep_until(self.started));
+        let mut timer = MovableTimer::new(self.started);
         let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         strong.driver().set_waker(waker);
         loop {
@@ -130,12 +131,11 @@ impl Task {
             strong.add_busy(took);
             self.busy.add(took);
             self.messages.set_idle(true);
-            poll_fn(|context| self.poll_events(context, timer.as_mut(), due, &mut strong)).await?;
+            poll_fn(|context| self.poll_events(context, timer.get(), due, &mut strong)).await?;
             // Tokio runs a newly woken task next. Let the other ready requests join this turn.
             if matches!(self.received[..], [Message::Request(..)]) && !strong.driver().has_mail() {
                 yield_now().await;
-                poll_fn(|context| self.poll_events(context, timer.as_mut(), due, &mut strong))
-                    .await?;
+                poll_fn(|context| self.poll_events(context, timer.get(), due, &mut strong)).await?;
             }
             self.messages.set_idle(false);
         }
