@@ -17,13 +17,7 @@ class ExpectedFailure:
     reason: str
 
 
-FAILURES = [
-    ExpectedFailure(
-        ("lost-quorum",),
-        ("celery",),
-        "A Celery worker exits if it is disconnected with an unacknowledged job, also with Valkey.",
-    ),
-]
+FAILURES: list[ExpectedFailure] = []
 
 
 def find(event: str, subject: str) -> ExpectedFailure | None:

@@ -63,6 +63,8 @@ def tables(cells: list[Cell]) -> str:
         lines.append("")
     lines += ["## Known failures", ""]
     lines += [f"{number}. {one.reason}" for number, one in enumerate(expected.FAILURES, 1)]
+    if not expected.FAILURES:
+        lines.append("There are none.")
     return "\n".join(lines) + "\n"
 
 

@@ -102,10 +102,22 @@ class Celery(Queue):
         super().connect()
         self._producer = celery.Celery(broker=self.url, set_as_current=False)
         self.resources.callback(self._producer.close)
-        app = "--app=drill.workers.celery_tasks"
-        self._worker = self.spawn("celery", app, "--broker", self.url, "worker", "--concurrency=1")
+        self._workers: list[Process] = []
+        self._start_worker()
         # The broken connections that can no longer explain a lost job.
         self._settled_breaks = 0
+
+    def on_exit(self, worker: Process) -> None:
+        """Acts as the supervisor that Celery needs with any server.
+
+        Its worker crashes if the connection breaks while it holds an unacknowledged job. An exit
+        for any other cause fails.
+        """
+        crash = r"Connection to broker lost.*Unrecoverable error: AttributeError"
+        has_outage = self.cluster.outages > self._outages
+        require(has_outage and re.search(crash, worker.output(), re.S), worker.describe_exit())
+        log.warning("restarting the worker of Celery after it lost its connection")
+        self._start_worker()
 
     def submit(self, job: int) -> None:
         self._producer.send_task("record", (str(self.journal), job))
@@ -129,7 +141,12 @@ class Celery(Queue):
         self._settled_breaks = self._breaks()
 
     def _breaks(self) -> int:
-        return self._worker.output().count("Connection to broker lost")
+        # The later workers append to the same log.
+        return self._workers[0].output().count("Connection to broker lost")
+
+    def _start_worker(self) -> None:
+        options = "--app=drill.workers.celery_tasks", "--broker", self.url
+        self._workers.append(self.spawn("celery", *options, "worker", "--concurrency=1"))
 
 
 class BullMq(Queue):
