@@ -15,6 +15,16 @@ if ! cmp --silent {deploy/release,"$release_tools"}/requirements.txt; then
 fi
 export PATH=$release_tools/bin:$PATH
 
+# Adds the tools of the compiler's LLVM version to the PATH. No other version reads its counts.
+use_llvm_tools() {
+    local version prefix
+    version=$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+    prefix=$release_tools/llvm-$version
+    [[ -x $prefix/bin/llvm-profdata ]] || micromamba create --quiet --yes --prefix "$prefix" \
+        --override-channels --channel conda-forge "llvm-tools=$version"
+    PATH=$prefix/bin:$PATH
+}
+
 # Runs buildah on a store in the folder `$work`, so that the user's own images stay untouched.
 buildah() {
     BUILDAH_ISOLATION=chroot command buildah --storage-driver vfs \

@@ -234,3 +234,14 @@ fn etcd(
         .args(["--quota-backend-bytes", &(8_u64 << 30).to_string()])
         .args(["--log-level", "error"]);
 }
+
+impl Drop for Cluster {
+    /// Nodes are usually killed, but an instrumented binary must exit cleanly to write its counts.
+    fn drop(&mut self) {
+        if std::env::var_os("RINGWOOD_BENCH_CLEAN_STOP").is_some() {
+            for node in self.nodes.drain(..) {
+                drop(node.terminate_on_drop());
+            }
+        }
+    }
+}

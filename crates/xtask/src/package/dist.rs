@@ -11,7 +11,7 @@ use crate::{cargo, process};
 /// `cargo xtask dist`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// The Cargo profile of the binary.
+    /// The Cargo profile of the binary. Only `dist` is trained on loads.
     #[arg(long, default_value = "dist", conflicts_with = "binary")]
     profile: String,
     /// Package this binary instead of building a portable one. It must run on this machine.
