@@ -16,7 +16,7 @@ from drill.run import run
 from drill.site.machine import SANDBOX
 
 # No other variable enters a sandbox, so proxies and `RINGWOOD_*` settings have no effect there.
-INHERITED = ("PATH", "PYTHONPATH", "PYTHONPYCACHEPREFIX", "LD_LIBRARY_PATH")
+INHERITED = ("PATH", "PYTHONPATH", "PYTHONPYCACHEPREFIX", "LD_LIBRARY_PATH", "TOKIO_WORKER_THREADS")
 
 
 def main() -> None:

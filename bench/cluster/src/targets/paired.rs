@@ -135,7 +135,7 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
                 variants.push(Variant::start(settings, data, directory)?);
             }
             variants.iter().try_for_each(Variant::settle)?;
-for (seed, &load) in (1..).zip(&arguments.loads) {
+            for (seed, &load) in (1..).zip(&arguments.loads) {
                 let name = load.to_possible_value().expect("no load is hidden");
                 let runners = arguments.compare(&variants, load, seed)?;
                 for (at, runner) in runners.iter().enumerate() {

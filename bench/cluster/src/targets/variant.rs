@@ -150,17 +150,22 @@ impl<'a> Variant<'a> {
         }
     }
 
-/// Waits for the first repairs and scrubs of a new cluster. They are paced, so [`rest`](Self::rest)
-/// misses them, and they would count against the variant that has started last.
-pub(super) fn settle(&self) -> Result<()> {
- let interval = Duration::from_secs(3);
-// On a slow machine, even an idle node can exceed the share.
-for _ in 0..SETTLE_ROUNDS_MAX {
- let before = self.cpu_time()?;
- sleep(interval);
- if self.cpu_time()? - before < interval.mul_f64(IDLE_SHARE_MAX * self.system.nodes as f64) { break; }
-}
-Ok(()) }
+    /// Waits for the first repairs and scrubs of a new cluster. They are paced, so [`rest`](Self::rest)
+    /// misses them, and they would count against the variant that has started last.
+    pub(super) fn settle(&self) -> Result<()> {
+        let interval = Duration::from_secs(3);
+        // On a slow machine, even an idle node can exceed the share.
+        for _ in 0..SETTLE_ROUNDS_MAX {
+            let before = self.cpu_time()?;
+            sleep(interval);
+            if self.cpu_time()? - before
+                < interval.mul_f64(IDLE_SHARE_MAX * self.system.nodes as f64)
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
 
     fn is_rewriting_log(&self) -> Result<bool> {
         if !self.settings.is_valkey {

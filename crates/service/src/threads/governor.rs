@@ -13,12 +13,11 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{Instant, sleep};
 
 use super::Solo;
-use super::probe::Reading;
 
 /// The interval between two probes of the solo thread. A poll that spans a whole interval counts as blocked.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The share of a core above which the solo thread is saturated, as an average over two intervals.
+/// The share of its time above which the solo thread is saturated, as an average over two intervals.
 const THREAD_USE_MAX: f64 = 0.85;
 /// The tasks gather again if the whole process has used less than this share of a core for `CALM_PERIOD`.
 const PROCESS_USE_MAX: f64 = 0.7;
@@ -62,7 +61,7 @@ pub(super) async fn watch(solo: &Solo, has_spare_cores: bool) -> Cause {
         }
         if has_spare_cores
             && let [Some(first), _, Some(last)] = readings
-            && is_saturated(first, last)
+            && last.use_since(first) > THREAD_USE_MAX
         {
             return Cause::Saturated;
         }
@@ -75,10 +74,6 @@ pub(super) async fn watch(solo: &Solo, has_spare_cores: bool) -> Cause {
         }
     }
     Cause::Idle
-}
-
-fn is_saturated(first: Reading, last: Reading) -> bool {
-    last.used.saturating_sub(first.used) > (last.at - first.at).mul_f64(THREAD_USE_MAX)
 }
 
 /// Observes the process for one period, and returns whether one thread would have been enough.

@@ -15,14 +15,23 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::Solo;
 
+/// Further requests run in the pool.
+const RUNNING_MAX: usize = 128;
+
 /// Runs the `requests` until the runtime ends.
 pub(super) fn run(
     mut requests: UnboundedReceiver<BoxFuture<'static, ()>>,
 ) -> impl Future<Output = ()> {
-    let mut running = FuturesUnordered::new();
+    let (mut received, mut running) = (Vec::new(), FuturesUnordered::new());
     poll_fn(move |context| {
-        while let Poll::Ready(Some(request)) = requests.poll_recv(context) {
-            running.push(Isolated(request));
+        // The requests share this task's budget in Tokio, so receiving them must not use it up.
+        while let Poll::Ready(1..) = requests.poll_recv_many(context, &mut received, usize::MAX) {
+            for request in received.drain(..) {
+                match running.len() < RUNNING_MAX {
+                    true => running.push(Isolated(request)),
+                    false => drop(tokio::spawn(request)),
+                }
+            }
         }
         if !Solo::is_current() {
             for Isolated(request) in mem::take(&mut running) {

@@ -15,7 +15,6 @@ use crate::format::Table;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{KeyRange, Revision, ShardId};
 use crate::program::Halt;
-use crate::shard::idempotency::Records;
 use crate::shard::view::View;
 
 /// The merge is aborted if the child has no leader for this long.
@@ -117,7 +116,7 @@ pub(in crate::shard) fn inspect(view: &View<'_>) -> Inspection {
 }
 
 fn has_records(view: &View<'_>) -> Result<bool, Halt> {
-    Ok(Records::load(view)?.next_expiry().is_some() || has_rows(view, Table::Requests)?)
+    Ok(has_rows(view, Table::Results)? || has_rows(view, Table::Requests)?)
 }
 
 fn has_rows(view: &View<'_>, table: Table) -> Result<bool, Halt> {

@@ -17,7 +17,7 @@
 //!
 //! # Invariant
 //! - `threads-1`: a blocked solo thread keeps only the movable task that blocks it. The pool takes the
-//!   others back without that thread's help.
+//!   others back without that thread's help. The requests in `nearby` count as one task.
 
 mod governor;
 mod loan;
