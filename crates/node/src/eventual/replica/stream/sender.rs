@@ -17,8 +17,6 @@ use crate::injected_bugs::{Plant, is_planted};
 
 /// The longest time for which reads wait behind an unanswered batch to an overloaded replica.
 const READ_HOLD_MAX: Duration = Duration::from_millis(50);
-/// The same for writes. Their round trips vary more, so they wait for twice the queueing delay.
-const WRITE_HOLD_MAX: Duration = Duration::from_millis(25);
 /// After this time without a batch, the measured round trip says nothing about a replica.
 const ROUND_TRIP_LIFE: Duration = Duration::from_secs(1);
 
@@ -31,7 +29,7 @@ pub struct StreamTuning {
     pub read_hold: Duration,
     /// The same for writes, which would wait for the replica's current log sync anyway. Default: 5 ms.
     pub write_hold: Duration,
-    /// Spare writes alone are sent at most once in this time. Default: 10 ms. It grows like `write_hold`.
+    /// Spare writes alone are sent at most once in this time. Default: 10 ms.
     pub spare_interval: Duration,
 }
 
@@ -240,24 +238,21 @@ impl<W> Queue<W> {
 
     /// Returns when the open batch is due, or `None` if it is empty.
     fn due(&self, tuning: StreamTuning) -> Option<Time> {
-        let queued = || {
-            self.round_trips.map_or(Duration::ZERO, |all| {
-                all.recent.saturating_sub(all.shortest)
-            })
-        };
         let wait = match (self.is_urgent, self.in_flight) {
             _ if self.open.senders.is_empty() => return None,
             (true, 0) => return Some(Time::ZERO),
             (true, _) if self.open.class == Class::Reads => {
-                tuning.read_hold.max(queued().min(READ_HOLD_MAX))
+                let queued = self
+                    .round_trips
+                    .map(|all| all.recent.saturating_sub(all.shortest));
+                tuning
+                    .read_hold
+                    .max(queued.unwrap_or_default().min(READ_HOLD_MAX))
             }
-            (true, _) => tuning.write_hold.max((2 * queued()).min(WRITE_HOLD_MAX)),
+            (true, _) => tuning.write_hold,
             (false, _) => {
                 let from = self.sent_at.max(self.spares_from);
-                let interval = tuning
-                    .spare_interval
-                    .max((2 * queued()).min(WRITE_HOLD_MAX));
-                return Some(from.map_or(Time::ZERO, |at| at.after(interval)));
+                return Some(from.map_or(Time::ZERO, |at| at.after(tuning.spare_interval)));
             }
         };
         Some(self.sent_at.map_or(Time::ZERO, |at| at.after(wait)))

@@ -87,21 +87,6 @@ fn reads_wait_longer_for_an_overloaded_replica_but_not_for_a_distant_one() {
 }
 
 #[test]
-fn writes_wait_longer_for_an_overloaded_replica_but_not_for_a_distant_one() {
-    for (first, later, holds) in [(80, 80, [10, 5]), (1, 80, [25, 25])] {
-        let mut stream = RequestStream::new(StreamTuning::default());
-        stream.push(put(0, 1), false, 0).unwrap();
-        let batch = stream.poll_batch(at(0)).unwrap();
-        stream.record_round_trip(&batch, at(first));
-        (0..50).for_each(|_| stream.record_round_trip(&batch, at(later)));
-        for (is_spare, hold) in [true, false].into_iter().zip(holds) {
-            stream.push(put(1, 1), is_spare, 1).unwrap();
-            assert_eq!(stream.next_deadline(), Some(at(hold)));
-        }
-    }
-}
-
-#[test]
 fn spare_writes_wait_only_on_a_busy_stream() {
     let mut stream = stream();
     stream.push(put(0, 1), true, 0).unwrap();
