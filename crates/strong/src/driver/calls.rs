@@ -364,8 +364,11 @@ impl Calls {
                 call.is_uncertain = false;
                 self.finish(key, result);
             }
-            Err(error) if error == Error::Conflict || error.is_other_shard() => {
-                // Only an evaluation has these results. Its idempotency record stops all other attempts.
+            Err(error)
+                if error.is_recorded()
+                    && matches!(*call.request, ShardRequest::Transact { .. }) =>
+            {
+                // The idempotency record gives all other attempts the same result.
                 call.is_uncertain = false;
                 self.finish(key, Err(error));
             }

@@ -204,6 +204,32 @@ impl Error {
         matches!(self, Self::Storage { why } if why.contains(" is corrupt at byte "))
     }
 
+    /// Returns whether only the evaluation of a transaction has this result, so that a transaction with an
+    /// idempotency key has recorded it. The limits on entries and results are missing, because a shard also
+    /// checks those when it writes the record or collects votes.
+    pub(crate) fn is_recorded(&self) -> bool {
+        match self {
+            Self::Conflict
+            | Self::NotAnInteger
+            | Self::Overflow
+            | Self::WrongKind
+            | Self::LeaseNotFound { .. }
+            | Self::LeaseExists { .. } => true,
+            Self::OverLimit { limit } => matches!(
+                limit,
+                Limit::ReplyRoom { .. }
+                    | Limit::OutputLen
+                    | Limit::ReadLen
+                    | Limit::KeysVisited
+                    | Limit::ValueLen { .. }
+                    | Limit::RangeKeys
+                    | Limit::LeaseKeys
+                    | Limit::Leases
+            ),
+            _ => self.is_other_shard(),
+        }
+    }
+
     /// Returns whether a write that failed with this error may still take effect.
     #[must_use]
     pub const fn is_outcome_unknown(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Tests of the outcomes, repetitions and flow control of calls.
 
 use super::*;
-use crate::model::{Operation, Program, ReadMode, ShardId, Transaction};
+use crate::model::{Limit, Operation, Program, ReadMode, ShardId, Transaction};
 
 const GROUP: GroupId = GroupId {
     namespace: NamespaceId::new(2),
@@ -69,6 +69,31 @@ fn calls_2_write_fails_definitely_only_if_no_attempt_can_apply() {
         (Some("i"), vec![lost, Some(DiskFull)], OutcomeUnknown),
     ] {
         assert_eq!(outcome(put(key), &errors), expected, "{errors:?}");
+    }
+}
+
+#[test]
+fn calls_2_slow_write_that_was_sent_twice_keeps_its_recorded_error() {
+    let needs_room = Error::from(Limit::ReplyRoom { needed: 1 << 20 });
+    for (error, expected) in [
+        (needs_room.clone(), needs_room),
+        (Error::NotAnInteger, Error::NotAnInteger),
+        (Limit::EntryLen { max: 1 }.into(), Error::OutcomeUnknown),
+        (Error::Overloaded, Error::OutcomeUnknown),
+    ] {
+        let (mut calls, late) = (Calls::default(), Time::ZERO.after(RESEND_PAUSE_MIN));
+        calls.add(
+            KEY,
+            GROUP,
+            put(Some("i")),
+            Durability::Synced,
+            DEADLINE,
+            OnOutage::Wait,
+        );
+        calls.begin(Time::ZERO, KEY, (1, PEER), true);
+        assert_eq!(calls.wake(late), [KEY]);
+        calls.on_response(late, (1, PEER), Err(error));
+        assert_eq!(calls.results.remove(0).1.unwrap_err(), expected);
     }
 }
 
