@@ -267,13 +267,22 @@ impl Object {
         let mut context = CausalHistory::new();
         read().for_each(|one| context.merge(&one.past));
         for one in read() {
-            // A vector entry covers all earlier dots of its incarnation, so it can be used only if
-            // none of them is a sibling that must survive.
-            let stays_below = |other: &Sibling| {
-                let (other, dot) = (other.dot(), one.dot());
-                other.incarnation == dot.incarnation && other < dot && !context.covers(other)
+            // A vector entry covers all earlier dots of its incarnation. None of them may be an unread
+            // sibling, or a version that only such a sibling supersedes: a replica that lacks the sibling
+            // would drop that version, and show neither.
+            let dot = one.dot();
+            let is_unread = |earlier: &Dot| {
+                earlier.incarnation == dot.incarnation
+                    && *earlier < dot
+                    && !context.covers(*earlier)
             };
-            if one.is_guest || self.siblings.iter().any(stays_below) {
+            let leaves_gap = |other: &Sibling| {
+                is_unread(&other.dot())
+                    || other.past.singles().iter().any(is_unread)
+                    || other.past.vector().counter(dot.incarnation)
+                        > context.vector().counter(dot.incarnation)
+            };
+            if one.is_guest || self.siblings.iter().any(leaves_gap) {
                 context.add_single(one.dot());
             } else {
                 context.add_all_to(one.dot());

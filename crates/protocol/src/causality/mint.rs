@@ -13,6 +13,9 @@ use super::{CausalState, Conflict};
 /// Maximum number of siblings that concurrent writes may create for one key.
 pub const SIBLINGS_MAX: usize = 256;
 
+/// The number of its own latest dots that a replica never compacts in a history.
+const EXACT_DOTS: usize = 32;
+
 /// A node's role in a partition, in the epoch that it has applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -120,15 +123,17 @@ impl CausalState {
         Ok(past)
     }
 
-    /// Compacts the single dots of this incarnation into one version vector entry.
+    /// Compacts the oldest single dots of this incarnation into one version vector entry.
     ///
-    /// A client that keeps writing with the context of its last response adds one dot per write.
-    /// Every version of the key that this replica minted before its first surviving sibling is
-    /// obsolete, whether the context lists it or not. One entry can therefore cover them all.
+    /// Beside a sibling, a client that keeps writing with the context of its last response adds one dot
+    /// per write. Every version of the key that this replica minted before its first surviving sibling
+    /// is obsolete, whether the context lists it or not. One entry can therefore cover them all. The
+    /// latest dots stay single, because a lagging replica may lack the successors of the versions
+    /// between them.
     fn compact_history(&self, past: &mut CausalHistory, stay: &[Dot]) {
         let is_mine = |dot: &&Dot| dot.incarnation == self.incarnation;
         let first = stay.iter().filter(is_mine).min();
-        let mine = past.singles().iter().filter(is_mine);
+        let mine = past.singles().iter().rev().filter(is_mine).skip(EXACT_DOTS);
         let before = mine.filter(|&dot| first.is_none_or(|first| dot < first));
         if let Some(&last) = before.max() {
             past.add_all_to(last);
@@ -204,24 +209,64 @@ mod tests {
         assert_eq!(past(long), Err(NotMinted::ContextTooLong));
     }
 
+    /// Mints a version, and returns the origin's object and the context of the response.
+    fn put_at(
+        origin: u64,
+        held: &Object,
+        context: CausalHistory,
+        counter: u64,
+    ) -> (Object, CausalHistory) {
+        let incarnation = Incarnation::new(origin);
+        let clocks = CausalState::new(incarnation, DotSet::new(), DotSet::new());
+        let past = clocks.past(Some(context), held, false, counter - 1);
+        let (time, dot) = (
+            Hlc::at(counter),
+            Dot {
+                incarnation,
+                counter,
+            },
+        );
+        let object = clocks.minted(
+            held,
+            Sibling::tombstone(Version { time, dot }, past.unwrap()),
+        );
+        let context = object.context_of(dot).unwrap();
+        (object, context)
+    }
+
+    #[test]
+    fn lagging_replica_keeps_a_sibling_whose_successor_it_lacks() {
+        let (lagging, of_first) = put_at(1, &Object::new(), CausalHistory::new(), 1);
+        let (mut object, _) = put_at(2, &lagging, of_first, 1);
+        // Another client has read neither of those versions.
+        let mut context = CausalHistory::new();
+        for counter in (2..).take(EXACT_DOTS) {
+            (object, context) = put_at(1, &object, context, counter);
+            let (written, _) = put_at(3, &lagging, context.clone(), 1);
+            assert!(
+                written.get(lagging.siblings()[0].dot()).is_some(),
+                "{context:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn contexts_of_alternating_writers_stay_bounded() {
+        let (mut object, mut contexts) =
+            (Object::new(), [CausalHistory::new(), CausalHistory::new()]);
+        for counter in 1..3000 {
+            contexts.swap(0, 1);
+            (object, contexts[0]) = put_at(1, &object, contexts[0].clone(), counter);
+            assert!(contexts[0].len() <= EXACT_DOTS + 2);
+        }
+        assert_eq!((object.siblings().len(), object.context().len()), (2, 1));
+    }
+
     /// One client keeps writing with the context of its last response, while another client's
     /// sibling survives.
     #[test]
     fn contexts_are_compacted_below_surviving_siblings() {
-        let me = Incarnation::new(1);
-        let clocks = CausalState::new(me, DotSet::new(), DotSet::new());
-        let put = |held: &Object, context: CausalHistory, counter| {
-            let past = clocks.past(Some(context), held, false, counter - 1);
-            let dot = Dot {
-                incarnation: me,
-                counter,
-            };
-            let time = Hlc::at(counter);
-            let minted = Sibling::tombstone(Version { time, dot }, past.unwrap());
-            let object = clocks.minted(held, minted);
-            let context = object.context_of(dot).unwrap();
-            (object, context)
-        };
+        let put = |held: &Object, context, counter| put_at(1, held, context, counter);
         let (mut object, mut context) = put(&Object::new(), CausalHistory::new(), 1);
         for counter in 2..2000 {
             (object, context) = put(&object, context, counter);
