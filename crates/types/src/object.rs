@@ -264,6 +264,7 @@ impl Object {
     #[must_use]
     pub fn context_of_those(&self, is_read: impl Fn(&Sibling) -> bool) -> CausalHistory {
         let read = || self.siblings.iter().filter(|one| is_read(one));
+        let unread = Vec::from_iter(self.siblings.iter().filter(|one| !is_read(one)));
         let mut context = CausalHistory::new();
         read().for_each(|one| context.merge(&one.past));
         for one in read() {
@@ -276,13 +277,15 @@ impl Object {
                     && *earlier < dot
                     && !context.covers(*earlier)
             };
-            let leaves_gap = |other: &Sibling| {
-                is_unread(&other.dot())
-                    || other.past.singles().iter().any(is_unread)
+            let supersedes_unread = |other: &&Sibling| {
+                other.past.singles().iter().any(is_unread)
                     || other.past.vector().counter(dot.incarnation)
                         > context.vector().counter(dot.incarnation)
             };
-            if one.is_guest || self.siblings.iter().any(leaves_gap) {
+            if one.is_guest
+                || self.siblings.iter().any(|other| is_unread(&other.dot()))
+                || unread.iter().any(supersedes_unread)
+            {
                 context.add_single(one.dot());
             } else {
                 context.add_all_to(one.dot());

@@ -13,8 +13,8 @@ use super::{CausalState, Conflict};
 /// Maximum number of siblings that concurrent writes may create for one key.
 pub const SIBLINGS_MAX: usize = 256;
 
-/// The number of its own latest dots that a replica never compacts in a history.
-const EXACT_DOTS: usize = 32;
+/// A history is compacted if it lists more single dots than this, alone or merged with those of the siblings.
+const EXACT_DOTS_MAX: usize = 64;
 
 /// A node's role in a partition, in the epoch that it has applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +107,9 @@ impl CausalState {
         }
         let stay = held.siblings().iter().map(Sibling::dot);
         let stay: Vec<Dot> = stay.filter(|&dot| !past.covers(dot)).collect();
-        self.compact_history(&mut past, &stay);
+        if is_long(&past, held) {
+            self.compact_history(&mut past, &stay);
+        }
         if self.planted.has(Plant::PastNotTransitive) {
             past = CausalHistory::new();
             let here = held.siblings().iter().map(Sibling::dot);
@@ -123,17 +125,16 @@ impl CausalState {
         Ok(past)
     }
 
-    /// Compacts the oldest single dots of this incarnation into one version vector entry.
+    /// Compacts the single dots of this incarnation into one version vector entry.
     ///
     /// Beside a sibling, a client that keeps writing with the context of its last response adds one dot
     /// per write. Every version of the key that this replica minted before its first surviving sibling
-    /// is obsolete, whether the context lists it or not. One entry can therefore cover them all. The
-    /// latest dots stay single, because a lagging replica may lack the successors of the versions
-    /// between them.
+    /// is obsolete, whether the context lists it or not. One entry can therefore cover them all.
+    /// Short histories stay exact, because a lagging replica may lack the successors of those versions.
     fn compact_history(&self, past: &mut CausalHistory, stay: &[Dot]) {
         let is_mine = |dot: &&Dot| dot.incarnation == self.incarnation;
         let first = stay.iter().filter(is_mine).min();
-        let mine = past.singles().iter().rev().filter(is_mine).skip(EXACT_DOTS);
+        let mine = past.singles().iter().filter(is_mine);
         let before = mine.filter(|&dot| first.is_none_or(|first| dot < first));
         if let Some(&last) = before.max() {
             past.add_all_to(last);
@@ -157,6 +158,21 @@ impl CausalState {
             sent.retain(|one| one.dot() == dot);
         }
         sent
+    }
+}
+
+/// Returns whether `past`, or the context of a later read, has too many single dots.
+fn is_long(past: &CausalHistory, held: &Object) -> bool {
+    match past.singles().len() {
+        0 => false,
+        1..=EXACT_DOTS_MAX => {
+            let mut merged = past.clone();
+            held.siblings()
+                .iter()
+                .for_each(|one| merged.merge(&one.past));
+            merged.singles().len() > EXACT_DOTS_MAX
+        }
+        _ => true,
     }
 }
 
@@ -240,7 +256,7 @@ mod tests {
         let (mut object, _) = put_at(2, &lagging, of_first, 1);
         // Another client has read neither of those versions.
         let mut context = CausalHistory::new();
-        for counter in (2..).take(EXACT_DOTS) {
+        for counter in (2..).take(EXACT_DOTS_MAX) {
             (object, context) = put_at(1, &object, context, counter);
             let (written, _) = put_at(3, &lagging, context.clone(), 1);
             assert!(
@@ -252,14 +268,18 @@ mod tests {
 
     #[test]
     fn contexts_of_alternating_writers_stay_bounded() {
-        let (mut object, mut contexts) =
-            (Object::new(), [CausalHistory::new(), CausalHistory::new()]);
-        for counter in 1..3000 {
-            contexts.swap(0, 1);
-            (object, contexts[0]) = put_at(1, &object, contexts[0].clone(), counter);
-            assert!(contexts[0].len() <= EXACT_DOTS + 2);
+        for writers in [2, 40] {
+            let (mut object, mut contexts) =
+                (Object::new(), alloc::vec![CausalHistory::new(); writers]);
+            for counter in 1..1400 {
+                // The first origin fails, so its last dots are never compacted.
+                let origin = if counter < 1300 { 1 } else { 2 };
+                contexts.rotate_left(1);
+                (object, contexts[0]) = put_at(origin, &object, contexts[0].clone(), counter);
+                assert!(contexts[0].len().max(object.context().len()) <= 3 * EXACT_DOTS_MAX);
+            }
+            assert_eq!(object.siblings().len(), writers);
         }
-        assert_eq!((object.siblings().len(), object.context().len()), (2, 1));
     }
 
     /// One client keeps writing with the context of its last response, while another client's
