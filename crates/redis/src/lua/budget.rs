@@ -20,6 +20,9 @@ pub(super) const DEPTH_MAX: usize = 150;
 /// The most values that a function can return, as in Lua's own library.
 pub(super) const RESULTS_MAX: usize = 8000;
 
+/// An upper bound on the heap bytes of a value and its place in a table, apart from its text.
+pub(super) const VALUE_OVERHEAD_MAX: usize = 512;
+
 /// A library function reads the clock after about this many bytes of work.
 const WORK_PER_CHECK: usize = 16 << 10;
 /// The work of one step, apart from its bytes.
@@ -155,6 +158,24 @@ impl Budget {
             true => Ok(()),
             false => Err(self.stop(Stop::Memory)),
         }
+    }
+
+    /// Runs `build`, which calls no Lua code and adds at most `len_max` bytes to the heap.
+    ///
+    /// Under a memory limit, `mlua` wraps each allocation in a slow protected call. The limit is therefore
+    /// lifted meanwhile if the heap has that much room. Only a doubling of the string table can then exceed it.
+    pub(super) fn allocate<T>(
+        &self,
+        lua: &Lua,
+        len_max: usize,
+        build: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        if lua.used_memory().saturating_add(len_max) > self.heap_len_max.get() {
+            return build();
+        }
+        let limit = lua.set_memory_limit(0)?;
+        let built = build();
+        lua.set_memory_limit(limit).and(built)
     }
 
     /// Appends `bytes` to a buffer, within the limits.

@@ -3,7 +3,7 @@
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 use rmp::{Marker, encode};
 
-use super::budget::{Budget, DEPTH_MAX, RESULTS_MAX};
+use super::budget::{Budget, DEPTH_MAX, RESULTS_MAX, VALUE_OVERHEAD_MAX};
 use super::errors::fail;
 use super::values::measure;
 
@@ -40,7 +40,9 @@ pub(super) fn unpack(
         if values.len() == RESULTS_MAX {
             return fail("too many return values at once; use unpack_one or unpack_limit instead.");
         }
-        values.push_back(reader.value(0)?);
+        // Each value has at least one byte.
+        let len_max = reader.rest.len().saturating_mul(VALUE_OVERHEAD_MAX);
+        values.push_back(budget.allocate(lua, len_max, || reader.value(0))?);
     }
     let next = (bytes.len() - reader.rest.len()) as f64;
     Ok((if reader.rest.is_empty() { -1.0 } else { next }, values))

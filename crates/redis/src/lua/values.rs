@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mlua::{IntoLua, Lua, LuaString, MultiValue, Result, Table, Value};
 
-use super::budget::{Budget, DEPTH_MAX};
+use super::budget::{Budget, DEPTH_MAX, VALUE_OVERHEAD_MAX};
 use super::errors::{self, TEXT_LEN_MAX};
 use crate::command::quoted;
 use crate::resp::Protocol::{self, Resp2, Resp3};
@@ -82,8 +82,31 @@ pub(super) fn from_reply(
     reply: Reply,
     protocol: Protocol,
 ) -> Result<Value> {
+    budget.allocate(lua, heap_len_max(&reply), || {
+        to_value(lua, budget, reply, protocol)
+    })
+}
+
+/// Returns an upper bound on the bytes that `reply` takes in Lua.
+fn heap_len_max(reply: &Reply) -> usize {
+    let content_len = match reply {
+        Reply::Bulk(bytes) | Reply::Encoded(bytes) => bytes.len(),
+        Reply::Text(text) => text.len(),
+        Reply::Status(text) => text.len(),
+        Reply::Error(error) => error.text().len(),
+        Reply::Array(items) | Reply::Set(items) => items.iter().map(heap_len_max).sum(),
+        Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Keyed(pairs) => pairs
+            .iter()
+            .map(|(a, b)| heap_len_max(a) + heap_len_max(b))
+            .sum(),
+        Reply::Integer(_) | Reply::Double(_) | Reply::Null | Reply::NullArray => 0,
+    };
+    VALUE_OVERHEAD_MAX + content_len
+}
+
+fn to_value(lua: &Lua, budget: &Budget, reply: Reply, protocol: Protocol) -> Result<Value> {
     budget.step(0)?;
-    let convert = |reply| from_reply(lua, budget, reply, protocol);
+    let convert = |reply| to_value(lua, budget, reply, protocol);
     let tagged = |tag: &str, value: Value| lua.create_table_from([(tag, value)]).map(Value::Table);
     match (reply, protocol) {
         (Reply::Integer(integer), _) => Ok(Value::Number(integer as f64)),
