@@ -18,13 +18,13 @@ use std::time::Duration;
 
 use bytes::Buf;
 use futures_util::future::select;
-use ringwood_redis::command::{Command, Scope};
+use ringwood_redis::command::{Command, Id, Scope};
 use ringwood_redis::resp::{ErrorReply, Reply, RequestLimit, RequestParser};
 use ringwood_redis::script;
 use ringwood_redis::session::Request;
-use ringwood_service::Stage;
 use ringwood_service::admission::{Deadline, Reservation, Tenant};
 use ringwood_service::data::redis::{Blocked, Connection, Control, Flow, Snapshot};
+use ringwood_service::{Stage, threads};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -151,6 +151,9 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
             let parsed = self.parse(is_authenticated);
             self.pipeline_len += unparsed_len - self.transport.input.buffer.len();
             let is_drained = matches!(parsed, Ok(true));
+            // Such a command usually needs no wait. The replies that waited for a shard leave in bursts anyway.
+            let is_lone_get = self.requests.len() == 1
+                && matches!(&self.requests[0], Ok(only) if only.spec().id == Id::Get);
             while !self.requests.is_empty() {
                 self.execute().await?;
                 if matches!(self.requests.front(), Some(Ok(next)) if script::is_bound(next.args()))
@@ -167,6 +170,9 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
                 if self.connection.is_subscribed() && Box::pin(self.listen()).await? {
                     self.connection.end_pipeline();
                     continue;
+                }
+                if is_lone_get {
+                    threads::requeue().await;
                 }
                 self.transport.flush().await?;
                 self.receive(login_due).await?;

@@ -29,11 +29,13 @@ mod tests;
 mod timer;
 
 use std::cell::RefCell;
-use std::io;
+use std::future::poll_fn;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
+use std::{io, mem};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -162,6 +164,23 @@ pub fn spawn_nearby(future: BoxFuture<'static, ()>) {
         Some(solo) => drop(solo.nearby.send(future)),
         None => drop(tokio::spawn(future)),
     });
+}
+
+/// Lets the other ready tasks of the solo thread run first. Unlike Tokio's `yield_now`, this does not poll the sockets.
+///
+/// Connections that call this before they reply send their replies in one burst. A client with several
+/// connections then wakes once, and not for each reply.
+pub async fn requeue() {
+    // In the pool, this would wake another worker.
+    let mut must_wait = Solo::is_current();
+    poll_fn(|context| {
+        if !mem::take(&mut must_wait) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Reports a bulk request. Its long steps would delay the short requests that share its thread.

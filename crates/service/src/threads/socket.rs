@@ -101,8 +101,10 @@ impl AsyncWrite for MovableSocket {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.poll(Direction::Write, context, |stream, context| {
-            stream.poll_write_vectored(context, slices)
+        self.poll(Direction::Write, context, |stream, context| match slices {
+            // TLS passes one record. A plain `send` skips the kernel's file layer.
+            [only] => stream.poll_write(context, only),
+            _ => stream.poll_write_vectored(context, slices),
         })
     }
 

@@ -136,3 +136,16 @@ fn governor_gathers_active_tasks_and_spreads_them_for_bulk_work() {
         loan::run(Arc::clone(solo), active.boxed()).await;
     });
 }
+
+#[test]
+fn requeue_yields_once_and_only_on_the_solo_thread() {
+    with_threads(async |solo| {
+        assert!(requeue().now_or_never().is_some());
+        solo.set_gathered(true);
+        let polls = call_on_solo(solo, || {
+            let mut requeued = requeue().boxed();
+            [(); 2].map(|()| (&mut requeued).now_or_never())
+        });
+        assert_eq!(polls.await.unwrap(), [None, Some(())]);
+    });
+}
