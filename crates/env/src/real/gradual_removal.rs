@@ -21,11 +21,15 @@ const STEP_LEN: u64 = 2 << 20;
 /// A file system with a journal discards blocks later, so the duration of a step understates its cost.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// Beyond this number of waiting files, a file is freed at once.
-const FILES_MAX: usize = 32;
+const FILES_MAX: u64 = 1024;
 /// A process with a lower limit on open files has no descriptors to spare.
 const FILE_LIMIT_MIN: u64 = 1024;
+/// The limit on open files must be this many times the number of waiting files.
+const FILE_LIMIT_FACTOR: u64 = 32;
 /// A file waits only on a disk whose free space is this many times its size.
-const FREE_SPACE_FACTOR: u64 = 4 * FILES_MAX as u64;
+const FREE_SPACE_FACTOR: u64 = 128;
+/// The free space must also be this many times the size of all waiting files.
+const QUEUE_SPACE_FACTOR: u64 = 4;
 
 /// The waiting files, or `None` if the thread is not running.
 static QUEUE: Mutex<Option<VecDeque<Removed>>> = Mutex::new(None);
@@ -33,12 +37,22 @@ static QUEUE: Mutex<Option<VecDeque<Removed>>> = Mutex::new(None);
 /// A file whose remaining space is freed when this value is dropped.
 struct Removed {
     file: File,
+    len: u64,
+}
+
+/// The resources that waiting files take from other uses.
+#[derive(Clone, Copy)]
+struct Room {
+    free_space: u64,
+    file_limit: u64,
 }
 
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     let held = Removed::open(path);
     fs::remove_file(path)?;
-    let Some(held) = held else { return Ok(()) };
+    let Some((held, room)) = held else {
+        return Ok(());
+    };
     let mut queue = queue();
     if queue.is_none()
         && thread::Builder::new()
@@ -48,7 +62,9 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     {
         *queue = Some(VecDeque::new());
     }
-    if let Some(files) = queue.as_mut().filter(|files| files.len() < FILES_MAX) {
+    if let Some(files) = &mut *queue
+        && room.holds(files.iter().chain([&held]).map(|one| one.len))
+    {
         files.push_back(held);
     }
     Ok(())
@@ -71,20 +87,28 @@ fn queue() -> MutexGuard<'static, Option<VecDeque<Removed>>> {
     QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+impl Room {
+    /// Returns whether files of these sizes may wait together.
+    fn holds(self, lens: impl Iterator<Item = u64>) -> bool {
+        let (count, total) = lens.fold((0, 0), |(count, total), len| (count + 1, total + len));
+        count <= FILES_MAX.min(self.file_limit / FILE_LIMIT_FACTOR)
+            && total <= self.free_space / QUEUE_SPACE_FACTOR
+    }
+}
+
 impl Removed {
     /// Opens a file before its removal, unless it is small or its space may be needed soon.
-    fn open(path: &Path) -> Option<Self> {
-        let len = fs::symlink_metadata(path).ok()?.len();
-        if len <= STEP_LEN
-            || RealDisk.available_space(path).ok()? / FREE_SPACE_FACTOR < len
-            || RealDisk
-                .open_files_max()
-                .is_some_and(|limit| limit < FILE_LIMIT_MIN)
-        {
+    fn open(path: &Path) -> Option<(Self, Room)> {
+        let len = Some(fs::symlink_metadata(path).ok()?.len()).filter(|&len| len > STEP_LEN)?;
+        let room = Room {
+            free_space: RealDisk.available_space(path).ok()?,
+            file_limit: RealDisk.open_files_max().unwrap_or(u64::MAX),
+        };
+        if room.free_space / FREE_SPACE_FACTOR < len || room.file_limit < FILE_LIMIT_MIN {
             return None;
         }
         let file = OpenOptions::new().write(true).open(path).ok()?;
-        Some(Self { file })
+        Some((Self { file, len }, room))
     }
 
     /// Truncates the file to one step. Other I/O has the disk for at least half of that time.
@@ -94,7 +118,7 @@ impl Removed {
             return Ok(());
         }
 
-        for steps in (1..self.file.metadata()?.len().div_ceil(STEP_LEN)).rev() {
+        for steps in (1..self.len.div_ceil(STEP_LEN)).rev() {
             let began = Instant::now();
             self.file.set_len(steps * STEP_LEN)?;
             thread::sleep(began.elapsed().max(PAUSE_MIN));
@@ -114,8 +138,9 @@ mod tests {
         let path = directory.path().join("table");
         let removed = Removed {
             file: File::create(&path).unwrap(),
+            len: 3 * STEP_LEN,
         };
-        removed.file.set_len(3 * STEP_LEN).unwrap();
+        removed.file.set_len(removed.len).unwrap();
         let _kept = keep(&path);
         fs::remove_file(&path).unwrap();
         removed.shrink().unwrap();
@@ -133,20 +158,33 @@ mod tests {
     }
 
     #[test]
+    fn waiting_files_leave_most_descriptors_and_space_free() {
+        for (free_space, file_limit, count) in [
+            (1 << 40, 1024, 32),
+            (1 << 40, u64::MAX, 1024),
+            (4000, u64::MAX, 100),
+        ] {
+            let holds = |count| {
+                Room {
+                    free_space,
+                    file_limit,
+                }
+                .holds(std::iter::repeat_n(10, count))
+            };
+            assert!(holds(count) && !holds(count + 1));
+        }
+    }
+
+    #[test]
     fn names_go_at_once_and_the_thread_ends_after_the_last_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("table");
-        for _ in 0..2 * FILES_MAX {
+        for _ in 0..64 {
             File::create_new(&path)
                 .unwrap()
                 .set_len(2 * STEP_LEN)
                 .unwrap();
             remove(&path).unwrap();
-            assert!(
-                queue()
-                    .as_ref()
-                    .is_none_or(|files| files.len() <= FILES_MAX)
-            );
         }
         assert_eq!(remove(&path).unwrap_err().kind(), io::ErrorKind::NotFound);
         while queue().is_some() {
