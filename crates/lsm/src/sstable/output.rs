@@ -223,3 +223,61 @@ impl Drop for BackgroundSync {
         let _ = self.wait();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+    use ringwood_env::RealDisk;
+
+    use super::*;
+
+    /// A file that only counts the bytes whose writeback has started.
+    #[derive(Debug, Default)]
+    struct WrittenBack(AtomicU64);
+
+    impl DiskFile for WrittenBack {
+        fn write_back(&self, len: u64) -> io::Result<()> {
+            self.0.store(len, Relaxed);
+            Ok(())
+        }
+
+        fn len(&self) -> io::Result<u64> {
+            Ok(self.0.load(Relaxed))
+        }
+
+        fn read_at(&self, _: &mut [u8], _: u64) -> io::Result<usize> {
+            Ok(0)
+        }
+
+        fn write_at(&self, _: &[u8], _: u64) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn writeback_keeps_up_with_a_growing_table() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut output = Output::create(
+            &RealDisk,
+            &directory.path().join("table"),
+            FileNumber::new(1),
+        )
+        .unwrap();
+        output.file = Arc::new(WrittenBack::default());
+        while output.offset() < 4 << 20 {
+            output
+                .append(BlockKind::Data, Encoding::Raw, 4000, &[0; 4000])
+                .unwrap();
+            assert!(output.offset() - output.file.len().unwrap() < 1 << 20);
+        }
+    }
+}

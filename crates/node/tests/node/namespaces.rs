@@ -12,6 +12,8 @@ use ringwood_node::{
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{self, Generation, View};
+use ringwood_strong::client::Request::Transact;
+use ringwood_strong::model::{Operation, Transaction};
 use ringwood_types::NamespaceId;
 
 use crate::builders::{batch_request, delete_request, put_request, scan_all};
@@ -444,6 +446,25 @@ fn strong_namespace_raises_the_node_format_for_good() {
     let world = world.after_power_cut(0);
     let system = world.node().engine().keyspace("system").unwrap();
     assert_eq!(system.get(b"identity").unwrap().unwrap()[..], identity[..]);
+}
+
+#[test]
+fn first_strong_write_with_a_deadline_raises_the_node_format() {
+    let world = World::new();
+    let namespace = world.create("locks", strong(1));
+    let plain = Transaction::of(Operation::put("k".into(), "v".into()));
+    for (transaction, format) in [
+        (plain.clone(), 8),
+        (plain.with_idempotency_key("i".into()), 12),
+    ] {
+        world
+            .node()
+            .prepare_strong(1, &namespace, Transact(transaction), None, Time::ZERO)
+            .unwrap();
+        let system = world.node().engine().keyspace("system").unwrap();
+        let identity = system.get(b"identity").unwrap().unwrap();
+        assert!(identity.starts_with(format!(r#"{{"format":{format},"#).as_bytes()));
+    }
 }
 
 #[test]
