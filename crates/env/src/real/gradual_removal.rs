@@ -179,12 +179,17 @@ mod tests {
     fn names_go_at_once_and_the_thread_ends_after_the_last_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("table");
-        for _ in 0..64 {
+        for _ in 0..2 * FILES_MAX {
             File::create_new(&path)
                 .unwrap()
                 .set_len(2 * STEP_LEN)
                 .unwrap();
             remove(&path).unwrap();
+            assert!(
+                queue()
+                    .as_ref()
+                    .is_none_or(|files| files.len() as u64 <= FILES_MAX)
+            );
         }
         assert_eq!(remove(&path).unwrap_err().kind(), io::ErrorKind::NotFound);
         while queue().is_some() {
