@@ -410,7 +410,9 @@ impl Batch {
         }
         bytes.extend_from_slice(&header);
         bytes.extend_from_slice(key);
-        bytes.extend_from_slice(prefix);
+        if !prefix.is_empty() {
+            bytes.extend_from_slice(prefix);
+        }
         for part in parts {
             bytes.extend_from_slice(part);
         }

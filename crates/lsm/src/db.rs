@@ -428,6 +428,12 @@ impl Db {
         self.inner.store.check_writable().err()
     }
 
+    /// Counts `bytes` of the application's own caches towards [`Options::memory_budget`], in place of the
+    /// previous figure. The block cache shrinks by that much, up to a quarter of the budget.
+    pub fn set_application_memory(&self, bytes: usize) {
+        self.inner.store.limits.budget.set_application(bytes);
+    }
+
     /// Checks that the store's directory has not been removed or replaced.
     ///
     /// Writes to a removed directory would be lost even if they were synced. In that case the store

@@ -29,7 +29,9 @@ use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
 use ringwood_protocol::region::RegionId;
 use ringwood_protocol::topology::View;
-use ringwood_strong::driver::{Configuration, Driver, Effect, Input, NamespaceOptions, Settings};
+use ringwood_strong::driver::{
+    ClientRequest, Configuration, Driver, Effect, Input, NamespaceOptions, Settings,
+};
 use ringwood_strong::group::DirectReads;
 use ringwood_strong::message::Frame;
 use ringwood_strong::model::Now;
@@ -285,6 +287,12 @@ impl Strong {
                 send(frame);
             }
         });
+    }
+
+    /// See [`Driver::request`].
+    #[inline]
+    pub fn request(&mut self, now: Now, request: ClientRequest) {
+        self.driver.request(now, request);
     }
 
     /// Returns the next effect to perform.

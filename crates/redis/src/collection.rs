@@ -44,6 +44,7 @@ use ringwood_strong::model::Kind;
 use ringwood_wire::{Reader, Writer};
 
 use self::expiry::Expired;
+pub use self::links::branch_cache_memory;
 use self::node::{Entry, LEN_MAX, Node, Value};
 use self::order::Order;
 use self::rows::Pages;

@@ -60,6 +60,7 @@ impl Command {
 
     /// Returns the keys that the command may read or write. A key can occur more than once. If the
     /// number of keys is invalid, the command fails when it runs, and this omits those keys.
+    #[inline]
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
         let args = &self.args[..];
         let (single, many, step) = match self.spec.keys {

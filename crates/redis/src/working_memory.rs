@@ -9,8 +9,6 @@ use ringwood_strong::model::Error;
 
 /// The bytes that a command may read without a reservation, so that small commands are never refused.
 pub(crate) const FREE_LEN: usize = 4 << 20;
-/// The limit on the decoded branches that all commands share, in bytes. Like `FREE_LEN`, it needs no reservation.
-pub(crate) const BRANCH_CACHE_LEN: usize = 1 << 20;
 /// Reservations grow in steps of this many bytes.
 const STEP_LEN: usize = 64 << 10;
 

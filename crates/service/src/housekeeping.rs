@@ -14,11 +14,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringwood_node::TimeInUse;
+use ringwood_redis::collection::branch_cache_memory;
 use tokio::time::MissedTickBehavior;
 
 use crate::admin::plan_growth;
 use crate::backend::Backend;
-use crate::task::{Task, spawn_blocking};
+use crate::task::{Task, spawn_blocking, when_woken};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -31,14 +32,14 @@ pub(crate) async fn run(backend: &Backend) {
         }
     };
     tokio::select! {
-        () = sweep(backend) => {}
-        () = healing::run(backend) => {}
-        () = share_quotas => {}
-        () = eviction::run(backend) => {}
-        () = plan_growth(backend) => {}
-        () = backend.replication.disk_monitor.run() => {}
-        () = backend.replication.run_scheduler() => {}
-        () = probe_driver(backend) => {}
+        () = when_woken(sweep(backend)) => {}
+        () = when_woken(healing::run(backend)) => {}
+        () = when_woken(share_quotas) => {}
+        () = when_woken(eviction::run(backend)) => {}
+        () = when_woken(plan_growth(backend)) => {}
+        () = when_woken(backend.replication.disk_monitor.run()) => {}
+        () = when_woken(backend.replication.run_scheduler()) => {}
+        () = when_woken(probe_driver(backend)) => {}
     }
 }
 
@@ -71,6 +72,7 @@ async fn sweep(backend: &Backend) {
         let node = backend.node.clone();
         let sweep = move || {
             node.engine().check_directory();
+            node.engine().set_application_memory(branch_cache_memory());
             node.maintenance().sweep(node.now());
             time_in_use.refresh(&node);
             time_in_use

@@ -34,6 +34,7 @@ use crate::internals::Internals;
 use crate::operations::{GuardedStrong, Keys};
 use crate::runtime::{Member, ReplicationDriver};
 use crate::task::spawn_blocking_on;
+use crate::task::when_woken;
 use crate::telemetry::history::RequestCounts;
 use crate::tls::ClientTls;
 use crate::trace::{Finished, Trace, Tracer};
@@ -121,10 +122,10 @@ impl Service {
     pub fn run_housekeeping(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             tokio::join!(
-                housekeeping::run(&self.backend),
-                housekeeping::reclaim::run(&self.backend, &self.backups),
-                self.redis().announce_expiries(),
-                self.redis().follow_peers(),
+                when_woken(housekeeping::run(&self.backend)),
+                when_woken(housekeeping::reclaim::run(&self.backend, &self.backups)),
+                when_woken(self.redis().announce_expiries()),
+                when_woken(self.redis().follow_peers()),
             );
         })
     }

@@ -288,6 +288,13 @@ impl Driver {
         }
     }
 
+    /// Handles an [`Input::Request`], without moving the request into an input first.
+    #[inline]
+    pub fn request(&mut self, now: Now, request: ClientRequest) {
+        self.begin(now);
+        self.clients.start(self.now, request, &mut self.calls);
+    }
+
     /// Runs the timers that are due, and turns the inputs since the last turn into effects.
     ///
     /// This suits an owner that runs the whole node on one thread. Other owners call the three steps:

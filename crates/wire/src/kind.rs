@@ -28,6 +28,13 @@ macro_rules! kinds {
             /// All kinds that this build supports.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
+            const fn of_number(number: u16) -> Option<Self> {
+                match number {
+                    $($number => Some(Self::$name),)*
+                    _ => None,
+                }
+            }
+
             const fn row(self) -> (&'static str, Class, u16) {
                 match self {
                     $(Self::$name => (stringify!($name), Class::$class, $since),)*
@@ -188,11 +195,10 @@ impl Kind {
     /// affected.
     pub fn of(head: &Head, version: u16) -> Result<Self, NotUnderstood> {
         let (kind, since) = (head.kind, head.since);
-        let known = Self::ALL.iter().find(|one| one.number() == kind);
-        match known {
+        match Self::of_number(kind) {
             Some(known) if known.since() == since && known.class() == head.class => {
                 if known.is_known_in(version) {
-                    Ok(*known)
+                    Ok(known)
                 } else {
                     Err(NotUnderstood::Newer {
                         kind,

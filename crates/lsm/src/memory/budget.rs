@@ -34,14 +34,17 @@ pub(crate) enum Consumer {
     LogBuffers,
     /// The I/O buffers of flushes and compactions.
     Compactions,
+    /// Memory outside the engine that the application has reported.
+    Application,
 }
 
 impl Consumer {
-    const ALL: [Self; 4] = [
+    const ALL: [Self; 5] = [
         Self::Memtables,
         Self::OpenTables,
         Self::LogBuffers,
         Self::Compactions,
+        Self::Application,
     ];
 
     /// The name used in statistics.
@@ -51,6 +54,7 @@ impl Consumer {
             Self::OpenTables => "open_tables",
             Self::LogBuffers => "log_buffers",
             Self::Compactions => "compactions",
+            Self::Application => "application",
         }
     }
 }
@@ -92,6 +96,11 @@ impl MemoryBudget {
         reservation
     }
 
+    /// Replaces the application's reservation. Memtables need the rest, so at most a quarter counts.
+    pub(crate) fn set_application(&self, bytes: usize) {
+        self.change(Consumer::Application, |_| bytes.min(self.total / 4));
+    }
+
     pub(crate) const fn total(&self) -> usize {
         self.total
     }
@@ -113,10 +122,10 @@ impl MemoryBudget {
         self.total / FLOOR_SHARE
     }
 
-    fn change(&self, consumer: Consumer, from: usize, to: usize) {
+    fn change(&self, consumer: Consumer, new: impl FnOnce(usize) -> usize) {
         let mut reserved = self.reserved.lock().expect("adapting does not panic");
         let of_consumer = &mut reserved[consumer as usize];
-        *of_consumer = *of_consumer - from + to;
+        *of_consumer = new(*of_consumer);
         let rest = self.total.saturating_sub(reserved.iter().sum());
         self.cache.set_capacity(rest.max(self.floor()));
     }
@@ -145,7 +154,8 @@ impl Reservation {
 
     pub(crate) fn set(&mut self, bytes: usize) {
         if bytes != self.bytes {
-            self.budget.change(self.consumer, self.bytes, bytes);
+            self.budget
+                .change(self.consumer, |sum| sum - self.bytes + bytes);
             self.bytes = bytes;
         }
     }
@@ -198,6 +208,16 @@ mod tests {
     impl Resizable for Capacity {
         fn set_capacity(&self, bytes: usize) {
             self.0.store(bytes, Relaxed);
+        }
+    }
+
+    #[test]
+    fn application_memory_replaces_its_previous_figure_and_takes_at_most_a_quarter() {
+        let cache = Arc::new(Capacity::default());
+        let budget = MemoryBudget::new(1600, Arc::clone(&cache) as Arc<dyn Resizable>);
+        for (bytes, capacity) in [(100, 1500), (50, 1550), (usize::MAX, 1200), (0, 1600)] {
+            budget.set_application(bytes);
+            assert_eq!(cache.0.load(Relaxed), capacity);
         }
     }
 

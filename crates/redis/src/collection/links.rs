@@ -1,30 +1,19 @@
 //! [`Links`]: the children of a branch in their stored form, with an index and their totals.
-//!
-//! Every command on a large collection reads the same few branches. A small cache therefore shares their
-//! decoded form between commands. A hit compares all stored bytes, so the cache needs no invalidation: it
-//! cannot return the branch of another key, of an undone command or of a deposed leader.
 
-use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard};
+mod cache;
+
+use std::sync::Arc;
 
 use ringwood_wire::{Reader, Writer};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::leaf::{RowId, read_key, read_number, write_number};
-use crate::working_memory::BRANCH_CACHE_LEN;
+pub use cache::branch_cache_memory;
+use cache::{SLOT_LEN, slot};
 
 /// The maximum number of entries in a tree. It keeps sums of counts far from an overflow.
 pub(super) const LEN_MAX: u64 = 1 << 48;
 /// The bytes that a child counts towards the size of its parent, in addition to its key.
 const CHILD_OVERHEAD: usize = 12;
-
-/// Decoding fewer children costs less than a lookup.
-const CACHED_COUNT_MIN: usize = 12;
-/// The bytes that choose a slot. They exclude the first and the last children, which change most often.
-const HASHED: Range<usize> = 9..30;
-const SLOTS: usize = 256;
-
-static CACHE: [Mutex<Option<Arc<Links>>>; SLOTS] = [const { Mutex::new(None) }; SLOTS];
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Links {
@@ -174,9 +163,13 @@ impl Links {
             .map_or(self.bytes.len(), |span| span.start)
     }
 
+    /// Returns the allocated memory, in bytes.
+    pub(super) const fn allocated(&self) -> usize {
+        size_of::<Self>() + self.bytes.capacity() + self.spans.capacity() * size_of::<Span>()
+    }
+
     fn remember(self: &Arc<Self>) {
-        let allocated = self.bytes.capacity() + self.spans.capacity() * size_of::<Span>();
-        if allocated <= BRANCH_CACHE_LEN / SLOTS
+        if self.allocated() <= SLOT_LEN
             && let Some(mut slot) = slot(&self.bytes, self.count())
         {
             *slot = Some(Arc::clone(self));
@@ -208,14 +201,6 @@ pub(super) const fn link_size(key: &[u8]) -> usize {
     key.len() + CHILD_OVERHEAD
 }
 
-/// Locks the slot for the `count` children with which `bytes` starts, unless another thread has it.
-fn slot(bytes: &[u8], count: usize) -> Option<MutexGuard<'static, Option<Arc<Links>>>> {
-    let hashed = bytes.get(HASHED).filter(|_| count >= CACHED_COUNT_MIN)?;
-    CACHE[usize::from(xxh3_64(hashed).to_le_bytes()[0])]
-        .try_lock()
-        .ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -245,6 +230,7 @@ mod tests {
         };
         assert!(is_shared(&stored(4, 1)));
         assert!(!is_shared(&stored(1000, 1)));
+        assert!((1..=1 << 20).contains(&branch_cache_memory()));
     }
 
     #[test]

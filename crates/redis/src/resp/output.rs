@@ -39,6 +39,7 @@ impl Output {
                 self.seal_tail();
                 self.push_chunk(bytes);
             }
+            Reply::Encoded(bytes) => self.tail.extend_from_slice(&bytes),
             reply => reply.encode(protocol, &mut self.tail),
         }
         if self.tail.len() >= TAIL_LEN_MAX && !self.is_tail_large {

@@ -9,4 +9,3 @@ pub(crate) mod response_body;
 pub(crate) mod response_budget;
 mod socket;
 mod timeouts;
-pub(crate) mod when_woken;

@@ -22,6 +22,7 @@ use ringwood_service::admission::GaugeGuard;
 use ringwood_service::encryption::KeyFiles;
 use ringwood_service::network::AllowList;
 use ringwood_service::runtime::{Member, ReplicationDriver};
+use ringwood_service::task::when_woken;
 use ringwood_service::threads::movable;
 use ringwood_service::tls::{ClientProtocol as Protocol, Stream};
 use tokio::net::{TcpListener, TcpStream};
@@ -173,7 +174,7 @@ impl Server {
         let limit = self.app.limits.connections.min(Semaphore::MAX_PERMITS);
         let permits = Arc::new(Semaphore::new(limit));
         tokio::select! {
-            () = shutdown => {}
+            () = when_woken(shutdown) => {}
             () = self.run(&permits) => {}
         }
         drop(self.listeners);
@@ -208,9 +209,9 @@ impl Server {
             tokio::select! {
                 never = self.accept(&self.listeners.http, Protocol::Http, permits) => match never {},
                 Some(never) = accept_resp => match never {},
-                () = self.app.service.run_housekeeping() => {}
-                () = self.app.service.record_history(|| self.app.metrics.request_counts()) => {}
-                () = self.app.admin.run_jobs() => {}
+                () = when_woken(self.app.service.run_housekeeping()) => {}
+                () = when_woken(self.app.service.record_history(|| self.app.metrics.request_counts())) => {}
+                () = when_woken(self.app.admin.run_jobs()) => {}
             }
         })
     }

@@ -24,6 +24,7 @@ use ringwood_redis::script;
 use ringwood_redis::session::Request;
 use ringwood_service::admission::{Deadline, Reservation, Tenant};
 use ringwood_service::data::redis::{Blocked, Connection, Control, Flow, Snapshot};
+use ringwood_service::task::when_woken;
 use ringwood_service::{Stage, threads};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -33,7 +34,6 @@ use tokio::time::{Instant, sleep};
 use super::transport::{End, Transport, request_len_max};
 use crate::http::app::App;
 use crate::http::transport::response_budget::SMALL_LEN_MAX;
-use crate::http::transport::when_woken::when_woken;
 
 /// The reply that a connection beyond the limit gets before it sends a request.
 pub(crate) const OVERLOAD_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";

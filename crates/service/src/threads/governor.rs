@@ -4,7 +4,6 @@
 //! They gather again only after a calm second, because each move of a connection costs system calls. An
 //! idle node stays spread, so the governor needs no timer then.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -35,19 +34,19 @@ pub(super) enum Cause {
 }
 
 /// Governs until the runtime ends. Without `has_spare_cores`, load alone never spreads the tasks.
-pub(super) async fn run(solo: Arc<Solo>, has_spare_cores: bool) {
+pub(super) async fn run(solo: &'static Solo, has_spare_cores: bool) {
     loop {
         solo.activity.notified().await;
         if !solo.probe.is_blocked() {
             solo.set_gathered(true);
-            let cause = watch(&solo, has_spare_cores).await;
+            let cause = watch(solo, has_spare_cores).await;
             solo.set_gathered(false);
             tracing::trace!(?cause, "requests leave the solo thread");
             if cause == Cause::Idle {
                 continue;
             }
         }
-        while !is_calm(&solo).await && has_spare_cores {}
+        while !is_calm(solo).await && has_spare_cores {}
     }
 }
 

@@ -7,13 +7,12 @@ use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::panic::resume_unwind;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use futures_util::task::AtomicWaker;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -31,13 +30,14 @@ struct Movable<T> {
     relay: Arc<Relay>,
     /// Wakes `relay`.
     waker: Waker,
+    /// A copy of the waker in `relay`, which changes only when the future moves.
+    task: Waker,
     polls: u64,
     sampled_at: Instant,
 }
 
 /// Forwards wake-ups to the task that has polled the future last.
-#[derive(Default)]
-struct Relay(AtomicWaker);
+struct Relay(RwLock<Waker>);
 
 /// A future on the solo thread. Dropping this drops the future.
 struct Loan<T> {
@@ -48,12 +48,16 @@ struct Loan<T> {
 }
 
 /// Runs `future` to its end, on the side that the governor chooses.
-pub(super) async fn run<T: Send + 'static>(solo: Arc<Solo>, future: BoxFuture<'static, T>) -> T {
-    let relay = Arc::<Relay>::default();
+pub(super) async fn run<T: Send + 'static>(
+    solo: &'static Solo,
+    future: BoxFuture<'static, T>,
+) -> T {
+    let relay = Arc::new(Relay(RwLock::new(Waker::noop().clone())));
     let mut movable = Movable {
         future,
         waker: Arc::clone(&relay).into(),
         relay,
+        task: Waker::noop().clone(),
         polls: 0,
         sampled_at: Instant::now(),
     };
@@ -64,13 +68,13 @@ pub(super) async fn run<T: Send + 'static>(solo: Arc<Solo>, future: BoxFuture<'s
             poll_fn(
                 |context| match movable.polls >= settled && solo.is_gathered.load(Relaxed) {
                     true => Poll::Ready(None),
-                    false => movable.poll(&solo, context).map(Some),
+                    false => movable.poll(solo, context).map(Some),
                 },
             );
         if let Some(output) = in_pool.await {
             return output;
         }
-        movable = match Loan::start(&solo, movable).finish(&solo).await {
+        movable = match Loan::start(solo, movable).finish(solo).await {
             Continue(returned) => returned,
             Break(output) => return output,
         };
@@ -86,7 +90,12 @@ impl<T> Movable<T> {
                 solo.activity.notify_one();
             }
         }
-        self.relay.0.register(context.waker());
+        if !self.task.will_wake(context.waker()) {
+            // ORDER: the poll below makes up for a wake-up that went to the previous task.
+            self.task.clone_from(context.waker());
+            let mut relayed = self.relay.0.write().unwrap_or_else(PoisonError::into_inner);
+            relayed.clone_from(&self.task);
+        }
         self.future
             .poll_unpin(&mut Context::from_waker(&self.waker))
     }
@@ -94,24 +103,25 @@ impl<T> Movable<T> {
 
 impl Wake for Relay {
     fn wake(self: Arc<Self>) {
-        self.0.wake();
+        self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.0.wake();
+        let task = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        task.wake_by_ref();
     }
 }
 
 impl<T: Send + 'static> Loan<T> {
-    fn start(solo: &Arc<Solo>, movable: Movable<T>) -> Self {
+    fn start(solo: &'static Solo, movable: Movable<T>) -> Self {
         let slot = Arc::new(Mutex::new(Some(movable)));
-        let (borrowed, host) = (Arc::clone(&slot), Arc::clone(solo));
+        let borrowed = Arc::clone(&slot);
         let borrower = solo.thread.spawn(poll_fn(move |context| {
             let mut slot = borrowed.lock().unwrap_or_else(PoisonError::into_inner);
             let Some(movable) = &mut *slot else {
                 return Poll::Ready(None);
             };
-            let output = ready!(host.host(|| movable.poll(&host, context)));
+            let output = ready!(solo.host(|| movable.poll(solo, context)));
             *slot = None;
             Poll::Ready(Some(output))
         }));

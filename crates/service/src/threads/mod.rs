@@ -28,11 +28,11 @@ mod socket;
 mod tests;
 mod timer;
 
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::num::NonZeroUsize;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 use std::{io, mem};
@@ -48,11 +48,11 @@ pub use socket::MovableSocket;
 pub(crate) use timer::MovableTimer;
 
 /// The solo thread of this process. A program that embeds a node on its own runtime has none.
-static INSTALLED: OnceLock<Arc<Solo>> = OnceLock::new();
+static INSTALLED: OnceLock<&'static Solo> = OnceLock::new();
 
 thread_local! {
     /// Set while the solo thread polls a movable task. Tokio can give that role to another thread in between.
-    static CURRENT: RefCell<Option<Arc<Solo>>> = const { RefCell::new(None) };
+    static CURRENT: Cell<Option<&'static Solo>> = const { Cell::new(None) };
 }
 
 /// The runtimes of a node.
@@ -61,7 +61,7 @@ pub struct Threads {
     // ORDER: the solo thread ends first, because its tasks use the timers of the pool.
     solo_runtime: Runtime,
     pool: Runtime,
-    solo: Arc<Solo>,
+    solo: &'static Solo,
 }
 
 /// The state that the governor shares with the movable tasks.
@@ -92,10 +92,8 @@ impl Threads {
             .or_else(|| std::thread::available_parallelism().ok())
             .map_or(1, usize::from);
         let threads = Self::without_governor(count)?;
-        if INSTALLED.set(Arc::clone(&threads.solo)).is_ok() {
-            threads
-                .pool
-                .spawn(governor::run(Arc::clone(&threads.solo), count > 1));
+        if INSTALLED.set(threads.solo).is_ok() {
+            threads.pool.spawn(governor::run(threads.solo, count > 1));
         }
         Ok(threads)
     }
@@ -128,7 +126,8 @@ impl Threads {
             build("ringwood-pool", count.max(2))?,
         );
         let (nearby, requests) = mpsc::unbounded_channel();
-        let solo = Arc::new(Solo {
+        // A process has one, and each poll would otherwise change its reference count twice.
+        let solo: &'static Solo = Box::leak(Box::new(Solo {
             thread: solo_runtime.handle().clone(),
             pool: pool.handle().clone(),
             is_gathered: AtomicBool::new(false),
@@ -137,8 +136,8 @@ impl Threads {
             has_bulk_work: AtomicBool::new(false),
             probe: Probe::default(),
             nearby,
-        });
-        pool.spawn(loan::run(Arc::clone(&solo), nearby::run(requests).boxed()));
+        }));
+        pool.spawn(loan::run(solo, nearby::run(requests).boxed()));
         Ok(Self {
             solo_runtime,
             pool,
@@ -152,18 +151,18 @@ pub fn movable<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> BoxFuture<'static, T> {
     match INSTALLED.get() {
-        Some(solo) => loan::run(Arc::clone(solo), future.boxed()).boxed(),
+        Some(solo) => loan::run(solo, future.boxed()).boxed(),
         None => future.boxed(),
     }
 }
 
 /// Starts the task of one request. If the caller runs on the solo thread, so does that task until all spread.
 pub fn spawn_nearby(future: BoxFuture<'static, ()>) {
-    CURRENT.with_borrow(|current| match current {
+    match Solo::current() {
         // The send fails only if the runtime has ended.
         Some(solo) => drop(solo.nearby.send(future)),
         None => drop(tokio::spawn(future)),
-    });
+    }
 }
 
 /// Lets the other ready tasks of the solo thread run first. Unlike Tokio's `yield_now`, this does not poll the sockets.
@@ -198,24 +197,25 @@ pub(crate) fn is_gathered() -> bool {
 }
 
 impl Solo {
-    fn current() -> Option<Arc<Self>> {
-        CURRENT.with_borrow(Clone::clone)
+    #[inline]
+    fn current() -> Option<&'static Self> {
+        CURRENT.get()
     }
 
     #[inline]
     fn is_current() -> bool {
-        CURRENT.with_borrow(Option::is_some)
+        Self::current().is_some()
     }
 
     /// Runs one poll on the solo thread. The timers and tasks that it creates belong to the pool.
-    fn host<T>(self: &Arc<Self>, poll: impl FnOnce() -> T) -> T {
+    fn host<T>(&'static self, poll: impl FnOnce() -> T) -> T {
         struct Leave;
         impl Drop for Leave {
             fn drop(&mut self) {
                 CURRENT.set(None);
             }
         }
-        CURRENT.set(Some(Arc::clone(self)));
+        CURRENT.set(Some(self));
         let _guards = (Leave, self.probe.begin_poll(), self.pool.enter());
         poll()
     }

@@ -39,7 +39,7 @@ impl From<TcpStream> for MovableSocket {
 }
 
 impl MovableSocket {
-    #[inline]
+    #[inline(always)]
     fn poll<T>(
         &mut self,
         direction: Direction,
@@ -63,7 +63,7 @@ impl MovableSocket {
         self.is_on_solo = solo.is_some();
         self.waiters.iter().for_each(Waker::wake_by_ref);
         if let Some(stream) = self.stream.take() {
-            let _entered = solo.as_ref().map(|solo| solo.thread.enter());
+            let _entered = solo.map(|solo| solo.thread.enter());
             self.stream = Some(TcpStream::from_std(stream.into_std()?)?);
         }
         Ok(())

@@ -10,14 +10,14 @@ use tokio::time::{Instant, sleep, timeout};
 use super::governor::Cause;
 use super::*;
 
-fn with_threads(test: impl AsyncFnOnce(&Arc<Solo>)) {
+fn with_threads(test: impl AsyncFnOnce(&'static Solo)) {
     let threads = Threads::without_governor(2).unwrap();
-    let bounded = async { timeout(Duration::from_secs(120), test(&threads.solo)).await };
+    let bounded = async { timeout(Duration::from_secs(120), test(threads.solo)).await };
     threads.pool().block_on(bounded).expect("a task hangs");
 }
 
 /// Starts a movable task that responds to each byte with whether it runs on the solo thread.
-async fn start_responder(solo: &Arc<Solo>) -> (TcpStream, JoinHandle<()>) {
+async fn start_responder(solo: &'static Solo) -> (TcpStream, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap())
         .await
@@ -31,10 +31,7 @@ async fn start_responder(solo: &Arc<Solo>) -> (TcpStream, JoinHandle<()>) {
             socket.write_u8(Solo::is_current().into()).await.unwrap();
         }
     };
-    (
-        client,
-        tokio::spawn(loan::run(Arc::clone(solo), respond.boxed())),
-    )
+    (client, tokio::spawn(loan::run(solo, respond.boxed())))
 }
 
 async fn is_served_by_solo(client: &mut TcpStream) -> bool {
@@ -44,7 +41,7 @@ async fn is_served_by_solo(client: &mut TcpStream) -> bool {
 
 /// Starts a movable task that calls `action` once it has reached the solo thread.
 fn call_on_solo<T: Send + 'static>(
-    solo: &Arc<Solo>,
+    solo: &'static Solo,
     action: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
     let future = async {
@@ -53,7 +50,7 @@ fn call_on_solo<T: Send + 'static>(
         }
         action()
     };
-    tokio::spawn(loan::run(Arc::clone(solo), future.boxed()))
+    tokio::spawn(loan::run(solo, future.boxed()))
 }
 
 #[test]
@@ -127,13 +124,13 @@ fn governor_gathers_active_tasks_and_spreads_them_for_bulk_work() {
     with_threads(async |solo| {
         solo.has_bulk_work.store(true, Relaxed);
         assert_eq!(governor::watch(solo, true).await, Cause::BulkWork);
-        tokio::spawn(governor::run(Arc::clone(solo), false));
+        tokio::spawn(governor::run(solo, false));
         let active = async {
             while !Solo::is_current() {
                 yield_now().await;
             }
         };
-        loan::run(Arc::clone(solo), active.boxed()).await;
+        loan::run(solo, active.boxed()).await;
     });
 }
 

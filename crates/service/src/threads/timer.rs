@@ -16,7 +16,7 @@ pub(crate) struct MovableTimer {
 impl MovableTimer {
     pub(crate) fn new(deadline: Instant) -> Self {
         let solo = Solo::current();
-        let _entered = solo.as_ref().map(|solo| solo.thread.enter());
+        let _entered = solo.map(|solo| solo.thread.enter());
         Self {
             sleep: Box::pin(sleep_until(deadline)),
             is_on_solo: solo.is_some(),

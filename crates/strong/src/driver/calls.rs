@@ -348,12 +348,17 @@ impl Calls {
             if !self.outages.is_empty() {
                 self.end_outage(key);
             }
-            let call = self.calls.remove(&key)?;
-            if let Some(attempt) = call.attempt {
+            let Call {
+                attempt,
+                request,
+                group,
+                ..
+            } = self.calls.remove(&key)?;
+            if let Some(attempt) = attempt {
                 release(&self.forwarded, attempt);
             }
             self.results.push((key, result));
-            return call.request.needs_leader().then_some(call.group);
+            return request.needs_leader().then_some(group);
         }
         let call = self.calls.get_mut(&key)?;
         release(&self.forwarded, call.attempt.take()?);

@@ -21,6 +21,7 @@ use futures_util::future::{Either, select};
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper::{Request, Response};
+use ringwood_service::task::when_woken;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -33,7 +34,6 @@ use crate::http::transport::response_body::ResponseBody;
 use crate::http::transport::response_budget::ResponseBudget;
 use crate::http::transport::socket::{Socket, SocketHandle};
 use crate::http::transport::timeouts::{ConnectionMonitor, Verdict};
-use crate::http::transport::when_woken::when_woken;
 
 pub use ringwood_service::Stage;
 

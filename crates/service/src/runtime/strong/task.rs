@@ -199,7 +199,7 @@ impl Task {
                 Message::Request(request, reply, arrival, _) => {
                     self.sampler.add(now.monotonic, request.id, arrival);
                     self.replies.insert(request.id, reply);
-                    strong.handle(now, Input::Request(*request));
+                    strong.request(now, *request);
                 }
                 Message::Cancel(id) => {
                     self.replies.remove(&id);

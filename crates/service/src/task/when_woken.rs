@@ -2,7 +2,7 @@
 //!
 //! A connection waits for its timer and for the server's shutdown beside its requests. A plain
 //! `select!` would poll both whenever a request wakes the task, and polling the shutdown signal takes
-//! a lock that many connections share.
+//! a lock that many connections share. Likewise, a node's periodic jobs share a task with its listeners.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -20,7 +20,7 @@ struct Flag {
 }
 
 /// Waits for `future`, and skips the polls that other futures of the task have caused.
-pub(crate) async fn when_woken<F: Future>(future: F) -> F::Output {
+pub async fn when_woken<F: Future>(future: F) -> F::Output {
     let (mut future, mut flag) = (pin!(future), None::<Arc<Flag>>);
     poll_fn(|context| {
         flag.take_if(|flag| !flag.task.will_wake(context.waker()));
