@@ -1,5 +1,6 @@
 //! The simulator's command line, for example `cargo run -p ringwood-sim --release -- --seed 42`.
 
+use std::num::NonZeroUsize;
 use std::panic::catch_unwind;
 use std::process::ExitCode;
 
@@ -23,6 +24,9 @@ struct Arguments {
     /// Initial number of nodes, instead of the number drawn from the seed.
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..))]
     nodes: Option<u8>,
+    /// Give each node the lanes that it has with this many threads.
+    #[arg(long)]
+    threads: Option<NonZeroUsize>,
     /// Also run backups, prunes and restores. This changes the defaults to five nodes and 40
     /// seconds.
     #[arg(long)]
@@ -114,6 +118,7 @@ impl Arguments {
         }
         mix.tokens = self.tokens;
         mix.recovers = self.recover;
+        mix.threads = self.threads;
         mix.faults_for = self.seconds.map_or(mix.faults_for, |count| count * SECOND);
         mix.members = self.nodes.map_or(mix.members, usize::from);
         if !self.explain {

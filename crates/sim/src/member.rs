@@ -5,6 +5,7 @@ mod strong;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDisk};
@@ -62,6 +63,8 @@ pub(crate) struct Member {
     pub(crate) slow_syncs: SlowSyncs,
     /// The settings of the node's driver, in a run with a strong namespace.
     pub(crate) strong_settings: Option<driver::Settings>,
+    /// See [`Mix::threads`](crate::Mix::threads).
+    pub(crate) threads: Option<NonZeroUsize>,
     /// Whether the disk is an image in which the node is the only voter, and the node has not been
     /// readmitted yet. It may run a history of its own, which clients, operators and checks avoid.
     pub(crate) is_outgrown: bool,
@@ -197,6 +200,7 @@ impl Member {
             disk_stalled_until: 0,
             slow_syncs: SlowSyncs::default(),
             strong_settings: None,
+            threads: None,
             is_outgrown: false,
             is_rotten: false,
             heals: false,
@@ -266,7 +270,7 @@ impl Member {
         self.generations.push(cluster.generation());
         let random = &self.config.engine.random;
         let strong = (self.strong_settings)
-            .map(|settings| StrongHost::new(&node, settings, random.next_u64()));
+            .map(|settings| StrongHost::new(&node, settings, self.threads, random.next_u64()));
         self.up = Some(Up {
             healer: self.heals.then(|| Healer::new(&node)),
             node,

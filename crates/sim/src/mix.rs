@@ -9,6 +9,7 @@ mod strong;
 
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::ConflictPolicy;
+use std::num::NonZeroUsize;
 
 use crate::queue::{MILLI, Moment, SECOND};
 
@@ -111,6 +112,8 @@ pub struct Mix {
     pub reshapes: bool,
     /// Whether each site loses two nodes at the end, and the survivors form a new cluster.
     pub recovers: bool,
+    /// The threads of each node, and thus its lanes of each kind. `None` leaves the choice to the run.
+    pub threads: Option<NonZeroUsize>,
     /// Number of zones; 0 for none.
     pub zones: u64,
     /// Whether nodes have different weights.
@@ -414,6 +417,7 @@ impl Mix {
             outage_every: often(&random, 0.5, 5 * SECOND, 20 * SECOND),
             ownerless_siblings: false,
             recovers: false,
+            threads: None,
             backups: false,
             store_failures: 0.0,
             tokens: false,

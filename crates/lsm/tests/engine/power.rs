@@ -23,6 +23,8 @@ use crate::oracle::coverage::Coverage;
 use crate::oracle::draw::skewed;
 
 const WRITERS: usize = 4;
+/// The numbers of background threads, which the seeds use in turn.
+const THREADS: [usize; 4] = [1, 2, 3, 8];
 /// The maximum number of writes per writer before the power fails.
 const WRITES_MAX: u64 = 300;
 /// The number of power failures per store.
@@ -76,7 +78,7 @@ impl Machine {
             memory_budget: 1 << 20,
             memtable_len: Some(*random.pick(&[4 << 10, 16 << 10, 64 << 10])),
             log_segment_len: *random.pick(&[16 << 10, 64 << 10]),
-            threads: 1 + random.index(3),
+            threads: THREADS[usize::try_from(seed).unwrap() % THREADS.len()],
             disk: Arc::new(disk.clone()),
             ..Options::new("store")
         };

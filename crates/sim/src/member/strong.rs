@@ -41,10 +41,16 @@ struct Lane {
 }
 
 impl StrongHost {
-    /// Creates a random number of lanes.
-    pub(crate) fn new(node: &Node, settings: Settings, seed: u64) -> Self {
+    /// Creates `count` lanes, or a random number of them.
+    pub(crate) fn new(
+        node: &Node,
+        settings: Settings,
+        count: Option<NonZeroUsize>,
+        seed: u64,
+    ) -> Self {
         let random = SeededRandom::new(seed);
-        let count = NonZeroUsize::MIN.saturating_add(random.index(LANES_MAX));
+        let count =
+            count.unwrap_or_else(|| NonZeroUsize::MIN.saturating_add(random.index(LANES_MAX)));
         let lanes = Strong::new_lanes(node, settings, count).into_iter();
         let lane = |strong| Lane {
             strong,

@@ -29,7 +29,7 @@ use crate::world::requester::{Outcome, Requester, is_intent_task, is_task_reques
 use crate::world::state::Sim;
 use crate::world::{CALL_TIMEOUT, Event, Message};
 
-/// The number of lanes of a node.
+/// The default number of lanes of a node.
 const LANES: usize = 2;
 /// The longest time from an input to its turn, in microseconds.
 const TURN_DELAY_MAX: Moment = 200;
@@ -100,7 +100,10 @@ impl DataPlane {
         if request.is_finished() {
             return;
         }
-        let lane = (at, sim.random.index(LANES));
+        let lane = (
+            at,
+            sim.random.index(sim.mix.threads.map_or(LANES, usize::from)),
+        );
         self.lanes.lanes.entry(lane).or_default();
         self.lane_input(sim, lane, LaneInput::Start(request));
         if owner.may_disconnect(op) && has_lane_fault(sim) {

@@ -66,6 +66,7 @@ impl Nodes {
             }
             let has_wan = mix.regions.is_some();
             member.strong_settings = mix.strong.map(|strong| strong.settings(at, has_wan));
+            member.threads = mix.threads;
             member
         };
         let machines = mix.members + mix.spares + mix.coordinators;
