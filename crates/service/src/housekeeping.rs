@@ -19,7 +19,8 @@ use tokio::time::MissedTickBehavior;
 
 use crate::admin::plan_growth;
 use crate::backend::Backend;
-use crate::task::{Task, spawn_blocking, when_woken};
+use crate::task::{Task, spawn_blocking};
+use crate::threads::when_woken;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

@@ -34,8 +34,8 @@ use crate::internals::Internals;
 use crate::operations::{GuardedStrong, Keys};
 use crate::runtime::{Member, ReplicationDriver};
 use crate::task::spawn_blocking_on;
-use crate::task::when_woken;
 use crate::telemetry::history::RequestCounts;
+use crate::threads::when_woken;
 use crate::tls::ClientTls;
 use crate::trace::{Finished, Trace, Tracer};
 

@@ -3,8 +3,6 @@
 //! Tokio compiles that code again for each type of future, closure and result. These wrappers erase
 //! the types, which costs up to two allocations per task. Requests for data use Tokio directly.
 
-mod when_woken;
-
 use std::any::Any;
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -15,8 +13,6 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
-
-pub use when_woken::when_woken;
 
 /// How long an idle blocking thread should stay. Tokio uses these threads in turn, so with a long time a
 /// steady load keeps all threads of an earlier burst, each with megabytes of freed memory.

@@ -121,6 +121,12 @@ fn render_topology(summary: &ClusterReply, page: &mut Page) {
         "Epoch of the latest topology change known to this node.",
         summary.epoch,
     );
+    page.single(
+        "ringwood_cluster_upgrade_held",
+        "gauge",
+        "1 while an upgrade is held, which keeps the features of later releases off.",
+        u8::from(summary.upgrade_held),
+    );
     for (name, help, value) in [
         (
             "ringwood_cluster_partitions_under_replicated",

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use figment::error::Kind;
 
 use super::keys::closest;
+use super::ranges::numbers;
+use super::schema::Raw;
 
 /// An invalid configuration. The node was not started.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +68,7 @@ pub(super) fn explain(error: &figment::Error) -> ConfigError {
         }
         Kind::InvalidType(found, expected) | Kind::InvalidValue(found, expected) => {
             let expected = match expected.as_str() {
-                "u8" | "u32" | "usize" => "a whole number in the range of the key",
+                "u8" | "u32" | "usize" => &whole_number(&path),
                 "a boolean" => "true or false",
                 other => other,
             };
@@ -81,5 +83,14 @@ pub(super) fn explain(error: &figment::Error) -> ConfigError {
         key: path,
         origin,
         why,
+    }
+}
+
+/// Describes the values of a numeric `key`.
+fn whole_number(key: &str) -> String {
+    let mut defaults = Raw::default();
+    match numbers(&mut defaults).iter().find(|one| one.key == key) {
+        Some(range) => format!("a whole number ({range})"),
+        None => "a whole number".to_owned(),
     }
 }

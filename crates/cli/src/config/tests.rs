@@ -94,6 +94,14 @@ fn partition_count_must_be_a_power_of_two() {
 }
 
 #[test]
+fn malformed_number_is_reported_with_the_range_of_its_key() {
+    for bad in ["threads=-1", "threads=auto"] {
+        let error = set(&[bad]).err().unwrap().to_string();
+        assert!(error.contains("a whole number (0 to 1024)"), "{error}");
+    }
+}
+
+#[test]
 fn log_segment_must_hold_the_topology_of_all_partitions() {
     let check = |segment| set(&["cluster.partitions=4096", segment]).unwrap().check();
     assert!(check("storage.log_segment_len=4MiB").is_ok());

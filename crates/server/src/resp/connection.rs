@@ -24,7 +24,7 @@ use ringwood_redis::script;
 use ringwood_redis::session::Request;
 use ringwood_service::admission::{Deadline, Reservation, Tenant};
 use ringwood_service::data::redis::{Blocked, Connection, Control, Flow, Snapshot};
-use ringwood_service::task::when_woken;
+use ringwood_service::threads::when_woken;
 use ringwood_service::{Stage, threads};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;

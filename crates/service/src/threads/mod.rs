@@ -14,6 +14,7 @@
 //! | `nearby` | Runs the short tasks that movable tasks start |
 //! | `probe` | Shows the governor the state of the solo thread |
 //! | `socket`, `timer` | Make a socket or the timer of a lane follow its task |
+//! | `when_woken` | Skips the polls of a future that the rest of its task has caused |
 //!
 //! # Invariant
 //! - `threads-1`: a blocked solo thread keeps only the movable task that blocks it. The pool takes the
@@ -27,6 +28,7 @@ mod socket;
 #[cfg(test)]
 mod tests;
 mod timer;
+mod when_woken;
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -46,6 +48,7 @@ use crate::task::THREAD_KEEP_ALIVE;
 use probe::Probe;
 pub use socket::MovableSocket;
 pub(crate) use timer::MovableTimer;
+pub use when_woken::when_woken;
 
 /// The solo thread of this process. A program that embeds a node on its own runtime has none.
 static INSTALLED: OnceLock<&'static Solo> = OnceLock::new();

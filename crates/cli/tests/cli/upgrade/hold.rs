@@ -46,6 +46,7 @@ fn flag_holds_an_existing_standalone_node() {
 fn assert_held_and_finish(node: &Server, protocol: u64) {
     assert_eq!(state(node), (true, protocol));
     node.run(&["status"]).assert_stdout("Upgrades are held");
+    assert_eq!(held_gauge(node), "1");
     node.run(&PROTECT).assert_stderr(REMEDY);
     // On a loaded machine, a member may respond too late.
     wait_until("the upgrade is finished", || {
@@ -54,6 +55,16 @@ fn assert_held_and_finish(node: &Server, protocol: u64) {
     let (is_held, raised) = state(node);
     assert!(!is_held && raised > protocol);
     node.run(&PROTECT).assert_ok();
+    assert_eq!(held_gauge(node), "0");
+}
+
+fn held_gauge(node: &Server) -> String {
+    let response = ureq::get(format!("{}/metrics", node.url)).call();
+    let page = response.unwrap().body_mut().read_to_string().unwrap();
+    let value = page
+        .lines()
+        .find_map(|line| line.strip_prefix("ringwood_cluster_upgrade_held "));
+    value.unwrap().to_owned()
 }
 
 /// Returns whether upgrades are held, and the recorded protocol.

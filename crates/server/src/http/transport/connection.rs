@@ -21,7 +21,7 @@ use futures_util::future::{Either, select};
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper::{Request, Response};
-use ringwood_service::task::when_woken;
+use ringwood_service::threads::when_woken;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};

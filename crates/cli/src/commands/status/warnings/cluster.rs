@@ -249,7 +249,7 @@ fn upgrade_held(now: &Reading) -> Option<Warning> {
         severe: false,
         message: format!(
             "Upgrades are held at peer protocol {}, so the features of later protocols stay off. \
-             The hold does not keep the way back to an earlier protocol.",
+             You can roll back to the release that introduced this protocol, but no further.",
             cluster.peer_protocol
         ),
         action: "Once every node runs the new release and you no longer need to roll back, run \
