@@ -122,7 +122,7 @@ impl Service {
     pub fn run_housekeeping(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             tokio::join!(
-                when_woken(housekeeping::run(&self.backend)),
+                when_woken(Box::pin(housekeeping::run(&self.backend))),
                 when_woken(housekeeping::reclaim::run(&self.backend, &self.backups)),
                 when_woken(self.redis().announce_expiries()),
                 when_woken(self.redis().follow_peers()),

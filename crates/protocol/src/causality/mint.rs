@@ -109,6 +109,9 @@ impl CausalState {
         let stay: Vec<Dot> = stay.filter(|&dot| !past.covers(dot)).collect();
         if is_long(&past, held) {
             self.compact_history(&mut past, &stay);
+            if self.would_outgrow_reads(&past, held, last) {
+                return Err(NotMinted::ContextTooLong);
+            }
         }
         if self.planted.has(Plant::PastNotTransitive) {
             past = CausalHistory::new();
@@ -123,6 +126,24 @@ impl CausalState {
             return Err(NotMinted::TooManySiblings);
         }
         Ok(past)
+    }
+
+    /// Returns whether a version with `past` would make the context of a read too long for any write.
+    ///
+    /// A read folds the dots of an origin only up to its newest sibling. Superseding that sibling at
+    /// another origin can thus lengthen the context. A client that reads first avoids this.
+    fn would_outgrow_reads(&self, past: &CausalHistory, held: &Object, last: u64) -> bool {
+        let mut surviving = held.clone();
+        surviving.retain(|one| !past.covers(one.dot()));
+        let mut read = surviving.context();
+        read.merge(past);
+        read.add_all_to(Dot {
+            incarnation: self.incarnation,
+            counter: last + 1,
+        });
+        !surviving.siblings().is_empty()
+            && read.len() > CausalHistory::DOTS_MAX
+            && held.context().len() <= CausalHistory::DOTS_MAX
     }
 
     /// Compacts the single dots of this incarnation into one version vector entry.
@@ -280,6 +301,26 @@ mod tests {
             }
             assert_eq!(object.siblings().len(), writers);
         }
+    }
+
+    #[test]
+    fn context_of_a_read_stays_usable_after_the_origin_of_long_chains_is_lost() {
+        // This idle sibling prevents the compaction of both chains.
+        let (mut object, _) = put_at(1, &Object::new(), CausalHistory::new(), 1);
+        let mut contexts = [CausalHistory::new(), CausalHistory::new()];
+        for counter in 2..1100 {
+            contexts.rotate_left(1);
+            (object, contexts[0]) = put_at(1, &object, contexts[0].clone(), counter);
+        }
+        let [first, second] = contexts;
+        let (object, _) = put_at(2, &object, first, 1);
+        let clocks = CausalState::new(Incarnation::new(2), DotSet::new(), DotSet::new());
+        assert_eq!(
+            clocks.past(Some(second), &object, false, 1).err(),
+            Some(NotMinted::ContextTooLong)
+        );
+        let (object, _) = put_at(2, &object, object.context(), 2);
+        assert_eq!(object.siblings().len(), 1);
     }
 
     /// One client keeps writing with the context of its last response, while another client's

@@ -21,7 +21,7 @@ struct Flag {
 
 /// Waits for `future`, and skips the polls that other futures of the task have caused.
 ///
-/// `future` must not use a [`MovableSocket`](super::MovableSocket), which needs a poll after each move.
+/// `future` must not depend on those polls, as a movable socket or timer and a periodically polled deadline do.
 pub async fn when_woken<F: Future>(future: F) -> F::Output {
     let (mut future, mut flag) = (pin!(future), None::<Arc<Flag>>);
     poll_fn(|context| {

@@ -191,13 +191,12 @@ impl<'a> Connection<'a> {
             request_id: &request_id,
         };
         let is_allowed = |command: &Command| {
+            let (principal, operation) = (&caller.principal, access::operation(command.spec()));
+            if principal.scope().is_none() {
+                return policy::decide_by_role(principal, operation).is_ok();
+            }
             let target = access::target(command, self.session.database());
-            policy::decide(
-                &caller.principal,
-                access::operation(command.spec()),
-                &target,
-            )
-            .is_ok()
+            policy::decide(principal, operation, &target).is_ok()
         };
         let is_plain = |request: &mut Request| {
             self.session.can_pipeline(request) && request.as_ref().is_ok_and(is_allowed)
