@@ -266,7 +266,7 @@ impl Driver {
     pub fn handle(&mut self, now: Now, input: Input) {
         self.begin(now);
         match input {
-            Input::Request(request) => self.clients.start(self.now, request, &mut self.calls),
+            Input::Request(request) => self.request(now, request),
             Input::Cancel(id) => self.clients.cancel(id, &mut self.calls),
             Input::Frame {
                 from,

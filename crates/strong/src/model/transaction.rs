@@ -213,9 +213,7 @@ impl Transaction {
     #[must_use]
     pub fn size(&self) -> usize {
         const PART_LEN: usize = 64;
-        if let ([], [only], []) = (&self.conditions[..], &self.then[..], &self.otherwise[..]) {
-            return only.size() + PART_LEN;
-        }
+
         let conditions = self.conditions.iter().map(Condition::size);
         let operations = self.operations().map(Operation::size);
         conditions.chain(operations).map(|len| len + PART_LEN).sum()
