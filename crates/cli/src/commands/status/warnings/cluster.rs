@@ -249,7 +249,8 @@ fn upgrade_held(now: &Reading) -> Option<Warning> {
         severe: false,
         message: format!(
             "Upgrades are held at peer protocol {}, so the features of later protocols stay off. \
-             You can roll back to the release that introduced this protocol, but no further.",
+             A rollback cannot go further than the release that introduced this protocol. \
+             The upgrade guide lists its other limits.",
             cluster.peer_protocol
         ),
         action: "Once every node runs the new release and you no longer need to roll back, run \
