@@ -146,6 +146,11 @@ impl Responses {
         let clear_in = active.try_fold(topology.epoch(), |least, node| {
             clear(node.id).map(|(_, epoch)| least.min(*epoch))
         })?;
+        // ORDER: a replica must see a removal before the close. Only then does it flag the writes that
+        // the removed node may not have shipped.
+        if topology.regions().is_stretched() && clear_in < topology.last_removal() {
+            return None;
+        }
         let retired = partitions.iter().flat_map(|(id, partition)| {
             let gone = partition.gone.iter();
             let gone = gone

@@ -91,11 +91,17 @@ impl<'a> Losses<'a> {
         let has_failed_replica = self.failed.iter().any(|&node| replicas.contains(node));
         // A node keeps its queue after its replica has moved away. The topology does not record to
         // which node a retired incarnation belonged.
-        let mut retired = self.view.retired(partition).iter();
-        let has_moved = retired.any(|one| !matches!(one.stage, RetirementStage::Settled { .. }));
+        let retired = self.view.retired(partition).iter();
+        let unsettled = retired.filter(|one| !matches!(one.stage, RetirementStage::Settled { .. }));
+        let has_lost_moved_queue = unsettled.map(|one| one.since).min().is_some_and(|since| {
+            // A leaving node that fails without replicas is removed at once, so no view lists it as
+            // failed.
+            let has_lost_node = !self.failed.is_empty() || since <= self.view.last_removal();
+            self.has_lost_disk || (is_replica && has_lost_node)
+        });
         is_rebuilding(self.view, partition, self.me)
             || (is_replica && has_failed_replica)
-            || (has_moved && (self.has_lost_disk || (is_replica && !self.failed.is_empty())))
+            || has_lost_moved_queue
     }
 }
 

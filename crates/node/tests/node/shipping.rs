@@ -284,6 +284,33 @@ fn shipping_3_lag_of_the_cluster_is_unknown_while_a_minter_is_silent() {
 }
 
 #[test]
+fn shipping_3_lag_is_unknown_after_a_drained_node_fails_with_its_queue() {
+    const SPARE: usize = 6;
+    let mut cluster = Cluster::in_regions_with_spares(&REGIONS, &["eu"]);
+    let version = cluster.mint(MINTER, b"key", value("1"));
+    cluster.serve(1, b"key", store(&value("1"), version));
+    let node = cluster.id(MINTER);
+    cluster.must(Command::Leave { node, fewer: false });
+    for partition in cluster.partitions() {
+        cluster.begin_join(partition, &[1, 2, SPARE, 3, 4, 5]);
+        cluster.end_join(partition, cluster.word(partition));
+    }
+    let us = cluster.topology.region_of(cluster.id(REMOTE[0]));
+    let survivor = cluster.nodes[1].node().clone();
+    let lag_ms = || survivor.shipping().report().to(us).unwrap().lag_ms;
+    assert_eq!(lag_ms(), Some(0), "the minter still reports its own queue");
+
+    cluster.must(Command::MarkPermanentlyFailed {
+        node,
+        by_operator: true,
+    });
+    let view = View::new(&cluster.topology);
+    assert_eq!(view.node(node), None);
+    survivor.placement().set_view(Arc::new(view)).unwrap();
+    assert_eq!(lag_ms(), None);
+}
+
+#[test]
 fn shipping_4_only_hints_of_a_retired_incarnation_block_incarnation_gc() {
     let mut link = Link::new();
     link.cluster.mint(MINTER, b"key", value("1"));

@@ -64,6 +64,7 @@ pub struct View {
     protocol: u16,
     /// Sorted by id, without removed nodes.
     nodes: Vec<ViewNode>,
+    last_removal: Epoch,
     regions: Regions,
     partitions: Vec<ViewPartition>,
     /// A sparse map, because few partitions have retired incarnations at any time.
@@ -94,6 +95,7 @@ impl View {
             ring: topology.ring(),
             protocol: topology.protocol(),
             nodes: nodes.collect(),
+            last_removal: topology.last_removal(),
             regions: topology.regions().clone(),
             partitions: topology
                 .partitions()
@@ -113,6 +115,12 @@ impl View {
     #[must_use]
     pub const fn epoch(&self) -> Epoch {
         self.epoch
+    }
+
+    /// Returns [`Topology::last_removal`].
+    #[must_use]
+    pub const fn last_removal(&self) -> Epoch {
+        self.last_removal
     }
 
     /// Returns the mapping of keys to partitions.

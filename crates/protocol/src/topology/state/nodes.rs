@@ -384,6 +384,13 @@ impl Topology {
         }
     }
 
+    /// Returns the epoch in which a node was last removed, or the epoch 0 if none was.
+    #[must_use]
+    pub fn last_removal(&self) -> Epoch {
+        let removed = self.nodes().filter(|node| node.state == NodeState::Removed);
+        removed.map(|node| node.since).max().unwrap_or_default()
+    }
+
     /// Returns whether the region of a current or former member has been removed.
     #[must_use]
     pub fn is_of_removed_region(&self, id: NodeId) -> bool {
