@@ -33,3 +33,19 @@ async fn large_commands_take_turns_with_the_memory_and_run_once() {
         until_metric(server.address, budget, |len| len == 0).await;
     }
 }
+
+#[tokio::test]
+async fn cached_branches_count_towards_the_memory_budget() {
+    let (server, mut redis) = start(config()).await;
+    let members = Vec::from_iter((0..5000).map(|at| format!("{at} member-{at:020}")));
+    let add = format!("ZADD board {}", members.join(" "));
+    redis
+        .expect(&[
+            (&add, "5000"),
+            ("ZADD board 1 first", "1"),
+            ("ZADD board 2 second", "1"),
+        ])
+        .await;
+    let series = r#"ringwood_memory_bytes{consumer="application"}"#;
+    until_metric(server.address, series, |bytes| bytes > 0).await;
+}
