@@ -17,6 +17,7 @@ use super::submit::{submit, told};
 use super::{Eventual, Prepared, record_applied};
 use crate::client::with_rests;
 use crate::history::{FIRST_KEPT, Kept, Kind, Known, OpId, Shown, Told};
+use crate::mix::DamageMix;
 use crate::world::control::ControlPlane;
 #[cfg(feature = "plant")]
 use crate::world::planted;
@@ -119,6 +120,10 @@ impl Eventual {
             }
         } else {
             shown.insert(id);
+        }
+        // Damage on several nodes can destroy the origin's copy together with its hints.
+        if sim.mix.damage == Some(DamageMix::Majority) && counts_hints(&reply) {
+            sim.history.terms_mut(id).sloppy = true;
         }
         let client = self.waiting.iter().position(|one| *one == Some(id));
         if let (Some(client), Some(context)) = (client, context.filter(|_| !counts)) {
@@ -270,4 +275,9 @@ pub(super) fn prepare_multi_value(sim: &Sim, node: &Node, id: OpId) -> Result<Pr
 /// from its element.
 pub(crate) fn name(key: u64) -> Bytes {
     Bytes::from(format!("kept-{key}\0element"))
+}
+
+/// Returns whether a write needed hints for its quorum.
+fn counts_hints(reply: &Reply) -> bool {
+    matches!(reply, Reply::Key(KeyReply::Stored { answered, .. } | KeyReply::Deleted { answered, .. }) if answered.hints() > 0)
 }
