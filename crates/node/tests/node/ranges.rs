@@ -15,6 +15,7 @@ use ringwood_protocol::topology::View;
 use ringwood_types::{Epoch, PartitionId, RecordHead, Routing};
 
 use crate::replicas::{FIRST, mint, replica, serve, settle, topology};
+use crate::replicated::Cluster;
 use crate::world::{START, World};
 
 /// Returns a request for all records of a replica.
@@ -41,9 +42,12 @@ fn ask(world: &World, asked: &RangeRequest) -> PeerReply {
         .replica()
         .serve(node.now(), PeerRequest::Range(asked.clone()))
     {
-        ReplicaExecution::Blocking(deferred) => match deferred.run(node.now()) {
-            ReplicaExecution::Reply(reply) => reply,
-            other => panic!("{other:?}"),
+        ReplicaExecution::Blocking(mut deferred) => loop {
+            match deferred.run(node.now()) {
+                ReplicaExecution::Reply(reply) => break reply,
+                ReplicaExecution::Early(again) => deferred = again,
+                other => panic!("{other:?}"),
+            }
         },
         other => panic!("it waits for the disk: {other:?}"),
     }
@@ -195,6 +199,30 @@ fn partitions_of_another_epoch_are_left_out() {
         .filter(|&key| ring.partition(&[key], Routing::WholeKey) > PartitionId::new(1))
         .count();
     assert_eq!(found.keys.len(), count);
+}
+
+#[test]
+fn range_read_waits_for_the_epoch_of_its_coordinator() {
+    let mut cluster = Cluster::replicas(3, 1);
+    let partition = cluster.partition_of(b"key");
+    cluster.mint(0, b"key", Payload::Delete);
+    cluster.begin_join(partition, &[0, 1, 3]);
+    let request = PeerRequest::Range(RangeRequest {
+        partitions: vec![(partition, cluster.topology.epoch())],
+        ..everything(&cluster.nodes[0])
+    });
+    let node = cluster.nodes[0].node();
+    let ReplicaExecution::Blocking(read) = node.replica().serve(node.now(), request) else {
+        panic!("a range read needs a blocking thread");
+    };
+    let ReplicaExecution::Early(read) = read.run(node.now()) else {
+        panic!("the read did not wait");
+    };
+    cluster.tell_all();
+    let ReplicaExecution::Reply(PeerReply::Range(found)) = read.run(node.now()) else {
+        panic!("the read did not succeed");
+    };
+    assert_eq!((found.keys.len(), found.left_out), (1, Vec::new()));
 }
 
 #[test]

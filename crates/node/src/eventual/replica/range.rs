@@ -49,6 +49,16 @@ impl RangePart {
     }
 }
 
+impl RangeRequest {
+    /// Returns whether the coordinator knows a later epoch of a partition than `view` has.
+    pub(super) fn is_ahead_of(&self, view: &View) -> bool {
+        let count = view.ring().partitions().get() as usize;
+        self.partitions.iter().any(|&(partition, epoch)| {
+            partition.index() < count && epoch > view.replicas(partition).epoch()
+        })
+    }
+}
+
 /// Reads the first keys of a range. Waits for the disk.
 pub(super) fn read(
     shared: &NodeInner,

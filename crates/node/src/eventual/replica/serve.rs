@@ -178,6 +178,17 @@ impl Deferred {
     /// [`ReplicaExecution::Blocking`].
     pub fn run(self, now: UnixMillis) -> ReplicaExecution {
         let retries = self.retries + 1;
+        // The coordinator may be ahead of all replicas. A range read therefore waits for its epochs
+        // before it leaves out their partitions.
+        if let PeerRequest::Range(range) = &self.request
+            && retries <= EARLY_RETRIES_MAX
+            && self
+                .node
+                .view()
+                .is_some_and(|view| range.is_ahead_of(&view))
+        {
+            return ReplicaExecution::Early(Self { retries, ..self });
+        }
         match self
             .node
             .replica()
