@@ -306,6 +306,13 @@ fn shipping_3_lag_is_unknown_after_a_drained_node_fails_with_its_queue() {
     });
     let view = View::new(&cluster.topology);
     assert_eq!(view.node(node), None);
+    let report = |at: usize| (cluster.id(at), cluster.nodes[at].node().shipping().report());
+    let all = ShippingReport::of_cluster(&view, &(1..=SPARE).map(report).collect());
+    assert_eq!(
+        all.to(us).unwrap().lag_ms,
+        None,
+        "no replica knows of the removal yet"
+    );
     survivor.placement().set_view(Arc::new(view)).unwrap();
     assert_eq!(lag_ms(), None);
 }

@@ -169,7 +169,10 @@ impl ShippingReport {
             sum.lag_ms = sum.lag_ms.filter(|_| !is_incomplete);
             for &minter in &minters {
                 if view.region_of(minter) != region.id {
-                    let report = reports.get(&minter).and_then(|one| one.to(region.id));
+                    // A replica flags the writes of a removed node only once it knows of the removal.
+                    let is_current = |one: &&Self| one.epoch >= view.last_removal();
+                    let report = reports.get(&minter).filter(is_current);
+                    let report = report.and_then(|one| one.to(region.id));
                     sum.add(report.unwrap_or(&RegionShipping::default()));
                 }
             }
