@@ -40,14 +40,13 @@ pub(crate) struct Arguments {
     /// Duration of each idle measurement, in seconds.
     #[arg(long, default_value_t = 60)]
     rest: u64,
-    /// The profile to build the binary with.
-    #[arg(long, default_value = "release")]
-    profile: String,
+    #[command(flatten)]
+    binary: binary::Choice,
 }
 
 /// Runs the test, and prints its figures as JSON.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = binary::build(root, &arguments.profile)?;
+    let binary = arguments.binary.path(root)?;
     let directory = tempfile::tempdir()?;
     let limit = format!("limits.connections={}", 2 * arguments.connections + 1);
     let mut server = Server::start_with(&binary, directory.path(), &[limit])?;

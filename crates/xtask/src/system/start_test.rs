@@ -25,9 +25,8 @@ pub(crate) struct Arguments {
     /// Maximum start-up time after a kill, in milliseconds.
     #[arg(long, default_value_t = 2000)]
     limit_ms: u64,
-    /// The profile to build the binary with.
-    #[arg(long, default_value = "release")]
-    profile: String,
+    #[command(flatten)]
+    binary: binary::Choice,
     /// Work in this directory and keep it. An existing store there is reused without loading.
     #[arg(long)]
     work_dir: Option<PathBuf>,
@@ -35,7 +34,7 @@ pub(crate) struct Arguments {
 
 /// Runs the test, and prints its figures as JSON.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = binary::build(root, &arguments.profile)?;
+    let binary = arguments.binary.path(root)?;
     let temporary = tempfile::tempdir()?;
     let directory = arguments.work_dir.as_deref().unwrap_or(temporary.path());
     std::fs::create_dir_all(directory)?;
