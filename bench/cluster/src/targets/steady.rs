@@ -30,7 +30,9 @@ use super::variant::{self, Data, Settings, Variant};
 const DATA_FACTOR: u64 = 10;
 const WINDOWS: u32 = 240;
 const PEAK_TIME: Duration = Duration::from_secs(30);
-const SYNC_INTERVAL: Duration = Duration::from_millis(20);
+/// This must not divide 100 ms, the usual period of a CPU quota. The syncs could otherwise miss all the
+/// pauses that the quota causes, or meet all of them.
+const SYNC_INTERVAL: Duration = Duration::from_micros(19_700);
 
 #[derive(clap::Args)]
 #[command(after_help = variant::HELP)]
