@@ -13,7 +13,8 @@ impl Db {
 
     /// Lets each compaction and ingestion run for `percent` of its time, and pause for the rest.
     ///
-    /// Flushes never pause, and compactions do not pause while writes are being slowed.
+    /// Flushes never pause, and compactions do not pause while writes are being slowed. An ingestion
+    /// runs for at least half of its time.
     ///
     /// Default: 100. A value outside 10 to 100 is treated as the nearer bound.
     pub fn set_compaction_share(&self, percent: u8) {

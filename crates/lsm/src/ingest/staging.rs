@@ -152,7 +152,7 @@ impl Staging {
             }
         }
         if let Some(began) = slice {
-            store.limits.rate.end_slice(began);
+            store.limits.rate.end_ingestion_slice(began);
         }
         buffer.clear();
         self.buffer = buffer;

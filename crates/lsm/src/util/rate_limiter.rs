@@ -11,6 +11,8 @@ use ringwood_env::Clock;
 const BURST: Duration = Duration::from_millis(100);
 /// The longest single sleep, which bounds the delay of a cancellation.
 const NAP_MAX: Duration = Duration::from_millis(50);
+/// The lowest share of an ingestion, in percent. Unlike a compaction, it has a caller that waits for it.
+const INGESTION_SHARE_MIN: u8 = 50;
 
 /// The priority of background I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +107,17 @@ impl RateLimiter {
 
     /// Sleeps so that the slice which `began` at that time amounts to the compaction's share.
     pub(crate) fn end_slice(&self, began: Duration) {
-        let percent = u32::from(self.share.load(Ordering::Relaxed));
+        self.pause(began, self.share.load(Ordering::Relaxed));
+    }
+
+    /// Like [`Self::end_slice`], for an ingestion.
+    pub(crate) fn end_ingestion_slice(&self, began: Duration) {
+        let share = self.share.load(Ordering::Relaxed);
+        self.pause(began, share.max(INGESTION_SHARE_MIN));
+    }
+
+    fn pause(&self, began: Duration, share: u8) {
+        let percent = u32::from(share);
         let worked = self.clock.monotonic().saturating_sub(began);
         (self.sleep)((worked * (100 - percent) / percent).min(NAP_MAX));
     }
@@ -191,6 +203,18 @@ mod tests {
         assert_eq!(clock.monotonic(), began + Duration::from_millis(8));
         limiter.set_behind(true);
         assert_eq!(limiter.begin_slice(), None);
+    }
+
+    #[test]
+    fn ingestion_keeps_at_least_half_of_its_time() {
+        let (clock, limiter) = limiter(None);
+        for (share, total_ms) in [(20, 8), (50, 8), (80, 5)] {
+            limiter.set_share(share);
+            let began = limiter.begin_slice().unwrap();
+            clock.advance(Duration::from_millis(4));
+            limiter.end_ingestion_slice(began);
+            assert_eq!(clock.monotonic(), began + Duration::from_millis(total_ms));
+        }
     }
 
     #[test]

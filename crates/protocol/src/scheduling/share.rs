@@ -26,10 +26,13 @@ impl Share {
         u32::from(self.0.min(16)) * (64 << 10)
     }
 
-    /// Returns the percentage of its time for which a compaction may run: 50 to 100.
+    /// Returns the percentage of its time for which a compaction may run: 20 to 100.
+    ///
+    /// The minimum must be low. If compactions delay requests even then, the controller raises its
+    /// target, which lets them run at full speed again.
     #[must_use]
     pub fn compaction_percent(self) -> u8 {
-        45 + 5 * self.0.min(11)
+        15 + 5 * self.0.min(17)
     }
 
     pub(super) fn short_window(self) -> u32 {
