@@ -42,7 +42,7 @@ impl Pool {
             threads.push(spawn("ringwood-log", store, write_log)?);
         }
         for worker in 0..workers {
-            // With two or more workers, reserve one for flushes, because writers wait for those.
+            // With two or more workers, reserve one for the jobs that writers wait for.
             let role = if worker == 0 && workers > 1 {
                 Role::Urgent
             } else {

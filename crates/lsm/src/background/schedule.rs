@@ -54,7 +54,7 @@ impl Store {
     }
 
     /// Claims the most urgent job that `role` accepts.
-    fn find_job(&self, job_state: &mut JobState, role: Role) -> Option<Job> {
+    pub(crate) fn find_job(&self, job_state: &mut JobState, role: Role) -> Option<Job> {
         if self.commit.needs_writer() {
             return Some(self.jobs.job(Work::WriteLog, ClaimKind::None));
         }
@@ -99,13 +99,44 @@ impl Store {
             job_state.removing = true;
             return Some(self.jobs.job(Work::RemoveTables, ClaimKind::Removing));
         }
-        // The steps of a rewrite are short, so it proceeds while all other workers compact.
-        if role == Role::Urgent || now < job_state.compaction_backoff {
+        if now < job_state.compaction_backoff {
             return self.rewrite_job(job_state, now);
+        }
+        if role == Role::Urgent {
+            // The steps of a rewrite are short, so it proceeds while all other workers compact.
+            return self
+                .find_stall_relief(job_state, &keyspaces, now)
+                .or_else(|| self.rewrite_job(job_state, now));
         }
         self.find_compaction(job_state, &keyspaces, now)
             .or_else(|| self.rewrite_job(job_state, now))
             .or_else(|| self.survey_job(job_state, now))
+    }
+
+    /// Claims a merge within an L0 that is about to stall writes. The stall would otherwise last until
+    /// the running compaction ends, which can take minutes (decision 177).
+    fn find_stall_relief(
+        &self,
+        job_state: &mut JobState,
+        keyspaces: &BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
+        now: Duration,
+    ) -> Option<Job> {
+        let is_compacting = |running: &InProgress| running.plans().next().is_some();
+        // On a nearly full disk, the running compaction needs the remaining space.
+        if !self.limits.throttle.is_active()
+            || self.limits.space.is_low()
+            || !job_state.compacting.values().any(is_compacting)
+        {
+            return None;
+        }
+        let candidates = job_state.compaction_candidates(keyspaces, now);
+        candidates.into_iter().find_map(|keyspace| {
+            let running = job_state.compacting.entry(keyspace.id).or_default();
+            let view = keyspace.view();
+            let picker = self.picker(keyspace, &view.version, running);
+            let plan = picker.pick_before_stall()?;
+            Some(self.compaction_job(keyspace, plan, running))
+        })
     }
 
     /// Claims the next compaction of any keyspace.
@@ -126,10 +157,8 @@ impl Store {
             let for_deletes = for_deletes.saturating_sub(self.limits.reserve.len());
             self.free_space().saturating_sub(running + for_deletes)
         });
-        job_state.keyspace_backoff.retain(|_, until| now < *until);
-        let mut in_turn = job_state.in_turn(keyspaces);
-        in_turn.retain(|keyspace| !job_state.keyspace_backoff.contains_key(&keyspace.id));
-        in_turn.into_iter().find_map(|keyspace| {
+        let candidates = job_state.compaction_candidates(keyspaces, now);
+        candidates.into_iter().find_map(|keyspace| {
             let running = job_state.compacting.entry(keyspace.id).or_default();
             let view = keyspace.view();
             if space_left.is_none() && running.is_quiet(&view.version, now) {
@@ -297,6 +326,20 @@ impl Store {
         if self.jobs.has_threads {
             *backoff = self.clock.monotonic() + RETRY_AFTER;
         }
+    }
+}
+
+impl JobState {
+    /// The keyspaces in the order of their turns, without those that wait after a failure.
+    fn compaction_candidates<'a>(
+        &mut self,
+        keyspaces: &'a BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
+        now: Duration,
+    ) -> Vec<&'a Arc<OpenKeyspace>> {
+        self.keyspace_backoff.retain(|_, until| now < *until);
+        let mut in_turn = self.in_turn(keyspaces);
+        in_turn.retain(|keyspace| !self.keyspace_backoff.contains_key(&keyspace.id));
+        in_turn
     }
 }
 

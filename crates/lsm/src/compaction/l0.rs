@@ -6,6 +6,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::compaction::plan::{CompactionKind, CompactionPlan, Span};
@@ -17,6 +18,10 @@ use crate::manifest::Table;
 const INTRA_DEPTH_MIN: usize = 3;
 /// An intra-L0 compaction runs when L0 has this many more sublevels than the compaction trigger.
 const INTRA_EXCESS: usize = 2;
+/// A stall is near once at most one in this many of the allowed sublevels is left.
+const NEAR_STALL_ONE_IN: usize = 8;
+/// The preferred maximum input of a merge before a stall, in tables. Flushes wait for that merge.
+const RELIEF_TABLES_MAX: u64 = 8;
 
 impl<'a> Picker<'a> {
     /// Picks a compaction from L0 into the base level: the deepest stack of idle tables, and among
@@ -121,8 +126,19 @@ impl<'a> Picker<'a> {
         all as f64 / leaving.max(1) as f64
     }
 
+    /// Picks an intra-L0 compaction if L0 stalls writes, or will do so after a few more flushes.
+    pub(crate) fn pick_before_stall(&self) -> Option<CompactionPlan> {
+        let stop = self.options.l0_stop;
+        if self.version.sublevels().len() < stop - stop / NEAR_STALL_ONE_IN {
+            return None;
+        }
+        let len_max = self.options.table_len.saturating_mul(RELIEF_TABLES_MAX);
+        let pick = |picker: &Self| picker.pick_intra_l0().filter(merges_a_stack);
+        pick(&self.clone().within(len_max)).or_else(|| pick(self))
+    }
+
     /// Picks an intra-L0 compaction, which merges several sublevels into one. It is used when L0 is
-    /// deep and the base level is busy or too large for the free space.
+    /// deep and no worker is free, or the base level is busy or too large for the free space.
     ///
     /// The inputs are all tables of one range of sequence numbers. Every other table is entirely
     /// older or entirely newer, and so stays below or above the output.
@@ -165,6 +181,20 @@ impl<'a> Picker<'a> {
         let inputs = vec![(0, chosen.map(|(_, table)| Arc::clone(table)).collect())];
         self.admitted(CompactionKind::IntraL0, inputs, 0)
     }
+}
+
+/// Whether enough inputs overlap at one key. The disjoint outputs of an earlier merge can lie in
+/// different sublevels, but merging them again would gain nothing.
+fn merges_a_stack(plan: &CompactionPlan) -> bool {
+    plan.tables().any(|table| {
+        let start = Span::of(table).start;
+        let key = Span {
+            start,
+            end: Bound::Included(start),
+        };
+        let stack = plan.tables().filter(|other| Span::of(other).overlaps(key));
+        stack.count() >= INTRA_DEPTH_MIN
+    })
 }
 
 /// For L0 tables in newest-first order, the positions (including both ends) that separate newer

@@ -3,6 +3,9 @@ use ringwood_env::{Disk, FaultPlan, FaultyDisk};
 
 use super::*;
 
+#[cfg(test)]
+mod stalls;
+
 #[test]
 fn one_segment_is_prepared_at_a_time() {
     let disk = FaultyDisk::new(0);

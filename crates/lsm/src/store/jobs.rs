@@ -11,7 +11,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::batch::KeyspaceNumber;
-use crate::compaction::{CompactionPlan, InProgress, JobId};
+use crate::compaction::{CompactionPlan, InProgress, JobId, WritePressure, pressure};
 use crate::error::{Corruption, Error, Result};
 use crate::key::SeqNo;
 use crate::store::keyspaces::{Keyspaces, OpenKeyspace};
@@ -207,13 +207,16 @@ impl JobState {
         })
     }
 
-    /// Orders keyspaces for compaction. The most recently failed keyspace comes last, because it
-    /// may keep failing.
+    /// Orders keyspaces for compaction. Those that cause backpressure come first, because it slows
+    /// all writers. The most recently failed keyspace comes last, because it may keep failing.
     pub(crate) fn in_turn<'a>(
         &self,
         keyspaces: &'a BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
     ) -> Vec<&'a Arc<OpenKeyspace>> {
         let mut all: Vec<_> = keyspaces.values().collect();
+        all.sort_by_cached_key(|one| {
+            pressure(&one.view().version, &one.options) == WritePressure::None
+        });
         if !self.failing.is_empty() {
             all.sort_by_cached_key(|one| self.failing.get(&WorkKind::Compact(one.id)));
         }
