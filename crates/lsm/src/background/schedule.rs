@@ -129,7 +129,7 @@ impl Store {
         {
             return None;
         }
-        let candidates = job_state.compaction_candidates(keyspaces, now);
+        let candidates = self.compaction_candidates(job_state, keyspaces, now);
         candidates.into_iter().find_map(|keyspace| {
             let running = job_state.compacting.entry(keyspace.id).or_default();
             let view = keyspace.view();
@@ -157,7 +157,7 @@ impl Store {
             let for_deletes = for_deletes.saturating_sub(self.limits.reserve.len());
             self.free_space().saturating_sub(running + for_deletes)
         });
-        let candidates = job_state.compaction_candidates(keyspaces, now);
+        let candidates = self.compaction_candidates(job_state, keyspaces, now);
         candidates.into_iter().find_map(|keyspace| {
             let running = job_state.compacting.entry(keyspace.id).or_default();
             let view = keyspace.view();
@@ -327,18 +327,17 @@ impl Store {
             *backoff = self.clock.monotonic() + RETRY_AFTER;
         }
     }
-}
 
-impl JobState {
     /// The keyspaces in the order of their turns, without those that wait after a failure.
     fn compaction_candidates<'a>(
-        &mut self,
+        &self,
+        job_state: &mut JobState,
         keyspaces: &'a BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
         now: Duration,
     ) -> Vec<&'a Arc<OpenKeyspace>> {
-        self.keyspace_backoff.retain(|_, until| now < *until);
-        let mut in_turn = self.in_turn(keyspaces);
-        in_turn.retain(|keyspace| !self.keyspace_backoff.contains_key(&keyspace.id));
+        job_state.keyspace_backoff.retain(|_, until| now < *until);
+        let mut in_turn = job_state.in_turn(keyspaces, self.limits.throttle.is_active());
+        in_turn.retain(|keyspace| !job_state.keyspace_backoff.contains_key(&keyspace.id));
         in_turn
     }
 }

@@ -212,11 +212,14 @@ impl JobState {
     pub(crate) fn in_turn<'a>(
         &self,
         keyspaces: &'a BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
+        is_throttled: bool,
     ) -> Vec<&'a Arc<OpenKeyspace>> {
         let mut all: Vec<_> = keyspaces.values().collect();
-        all.sort_by_cached_key(|one| {
-            pressure(&one.view().version, &one.options) == WritePressure::None
-        });
+        if is_throttled {
+            all.sort_by_cached_key(|one| {
+                pressure(&one.view().version, &one.options) == WritePressure::None
+            });
+        }
         if !self.failing.is_empty() {
             all.sort_by_cached_key(|one| self.failing.get(&WorkKind::Compact(one.id)));
         }
