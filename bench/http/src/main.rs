@@ -43,6 +43,12 @@ struct Arguments {
     /// In the place of all that: gets of two million keys in a budget of 128 MiB, against hot ones.
     #[arg(long)]
     cold: bool,
+    /// Measure this `ringwood` instead of building one.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+    /// Use this build of the server's example `bare` instead of building one.
+    #[arg(long)]
+    bare: Option<PathBuf>,
     /// Where data is kept while measuring: a disk like the one that is meant.
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     directory: PathBuf,
@@ -53,11 +59,13 @@ struct Arguments {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    let ringwood = server::build(Program::Ringwood)?;
+    let given_or_built =
+        |given: &Option<PathBuf>, program| given.clone().map_or_else(|| server::build(program), Ok);
+    let ringwood = given_or_built(&arguments.binary, Program::Ringwood)?;
     if arguments.cold {
         return cold::measure(&ringwood, &arguments);
     }
-    let bare = server::build(Program::Bare)?;
+    let bare = given_or_built(&arguments.bare, Program::Bare)?;
     let data = tempfile::tempdir_in(&arguments.directory)
         .with_context(|| format!("no directory in {}", arguments.directory.display()))?;
     let pair = load::Pair {
