@@ -33,7 +33,7 @@ pub(crate) struct Arguments {
     neighbours: Vec<Neighbour>,
     #[command(flatten)]
     rounds: Rounds,
-    /// Start no further round that would probably end after this many seconds.
+    /// Start no further round that would probably end after this many seconds. The overloads follow the rounds.
     #[arg(long, default_value_t = 360)]
     time_limit: u64,
     /// The number of keys, each with 1 KiB. It determines how long a backup, restore or rebuild takes.
@@ -128,13 +128,17 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
                 rates.push(turn(site, neighbour, light).context(name)?);
             }
         }
-        if arguments.runs(Neighbour::Overload) {
-            run.overload
-                .push(overload(&site, arguments).context("overload")?);
-        }
+
         let next_end = began.elapsed() + round_began.elapsed().mul_f64(1.1);
         if next_end > Duration::from_secs(arguments.time_limit) {
             break;
+        }
+    }
+    // The overloads run last, because their overwrites would slow the scans of only one cluster.
+    if arguments.runs(Neighbour::Overload) {
+        for _ in 0..run.rest.len() {
+            run.overload
+                .push(overload(&site, arguments).context("overload")?);
         }
     }
     arguments.rounds.report(&run)
