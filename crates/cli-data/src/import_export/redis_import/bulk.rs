@@ -109,7 +109,7 @@ impl Bulk {
 pub(super) fn restore(key: &[u8], expires_at: Option<u64>, payload: &[u8]) -> Vec<Bytes> {
     let time = expires_at.unwrap_or(0).to_string();
     words(&[
-        b"restore",
+        b"restore".as_slice(),
         key,
         time.as_bytes(),
         payload,
