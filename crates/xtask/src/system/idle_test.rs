@@ -48,7 +48,7 @@ pub(crate) struct Arguments {
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let binary = arguments.binary.path(root)?;
     let directory = tempfile::tempdir()?;
-    let limit = format!("limits.connections={}", 2 * arguments.connections + 1);
+    let limit = format!("limits.connections={}", arguments.connections + 1);
     let mut server = Server::start_with(&binary, directory.path(), &[limit])?;
     let rest = Duration::from_secs(arguments.rest);
 
