@@ -3,6 +3,7 @@
 
 mod garbage;
 mod picks;
+mod stall_relief;
 
 use std::collections::BTreeMap;
 
