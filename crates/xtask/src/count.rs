@@ -7,9 +7,9 @@
 //!
 //! `budgets` counts the requests of real nodes, including replicated ones.
 
-mod budgets;
 pub(crate) mod callgrind;
 pub(crate) mod clients;
+mod nodes;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -45,7 +45,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     only: Option<Part>,
     #[command(flatten)]
-    budgets: budgets::BudgetArguments,
+    budgets: nodes::BudgetArguments,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -59,8 +59,8 @@ enum Part {
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     match arguments.only {
         Some(Part::Record) => check_record(root, arguments),
-        Some(Part::Budgets) => budgets::run(root, &arguments.budgets),
-        None => check_record(root, arguments).and(budgets::run(root, &arguments.budgets)),
+        Some(Part::Budgets) => nodes::run(root, &arguments.budgets),
+        None => check_record(root, arguments).and(nodes::run(root, &arguments.budgets)),
     }
 }
 
