@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
-use crate::readme::Comparison;
+use crate::summary::Comparison;
 use crate::{Results, median, number};
 
 /// The name of the build under test.
@@ -126,12 +126,28 @@ impl Run {
         let rows = || self.rows.iter().filter(|row| row.load == load);
         let theirs = rows().find(|row| row.system == peer)?;
         let ours = rows().find(|row| row.system == RINGWOOD && row.nodes == theirs.nodes)?;
+        let version = self.versions.iter().find(|one| one.starts_with(peer));
+        let unit = if ours.nodes == 1 { "node" } else { "nodes" };
         Some(Comparison {
+            label: format!("{} {unit}, {load}", ours.nodes),
+            peer: version.unwrap_or(&theirs.system),
             ours: ours.median(RATE),
             theirs: theirs.median(RATE),
+            more_is_better: true,
             commit: &self.commit,
             machine: &self.machine,
         })
+    }
+
+    /// Compares the rate of every load that also ran on another system.
+    pub(crate) fn comparisons(&self) -> Vec<Comparison<'_>> {
+        let is_peer = |row: &&Row| [ETCD, VALKEY, KVROCKS].contains(&row.system.as_str());
+        let compare = |row: &Row| self.compare(&row.load, &row.system);
+        self.rows
+            .iter()
+            .filter(is_peer)
+            .filter_map(compare)
+            .collect()
     }
 
     fn page_of(&self, title: &str) -> String {

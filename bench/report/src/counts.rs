@@ -61,7 +61,8 @@ impl Results for Run {
 
     fn page(&self) -> String {
         let mut page = String::from(
-            "# Counts\n\nBy Callgrind: what one request takes, the kernel left out.\n\n\
+            "# Instruction counts\n\nThis is the baseline of `cargo xtask count`, and does not describe the \
+             current release. Callgrind counts one request, without the kernel.\n\n\
              | a request | | instructions | allocations | clock reads |\n|---|---|---|---|---|\n",
         );
         for Row {

@@ -5,12 +5,14 @@ use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
-use crate::readme::Comparison;
+use crate::summary::Comparison;
 use crate::{Results, chart, commit, machine, median, number};
 
 /// What the table compares, in its order; others may stand in the figures.
 const RINGWOOD: &str = "ringwood";
 const ROCKSDB: &str = "rocksdb";
+/// The version that `bench/Cargo.toml` and `bench/figures.py` pin.
+const ROCKSDB_VERSION: &str = "RocksDB 11.8";
 const COLUMNS: [(&str, &str); 6] = [
     (RINGWOOD, "Ringwood"),
     ("inline", "all inline"),
@@ -57,12 +59,16 @@ impl Run {
     /// Compares one row of a table with RocksDB.
     pub(crate) fn compare(&self, table: &str, row: &str) -> Option<Comparison<'_>> {
         let table = self.tables.iter().find(|one| one.name == table)?;
-        Some(Comparison {
-            ours: table.row(row)?.median(RINGWOOD)?,
-            theirs: table.row(row)?.median(ROCKSDB)?,
-            commit: &table.commit,
-            machine: &table.machine,
-        })
+        table.compare(table.row(row)?)
+    }
+
+    /// Compares every row of every table with RocksDB.
+    pub(crate) fn comparisons(&self) -> Vec<Comparison<'_>> {
+        let mut all = Vec::new();
+        for table in &self.tables {
+            all.extend(table.rows.iter().filter_map(|row| table.compare(row)));
+        }
+        all
     }
 
     /// Adds a table, in the place of one with its name.
@@ -104,6 +110,23 @@ impl Table {
 
     fn row(&self, name: &str) -> Option<&RowResult> {
         self.rows.iter().find(|row| row.about.name == name)
+    }
+
+    fn compare(&self, row: &RowResult) -> Option<Comparison<'_>> {
+        Some(Comparison {
+            label: format!(
+                "Engine, `{}`, {} ({})",
+                self.name,
+                row.label(),
+                row.about.unit
+            ),
+            peer: ROCKSDB_VERSION,
+            ours: row.median(RINGWOOD)?,
+            theirs: row.median(ROCKSDB)?,
+            more_is_better: row.about.more_is_better,
+            commit: &self.commit,
+            machine: &self.machine,
+        })
     }
 
     fn conditions(&self) -> String {

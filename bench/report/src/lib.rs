@@ -1,5 +1,6 @@
 //! How results are kept: every figure as JSON in `docs/benchmarks/`, and beside it the page that is
-//! rendered of it, in a file of its own. People write in `docs/benchmarks.md`, programs never do.
+//! rendered of it, in a file of its own. [`summary`] writes one block of `docs/benchmarks.md` and one
+//! of the README.
 //!
 //! One module for each kind of result: `engines`, `http`, `counts` and `cluster`. `cargo xtask tidy`
 //! checks that every rendered file is what its JSON renders to ([`rendered`]).
@@ -10,11 +11,12 @@ pub mod counts;
 pub mod engines;
 pub mod http;
 pub mod neighbours;
-pub mod readme;
+mod paired;
+pub mod summary;
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::{env, fs};
 
 use anyhow::{Context, Result};
 use serde::Serialize;
@@ -130,15 +132,17 @@ pub fn number(figure: f64) -> String {
 
 /// Names the commit that is checked out in the current directory, as `measured at COMMIT`.
 ///
+/// If the environment variable `BENCH_BUILD` describes the build under test, ` on BUILD` follows.
 /// Results whose measured commit is unknown have `recorded in COMMIT` instead.
 pub fn commit() -> String {
+    let build = env::var("BENCH_BUILD").map_or(String::new(), |build| format!(" on {build}"));
     let describe = ["describe", "--always", "--dirty", "--exclude=*"];
     match Command::new("git").args(describe).output() {
         Ok(git) if git.status.success() => {
             let commit = String::from_utf8_lossy(&git.stdout);
-            format!("measured at {}", commit.trim())
+            format!("measured at {}{build}", commit.trim())
         }
-        _ => "measured outside a checkout".into(),
+        _ => format!("measured outside a checkout{build}"),
     }
 }
 
@@ -173,7 +177,7 @@ mod tests {
 
     #[test]
     fn what_is_kept_is_what_its_figures_render_to() {
-        let directory = std::env::temp_dir().join(format!("kept-{}", std::process::id()));
+        let directory = env::temp_dir().join(format!("kept-{}", std::process::id()));
         let mut table = engines::Table::begin("small", "ten entries".into(), 1);
         let row = engines::About {
             name: "fill".into(),

@@ -5,7 +5,7 @@
 use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
-use ringwood_bench_report::{DIRECTORY, NAMES, readme, rendered};
+use ringwood_bench_report::{DIRECTORY, NAMES, rendered, summary};
 
 fn main() -> Result<()> {
     let arguments: Vec<_> = env::args().skip(1).collect();
@@ -15,7 +15,7 @@ fn main() -> Result<()> {
     let root = here.ancestors().find(|path| path.join(DIRECTORY).is_dir());
     let root = root.context("the current directory is not in a checkout")?;
 
-    let mut files = Vec::from(readme::rendered(root)?);
+    let mut files = summary::rendered(root)?;
     for name in NAMES {
         let json = fs::read_to_string(root.join(format!("{DIRECTORY}/{name}.json")))?;
         for (file, text) in rendered(name, &json)? {

@@ -110,23 +110,27 @@ impl Run {
         if self.neighbours.is_empty() {
             return String::new();
         }
-        let mut text =
+        let has_baseline = self.neighbours.iter().any(|row| !row.baseline.is_empty());
+        let mut text = String::from(if has_baseline {
             "| Neighbour | Beside the client | Alone | Ratio | Baseline alone | Ratio | Failed |\n\
-                        |---|--:|--:|--:|--:|--:|--:|\n"
-                .to_owned();
+             |---|--:|--:|--:|--:|--:|--:|\n"
+        } else {
+            "| Neighbour | Beside the client | Alone | Ratio | Failed |\n|---|--:|--:|--:|--:|\n"
+        });
         for row in &self.neighbours {
             let [beside, alone, baseline] = [&row.beside, &row.alone, &row.baseline]
                 .map(|rounds| median_of(rounds, |rate| rate.per_second));
-            let baseline = match row.baseline.is_empty() {
-                true => "|".to_owned(),
-                false => format!("{} | {}", number(baseline), ratio(alone / baseline, 0.9)),
+            let baseline = if has_baseline {
+                format!(" {} | {} |", number(baseline), ratio(alone / baseline, 0.9))
+            } else {
+                String::new()
             };
             let failed: u64 = (row.beside.iter().chain(&row.alone))
                 .map(|one| one.failed)
                 .sum();
             let _ = writeln!(
                 text,
-                "| {}, {} | {} | {} | {} | {baseline} | {failed} |",
+                "| {}, {} | {} | {} | {} |{baseline} {failed} |",
                 row.name,
                 row.unit,
                 number(beside),
