@@ -8,6 +8,10 @@ export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 if [[ -e /sys/kernel/mm/transparent_hugepage/enabled ]]; then
     export MALLOC_CONF=thp:always,metadata_thp:always
 fi
+# nextest hides the output of tests that pass, and with it a skip that must fail a job on GitHub.
+if [[ -n ${GITHUB_ACTIONS:-} ]]; then
+    export NEXTEST_SUCCESS_OUTPUT=immediate
+fi
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 step() {
@@ -23,17 +27,21 @@ skip() {
 }
 
 # Runs a script as a child, so that the closing lines can list every skip, including those of the
-# scripts that it calls.
+# scripts and tests that it runs. A skip is any line with the word SKIPPED. It fails the run on
+# GitHub, where the workflows must provide all that the checks need.
 with_closing_lines() {
     local log=$target/ci/${1##*/}.log
     mkdir -p "$target/ci"
     "$@" 2>&1 | tee "$log"
     printf '\n'
     grep --text -E '^ +Summary ' "$log" || true
-    if grep --text SKIPPED "$log"; then
-        printf 'The steps above were skipped. All others passed after %d s.\n' "$SECONDS"
-    else
+    if ! grep --text --word-regexp SKIPPED "$log"; then
         printf 'All green after %d s.\n' "$SECONDS"
+    elif [[ -n ${GITHUB_ACTIONS:-} ]]; then
+        printf '::error::The steps above were skipped. Give the job the tools or privileges for them.\n'
+        return 1
+    else
+        printf 'The steps above were skipped. All others passed after %d s.\n' "$SECONDS"
     fi
 }
 

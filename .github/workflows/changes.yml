@@ -17,4 +17,5 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: .ci/run
+      # The full disk tests and the installation of the Debian package need root.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run

@@ -27,4 +27,7 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: .ci/long ${{ matrix.check }}
+      - if: matrix.check == 'miri'
+        run: rustup toolchain install nightly --profile minimal --component miri,rust-src
+      # The check of the image needs root.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/long ${{ matrix.check }}
