@@ -13,7 +13,7 @@ import httpx
 
 from containers import Container, Runtime, wait_for_cluster
 from kubernetes import CORE, NAMESPACE, Kubernetes, api_server
-from nodes import PATIENCE, wait_until
+from launcher import PATIENCE, wait_until
 from programs import DEPLOY, documents, expect_failure, run
 from rules import RULES
 

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from containers import Container, Runtime, Spec, wait_for_cluster
+from launcher import PATIENCE
 from monitoring import REDIS_PORT, check_monitoring
-from nodes import PATIENCE
 from programs import DEPLOY, expect_failure, run
 
 

@@ -12,7 +12,6 @@ import os
 import re
 import shlex
 import signal
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -20,8 +19,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from nodes import PATIENCE, wait_until
-from programs import DEPLOY, attempt, run, server
+from launcher import PATIENCE, Process, server, wait_until
+from programs import DEPLOY, attempt, run
 
 SUBNET = "192.0.2"
 # The address of the calling process on the bridge.
@@ -60,7 +59,7 @@ class Container:
 
     def __init__(self, image: Image, spec: Spec, address: str, log: Path) -> None:
         self.spec, self.address, self.log, self._image = spec, address, log, image
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Process | None = None
 
     def command(self, *program: str) -> list[str]:
         """Returns the command that runs a program in this container."""

@@ -16,10 +16,9 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from subprocess import Popen
 
-from nodes import PATIENCE
-from programs import ROOT, attempt, run, server
+from launcher import PATIENCE, Process, server
+from programs import ROOT, attempt, run
 
 UNIT = Path("usr/lib/systemd/system/ringwood.service")
 CONFIG = Path("etc/ringwood/ringwood.toml")
@@ -121,7 +120,7 @@ def check_installation(package: Path, folder: Path) -> None:
 
 
 @contextmanager
-def service(folder: Path) -> Iterator[Popen[bytes]]:
+def service(folder: Path) -> Iterator[Process]:
     """Runs the unit's command, and waits for its readiness notification."""
     unit = dict(re.findall(r"^(\w+)=(.*)", ("/" / UNIT).read_text(), re.MULTILINE))
     with (

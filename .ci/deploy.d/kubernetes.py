@@ -18,8 +18,8 @@ from typing import Any
 import httpx
 
 from containers import HOST, Spec
-from nodes import PATIENCE, wait_until
-from programs import run, server
+from launcher import PATIENCE, server, wait_until
+from programs import run
 
 NAMESPACE = "db"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"

@@ -14,8 +14,8 @@ from typing import Any
 import httpx
 
 from containers import Container
-from nodes import PATIENCE, wait_until
-from programs import DEPLOY, attempt, server
+from launcher import PATIENCE, server, wait_until
+from programs import DEPLOY, attempt
 from rules import alerts
 
 FILES = DEPLOY / "monitoring"

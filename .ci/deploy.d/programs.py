@@ -2,14 +2,12 @@
 
 import os
 import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 from ruamel.yaml import YAML
 
-from nodes import PATIENCE
+from launcher import PATIENCE
 
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOY = ROOT / "deploy"
@@ -35,21 +33,6 @@ def run(*command: str | Path, cwd: Path | None = None) -> str:
 def expect_failure(message: str, *command: str | Path) -> None:
     result = attempt(*command)
     assert result.returncode != 0 and message in result.stderr, f"expected {message!r}: {result}"
-
-
-@contextmanager
-def server(log: Path, *command: str | Path, **options: Any) -> Iterator[subprocess.Popen[bytes]]:  # noqa: ANN401
-    """Runs a server in the background. If the block fails, prints the end of the server's log."""
-    with log.open("w") as output:
-        process = subprocess.Popen(command, stdout=output, stderr=output, **options)
-    try:
-        yield process
-    except BaseException:
-        print(f"--- {log.name}", *log.read_text().splitlines()[-15:], sep="\n")
-        raise
-    finally:
-        process.kill()
-        process.wait()
 
 
 def documents(text: str) -> list[dict[str, Any]]:

@@ -56,7 +56,7 @@ from ringwood_client.api.default import (
     whoami_get_v_1_whoami,
 )
 
-from nodes import wait_until
+from launcher import wait_until
 from replies import expect, expect_problem
 
 

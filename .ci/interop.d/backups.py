@@ -16,7 +16,7 @@ from ringwood_client.api.default import (
     backup_verify_post_v_1_backups_verify,
 )
 
-from nodes import wait_until
+from launcher import wait_until
 from replies import expect, expect_problem
 
 

@@ -17,27 +17,25 @@ from backups import use_backups
 from contract import Contract
 from data import use_data
 from encryption import key_file, use_encryption
+from launcher import PATIENCE, Node, node
 from metrics import check_metrics
-from nodes import PATIENCE, node
 from replies import expect, expect_problem
 from strong import use_strong
 
-MEMBER = ("--peer-listen", "127.0.0.1:0")
-
 
 def main(binary: Path) -> None:
-    with node(binary) as url:
-        contract = Contract(httpx.get(f"{url}/openapi.json", trust_env=False).json())
-        with connect(url, contract) as client:
+    with node(binary) as standalone:
+        contract = Contract(httpx.get(f"{standalone.url}/openapi.json", trust_env=False).json())
+        with connect(standalone, contract) as client:
             use_any_node(client)
             use_backups(client)
             use_strong(client, contract)
             check_metrics(scrape(client))
     print("standalone node: ok")
 
-    with node(binary, *MEMBER, "--name", "n1") as url, connect(url, contract) as client:
+    with node(binary, name="n1", peer_port=0) as founder, connect(founder, contract) as client:
         seed = admin.members(client)[0].peer_address
-        with node(binary, *MEMBER, "--name", "n2", "--join", seed):
+        with node(binary, "--join", seed, name="n2", peer_port=0):
             admin.replicate_on_two_nodes(client)
             use_any_node(client)
             admin.use_cluster_changes(client)
@@ -53,8 +51,8 @@ def main(binary: Path) -> None:
 
     with (
         key_file() as keys,
-        node(binary, "--encryption-key-file", str(keys)) as url,
-        connect(url, contract) as client,
+        node(binary, "--encryption-key-file", keys) as encrypted,
+        connect(encrypted, contract) as client,
     ):
         use_encryption(client, keys)
         check_metrics(scrape(client), "ringwood_encryption_keys_info")
@@ -64,10 +62,10 @@ def main(binary: Path) -> None:
     assert not unused, f"add a check that uses each of these operations: {sorted(unused)}"
 
 
-def connect(url: str, contract: Contract) -> Client:
+def connect(server: Node, contract: Contract) -> Client:
     """Returns a client that compares each response with the contract."""
     options = {"event_hooks": {"response": [contract.check]}, "trust_env": False}
-    return Client(url, timeout=httpx.Timeout(PATIENCE), httpx_args=options)
+    return Client(server.url, timeout=httpx.Timeout(PATIENCE), httpx_args=options)
 
 
 def use_any_node(client: Client) -> None:

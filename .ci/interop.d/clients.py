@@ -14,8 +14,7 @@ import grpc
 import redis
 from ringwood.v1 import kv_pb2, kv_pb2_grpc
 
-from cluster import HOST, Node
-from nodes import PATIENCE
+from launcher import HOST, PATIENCE, Node, Process
 
 # The strong namespace that grpcio uses. grpcurl uses the default namespace, which is eventual.
 STRONG_NAMESPACE = "accounts"
@@ -74,6 +73,7 @@ class RedisPy(Client):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
+        assert node.redis_port is not None
         self._redis = redis.Redis(
             HOST, node.redis_port, socket_timeout=PATIENCE, decode_responses=True
         )
@@ -133,9 +133,7 @@ class IoRedis(Client):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        command = ["node", "node/commands.mjs", str(node.redis_port)]
-        pipe = subprocess.PIPE
-        self._process = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True)
+        self._process = Process(["node", "node/commands.mjs", str(node.redis_port)], is_piped=True)
 
     def write(self, key: str, value: str) -> bool:
         return self._call("SET", key, value) == "OK"
@@ -153,9 +151,8 @@ class IoRedis(Client):
 
     def _call(self, *words: str) -> object:
         """Returns the reply, or an exception that holds the error."""
-        assert self._process.stdin is not None and self._process.stdout is not None
-        print(json.dumps(words), file=self._process.stdin, flush=True)
-        result = json.loads(self._process.stdout.readline())
+        self._process.write_line(json.dumps(words))
+        result = json.loads(self._process.read_line())
         return result["reply"] if "reply" in result else RuntimeError(result["error"])
 
 

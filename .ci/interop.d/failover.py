@@ -17,8 +17,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import clients
-from cluster import Node, cluster, replicated_leader
-from nodes import wait_until
+from launcher import Cluster, Node, cluster, wait_until
 
 KINDS: tuple[Callable[[Node], clients.Client], ...] = (
     clients.RedisCli,
@@ -66,7 +65,8 @@ class Writer:
 
 
 def main(binary: Path) -> None:
-    with cluster(binary) as nodes, ExitStack() as stack:
+    with cluster(binary, has_redis=True) as running, ExitStack() as stack:
+        nodes = running.nodes
         policy = {"mode": "strong", "shards": 4}
         nodes[0].call(
             "POST", "/v1/namespaces", {"name": clients.STRONG_NAMESPACE, "policy": policy}
@@ -79,20 +79,20 @@ def main(binary: Path) -> None:
             stack.callback(writer.stop)
 
         await_writes(writers)
-        victim = fail_over(nodes, writers)
+        victim = fail_over(running, writers)
 
         for writer in writers:
             writer.stop()
         for writer in writers:
             check_reads(writer, writers)
         check_big_keys(victim)
-        check_consumer_group(nodes)
+        check_consumer_group(running)
     print(f"real clients: all {sum(map(Writer.count, writers))} acknowledged writes were read")
 
 
-def fail_over(nodes: list[Node], writers: list[Writer]) -> Node:
+def fail_over(running: Cluster, writers: list[Writer]) -> Node:
     """Kills the leader of the Redis database, restarts it after more writes, and returns it."""
-    victim = replicated_leader(nodes, "redis")
+    victim = running.await_leader("redis")
     victim.kill()
     await_writes([writer for writer in writers if writer.client.node is not victim])
     victim.start()
@@ -100,8 +100,9 @@ def fail_over(nodes: list[Node], writers: list[Writer]) -> Node:
     return victim
 
 
-def check_consumer_group(nodes: list[Node]) -> None:
+def check_consumer_group(running: Cluster) -> None:
     """Runs a producer and a consumer on each node during several failovers."""
+    nodes = running.nodes
     clients.RedisCli(nodes[0]).output("XGROUP", "CREATE", "events", "workers", "$", "MKSTREAM")
     consumers = [clients.StreamConsumer(node) for node in nodes]
     with ThreadPoolExecutor(2 * len(nodes)) as pool, ExitStack() as stack:
@@ -110,7 +111,7 @@ def check_consumer_group(nodes: list[Node]) -> None:
             stack.callback(writer.client.close)
             stack.callback(writer.stop)
         for _ in range(STREAM_FAILOVERS):
-            fail_over(nodes, producers)
+            fail_over(running, producers)
         for producer in producers:
             producer.stop()
         sent = [entry for producer in producers for entry in producer.acknowledged.items()]

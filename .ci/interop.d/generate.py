@@ -11,7 +11,7 @@ from pathlib import Path
 
 import httpx
 
-from nodes import node
+from launcher import node
 
 CONFIG = """
 # The default hooks only format the generated code.
@@ -23,12 +23,12 @@ content_type_overrides:
 
 
 def generate(binary: Path, package: Path) -> None:
-    with node(binary) as url:
-        document = httpx.get(f"{url}/openapi.json", trust_env=False).raise_for_status().content
+    with node(binary) as server:
+        response = httpx.get(f"{server.url}/openapi.json", trust_env=False).raise_for_status()
     shutil.rmtree(package, ignore_errors=True)
     package.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "openapi.json").write_bytes(document)
+        Path(folder, "openapi.json").write_bytes(response.content)
         Path(folder, "config.yaml").write_text(CONFIG)
         # A warning means that the generator left out an operation or a schema.
         command = ["openapi-python-client", "generate", "--fail-on-warning", "--meta", "none"]

@@ -15,7 +15,7 @@ from pathlib import Path
 import grpc
 from ringwood.v1 import kv_pb2, kv_pb2_grpc
 
-from nodes import PATIENCE, node
+from launcher import PATIENCE, node
 
 VALUE = random.Random(1).randbytes(5_000_000)
 PIECE_LEN = 700_000
@@ -23,12 +23,12 @@ PIECE_LEN = 700_000
 
 def main(binary: Path) -> None:
     patient = ("--set", f"limits.request_timeout={PATIENCE}s")
-    with node(binary, *patient) as url, tempfile.TemporaryDirectory() as directory:
-        target = url.removeprefix("http://")
+    with node(binary, *patient) as server, tempfile.TemporaryDirectory() as directory:
+        target = server.url.removeprefix("http://")
         with grpc.insecure_channel(target, [("grpc.enable_http_proxy", 0)]) as channel:
             kv = kv_pb2_grpc.KvServiceStub(channel)
-            from_curl_to_grpc(url, kv, Path(directory) / "upload")
-            from_grpc_to_curl(url, kv, Path(directory) / "download")
+            from_curl_to_grpc(server.url, kv, Path(directory) / "upload")
+            from_grpc_to_curl(server.url, kv, Path(directory) / "download")
             upload_concurrently(kv)
     print("large values: ok")
 

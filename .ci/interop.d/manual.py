@@ -12,8 +12,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from cluster import HOST, free_ports
-from nodes import PATIENCE, node
+from launcher import PATIENCE, Node, node
 
 ROOT = Path(__file__).resolve().parents[2]
 # The languages for which each page must have an example.
@@ -31,15 +30,14 @@ def main(binary: Path) -> None:
     for page, languages in PAGES.items():
         examples = quick_start(ROOT / "docs/clients" / page)
         assert {language for language, _ in examples} == languages, f"{page} lacks an example"
-        [redis_port] = free_ports(1)
         with (
-            node(binary, "--resp-listen", f"{HOST}:{redis_port}") as url,
+            node(binary, redis_port=0) as server,
             # Below `node`, so that JavaScript finds its packages.
             tempfile.TemporaryDirectory(dir="node") as folder,
         ):
             Path(folder, "crates").symlink_to(ROOT / "crates")
             for language, code in examples:
-                run(language, with_ports(code, url.rpartition(":")[2], str(redis_port)), folder)
+                run(language, with_ports(code, server), folder)
         print(f"{page}: {len(examples)} examples ran")
 
 
@@ -50,9 +48,9 @@ def quick_start(page: Path) -> list[tuple[str, str]]:
     return [(language, code) for language, code in blocks if language in INTERPRETERS]
 
 
-def with_ports(code: str, http: str, redis: str) -> str:
-    ports = {"7400": http, "6379": redis}
-    return re.sub(r"\b(7400|6379)\b", lambda default: ports[default[0]], code)
+def with_ports(code: str, server: Node) -> str:
+    ports = {"7400": server.http_port, "6379": server.redis_port}
+    return re.sub(r"\b(7400|6379)\b", lambda default: str(ports[default[0]]), code)
 
 
 def run(language: str, code: str, folder: str) -> None:

@@ -17,7 +17,7 @@ import httpx
 from ringwood.v1 import kv_pb2, kv_pb2_grpc, watch_pb2, watch_pb2_grpc
 
 import large
-from nodes import PATIENCE, node, wait_until
+from launcher import PATIENCE, Process, node, wait_until
 
 MANUAL = Path(__file__).parents[2] / "docs/deployment/nginx.md"
 DEFAULT_SERVER = "server { listen 8082; location / { proxy_pass http://127.0.0.1:7400; } }"
@@ -26,13 +26,13 @@ NAMESPACE = "/v1/namespaces/app"
 
 def main(binary: Path) -> None:
     with (
-        node(binary) as url,
+        node(binary) as server,
         tempfile.TemporaryDirectory() as directory,
-        nginx(Path(directory), url) as (manual, grpc_address, default),
+        nginx(Path(directory), server.url) as (manual, grpc_address, default),
         grpc.insecure_channel(grpc_address, [("grpc.enable_http_proxy", 0)]) as channel,
     ):
         namespace = {"name": "app", "policy": {"mode": "strong"}}
-        large.curl(f"{url}/v1/namespaces", "--data", json.dumps(namespace))
+        large.curl(f"{server.url}/v1/namespaces", "--data", json.dumps(namespace))
         check_grpc(channel)
         large.curl("-T", "-", f"http://{manual}/kv/large", stdin=large.VALUE)
         for address in manual, default:
@@ -99,12 +99,9 @@ def nginx(directory: Path, node_url: str) -> Iterator[list[str]]:
         "daemon off; master_process off; pid nginx.pid; events {}"
         f"http {{ access_log off; {paths} {servers} }}"
     )
-    with subprocess.Popen(["nginx", "-p", directory, "-c", "nginx.conf", "-e", "stderr"]) as proxy:
-        try:
-            wait_until("nginx listens", (directory / "nginx.pid").exists)
-            yield addresses
-        finally:
-            proxy.kill()
+    with Process(["nginx", "-p", directory, "-c", "nginx.conf", "-e", "stderr"]):
+        wait_until("nginx listens", (directory / "nginx.pid").exists)
+        yield addresses
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from subprocess import CompletedProcess
 
-from cluster import NODES
+from launcher import NODES
 from secure_cluster import Cluster, manual_cluster
 
 CA = "certs/ca.crt"

@@ -5,19 +5,16 @@ node listens on a hidden port, and clients and peers reach it through a relay. F
 also gets `--peer-advertise`.
 """
 
-import os
 import re
 import shlex
-import signal
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from cluster import HOST, NODES, free_ports
-from nodes import PATIENCE
+from launcher import HOST, NODES, PATIENCE, Process, environment, free_ports
 from secure_relay import Relay
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/deployment/security.md"
@@ -45,8 +42,8 @@ class Cluster:
 
     folder: Path
     is_secured: bool
-    shell: subprocess.Popen[str]
-    environment: dict[str, str]
+    shell: Process
+    variables: dict[str, str]
     stems: dict[str, int]
     relays: dict[str, list[Relay]]
 
@@ -59,7 +56,7 @@ class Cluster:
         return subprocess.run(
             command,
             cwd=self.folder,
-            env=self.environment,
+            env=self.variables,
             capture_output=True,
             text=True,
             timeout=PATIENCE,
@@ -76,19 +73,18 @@ def manual_cluster(binary: Path, *, is_secured: bool) -> Iterator[Cluster]:
     script = manual_script()
     if not is_secured:
         script = SECURITY_FLAGS.sub("", script).replace("https://", "http://")
-    free = free_stems(2 * len(STEMS))
-    public = dict(zip(STEMS, free[::2], strict=True))
-    hidden = dict(zip(STEMS, free[1::2], strict=True))
+    public = {kind: free_stem() for kind in STEMS}
+    hidden = {kind: free_stem() for kind in STEMS}
     with tempfile.TemporaryDirectory() as temporary, ExitStack() as running:
         folder = Path(temporary, "cluster")
         folder.mkdir()
         Path(temporary, "ringwood").symlink_to(binary)
-        environment = {k: v for k, v in os.environ.items() if not k.startswith("RINGWOOD_")}
-        environment["PATH"] = f"{temporary}:{environment['PATH']}"
+        variables = environment()
+        variables["PATH"] = f"{temporary}:{variables['PATH']}"
         relays = {kind: start_relays(public[kind], hidden[kind], running) for kind in STEMS}
         script = with_ports(script, public, hidden)
-        shell = running.enter_context(run_script(script, folder, environment))
-        yield Cluster(folder, is_secured, shell, environment, public, relays)
+        shell = running.enter_context(run_script(script, folder, variables))
+        yield Cluster(folder, is_secured, shell, variables, public, relays)
 
 
 def manual_script() -> str:
@@ -108,16 +104,9 @@ def manual_script() -> str:
     return f"{path}{first_use}"
 
 
-def free_stems(count: int) -> list[int]:
-    """Returns numbers that give an unused port for each node when its number is appended."""
-    wanted = 10 * count
-    while True:
-        ports = set(free_ports(wanted))
-        stems = sorted({port // 10 for port in ports})
-        free = [s for s in stems if all(s * 10 + n + 1 in ports for n in range(NODES))]
-        if len(free) >= count:
-            return free[:count]
-        wanted *= 2
+def free_stem() -> int:
+    """Returns a number that gives an unused port for each node when its number is appended."""
+    return free_ports(NODES + 1).start // 10
 
 
 def start_relays(public: int, hidden: int, running: ExitStack) -> list[Relay]:
@@ -136,24 +125,19 @@ def with_ports(script: str, public: dict[str, int], hidden: dict[str, int]) -> s
 
 
 @contextmanager
-def run_script(
-    script: str, folder: Path, environment: dict[str, str]
-) -> Iterator[subprocess.Popen[str]]:
+def run_script(script: str, folder: Path, variables: dict[str, str]) -> Iterator[Process]:
     """Runs the script in a shell that stays open, and ends the shell's process group afterwards."""
-    with subprocess.Popen(
+    with Process(
         ["bash", "-euo", "pipefail", "-c", PROLOGUE + script + EPILOGUE],
+        variables=variables,
+        is_piped=True,
         cwd=folder,
-        env=environment,
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        text=True,
         process_group=0,
     ) as shell:
         try:
-            assert shell.stdout is not None
             output = ""
-            while (line := shell.stdout.readline()) != f"{DONE}\n":
+            while (line := shell.read_line()) != f"{DONE}\n":
                 assert line, f"the manual's commands failed:\n{output}"
                 output += line
             yield shell
@@ -161,6 +145,3 @@ def run_script(
             for log in sorted(folder.glob("*.log")):
                 print(f"--- {log.name}\n{log.read_text()}")
             raise
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(shell.pid, signal.SIGKILL)

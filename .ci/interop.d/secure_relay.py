@@ -4,7 +4,7 @@ import socket
 import threading
 from contextlib import suppress
 
-from cluster import HOST
+from launcher import HOST
 
 
 class Relay:

@@ -1,10 +1,10 @@
 # Installs Prometheus and the packages for Python and Node.js below the target folder. The
 # scripts in .ci read this file with `.`, from the root of the repository.
-source=$PWD/.ci/interop.d
+source=$PWD/.ci/interop.d lib=$PWD/.ci/lib
 mkdir -p "${CARGO_TARGET_DIR:-target}/interop"
 work=$(realpath "${CARGO_TARGET_DIR:-target}/interop")
 export PATH=$work/venv/bin:$work/conda/bin:$work/prometheus/usr/bin:$work/prometheus/bin:$PATH
-export PYTHONPYCACHEPREFIX=$work/cache/python RUFF_CACHE_DIR=$work/cache/ruff
+export PYTHONPATH=$lib PYTHONPYCACHEPREFIX=$work/cache/python RUFF_CACHE_DIR=$work/cache/ruff
 
 install_python_tools() {
     # The copy of the requirements marks a complete installation of these versions.

@@ -14,8 +14,9 @@ from statistics import mean, median
 
 from redis import Redis
 
+from launcher import HOST, Process, free_ports, node, server, wait_until
+
 BULLMQ = Path(__file__).parents[1] / "cluster/src/targets/redis/bullmq.js"
-HOST = "127.0.0.1"
 KEY_LEN, VALUE = 8, bytes(1000)
 ZIPF_EXPONENT = 0.99
 PIPELINE = 50
@@ -25,7 +26,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="bench/redis/run")
     add = parser.add_argument
     add("benchmark", choices=["hit-rate", "bullmq"])
-    add("binary", type=lambda text: str(Path(text).resolve()), help="the binary under test")
+    add("binary", type=lambda text: Path(text).resolve(), help="the binary under test")
     add("--valkey", default="valkey-server", help="the reference for the hit rate")
     add("--keys", type=int, default=50_000, help="the keys of the trace; a tenth of them fit")
     add("--rate", type=int, default=2000, help="the requests of the trace per second")
@@ -92,22 +93,28 @@ def run_jobs(port: int, queue: str, jobs: int) -> float:
 
 
 @contextmanager
-def ringwood(binary: str, policy: str) -> Iterator[int]:
+def ringwood(binary: Path, policy: str) -> Iterator[int]:
     """Starts one node whose database 0 has the `policy` flags, and yields its Redis port."""
-    address, port = f"{HOST}:{free_port()}", free_port()
-    flags = f"serve --data-dir data --listen {address} --resp-listen {HOST}:{port}"
-    with server([binary, *flags.split()], port):
-        create = f"namespace create redis --url {address} --mode strong --routing braces {policy}"
-        subprocess.run([binary, *create.split()], check=True, capture_output=True)
+    [port] = free_ports(1)
+    with node(binary, redis_port=port, memory_budget=None) as running:
+        create = f"namespace create redis --mode strong --routing braces {policy}"
+        subprocess.run(
+            [binary, "--url", running.url, *create.split()], check=True, capture_output=True
+        )
         yield port
 
 
 @contextmanager
 def valkey(binary: str, keys: list[str]) -> Iterator[int]:
     """Starts an empty cache with the memory that `keys` need, and yields its port."""
-    port = free_port()
+    [port] = free_ports(1)
     program = str(Path(binary).resolve()) if Path(binary).exists() else binary
-    with server([program, "--bind", HOST, "--port", str(port), "--save", ""], port):
+    command = [program, "--bind", HOST, "--port", str(port), "--save", ""]
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        server(Path(folder, "valkey.log"), *command, cwd=folder) as process,
+    ):
+        wait_until("Valkey listens", lambda: is_listening(process, port))
         with Redis(HOST, port) as cache:
             for start in range(0, len(keys), PIPELINE):
                 request(cache, keys[start : start + PIPELINE])
@@ -117,29 +124,10 @@ def valkey(binary: str, keys: list[str]) -> Iterator[int]:
         yield port
 
 
-@contextmanager
-def server(command: list[str], port: int) -> Iterator[None]:
-    with tempfile.TemporaryDirectory() as folder, Path(folder, "log").open("w") as log:
-        process = subprocess.Popen(command, cwd=folder, stdout=log, stderr=log)
-        try:
-            while not is_listening(port):
-                if process.poll() is not None:
-                    raise SystemExit(f"{command[0]} has ended:\n{Path(log.name).read_text()}")
-                time.sleep(0.05)
-            yield
-        finally:
-            process.terminate()
-            process.wait()
-
-
-def is_listening(port: int) -> bool:
+def is_listening(process: Process, port: int) -> bool:
+    assert process.poll() is None, process.describe_exit()
     with socket.socket() as probe:
         return probe.connect_ex((HOST, port)) == 0
-
-
-def free_port() -> int:
-    with socket.create_server((HOST, 0)) as listener:
-        return int(listener.getsockname()[1])
 
 
 main()

@@ -8,7 +8,8 @@ from pathlib import Path
 from statistics import median
 
 import faults
-from cluster import Process, cluster, free_port, node
+from cluster import PATIENCE, cluster
+from launcher import Process, node
 from ringwood import Client, Op
 
 RATES = Path(__file__).with_name("rates.py")
@@ -42,15 +43,15 @@ def rates(binary: Path, work: Path) -> list[str]:
         ("asyncio (aiohttp, redis-py)", TASKS, 0.05, [sys.executable, RATES, "asyncio"]),
         ("Node.js (undici, ioredis)", TASKS, 0.8, ["node", work / "rates.mjs"]),
     ]
-    rows, port = [], str(free_port())
-    with node(binary, "--resp-listen", f"127.0.0.1:{port}") as server, Client(server.url) as client:
+    rows = []
+    with node(binary, redis_port=0, patience=PATIENCE) as server, Client(server.url) as client:
         kv = client.ensure_namespace("redis", mode="strong")
         kv.txn(then=[Op.put(f"k{number}", bytes(100)) for number in range(100)])
         for name, tasks, warm_up, command in clients:
-            with Process(*command, server.url, port) as worker:
+            with Process([*command, server.url, str(server.redis_port)], is_piped=True) as worker:
                 for load in ("get", "put"):
                     rounds = [
-                        [float(worker.ask(f"{load} {one} {seconds} {tasks}")) for one in range(3)]
+                        [rate(worker, f"{load} {one} {seconds} {tasks}") for one in range(3)]
                         for seconds in [warm_up] + [SECONDS] * ROUNDS
                     ]
                     sdk, bare, redis = map(median, zip(*rounds[1:], strict=True))
@@ -59,14 +60,18 @@ def rates(binary: Path, work: Path) -> list[str]:
     return rows
 
 
+def rate(worker: Process, request: str) -> float:
+    return float(worker.ask(request, PATIENCE))
+
+
 def output(*command: str | Path) -> str:
     return subprocess.check_output(command, text=True).strip()
 
 
 def main(binary: Path, work: Path, page: Path) -> None:
     rows = rates(binary, work)
-    with cluster(binary) as nodes:
-        times = faults.run(nodes, work)
+    with cluster(binary) as running:
+        times = faults.run(running, work)
     failover = [
         f"| {sdk} | {frozen:.2f} s | {times['killed'][sdk]:.2f} s |"
         for sdk, frozen in times["frozen"].items()

@@ -6,7 +6,8 @@ import sys
 from pathlib import Path
 
 import faults
-from cluster import ENVIRONMENT, PATIENCE, cluster, node
+from cluster import PATIENCE, cluster
+from launcher import environment, node
 
 ROOT = Path(__file__).resolve().parents[2]
 PYTHON = ROOT / "clients/python"
@@ -22,7 +23,7 @@ def run(work: Path, *command: str | Path, **variables: str) -> list[str]:
     result = subprocess.run(
         command,
         cwd=work,
-        env=ENVIRONMENT | variables,
+        env=environment() | variables,
         capture_output=True,
         text=True,
         timeout=3 * PATIENCE,
@@ -38,7 +39,7 @@ def tests(binary: Path, work: Path) -> None:
     (work / "token").write_text(token)
     run(work, binary, "cert", "create", "n1")
     tls = "--tls-cert", work / "certs/n1/tls.crt", "--tls-key", work / "certs/n1/tls.key"
-    with node(binary, *tls, "--token-file", work / "token") as server:
+    with node(binary, *tls, "--token-file", work / "token", patience=PATIENCE) as server:
         access = {"TEST_URL": server.url, "TEST_TOKEN": token, "TEST_CA": f"{work}/certs/ca.crt"}
         pytest = "pytest", "--quiet", "--tb=short", "-p", "no:cacheprovider", PYTHON / "tests"
         print("Python:", run(work, *pytest, f"--ringwood-binary={binary}", **access)[-1])
@@ -50,7 +51,7 @@ def tests(binary: Path, work: Path) -> None:
 
 def examples(url: str, work: Path) -> None:
     for name, expected in EXAMPLES.items():
-        commands = [
+        commands: list[tuple[str | Path, Path]] = [
             (sys.executable, PYTHON / f"examples/{name}.py"),
             ("node", work / f"examples/{name}.mjs"),
         ]
@@ -65,9 +66,9 @@ def examples(url: str, work: Path) -> None:
 
 def main(binary: Path, work: Path) -> None:
     tests(binary, work)
-    with cluster(binary) as nodes:
-        examples(nodes["n1"].url, work)
-        for fault, times in faults.run(nodes, work).items():
+    with cluster(binary) as running:
+        examples(running.nodes[0].url, work)
+        for fault, times in faults.run(running, work).items():
             steps = ", ".join(f"{sdk} {seconds:.1f} s" for sdk, seconds in times.items())
             print(f"Longest step with a {fault} leader: {steps}")
 

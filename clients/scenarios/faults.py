@@ -18,9 +18,11 @@ import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
-from cluster import Node, Process, leader, wait_until
+from cluster import PATIENCE, create_namespace, has_namespace, preferred_leader
+from launcher import Cluster, Node, Process, wait_until
 
 HERE = Path(__file__).resolve().parent
 STEPS = 8
@@ -41,9 +43,9 @@ class Sdk:
         """Runs the commands, and waits until the watch has delivered this step's update."""
         started = time.monotonic()
         for command in commands:
-            reply = self.writer.ask(command)
+            reply = self.writer.ask(command, PATIENCE)
             may_fail = command == EVENTUAL_INCREMENT and reply.startswith(("unknown ", "applied "))
-            assert reply.isdigit() or may_fail, f"{self.writer.args}: {command}: {reply}"
+            assert reply.isdigit() or may_fail, f"{self.writer.args!r}: {command}: {reply}"
             self.replies[command].append(reply)
         self.expect_events(int(self.replies[UPDATE][-1]))
         self.step_times.append(time.monotonic() - started)
@@ -52,12 +54,12 @@ class Sdk:
     def expect_events(self, last: int) -> None:
         while self.events < last:
             self.events += 1
-            event = self.watcher.read()
-            assert event == str(self.events), f"{self.watcher.args}: {event} for {self.events}"
+            event = self.watcher.expect_line(PATIENCE)
+            assert event == str(self.events), f"{self.watcher.args!r}: {event} for {self.events}"
 
 
-def workers(work: Path) -> dict[str, list]:
-    commands = {
+def workers(work: Path) -> dict[str, list[str | Path]]:
+    commands: dict[str, list[str | Path]] = {
         "Python": [sys.executable, HERE / "worker.py", "blocking"],
         "Python asyncio": [sys.executable, HERE / "worker.py", "asyncio"],
         "Node.js": ["node", work / "worker.mjs"],
@@ -71,35 +73,36 @@ def workers(work: Path) -> dict[str, list]:
     return commands
 
 
-def run(nodes: dict[str, Node], work: Path) -> dict[str, dict[str, float]]:
+def run(cluster: Cluster, work: Path) -> dict[str, dict[str, float]]:
     """Returns the seconds of the longest step, by fault and SDK. One node stays dead."""
-    nodes["n1"].create("eventual", conflicts="pn-counter")
-    nodes["n1"].create("strong", mode="strong")
+    create_namespace(cluster.nodes[0], "eventual", conflicts="pn-counter")
+    create_namespace(cluster.nodes[0], "strong", mode="strong")
     wait_until(
         "all nodes have the namespaces",
-        lambda: all("policy" in one.call("GET", "/v1/namespaces/strong") for one in nodes.values()),
+        lambda: all(has_namespace(node, "strong") for node in cluster.nodes),
+        PATIENCE,
     )
-    urls = [node.url for node in nodes.values()]
+    urls = [node.url for node in cluster.nodes]
     with ExitStack() as running:
-        sdks = {
-            name: Sdk(*(running.enter_context(Process(*command, *urls)) for _ in range(2)))
-            for name, command in workers(work).items()
-        }
-        victim = leader(nodes, "strong")
+        sdks = {}
+        for name, command in workers(work).items():
+            writer = running.enter_context(Process([*command, *urls], is_piped=True))
+            watcher = running.enter_context(Process([*command, *urls], is_piped=True))
+            sdks[name] = Sdk(writer, watcher)
+        victim = preferred_leader(cluster, "strong")
         for sdk in sdks.values():
             # These reads let the watcher discover the ring, so that it connects to the victim.
             for _ in range(STEPS):
                 for worker in (sdk.watcher, sdk.writer):
-                    assert worker.ask("get strong updated") == "0"
+                    assert worker.ask("get strong updated", PATIENCE) == "0"
         for sdk in sdks.values():
-            assert sdk.watcher.ask("watch strong updated") == "0"
+            assert sdk.watcher.ask("watch strong updated", PATIENCE) == "0"
         # An eventual write would wait for the frozen node, which alone knows its outcome.
         commands = [UPDATE, INCREMENT, "get eventual visits"]
         frozen = survive(sdks, commands, victim, signal.SIGSTOP)
-        victim.send_signal(signal.SIGCONT)
-        killed = survive(
-            sdks, [*commands, EVENTUAL_INCREMENT], leader(nodes, "strong"), signal.SIGKILL
-        )
+        victim.process.send_signal(signal.SIGCONT)
+        victim = preferred_leader(cluster, "strong")
+        killed = survive(sdks, [*commands, EVENTUAL_INCREMENT], victim, signal.SIGKILL)
         verify(list(sdks.values()))
     return {"frozen": frozen, "killed": killed}
 
@@ -123,6 +126,7 @@ def survive(
                 any(one.done() for one in loads)
                 or all(sdk.steps >= goal for sdk, goal in goals.items())
             ),
+            PATIENCE,
         )
 
     with ThreadPoolExecutor(len(sdks)) as pool:
@@ -130,7 +134,7 @@ def survive(
         try:
             wait_for_progress()
             before = {sdk: sdk.steps for sdk in sdks.values()}
-            victim.send_signal(fault)
+            victim.process.send_signal(fault)
             wait_for_progress()
         finally:
             is_done = True
@@ -141,7 +145,8 @@ def survive(
 
 def verify(sdks: list[Sdk]) -> None:
     """Checks that no write or event was lost or repeated."""
-    steps, ask = sum(sdk.steps for sdk in sdks), sdks[0].writer.ask
+    steps = sum(sdk.steps for sdk in sdks)
+    ask = partial(sdks[0].writer.ask, seconds=PATIENCE)
     for command in (UPDATE, INCREMENT):
         # One more write reveals a late repetition, also to the watches.
         replies = [reply for sdk in sdks for reply in sdk.replies[command]] + [ask(command)]

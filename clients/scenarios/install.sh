@@ -4,7 +4,7 @@ root=$PWD
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 export PATH=$work/venv/bin:$work/uv/bin:$root/clients/node/node_modules/.bin:$PATH
-export VIRTUAL_ENV=$work/venv UV_LINK_MODE=copy RUFF_NO_CACHE=true
+export VIRTUAL_ENV=$work/venv UV_LINK_MODE=copy RUFF_NO_CACHE=true PYTHONPATH=$root/.ci/lib
 
 install_python() {
     python3 -m pip install --quiet --disable-pip-version-check --root-user-action ignore \

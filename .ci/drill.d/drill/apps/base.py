@@ -13,8 +13,9 @@ from ringwood import Client, RingwoodError
 from drill.apps.history import History
 from drill.checks import NotYet, Violation, require
 from drill.site import balancer
-from drill.site.cluster import Cluster, Json
+from drill.site.cluster import Cluster
 from drill.site.process import Process
+from launcher import Json
 
 
 class Application(ABC):

@@ -14,8 +14,9 @@ from drill.apps.base import Application, RedisApplication
 from drill.apps.queues import Celery, Rq
 from drill.apps.storage import Bystander
 from drill.checks import eventually, in_parallel, require, retry
-from drill.site.cluster import Cluster, Json
+from drill.site.cluster import Cluster
 from drill.stage import Stage
+from launcher import Json
 
 # The size of a compacted store. A whole drill writes several times as much in large values.
 STORE_BYTES_MAX = 16 << 20

@@ -91,7 +91,7 @@ def await_writes(writers: list[Process], limit: float) -> dict[str, float]:
             require(writer.poll() is None, writer.describe_exit())
             starts = [int(line) for line in writer.output().splitlines() if line.isdigit()]
             if max(starts, default=0) > 1000 * since:
-                pauses.setdefault(writer.log.stem, round(time.time() - since, 1))
+                pauses.setdefault(writer.name, round(time.time() - since, 1))
         eventually(len(pauses) == len(writers), f"only these libraries write: {pauses}")
 
     retry(check, limit, pause=0.1)

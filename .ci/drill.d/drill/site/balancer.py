@@ -16,7 +16,7 @@ from contextlib import suppress
 
 from drill.site.cluster import Cluster
 from drill.site.node import HTTP_PORT, REDIS_PORT, Node
-from drill.site.process import Process
+from launcher import Process
 
 HOST = "127.0.0.1"
 FAILED_PROBES_MAX = 2

@@ -11,7 +11,6 @@ import ssl
 import subprocess
 from functools import cached_property
 from pathlib import Path
-from typing import Any
 from urllib.parse import quote
 
 import urllib3
@@ -21,8 +20,8 @@ from drill.checks import NotYet, eventually, require, retry
 from drill.options import Options
 from drill.site.machine import create_network
 from drill.site.node import REDIS_PORT, Node
+from launcher import Json
 
-Json = dict[str, Any]
 REGION = "eu"
 REPLICAS = 3
 
@@ -59,7 +58,7 @@ class Cluster:
         self.await_settled()
 
     def create_node(self, region: str = REGION) -> Node:
-        node = Node(len(self._created) + 1, region)
+        node = Node(self.release, len(self._created) + 1, region)
         self._created.append(node)
         self.cli(f"cert create {node.name}={node.address}")
         return node

@@ -1,21 +1,21 @@
-"""One node of the cluster: its settings and its process."""
+"""One node of the cluster: the launcher's node, secured and on a machine of its own."""
 
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import launcher
 from drill.checks import require
 from drill.site.machine import Machine
 from drill.site.process import Process
 
 HTTP_PORT, PEER_PORT, REDIS_PORT = 7400, 7410, 6379
 REQUEST_LIMIT = 128
-# These settings scale a node down, so that light loads reach its limits. Failure detection and all
-# timeouts keep their defaults.
+# These settings and the launcher's memory budget scale a node down, so that light loads reach its
+# limits. Failure detection and all timeouts keep their defaults.
 SETTINGS = {
     "cluster.partitions": 16,
-    "storage.memory_budget": "64MiB",
     "storage.chunk_reclaim_delay": "10s",
     "limits.requests": REQUEST_LIMIT,
     "limits.value_len": "128KiB",
@@ -25,31 +25,31 @@ SETTINGS = {
 VARIABLES = {"RINGWOOD_CLUSTER_HOLD_UPGRADE": "true"}
 
 
-class Node:
-    def __init__(self, number: int, region: str) -> None:
-        self.machine = Machine(number)
-        self.name, self.address, self.region = self.machine.name, self.machine.address, region
+class Node(launcher.Node):
+    def __init__(self, binary: Path, number: int, region: str) -> None:
+        self.machine = machine = Machine(number)
+        data = machine.disk / "data"
+        super().__init__(
+            binary, data, machine.name, machine.address, HTTP_PORT, REDIS_PORT, PEER_PORT
+        )
+        self.region = region
         self.url = f"https://{self.address}:{HTTP_PORT}"
-        self.data = self.machine.disk / "data"
         # The number of times that the node's clients have lost it.
         self.outages = 0
-        self.process: Process
 
     def launch(self, binary: Path, peers: list["Node"], flags: str = "") -> None:
         """Starts the process as in "A secured cluster in ten commands"."""
+        self.binary = binary
         tls = f"certs/{self.name}/tls"
         arguments = f"""
-            serve --name {self.name} --region {self.region} --data-dir {self.name}/data {flags}
-            --listen {self.address}:{HTTP_PORT} --resp-listen {self.address}:{REDIS_PORT}
-            --peer-listen {self.address}:{PEER_PORT}
-            --join {",".join(f"{peer.address}:{PEER_PORT}" for peer in peers)}
+            --region {self.region} --join {",".join(peer.peer_address for peer in peers)} {flags}
             --tls-cert {tls}.crt --tls-key {tls}.key
             --peer-tls-cert {tls}.crt --peer-tls-key {tls}.key --peer-tls-ca certs/ca.crt
             --encryption-key-file master.key --backup-key-file backup.key --token-file admin.token
         """.split()
         arguments += [f"--set={key}={value}" for key, value in SETTINGS.items()]
         log = Path(f"{self.name}.log")
-        self.process = Process([*self.machine.enter, binary, *arguments], log, VARIABLES)
+        self.process = Process([*self.machine.enter, *self.command(*arguments)], log, VARIABLES)
 
     def check_running(self) -> None:
         require("panicked" not in self.process.output(), f"{self.name} has panicked")
@@ -64,8 +64,7 @@ class Node:
     def kill(self) -> None:
         self.check_running()
         self.outages += 1
-        self.process.kill()
-        self.process.wait()
+        super().kill()
 
     @contextmanager
     def frozen(self) -> Iterator[None]:
