@@ -1,18 +1,30 @@
 //! The process harness of the CLI tests, the system tests and the benchmarks, and the checker of
 //! histories that the system tests share with the simulator.
 //!
-//! It shares no code with the binary under test, so it also runs other releases and other stores.
+//! A [`Launch`] describes a node, a [`Server`] runs it, and a [`Cluster`] makes it a member. The
+//! [`generator`] sends a load and records its latencies.
+//!
+//! The crate shares no code with the binary under test, so it also runs other releases and stores.
 // The harness uses real files and real time. Callers only report its errors.
 #![allow(clippy::disallowed_methods, clippy::missing_errors_doc)]
 
+mod cluster;
+pub mod generator;
 pub mod http;
+mod launch;
 pub mod ports;
 mod process;
 pub mod serializability;
+mod server;
+pub mod threads;
+pub mod transcript;
 pub mod usage;
 pub mod wait;
 
-pub use process::{Process, log_tail, signal};
+pub use cluster::{Cluster, ensure_settled, start_cluster};
+pub use launch::Launch;
+pub use process::{Process, log_tail, run_client, signal};
+pub use server::Server;
 
 /// Reports that the calling test cannot run on this machine. `.ci/run` repeats such lines at its end.
 ///

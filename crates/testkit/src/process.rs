@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -80,6 +80,17 @@ impl Drop for Process {
             _ => self.kill(),
         };
     }
+}
+
+/// Runs a client command of `binary` against `url`, and returns its stdout. Fails with its stderr
+/// unless it succeeds.
+pub fn run_client(binary: &Path, url: &str, words: &[&str]) -> Result<String> {
+    let mut command = Command::new(binary);
+    let output = command.args(["--url", url]).args(words).output();
+    let output = output.with_context(|| format!("cannot start {}", binary.display()))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{words:?} failed: {errors}");
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// Sends a signal by name, such as `STOP` to pause a process or `CONT` to resume it.
