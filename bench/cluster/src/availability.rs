@@ -11,13 +11,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use ringwood_bench_report::machine;
+use ringwood_testkit::generator::{self, Pace};
+use ringwood_testkit::http::Connection;
+use ringwood_testkit::threads;
 
 use crate::cluster::{Cluster, Program};
 use crate::load;
+use crate::targets::generator::fill;
 
 const PATIENCE: Duration = Duration::from_secs(1);
 /// Clients that share the rate.
-const CLIENTS: u32 = 30;
+const CLIENTS: usize = 30;
 const KEYS: u64 = 10_000;
 /// How long a part the figure is of that says when all is well again, and between two such parts.
 const PART: Duration = Duration::from_secs(5);
@@ -70,7 +74,7 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
         let directory = directory.join(format!("{fault:?}"));
         std::fs::create_dir(&directory)?;
         let cluster = Cluster::start(Program::Ringwood, binary, &directory)?;
-        load::fill(&cluster, CLIENTS as usize, KEYS)?;
+        fill(&cluster, CLIENTS, KEYS)?;
         let samples = run(&cluster, fault, arguments)?;
         tell(fault, &samples, Duration::from_secs(arguments.before));
     }
@@ -78,68 +82,57 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
 }
 
 fn run(cluster: &Cluster, fault: Fault, arguments: &Arguments) -> Result<Vec<Sample>> {
-    let begun = Instant::now();
     let happens = Duration::from_secs(arguments.before);
     let end = happens + Duration::from_secs(arguments.after);
-    let pause = Duration::from_secs(1) * CLIENTS / arguments.rate;
-    thread::scope(|scope| {
-        let clients: Vec<_> = (0..CLIENTS)
-            .map(|number| {
-                let first = pause * number / CLIENTS;
-                scope.spawn(move || work(cluster, number, begun, first, pause, end))
-            })
-            .collect();
-        thread::sleep(happens.saturating_sub(begun.elapsed()));
-        let broken = fault.happens(cluster.pid(2));
-        let samples = clients
-            .into_iter()
-            .map(|client| client.join().expect("it does not panic"));
-        let samples = samples.flatten().collect();
-        if let Some(mut broken) = broken? {
-            broken.kill()?;
-            broken.wait()?;
-        }
-        Ok(samples)
-    })
+    let rate = f64::from(arguments.rate);
+    let mut clients = Vec::from_iter((0..CLIENTS).map(|node| Client {
+        node,
+        ..Client::default()
+    }));
+    let begun = Instant::now();
+    let load = |_: &_| {
+        generator::run(&mut clients, Pace::Fixed(rate, end), |client, number| {
+            let due = Duration::from_secs_f64(number as f64 / rate);
+            let answered = client.send(cluster, load::next(number));
+            let took = answered.ok().map(|()| begun.elapsed().saturating_sub(due));
+            client.samples.push(Sample { due, took });
+            Ok(())
+        })
+    };
+    let (_, broken) = threads::beside(load, || {
+        thread::sleep(happens);
+        fault.happens(cluster.pid(2))
+    })?;
+    if let Some(mut broken) = broken {
+        broken.kill()?;
+        broken.wait()?;
+    }
+    Ok(clients.into_iter().flat_map(|one| one.samples).collect())
 }
 
-fn work(
-    cluster: &Cluster,
-    number: u32,
-    begun: Instant,
-    first: Duration,
-    pause: Duration,
-    end: Duration,
-) -> Vec<Sample> {
-    let mut node = number as usize;
-    let mut client = None;
-    let mut samples = Vec::new();
-    let mut draw = u64::from(number) + 1;
-    let mut due = first;
-    while due < end {
-        thread::sleep(due.saturating_sub(begun.elapsed()));
-        draw = load::next(draw);
-        let key = load::name(draw % KEYS);
-        let answered = (|| -> Result<()> {
-            let client = match &mut client {
-                Some(client) => client,
-                none => none.insert(cluster.connect(node, PATIENCE)?),
+#[derive(Default)]
+struct Client {
+    node: usize,
+    connection: Option<Connection>,
+    samples: Vec<Sample>,
+}
+
+impl Client {
+    /// Alternates puts and gets. After a failure, the client connects to the next node.
+    fn send(&mut self, cluster: &Cluster, draw: u64) -> Result<()> {
+        let path = format!("/kv/{}", load::name(draw % KEYS));
+        let connection = self.connection.take();
+        let connection = connection.map_or_else(|| cluster.http(self.node, PATIENCE), Ok);
+        let result = connection.and_then(|mut connection| {
+            match self.samples.len() % 2 {
+                0 => connection.ask("PUT", &path, &load::value(draw))?,
+                _ => connection.ask("GET", &path, b"")?,
             };
-            match samples.len() % 2 {
-                0 => client.put(&key, &load::value(draw)),
-                _ => client.get(&key).map(drop),
-            }
-        })();
-        let took = answered
-            .is_ok()
-            .then(|| begun.elapsed().saturating_sub(due));
-        samples.push(Sample { due, took });
-        if answered.is_err() {
-            (node, client) = (node + 1, None);
-        }
-        due += pause;
+            self.connection = Some(connection);
+            Ok(())
+        });
+        result.inspect_err(|_| self.node += 1)
     }
-    samples
 }
 
 impl Fault {

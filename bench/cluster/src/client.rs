@@ -3,15 +3,16 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
+use ringwood_testkit::ensure_settled;
 
 use crate::cluster::Program;
 use crate::grpc::Grpc;
-use crate::http::Http;
+use crate::http::Connection;
 use crate::valkey::Valkey;
 
 pub(crate) enum Client {
-    Ringwood(Http),
+    Ringwood(Connection),
     Etcd(Grpc),
     Valkey(Valkey),
 }
@@ -20,7 +21,9 @@ impl Client {
     /// To a node that is given up when it says nothing for so long.
     pub(crate) fn connect(program: Program, node: SocketAddr, patience: Duration) -> Result<Self> {
         Ok(match program {
-            Program::Ringwood | Program::Single => Self::Ringwood(Http::connect(node, patience)?),
+            Program::Ringwood | Program::Single => {
+                Self::Ringwood(Connection::open(node, patience)?)
+            }
             Program::Etcd => Self::Etcd(Grpc::connect(node, patience)?),
             Program::Valkey | Program::Kvrocks => Self::Valkey(Valkey::connect(node, patience)?),
         })
@@ -38,16 +41,6 @@ impl Client {
         }
     }
 
-    /// Reads what was acknowledged last, of whatever node.
-    pub(crate) fn get(&mut self, key: &str) -> Result<Vec<u8>> {
-        match self {
-            Self::Ringwood(http) => http.ask("GET", &format!("/kv/{key}"), b""),
-            // With what stands around the value: the same for every key.
-            Self::Etcd(grpc) => grpc.ask("/etcdserverpb.KV/Range", &field(1, key.as_bytes())),
-            Self::Valkey(valkey) => valkey.call(&[b"GET", key.as_bytes()]),
-        }
-    }
-
     /// An error as long as not all nodes have what they are to have.
     pub(crate) fn whole(&mut self, nodes: usize) -> Result<()> {
         if let Self::Valkey(valkey) = self {
@@ -55,14 +48,8 @@ impl Client {
         }
         // Members of etcd are one from the start, or do not answer.
         if let Self::Ringwood(http) = self {
-            let cluster: serde_json::Value =
-                serde_json::from_slice(&http.ask("GET", "/v1/cluster", b"")?)?;
-            let counts = ["partitions_under_replicated", "rebuilding", "moves"];
-            let is_whole = counts.iter().all(|count| cluster[count] == 0);
-            ensure!(
-                is_whole && cluster["nodes"]["healthy"] == nodes,
-                "{cluster}"
-            );
+            let summary = http.ask("GET", "/v1/cluster", b"")?;
+            ensure_settled(&serde_json::from_slice(&summary)?, nodes)?;
         }
         Ok(())
     }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 pub(crate) use ringwood_testkit::ports::ephemeral_addresses as free_addresses;
-use ringwood_testkit::{Process, http, usage, wait};
+use ringwood_testkit::{Launch, Process, http, usage, wait};
 
 use crate::client::Client;
-use crate::http::Http;
+use crate::http::Connection;
 use crate::valkey;
 
 const NODES: usize = 3;
@@ -33,7 +33,8 @@ pub(crate) enum Program {
 pub(crate) struct Cluster {
     program: Program,
     nodes: Vec<Process>,
-    commands: Vec<Command>,
+    /// How to restart each node. Only Ringwood has these.
+    launches: Vec<Launch>,
     /// Where clients reach each.
     addresses: Vec<SocketAddr>,
     peers: Vec<SocketAddr>,
@@ -69,7 +70,7 @@ impl Cluster {
         Self {
             program,
             nodes: Vec::new(),
-            commands: Vec::new(),
+            launches: Vec::new(),
             peers: addresses.split_off(addresses.len() / 2),
             addresses,
             token: None,
@@ -91,21 +92,29 @@ impl Cluster {
         flags: &[&str],
     ) -> Result<()> {
         let (at, clients, peers) = (self.nodes.len(), &self.addresses, &self.peers);
+        let log = directory.join(format!("{:?}-{at}.log", self.program));
         let mut command = Command::new(binary);
         match self.program {
-            Program::Ringwood => ringwood(&mut command, at, clients, peers, directory),
-            Program::Single => {
-                command.args(["serve", "--listen", &clients[at].to_string()]);
-                command.arg("--data-dir").arg(directory.join("single"));
+            Program::Ringwood | Program::Single => {
+                let mut launch = Launch::serve(binary, directory)?;
+                launch.listen = clients[at].to_string();
+                launch.log = log;
+                launch.data_dir = directory.join("single");
+                if self.program == Program::Ringwood {
+                    let name = format!("n{at}");
+                    launch.data_dir = directory.join(&name);
+                    launch.make_member(&name, peers[at], &peers[..at.min(1)]);
+                }
+                launch.add_flags(flags);
+                self.nodes.push(launch.spawn()?);
+                self.launches.push(launch);
+                return Ok(());
             }
             Program::Etcd => etcd(&mut command, at, clients, peers, directory),
             Program::Valkey => valkey::configure(&mut command, at, clients, directory)?,
             Program::Kvrocks => valkey::configure_kvrocks(&mut command, clients[at], directory)?,
         }
-        command.args(flags);
-        let log = directory.join(format!("{:?}-{at}.log", self.program));
-        self.nodes.push(Process::logged(&mut command, &log)?);
-        self.commands.push(command);
+        self.nodes.push(Process::logged(command.args(flags), &log)?);
         Ok(())
     }
 
@@ -116,8 +125,8 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn http(&self, node: usize, timeout: Duration) -> Result<Http> {
-        let http = Http::connect(self.address(node), timeout)?;
+    pub(crate) fn http(&self, node: usize, timeout: Duration) -> Result<Connection> {
+        let http = Connection::open(self.address(node), timeout)?;
         Ok(match self.token {
             Some(token) => http.with_header("Authorization", &format!("Bearer {token}")),
             None => http,
@@ -158,7 +167,8 @@ impl Cluster {
 
     /// Starts a stopped node with additional flags, without waiting for it.
     pub(crate) fn restart(&mut self, node: usize, flags: &[&str]) -> Result<()> {
-        self.nodes[node] = Process::spawn(self.commands[node].args(flags))?;
+        self.launches[node].add_flags(flags);
+        self.nodes[node] = self.launches[node].spawn()?;
         Ok(())
     }
 
@@ -166,7 +176,7 @@ impl Cluster {
         let works = |node| -> Result<()> {
             if self.program == Program::Single {
                 // The probe needs no token.
-                let mut http = Http::connect(self.address(node), PATIENCE)?;
+                let mut http = Connection::open(self.address(node), PATIENCE)?;
                 return http.ask("GET", "/readyz", b"").map(drop);
             }
             let mut client = self.connect(node, Duration::from_secs(5))?;
@@ -179,24 +189,6 @@ impl Cluster {
         let all_work = || (0..self.nodes.len()).try_for_each(works);
         wait::retry(PATIENCE, Duration::from_millis(100), all_work)
             .with_context(|| format!("{:?} is not up", self.program))
-    }
-}
-
-fn ringwood(
-    command: &mut Command,
-    at: usize,
-    clients: &[SocketAddr],
-    peers: &[SocketAddr],
-    directory: &Path,
-) {
-    command
-        .args(["serve", "--name", &format!("n{at}")])
-        .arg("--data-dir")
-        .arg(directory.join(format!("n{at}")))
-        .args(["--listen", &clients[at].to_string()])
-        .args(["--peer-listen", &peers[at].to_string()]);
-    if at > 0 {
-        command.args(["--join", &peers[0].to_string()]);
     }
 }
 

@@ -1,13 +1,14 @@
 //! What replicas add to a put: three nodes beside one, and puts over old values beside puts of new keys.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use ringwood_bench_report::{machine, median, number};
 
 use crate::cluster::{Cluster, Program};
-use crate::load;
+use crate::targets::generator::{self, Pace};
+use crate::targets::requests::{Operation, Requests};
 
 const CONNECTIONS: usize = 64;
 
@@ -35,7 +36,7 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
         std::fs::create_dir(&directory)?;
         let flags = ["--memory-budget", &format!("{}MiB", arguments.budget_mib)];
         let cluster = Cluster::start_with(Program::Ringwood, binary, &directory, nodes, &flags)?;
-        load::fill(&cluster, CONNECTIONS, keys)?;
+        generator::fill(&cluster, CONNECTIONS, keys)?;
         Ok(cluster)
     };
     let (one, three) = (start(1)?, start(3)?);
@@ -65,20 +66,13 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
 /// Puts keys drawn from so many: how many a second, and how many microseconds the nodes take for each.
 fn run(cluster: &Cluster, keys: u64, round: u64, seconds: u64) -> Result<(f64, f64)> {
     let before = cpu_time_at_rest(cluster)?;
-    let until = Instant::now() + Duration::from_secs(seconds);
-    let puts = load::each_connection(CONNECTIONS, |number| {
-        let mut client = cluster.connect(number, load::PATIENCE)?;
-        let (mut draw, mut puts) = (round << 32 | number as u64, 0.0);
-        while Instant::now() < until {
-            draw = load::next(draw);
-            client.put(&load::name(draw % keys), &load::value(draw))?;
-            puts += 1.0;
-        }
-        Ok(puts)
-    })?;
-    let puts: f64 = puts.into_iter().sum();
+    let requests = Requests::random(Operation::Put, keys, round);
+    let pace = Pace::Saturate(Duration::from_secs(seconds));
+    let tally = generator::run(cluster, CONNECTIONS, requests, pace)?;
+    tally.check()?;
     let taken = cpu_time_at_rest(cluster)? - before;
-    Ok((puts / seconds as f64, taken.as_secs_f64() * 1e6 / puts))
+    let puts = tally.latencies.len() as f64;
+    Ok((tally.rate(), taken.as_secs_f64() * 1e6 / puts))
 }
 
 /// Compactions that puts have left behind belong to their cost, and not to the next row's.

@@ -5,12 +5,11 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use ringwood_bench_report::machine;
-use ringwood_testkit::{http, wait};
+use ringwood_testkit::{http, run_client, wait};
 
 use crate::cluster::{Cluster, Program};
 
@@ -60,11 +59,7 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
             ),
             "compact --timeout 10m".to_owned(),
         ] {
-            let ran = Command::new(binary)
-                .args(["--url", &url])
-                .args(words.split_whitespace())
-                .output()?;
-            ensure!(ran.status.success(), "{words}: {ran:?}");
+            run_client(binary, &url, &Vec::from_iter(words.split_whitespace()))?;
         }
         for trial in 1..=trials {
             // No check reads a table that a compaction has replaced, so the node must delete those first.

@@ -1,39 +1,9 @@
-//! Keys and values that both programs get, and clients that work at once.
+//! Keys and values that both programs get.
 
-use std::thread;
 use std::time::Duration;
-
-use anyhow::Result;
-
-use crate::cluster::Cluster;
 
 /// As long as a node may take for anything where nothing is broken.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-
-/// Puts every key once.
-pub(crate) fn fill(cluster: &Cluster, connections: usize, keys: u64) -> Result<()> {
-    each_connection(connections, |number| {
-        let mut client = cluster.connect(number, PATIENCE)?;
-        let mut mine = (number as u64..keys).step_by(connections);
-        mine.try_for_each(|key| client.put(&name(key), &value(key)))
-    })?;
-    Ok(())
-}
-
-/// A thread for each: what a client costs is the same for both programs.
-pub(crate) fn each_connection<T: Send>(
-    connections: usize,
-    does: impl Fn(usize) -> Result<T> + Sync,
-) -> Result<Vec<T>> {
-    thread::scope(|scope| {
-        let does = &does;
-        let start = |number| scope.spawn(move || does(number));
-        let threads: Vec<_> = (0..connections).map(start).collect();
-        let done = threads.into_iter();
-        done.map(|one| one.join().expect("it does not panic"))
-            .collect()
-    })
-}
 
 pub(crate) fn name(key: u64) -> String {
     format!("key-{key:08}")

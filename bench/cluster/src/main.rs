@@ -22,7 +22,6 @@ mod cluster;
 mod cost;
 mod grpc;
 mod healing;
-mod http;
 mod load;
 mod speed;
 mod targets;
@@ -35,6 +34,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
+use ringwood_testkit::http;
 
 /// Measures three nodes on this machine.
 #[derive(Parser)]

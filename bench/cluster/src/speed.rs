@@ -1,13 +1,14 @@
 //! Puts and gets of 1 KiB, as quickly as they go, at Ringwood and etcd in turn.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use ringwood_bench_report::{machine, median, number};
 
 use crate::cluster::{Cluster, Program};
-use crate::load;
+use crate::targets::generator::{self, Pace, Tally};
+use crate::targets::requests::{Operation, Requests};
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
@@ -31,16 +32,10 @@ pub(crate) struct Arguments {
     single: Option<PathBuf>,
 }
 
-/// What is done.
-#[derive(Clone, Copy)]
-enum Work {
-    Put,
-    Get,
-}
-
 /// Of one program and one kind of work.
 #[derive(Default)]
 struct Row {
+    requests: usize,
     per_second: Vec<f64>,
     p50_ms: Vec<f64>,
     p99_ms: Vec<f64>,
@@ -57,14 +52,17 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
         Cluster::start_with(other, other_binary, directory, nodes, &[])?,
     ];
     for cluster in &clusters {
-        load::fill(cluster, arguments.connections, arguments.keys)?;
+        generator::fill(cluster, arguments.connections, arguments.keys)?;
     }
     let mut rows: [[Row; 2]; 2] = Default::default();
     for round in 0..arguments.rounds {
         for turn in 0..clusters.len() {
             let which = (round + turn) % clusters.len();
-            for (work, row) in [Work::Put, Work::Get].into_iter().zip(&mut rows[which]) {
-                row.add(run(&clusters[which], work, arguments)?, arguments.seconds);
+            for (work, row) in [Operation::Put, Operation::Get]
+                .into_iter()
+                .zip(&mut rows[which])
+            {
+                row.add(&run(&clusters[which], work, arguments)?);
             }
         }
     }
@@ -90,48 +88,28 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
             );
         }
     }
-    let puts = rows[0][0].per_second.iter().sum::<f64>() * arguments.seconds as f64;
+    let puts = rows[0][0].requests;
     let again = clusters[0].count("ringwood_writes_minted_again_total")?;
     println!(
-        "\nMinted again: {again} of {puts:.0} puts, over {} keys",
+        "\nMinted again: {again} of {puts} puts, over {} keys",
         arguments.keys
     );
     Ok(())
 }
 
-/// How long each request took.
-fn run(cluster: &Cluster, work: Work, arguments: &Arguments) -> Result<Vec<Duration>> {
-    let until = Instant::now() + Duration::from_secs(arguments.seconds);
-    let times = load::each_connection(arguments.connections, |number| {
-        let mut client = cluster.connect(number, load::PATIENCE)?;
-        let mut draw = number as u64 + 1;
-        let mut times = Vec::new();
-        while Instant::now() < until {
-            // Any order does, as long as both have the same.
-            draw = load::next(draw);
-            let key = draw % arguments.keys;
-            let value = load::value(draw);
-            let begun = Instant::now();
-            match work {
-                Work::Put => client.put(&load::name(key), &value)?,
-                Work::Get => anyhow::ensure!(
-                    client.get(&load::name(key))?.len() >= value.len(),
-                    "a key is gone"
-                ),
-            }
-            times.push(begun.elapsed());
-        }
-        Ok(times)
-    })?;
-    Ok(times.concat())
+fn run(cluster: &Cluster, work: Operation, arguments: &Arguments) -> Result<Tally> {
+    let requests = Requests::random(work, arguments.keys, 1);
+    let pace = Pace::Saturate(Duration::from_secs(arguments.seconds));
+    let tally = generator::run(cluster, arguments.connections, requests, pace)?;
+    tally.check()?;
+    Ok(tally)
 }
 
 impl Row {
-    fn add(&mut self, mut times: Vec<Duration>, seconds: u64) {
-        times.sort_unstable();
-        let at = |share: f64| times[(times.len() as f64 * share) as usize].as_secs_f64() * 1e3;
-        self.per_second.push(times.len() as f64 / seconds as f64);
-        self.p50_ms.push(at(0.5));
-        self.p99_ms.push(at(0.99));
+    fn add(&mut self, tally: &Tally) {
+        self.requests += tally.latencies.len();
+        self.per_second.push(tally.rate());
+        self.p50_ms.push(tally.percentile_ms(50));
+        self.p99_ms.push(tally.percentile_ms(99));
     }
 }

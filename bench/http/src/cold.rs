@@ -5,7 +5,6 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use ringwood_bench_report::median;
 
-use crate::client::Client;
 use crate::server::{Program, Server};
 use crate::{Arguments, load, pages};
 
@@ -20,7 +19,7 @@ pub(crate) fn measure(ringwood: &Path, arguments: &Arguments) -> Result<()> {
     let data = tempfile::tempdir_in(&arguments.directory)?;
     let budget = ["--memory-budget", "128MiB"];
     let server = Server::start(Program::Ringwood, ringwood, data.path(), &budget)?;
-    pages::fill(&mut Client::connect(server.address())?, "hot/", KEYS)?;
+    pages::fill(&mut server.connect()?, "hot/", KEYS)?;
     let script = concat!(include_str!("draw.lua"), include_str!("done.lua"));
     load::run_wrk(
         &server,
@@ -52,7 +51,7 @@ pub(crate) fn measure(ringwood: &Path, arguments: &Arguments) -> Result<()> {
 }
 
 fn misses(server: &Server) -> Result<f64> {
-    let metrics = String::from_utf8(Client::connect(server.address())?.get("/metrics")?)?;
+    let metrics = String::from_utf8(server.connect()?.ask("GET", "/metrics", b"")?)?;
     let count = metrics.lines().find_map(|line| line.strip_prefix(MISSES));
     Ok(count.context("misses are not among the metrics")?.parse()?)
 }

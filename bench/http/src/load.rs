@@ -5,7 +5,6 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use ringwood_bench_report::http::{Row, Wrk};
 
-use crate::client::Client;
 use crate::server::Server;
 use crate::{Arguments, pages};
 
@@ -61,10 +60,10 @@ pub(crate) struct Pair {
 
 /// Measures every load.
 pub(crate) fn measure(pair: &Pair, arguments: &Arguments) -> Result<Vec<Row>> {
-    let mut client = Client::connect(pair.ringwood.address())?;
+    let mut client = pair.ringwood.connect()?;
     pages::fill(&mut client, "hot/", arguments.keys)?;
     for n in 0..arguments.keys {
-        client.get(&format!("/kv/hot/{n:06}"))?;
+        client.ask("GET", &format!("/kv/hot/{n:06}"), b"")?;
     }
     drop(client);
     let row = |load: &Load| Row::new(load.name, load.connections);

@@ -7,7 +7,6 @@
 //! How to read it: `server` builds and starts the two programs, `load` drives them with `wrk` in
 //! alternating rounds and the same options, and `pages` measures ranges with a client of its own.
 
-mod client;
 mod cold;
 mod load;
 mod pages;
@@ -19,7 +18,6 @@ use anyhow::{Context, Result};
 use clap::Parser;
 use ringwood_bench_report::http::{Pages, Run};
 
-use crate::client::Client;
 use crate::server::{Program, Server};
 
 /// Measures Ringwood's HTTP against a bare handler on the same stack. Needs `wrk`.
@@ -83,7 +81,7 @@ fn main() -> Result<()> {
 fn measure_pages(ringwood: &Path, arguments: &Arguments) -> Result<Vec<Pages>> {
     let data = tempfile::tempdir_in(&arguments.directory)?;
     let server = Server::start(Program::Ringwood, ringwood, data.path(), &[])?;
-    let mut client = Client::connect(server.address())?;
+    let mut client = server.connect()?;
     pages::fill(&mut client, "range/", arguments.range_keys)?;
     [false, true]
         .map(|keys_only| pages::measure(&mut client, arguments, keys_only))

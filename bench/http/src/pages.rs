@@ -4,17 +4,17 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use ringwood_bench_report::http::{Latencies, Pages};
+use ringwood_testkit::http::Connection;
 use serde_json::{Value, json};
 
 use crate::Arguments;
-use crate::client::Client;
 
 const PAGE_LEN: usize = 100;
 const VALUE_LEN: usize = 1024;
 const FILL_BATCH: usize = 500;
 
 /// Puts `count` keys of 1 KiB: `prefix` and six digits.
-pub(crate) fn fill(client: &mut Client, prefix: &str, count: usize) -> Result<()> {
+pub(crate) fn fill(client: &mut Connection, prefix: &str, count: usize) -> Result<()> {
     for from in (0..count).step_by(FILL_BATCH) {
         let item = |n: usize| {
             let value: String = (0..VALUE_LEN)
@@ -25,7 +25,7 @@ pub(crate) fn fill(client: &mut Client, prefix: &str, count: usize) -> Result<()
         };
         let items: Vec<Value> = (from..count.min(from + FILL_BATCH)).map(item).collect();
         let body = serde_json::to_vec(&json!({ "items": items }))?;
-        let reply: Value = serde_json::from_slice(&client.post_json("/v1/batch", &body)?)?;
+        let reply: Value = serde_json::from_slice(&client.ask("POST", "/v1/batch", &body)?)?;
         ensure!(reply["failed"] == 0, "not all was put: {reply}");
     }
     Ok(())
@@ -34,7 +34,7 @@ pub(crate) fn fill(client: &mut Client, prefix: &str, count: usize) -> Result<()
 /// Measures pages that begin anywhere, each with the one that follows, after as many unmeasured
 /// ones as make everything hot.
 pub(crate) fn measure(
-    client: &mut Client,
+    client: &mut Connection,
     arguments: &Arguments,
     keys_only: bool,
 ) -> Result<Pages> {
@@ -66,9 +66,9 @@ pub(crate) fn measure(
 }
 
 /// From the first byte sent to the last one received.
-fn timed(client: &mut Client, target: &str) -> Result<(f64, Value)> {
+fn timed(client: &mut Connection, target: &str) -> Result<(f64, Value)> {
     let begun = Instant::now();
-    let bytes = client.get(target)?;
+    let bytes = client.ask("GET", target, b"")?;
     let took_us = begun.elapsed().as_secs_f64() * 1e6;
     Ok((took_us, serde_json::from_slice(&bytes)?))
 }

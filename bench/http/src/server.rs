@@ -3,9 +3,11 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use ringwood_testkit::Process;
+use ringwood_testkit::http::Connection;
+use ringwood_testkit::{Launch, Process};
 use serde_json::Value;
 
 /// What is measured.
@@ -58,21 +60,16 @@ impl Server {
         data: &Path,
         flags: &[&str],
     ) -> Result<Self> {
-        let mut command = Command::new(path);
-        match program {
-            Program::Ringwood => command
-                .args([
-                    "--output",
-                    "json",
-                    "dev",
-                    "--listen",
-                    "127.0.0.1:0",
-                    "--data-dir",
-                ])
-                .arg(data.join("store")),
-            Program::Bare => command.arg("0"),
-        };
-        let mut process = Process::spawn(command.args(flags).stdout(Stdio::piped()))?;
+        if program == Program::Ringwood {
+            let mut launch = Launch::dev(path, &data.join("store"))?;
+            launch.add_flags(flags);
+            let server = ringwood_testkit::Server::launch(launch)?;
+            return Ok(Self {
+                address: server.address()?,
+                _process: server.process,
+            });
+        }
+        let mut process = Process::spawn(Command::new(path).arg("0").stdout(Stdio::piped()))?;
         let address = address_in(&process.first_line()?);
         Ok(Self {
             _process: process,
@@ -82,6 +79,11 @@ impl Server {
 
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    pub(crate) fn connect(&self) -> Result<Connection> {
+        let connection = Connection::open(self.address, Duration::from_secs(30))?;
+        Ok(connection.with_header("Content-Type", "application/json"))
     }
 }
 

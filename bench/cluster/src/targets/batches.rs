@@ -1,15 +1,15 @@
 //! Fills a namespace with batches of puts, which are generated as they are sent.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::generator::{self, Pace};
 use ringwood_testkit::wait;
 
 use super::connection::has_no_failed_items;
 use super::system::System;
-use crate::load::{self, PATIENCE};
+use crate::load::PATIENCE;
 
 const CONNECTIONS: usize = 6;
 /// The approximate size of a batch, in bytes.
@@ -32,13 +32,10 @@ pub(super) fn store(
     let is_strong = system.call(0, "GET", &path, "")?["policy"]["mode"] == "strong";
     let level = if is_strong { "quorum" } else { "all" };
     let batch_keys = BATCH_LEN.div_ceil(value_len + 200) as u64;
-    let (next, began) = (AtomicU64::new(0), Instant::now());
-    let send = |node| loop {
-        let first = next.fetch_add(batch_keys, Ordering::Relaxed);
-        if first >= keys {
-            return Ok(());
-        }
-        if first > 0 && first.is_multiple_of(BATCHES_PER_REPORT * batch_keys) {
+    let began = Instant::now();
+    let send = |node: &mut usize, batch: u64| {
+        let first = batch * batch_keys;
+        if batch > 0 && batch.is_multiple_of(BATCHES_PER_REPORT) {
             eprintln!("loaded {} % in {:.0?}", 100 * first / keys, began.elapsed());
         }
         let mut body = br#"{"items":["#.to_vec();
@@ -50,11 +47,11 @@ pub(super) fn store(
         body.pop();
         body.extend_from_slice(b"]}");
         wait::retry(RETRY_TIMEOUT, RETRY_PAUSE, || {
-            post(system, node, &path, level, &body)
+            post(system, *node, &path, level, &body)
                 .inspect_err(|error| eprintln!("repeating a batch: {error}"))
-        })?;
+        })
     };
-    load::each_connection(CONNECTIONS, send).map(drop)
+    generator::run(0..CONNECTIONS, Pace::Count(keys.div_ceil(batch_keys)), send).map(drop)
 }
 
 fn post(system: &System, node: usize, path: &str, level: &str, body: &[u8]) -> Result<()> {

@@ -1,9 +1,7 @@
-//! The load generator: one thread that drives all connections through `epoll`.
+//! Drives the test kit's load generator over many connections, with one thread and `epoll`.
 //!
-//! In a closed loop, a connection sends its next request when it receives a response. In an open
-//! loop, requests become due at a fixed rate, and latency counts from the time at which a request
-//! was due. A server that stalls is therefore charged for the requests that had to wait for a free
-//! connection, which avoids coordinated omission.
+//! The generator shares the processors with the servers, so a thread for each connection would
+//! distort the figures. In an open loop, a due request takes any free connection.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -13,6 +11,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+pub(crate) use ringwood_testkit::generator::{Pace, Tally};
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
 use rustix::io::retry_on_intr;
@@ -22,78 +21,6 @@ use super::requests::{Operation, Requests};
 use super::tls::Connector;
 use crate::cluster::{Cluster, Program};
 use crate::load::PATIENCE;
-
-/// When requests are sent.
-#[derive(Clone, Copy)]
-pub(super) enum Pace {
-    /// A closed loop that sends this number of requests.
-    Count(u64),
-    /// A closed loop that runs for this long.
-    Saturate(Duration),
-    /// A closed loop that runs for this long, with one request in flight over all connections.
-    Lone(Duration),
-    /// An open loop that sends this many requests per second for this long.
-    Fixed(f64, Duration),
-    /// Like `Fixed`, but drops the requests that still wait for a connection at the end.
-    Overload(f64, Duration),
-}
-
-impl Pace {
-    /// Returns the time at which request `number` is due, or `None` if the load has ended. Times
-    /// count from the start of the load.
-    fn due(self, number: u64, now: Duration) -> Option<Duration> {
-        match self {
-            Self::Count(count) => (number < count).then_some(now),
-            Self::Saturate(duration) | Self::Lone(duration) => (now < duration).then_some(now),
-            Self::Overload(_, duration) if now >= duration => None,
-            Self::Fixed(rate, duration) | Self::Overload(rate, duration) => {
-                Some(Duration::from_secs_f64(number as f64 / rate)).filter(|&due| due < duration)
-            }
-        }
-    }
-}
-
-/// What the generator observed.
-#[derive(Default)]
-pub(super) struct Tally {
-    /// The latencies of the successful requests, in ascending order.
-    pub(super) latencies: Vec<Duration>,
-    /// The total size of the successful HTTP and Redis responses.
-    pub(super) bytes: usize,
-    pub(super) failed: u64,
-    pub(super) first_failure: Option<String>,
-    pub(super) elapsed: Duration,
-}
-
-impl Tally {
-    /// Returns the number of successful requests per second.
-    pub(super) fn rate(&self) -> f64 {
-        self.latencies.len() as f64 / self.elapsed.as_secs_f64()
-    }
-
-    pub(super) fn percentile_ms(&self, percent: usize) -> f64 {
-        self.latencies[self.latencies.len() * percent / 100].as_secs_f64() * 1e3
-    }
-
-    /// Fails if any request has failed.
-    pub(super) fn check(&self) -> Result<()> {
-        let failure = self.first_failure.as_deref().unwrap_or_default();
-        ensure!(self.failed == 0, "a request failed: {failure}");
-        Ok(())
-    }
-
-    /// Prints the first failure. Returns it as an error if no request has succeeded.
-    pub(super) fn report_failures(&self) -> Result<()> {
-        if let Some(failure) = &self.first_failure {
-            ensure!(
-                !self.latencies.is_empty(),
-                "every request failed: {failure}"
-            );
-            eprintln!("{} requests failed; the first: {failure}", self.failed);
-        }
-        Ok(())
-    }
-}
 
 /// The settings that most loads leave at their defaults.
 #[derive(Clone, Copy, Default)]
@@ -110,8 +37,14 @@ pub(super) struct Options<'a> {
     pub(super) reconnects: bool,
 }
 
+/// Puts each of the first `keys` once. Fails if a put fails.
+pub(crate) fn fill(cluster: &Cluster, connections: usize, keys: u64) -> Result<()> {
+    let requests = Requests::sequential(Operation::Put, keys);
+    run(cluster, connections, requests, Pace::Count(keys))?.check()
+}
+
 /// Sends requests over `connections` that are spread over the cluster, and awaits all responses.
-pub(super) fn run(
+pub(crate) fn run(
     cluster: &Cluster,
     connections: usize,
     requests: Requests,

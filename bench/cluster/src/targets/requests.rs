@@ -40,7 +40,7 @@ pub(super) fn value(random: u64, len: usize) -> &'static [u8] {
 
 /// A kind of request. All systems support `Put` and `Get`, and etcd also the strong operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operation {
+pub(crate) enum Operation {
     Put,
     Get,
     /// Puts [`BATCH_KEYS`] consecutive keys.
@@ -99,7 +99,7 @@ impl Operation {
 }
 
 /// An endless sequence of requests.
-pub(super) struct Requests {
+pub(crate) struct Requests {
     pub(super) operation: Operation,
     /// If set, one in this many requests is a put, and the others are gets.
     pub(super) put_one_in: Option<u64>,
@@ -128,7 +128,7 @@ pub(super) struct Requests {
 
 impl Requests {
     /// Draws keys uniformly from the first `keys`.
-    pub(super) fn random(operation: Operation, keys: u64, seed: u64) -> Self {
+    pub(crate) fn random(operation: Operation, keys: u64, seed: u64) -> Self {
         LazyLock::force(&TEXT);
         Self {
             operation,

@@ -168,12 +168,9 @@ impl Arguments {
         for turn in round * turns..(round + 1) * turns {
             for at in (0..all.len()).map(|offset| (turn + offset) % all.len()) {
                 let requests = Requests::random(kind, KEYS, turn as u64 + 1);
-                let tally = all[at].run(requests, Pace::Saturate(TURN))?;
-                totals[at].latencies.extend(tally.latencies);
-                totals[at].elapsed += tally.elapsed;
+                totals[at].extend(all[at].run(requests, Pace::Saturate(TURN))?);
             }
         }
-        (totals.iter_mut()).for_each(|total| total.latencies.sort_unstable());
         Ok(totals)
     }
 }

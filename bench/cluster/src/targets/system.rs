@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use ringwood_bench_report::cluster::Sample;
 use ringwood_bench_report::number;
+use ringwood_testkit::wait;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -236,11 +237,5 @@ impl std::fmt::Display for System {
 
 /// Repeats `attempt` until it succeeds. Returns its last error after `timeout`.
 fn retry(timeout: Duration, attempt: impl Fn() -> Result<()>) -> Result<()> {
-    let start = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if start.elapsed() < timeout => sleep(Duration::from_millis(200)),
-            result => return result,
-        }
-    }
+    wait::retry(timeout, Duration::from_millis(200), attempt)
 }

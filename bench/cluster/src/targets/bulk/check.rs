@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::input::Input;
 use crate::cluster::Cluster;
-use crate::http::Http;
+use crate::http::Connection;
 use crate::load::{self, PATIENCE};
 
 const SAMPLE_KEYS: usize = 2000;
@@ -61,7 +61,7 @@ pub(super) fn all_keys(cluster: &Cluster, node: usize, input: Input<'_>) -> Resu
     Ok(())
 }
 
-fn connect(cluster: &Cluster, node: usize) -> Result<Http> {
+fn connect(cluster: &Cluster, node: usize) -> Result<Connection> {
     let http = cluster.http(node, PATIENCE)?;
     Ok(http.with_header("Ringwood-Consistency", "one"))
 }

@@ -70,13 +70,11 @@ async fn run(namespace: &Namespace, operation: Operation, duration: Duration) ->
         let requests = Requests::random(operation, KEYS, task as u64);
         tasks.spawn(send(namespace.clone(), requests, start + duration));
     }
-    let mut tally = Tally::default();
-    while let Some(latencies) = tasks.join_next().await {
-        tally.latencies.extend(latencies??);
+    let mut latencies = Vec::new();
+    while let Some(of_task) = tasks.join_next().await {
+        latencies.extend(of_task??);
     }
-    tally.elapsed = start.elapsed();
-    tally.latencies.sort_unstable();
-    Ok(tally)
+    Ok(Tally::new(latencies, start.elapsed()))
 }
 
 /// Sends one request after another until `end`, and returns their latencies.

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use ringwood_bench_report::neighbours::Rate;
 use ringwood_testkit::{ports, wait};
 use serde_json::{Value, json};
@@ -137,7 +137,7 @@ impl<'a> Site<'a> {
     /// Removes the data of a turn, and waits until the cluster is healthy and idle.
     pub(super) fn clean_up(&self, neighbour: Neighbour) -> Result<()> {
         if matches!(neighbour, Neighbour::Upload | Neighbour::Restore) {
-            let mut http = http::Http::connect(self.system.cluster.address(0), PATIENCE)?;
+            let mut http = http::Connection::open(self.system.cluster.address(0), PATIENCE)?;
             http.ask("DELETE", &format!("/v1/namespaces/{SCRATCH}"), b"")?;
         }
         self.system.cluster.until_whole()?;
@@ -201,18 +201,9 @@ impl<'a> Site<'a> {
 
     /// Runs a Redis command whose reply is a number.
     fn redis(&self, command: &str) -> Result<usize> {
-        let (mut request, mut reply) = (Vec::new(), String::new());
-        valkey::encode(
-            &Vec::from_iter(command.split(' ').map(str::as_bytes)),
-            &mut request,
-        )?;
-        let mut stream = http::connect(self.redis, PATIENCE)?;
-        stream.write_all(&request)?;
-        BufReader::new(stream).read_line(&mut reply)?;
-        match reply.trim_end().strip_prefix(':') {
-            Some(number) => Ok(number.parse()?),
-            None => bail!("the reply is {reply:?}"),
-        }
+        let words = Vec::from_iter(command.split(' ').map(str::as_bytes));
+        let reply = valkey::Valkey::connect(self.redis, PATIENCE)?.call(&words)?;
+        Ok(String::from_utf8(reply)?.parse()?)
     }
 
     /// Streams one value for `duration`, and returns its size in MiB.

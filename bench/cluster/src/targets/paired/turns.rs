@@ -71,9 +71,7 @@ impl<'a> Runner<'a> {
         self.cpu_between += before - self.cpu_at_rest.replace(after).unwrap_or(before);
         let block = &mut self.blocks[block];
         block.cpu += after - before;
-        block.tally.elapsed += tally.elapsed;
-        block.tally.latencies.extend(tally.latencies);
-        block.tally.latencies.sort();
+        block.tally.extend(tally);
         Ok(())
     }
 
@@ -127,15 +125,7 @@ impl<'a> Runner<'a> {
             Turn::Count(count) => Pace::Count(count * nodes as u64),
             Turn::Fixed(rate, duration) => Pace::Fixed(rate * nodes as f64, duration),
             Turn::Lone(duration) => Pace::Lone(duration),
-            Turn::Jobs(directory) => {
-                let (seconds, latencies_ms) = run_jobs(directory, self.variant.redis[0])?;
-                let latency = |ms: f64| Duration::from_secs_f64(ms / 1e3);
-                return Ok(Tally {
-                    latencies: latencies_ms.into_iter().map(latency).collect(),
-                    elapsed: Duration::from_secs_f64(seconds),
-                    ..Tally::default()
-                });
-            }
+            Turn::Jobs(directory) => return run_jobs(directory, self.variant.redis[0]),
         };
         let mut tally = self.generator.run(&mut self.requests, pace)?;
         tally.check()?;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use ringwood_bench_report::cluster::{Row, Sample};
+use ringwood_testkit::generator::{self, Pace, Tally};
 
 use super::{Arguments, Load, Server};
 use crate::http::connect;
@@ -61,7 +62,7 @@ pub(super) fn measure(arguments: &Arguments, servers: &[Server]) -> Result<Vec<R
     compare("fan-out", &|at, _| fan_out(arguments, at))?;
     if let Some(directory) = &arguments.bullmq {
         compare("bullmq", &|at, _| {
-            run_jobs(directory, at).map(|(seconds, latencies)| sample_of(seconds, latencies))
+            run_jobs(directory, at).map(|tally| sample_of(&tally))
         })?;
     }
     Ok(rows)
@@ -89,15 +90,13 @@ fn fill_sorted_sets(connection: &mut Valkey) -> Result<()> {
 
 /// Stores one union after another.
 fn unite(server: SocketAddr, duration: Duration) -> Result<(Sample, u64)> {
-    let mut connection = Valkey::connect(server, PATIENCE)?;
-    let (start, mut latencies) = (Instant::now(), Vec::new());
-    while start.elapsed() < duration {
-        let sent = Instant::now();
+    let clients = [Valkey::connect(server, PATIENCE)?];
+    let tally = generator::run(clients, Pace::Saturate(duration), |connection, _| {
         let members = connection.call(&[b"ZUNIONSTORE", b"union", b"2", b"left", b"right"])?;
         ensure!(members == (UNION_MEMBERS * 3 / 2).to_string().as_bytes());
-        latencies.push(sent.elapsed().as_secs_f64() * 1e3);
-    }
-    Ok(sample_of(start.elapsed().as_secs_f64(), latencies))
+        Ok(())
+    })?;
+    Ok(sample_of(&tally))
 }
 
 /// Publishes messages. The rate counts the time until every subscriber has them all, and the latencies
@@ -130,9 +129,8 @@ fn fan_out(arguments: &Arguments, server: SocketAddr) -> Result<(Sample, u64)> {
     Ok((sample, MESSAGES))
 }
 
-/// Adds and completes jobs with the BullMQ that is installed in `directory`. Returns the elapsed
-/// seconds, and the latency of each job in milliseconds.
-pub(crate) fn run_jobs(directory: &Path, server: SocketAddr) -> Result<(f64, Vec<f64>)> {
+/// Adds and completes jobs with the BullMQ that is installed in `directory`.
+pub(crate) fn run_jobs(directory: &Path, server: SocketAddr) -> Result<Tally> {
     let output = Command::new("node")
         .current_dir(directory)
         .args(["-e", include_str!("bullmq.js")])
@@ -148,17 +146,18 @@ pub(crate) fn run_jobs(directory: &Path, server: SocketAddr) -> Result<(f64, Vec
         "BullMQ: {}",
         String::from_utf8_lossy(&output.stderr)
     );
-    Ok(serde_json::from_slice(&output.stdout)?)
+    let (seconds, latencies_ms): (f64, Vec<f64>) = serde_json::from_slice(&output.stdout)?;
+    let latency = |ms: f64| Duration::from_secs_f64(ms / 1e3);
+    let latencies = latencies_ms.into_iter().map(latency).collect();
+    Ok(Tally::new(latencies, Duration::from_secs_f64(seconds)))
 }
 
-fn sample_of(seconds: f64, mut latencies_ms: Vec<f64>) -> (Sample, u64) {
-    latencies_ms.sort_by(f64::total_cmp);
-    let count = latencies_ms.len();
+fn sample_of(tally: &Tally) -> (Sample, u64) {
     let sample = Sample {
-        per_second: count as f64 / seconds,
-        p50_ms: latencies_ms[count / 2],
-        p99_ms: latencies_ms[count * 99 / 100],
+        per_second: tally.rate(),
+        p50_ms: tally.percentile_ms(50),
+        p99_ms: tally.percentile_ms(99),
         ..Sample::default()
     };
-    (sample, count as u64)
+    (sample, tally.latencies.len() as u64)
 }
