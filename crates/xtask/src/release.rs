@@ -82,11 +82,43 @@ fn sources(root: &Path, commit: &str) -> Result<PathBuf> {
 
 /// Builds the binary of a commit, and returns the path of a copy that no later build overwrites.
 pub(crate) fn build(root: &Path, commit: &str) -> Result<PathBuf> {
+    // Every release has this profile, which is optimised and quick to build.
+    build_with_profile(root, commit, "oracle")
+}
+
+/// Like [`build`], with another cargo profile.
+pub(crate) fn build_with_profile(root: &Path, commit: &str, profile: &str) -> Result<PathBuf> {
+    build_once(root, commit, profile, "ringwood", |sources| {
+        binary::build(sources, profile)
+    })
+}
+
+/// Like [`build`], for an example of a package.
+pub(crate) fn build_example(
+    root: &Path,
+    commit: &str,
+    package: &str,
+    example: &str,
+) -> Result<PathBuf> {
+    build_once(root, commit, package, example, |sources| {
+        binary::build_example(sources, package, example)
+    })
+}
+
+/// Returns the program `folder/name` of a commit. Builds it if it is missing.
+fn build_once(
+    root: &Path,
+    commit: &str,
+    folder: &str,
+    name: &str,
+    build: impl FnOnce(&Path) -> Result<PathBuf>,
+) -> Result<PathBuf> {
     let sources = sources(root, commit)?;
-    let copy = sources.join("ringwood");
+    let folder = sources.join("built").join(folder);
+    let copy = folder.join(name);
     if !copy.exists() {
-        // Every release has this profile, which is optimised and quick to build.
-        fs::copy(binary::build(&sources, "oracle")?, &copy)?;
+        fs::create_dir_all(&folder)?;
+        fs::copy(build(&sources)?, &copy)?;
     }
     Ok(copy)
 }

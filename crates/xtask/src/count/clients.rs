@@ -1,4 +1,4 @@
-//! The load of the instruction budgets: connections that each send one request at a time.
+//! The load of the instruction counts: connections that each send one request at a time.
 //!
 //! The requests are written by hand, because a library's extra headers would add to the server's count.
 

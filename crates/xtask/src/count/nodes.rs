@@ -1,8 +1,9 @@
-//! Counts the cost of a request on real nodes, and compares its instructions with a budget.
+//! Counts the cost of a request on real nodes, and compares it with the previous release.
 //!
 //! Every node runs under Callgrind, and the counts are summed over the nodes. They include timers and
 //! background work. Callgrind slows the nodes, so batches are larger than at full speed, and timers
-//! fire more often per request. Other work on the machine increases both effects.
+//! fire more often per request. Other work on the machine increases both effects. Both releases
+//! therefore run in turn, and an increase must appear in several rounds.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -16,20 +17,30 @@ use serde_json::json;
 
 use super::callgrind::{self, Totals};
 use super::clients::{self, KEYS, Operation, Protocol};
+use super::has_grown;
 use crate::server::Server;
 use crate::system::ring_test::Urls;
-use crate::{binary, http};
+use crate::{binary, http, release};
 
 const REQUESTS: u64 = 10_000;
 const CONNECTIONS: usize = 60;
+/// The number of rounds in which an increase must appear.
+const ROUNDS: usize = 3;
+const OPERATIONS: [(Operation, &str); 2] = [(Operation::Get, "get"), (Operation::Put, "put")];
 const RECORDS_METRIC: &str = "ringwood_engine_records_written_total ";
 
 #[derive(clap::Args)]
-pub(super) struct BudgetArguments {
-    /// Compare this binary with the budgets instead of building one.
+pub(super) struct NodeArguments {
+    /// Run real nodes with this binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Check only the budgets of this workload.
+    /// Compare real nodes with this binary instead of building the previous release.
+    #[arg(long)]
+    previous: Option<PathBuf>,
+    /// Only print the counts of real nodes.
+    #[arg(long, conflicts_with = "previous")]
+    no_compare: bool,
+    /// Run only this workload on real nodes.
     #[arg(long, value_parser = WORKLOADS.map(|workload| workload.name))]
     workload: Option<String>,
     /// Keep the nodes' profiles in this directory, for `callgrind_annotate`.
@@ -43,9 +54,6 @@ struct Workload {
     protocol: Protocol,
     /// The strong namespace to create first.
     namespace: Option<&'static str>,
-    /// The instructions that a get may take, on all nodes together.
-    get_budget: u64,
-    put_budget: u64,
 }
 
 const WORKLOADS: [Workload; 3] = [
@@ -54,8 +62,6 @@ const WORKLOADS: [Workload; 3] = [
         nodes: 3,
         protocol: Protocol::Http { path: "/kv/" },
         namespace: None,
-        get_budget: 42_000,
-        put_budget: 90_000,
     },
     Workload {
         name: "strong",
@@ -64,56 +70,100 @@ const WORKLOADS: [Workload; 3] = [
             path: "/v1/namespaces/s/raw/",
         },
         namespace: Some("s"),
-        get_budget: 34_000,
-        put_budget: 85_000,
     },
     Workload {
         name: "redis",
         nodes: 1,
         protocol: Protocol::Redis,
         namespace: None,
-        get_budget: 9_000,
-        put_budget: 26_000,
     },
 ];
 
-/// Prints a table of the counts, and fails if a request exceeds its budget.
-pub(super) fn run(root: &Path, arguments: &BudgetArguments) -> Result<()> {
+/// Prints a table of the counts, and fails if a request takes more instructions than it did.
+pub(super) fn run(root: &Path, arguments: &NodeArguments) -> Result<()> {
+    // In a shared target folder, this build overwrites the present binary. So it comes first.
+    let built = (arguments.previous.is_none() && !arguments.no_compare)
+        .then(|| release::build_with_profile(root, &release::previous(root)?, "release"))
+        .transpose()?;
     let binary = binary::given_or_built(root, arguments.binary.as_deref(), "release")?;
+    if let Some(built) = &built {
+        release::ensure_older(built, &binary)?;
+    }
+    let previous = built.as_deref().or(arguments.previous.as_deref());
+    let profiles = arguments.profiles.as_deref();
     let chosen = arguments.workload.as_deref();
-    let mut exceeded = Vec::new();
-    println!("| Request | Budget | Instructions | Allocations | Task wake-ups | Engine records |");
+    let mut grown = Vec::new();
+    println!(
+        "| Request | Instructions | Allocations | Task wake-ups | Engine records | Previous instructions |"
+    );
     println!("|---|--:|--:|--:|--:|--:|");
     for workload in WORKLOADS
         .iter()
         .filter(|one| chosen.is_none_or(|name| name == one.name))
     {
-        let mut nodes = Nodes::start(&binary, workload)?;
-        nodes.warm_up()?;
-        for (operation, verb, budget) in [
-            (Operation::Get, "get", workload.get_budget),
-            (Operation::Put, "put", workload.put_budget),
-        ] {
-            let name = format!("{}-{verb}", workload.name);
-            let sample = nodes.measure(operation)?;
-            if let Some(directory) = &arguments.profiles {
-                fs::create_dir_all(directory)?;
-                for (index, profile) in nodes.last_profiles().enumerate() {
-                    fs::copy(profile, directory.join(format!("{name}.{index}")))?;
-                }
-            }
-            println!("| {name} | {budget} | {} |", sample.cells());
-            if sample.sum(|node| node.instructions) > budget * REQUESTS {
-                exceeded.push(name);
+        grown.extend(grown_in_every_round(|| {
+            let baseline = previous.map(|previous| measure(previous, workload, None));
+            let baseline = baseline.transpose()?.unwrap_or_default();
+            Ok(report(&baseline, &measure(&binary, workload, profiles)?))
+        })?);
+    }
+    ensure!(
+        grown.is_empty(),
+        "these requests take more instructions than in the previous release: {}",
+        grown.join(", ")
+    );
+    Ok(())
+}
+
+/// Repeats `round`, which names the requests that have grown, while any has grown in every round.
+fn grown_in_every_round(mut round: impl FnMut() -> Result<Vec<String>>) -> Result<Vec<String>> {
+    let mut grown = round()?;
+    for _ in 1..ROUNDS {
+        if grown.is_empty() {
+            break;
+        }
+        let again = round()?;
+        grown.retain(|request| again.contains(request));
+    }
+    Ok(grown)
+}
+
+/// Runs a workload on new nodes. Copies their profiles into the directory `profiles`.
+fn measure(binary: &Path, workload: &Workload, profiles: Option<&Path>) -> Result<Vec<Sample>> {
+    let mut nodes = Nodes::start(binary, workload)?;
+    nodes.warm_up()?;
+    let mut samples = Vec::new();
+    for (operation, verb) in OPERATIONS {
+        let name = format!("{}-{verb}", workload.name);
+        samples.push(nodes.measure(&name, operation)?);
+        if let Some(directory) = profiles {
+            fs::create_dir_all(directory)?;
+            for (index, profile) in nodes.last_profiles().enumerate() {
+                fs::copy(profile, directory.join(format!("{name}.{index}")))?;
             }
         }
     }
-    ensure!(exceeded.is_empty(), "over budget: {}", exceeded.join(", "));
-    Ok(())
+    Ok(samples)
+}
+
+/// Prints a row for each sample, and returns the requests that have grown since `baseline`.
+fn report(baseline: &[Sample], samples: &[Sample]) -> Vec<String> {
+    let mut grown = Vec::new();
+    for sample in samples {
+        let before = baseline.iter().find(|one| one.name == sample.name);
+        let before = before.map(Sample::instructions);
+        let cell = before.map(|count| count.to_string()).unwrap_or_default();
+        println!("| {} | {} | {cell} |", sample.name, sample.cells());
+        if before.is_some_and(|before| has_grown(before as f64, sample.instructions() as f64)) {
+            grown.push(sample.name.clone());
+        }
+    }
+    grown
 }
 
 /// The cost of [`REQUESTS`] requests.
 struct Sample {
+    name: String,
     nodes: Vec<Totals>,
     /// `None` for a release without the metric.
     records: Option<u64>,
@@ -124,11 +174,16 @@ impl Sample {
         self.nodes.iter().map(count).sum()
     }
 
+    /// Returns the instructions per request, on all nodes together.
+    fn instructions(&self) -> u64 {
+        self.sum(|node| node.instructions) / REQUESTS
+    }
+
     fn cells(&self) -> String {
         let each = |total: u64| format!("{:.2}", total as f64 / REQUESTS as f64);
         format!(
             "{} | {} | {} | {}",
-            self.sum(|node| node.instructions) / REQUESTS,
+            self.instructions(),
             each(self.sum(|node| node.allocations)),
             each(self.sum(|node| node.wake_ups)),
             self.records.map(each).unwrap_or_default()
@@ -157,7 +212,7 @@ impl Nodes {
                 format!("cluster.name=n{index}"),
                 format!("resp_listen={redis}"),
                 "storage.memory_budget=1GiB".to_owned(),
-                // The budgets are for fast requests, and Callgrind makes all of them slow.
+                // The counts are for fast requests, and Callgrind makes all of them slow.
                 "tracing.slow_threshold=1m".to_owned(),
             ];
             if workload.nodes > 1 {
@@ -209,7 +264,7 @@ impl Nodes {
         send(Operation::Get, KEYS)
     }
 
-    fn measure(&mut self, operation: Operation) -> Result<Sample> {
+    fn measure(&mut self, name: &str, operation: Operation) -> Result<Sample> {
         let before = self.records()?;
         callgrind::control(&self.servers, "--zero")?;
         self.send(operation, REQUESTS)?;
@@ -217,6 +272,7 @@ impl Nodes {
         self.dumps += 1;
         let nodes = self.last_profiles().map(|path| callgrind::read(&path));
         Ok(Sample {
+            name: name.to_owned(),
             nodes: nodes.collect::<Result<_>>()?,
             records: before
                 .zip(self.records()?)
@@ -247,5 +303,48 @@ impl Nodes {
             Ok(count.map(str::parse::<u64>).transpose()?)
         };
         self.servers.iter().map(of_node).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the samples of a get and a put that take these instructions on each of two nodes.
+    fn samples(get: u64, put: u64) -> [Sample; 2] {
+        [("get", get), ("put", put)].map(|(name, each)| {
+            let node = || Totals {
+                instructions: each * REQUESTS,
+                ..Totals::default()
+            };
+            Sample {
+                name: name.to_owned(),
+                nodes: vec![node(), node()],
+                records: None,
+            }
+        })
+    }
+
+    #[test]
+    fn only_growth_beyond_the_slack_is_reported() {
+        let baseline = samples(1000, 2000);
+        assert_eq!(report(&baseline, &samples(1050, 2110)), ["put"]);
+        assert_eq!(report(&baseline, &samples(1060, 1000)), ["get"]);
+        assert!(report(&[], &samples(9000, 9000)).is_empty());
+    }
+
+    #[test]
+    fn growth_must_appear_in_every_round() {
+        let grown = |rounds: &[&str]| {
+            let mut rounds = rounds.iter();
+            let grown = grown_in_every_round(|| {
+                let names = rounds.next().expect("no further round is needed");
+                Ok(names.split_whitespace().map(str::to_owned).collect())
+            });
+            grown.unwrap()
+        };
+        assert!(grown(&[""]).is_empty());
+        assert!(grown(&["get", "put"]).is_empty());
+        assert_eq!(grown(&["get put", "get put", "put"]), ["put"]);
     }
 }
