@@ -331,6 +331,8 @@ def main() -> None:
     report = session.benchmark("ringwood-bench-report")
 
     session.data.mkdir(parents=True, exist_ok=True)
+    if not arguments.output:
+        shutil.rmtree(session.output, ignore_errors=True)
     copy_pages(ROOT, session.output)
     failed = measure_all(measurements)
     output_of([report], cwd=session.output)
