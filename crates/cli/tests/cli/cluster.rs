@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::support::{Server, must, place_in_log, ringwood, run, spoil};
-use ringwood_testkit::{http, ports, wait};
+use crate::support::{Server, must, place_in_log, ringwood, run, small_dev, spoil};
+use ringwood_testkit::{Cluster, http, ports, wait};
 use serde_json::{Value, json};
 
 /// A timeout that is generous even on a loaded machine.
@@ -35,15 +35,14 @@ pub(crate) fn start_nodes<const N: usize>(
     partitions: &str,
     flags: &[&str],
 ) -> [Server; N] {
-    let peers = [(); N].map(|()| free_address());
+    let mut cluster = Cluster::default();
     std::array::from_fn(|index| {
         let name = format!("n{index}");
-        let own = ["--name", &name, "--peer-listen", &peers[index]];
-        let role = match index {
-            0 => ["--partitions", partitions],
-            _ => ["--join", &peers[0]],
-        };
-        Server::start_with(&directory.join(&name), &[&own, flags, &role].concat())
+        let mut launch = small_dev(&directory.join(&name), flags);
+        if index == 0 {
+            launch.add_flags(&["--partitions", partitions]);
+        }
+        Server::launch(cluster.member(&name, launch).unwrap())
     })
 }
 

@@ -2,86 +2,51 @@
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
-use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
-use ringwood_testkit::{Process, signal};
+use ringwood_testkit::Cluster;
 
-use crate::cluster::free_address;
-use crate::support::{Ran, Server, ringwood, run};
+use crate::support::{Server, ringwood, run, serve, small_dev};
 
-/// A node whose notifications arrive at a socket of the test. It is killed on drop.
-struct Supervised {
-    process: Process,
-    socket: UnixDatagram,
-    url: String,
-}
-
-impl Supervised {
-    fn start(directory: &Path, flags: &[&str]) -> Self {
-        let (path, url) = (directory.join("notify"), free_address());
-        let socket = UnixDatagram::bind(&path).unwrap();
-        let timeout = Some(Duration::from_secs(90));
-        socket.set_read_timeout(timeout).unwrap();
-        let mut command = ringwood(&["serve", "--memory-budget=64MiB", "--listen", &url]);
-        command.arg("--data-dir").arg(directory.join("data"));
-        command.env("NOTIFY_SOCKET", path).stderr(Stdio::null());
-        Self {
-            process: Process::spawn(command.args(flags)).unwrap(),
-            socket,
-            url,
-        }
+/// Returns all notifications up to the first that contains `wanted`.
+fn receive_until(socket: &UnixDatagram, wanted: &str) -> String {
+    let (mut received, mut buffer) = (String::new(), [0; 512]);
+    while !received.contains(wanted) {
+        let len = socket.recv(&mut buffer).unwrap();
+        received += str::from_utf8(&buffer[..len]).unwrap();
     }
-
-    /// Returns all notifications up to the first that contains `wanted`.
-    fn receive_until(&self, wanted: &str) -> String {
-        let (mut received, mut buffer) = (String::new(), [0; 512]);
-        while !received.contains(wanted) {
-            let len = self.socket.recv(&mut buffer).unwrap();
-            received += str::from_utf8(&buffer[..len]).unwrap();
-        }
-        received
-    }
-
-    fn health(&self, flags: &[&str]) -> Ran {
-        run(ringwood(&["health", "--timeout=90s", "--url", &self.url]).args(flags))
-    }
+    received
 }
 
 #[test]
 fn member_is_ready_for_systemd_only_once_it_serves() {
     let directory = tempfile::tempdir().unwrap();
-    let peers = [free_address(), free_address()];
-    let join = peers.join(",");
-    let flags = |at: usize| {
-        let peer = peers[at].as_str();
-        [
-            "--bootstrap-expect=2",
-            "--join",
-            &join,
-            "--peer-listen",
-            peer,
-        ]
-    };
-    let mut node = Supervised::start(directory.path(), &flags(0));
-    node.health(&["--live", "--wait=90s"]).assert_ok();
-    let waiting = node.health(&[]);
+    let path = directory.path().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    let timeout = Some(Duration::from_secs(90));
+    socket.set_read_timeout(timeout).unwrap();
+    let mut launch = serve(directory.path(), &[]);
+    launch.set_variable("NOTIFY_SOCKET", path);
+    let mut cluster = Cluster::bootstrap(2).unwrap();
+    let node = Server::spawn(cluster.member("n1", launch).unwrap());
+    let health = |flags: &[&str]| node.run(&[&["health", "--timeout=90s"], flags].concat());
+    health(&["--live", "--wait=90s"]).assert_ok();
+    let waiting = health(&[]);
     waiting.assert_exit(5, "is not ready");
     // The node extends the start timeout for as long as it waits.
     for _ in 0..2 {
-        let received = node.receive_until("EXTEND_TIMEOUT_USEC=");
+        let received = receive_until(&socket, "EXTEND_TIMEOUT_USEC=");
         assert!(!received.contains("READY"), "{received}");
     }
 
-    let _peer = Server::begin_at(&directory.path().join("peer"), "127.0.0.1:0", &flags(1));
-    node.receive_until("READY=1");
-    let ready = node.health(&["--output=json"]);
+    let peer = small_dev(&directory.path().join("peer"), &[]);
+    let _peer = Server::spawn(cluster.member("n2", peer).unwrap());
+    receive_until(&socket, "READY=1");
+    let ready = health(&["--output=json"]);
     assert_eq!(ready.json()["status"], "ready", "{ready:?}");
 
-    signal(&node.process.child, "TERM").unwrap();
-    node.receive_until("STOPPING=1");
-    assert!(node.process.child.wait().unwrap().success());
+    assert_eq!(node.stop(), Some(0));
+    receive_until(&socket, "STOPPING=1");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use ringwood_client::blocking::Wait;
 use ringwood_client::request::Counter;
 use ringwood_client::{Client, Consistency, Namespace, Outcome};
 
-use crate::cluster::{free_address, wait_until};
+use crate::cluster::{start_nodes, wait_until};
 use crate::support::Server;
 
 const WORKERS: u8 = 4;
@@ -18,18 +18,8 @@ const KEYS: u8 = 16;
 /// The rounds that all workers complete before the kill, and again after it.
 const ROUNDS: i64 = 100;
 
-fn start_cluster(directory: &Path) -> Vec<Server> {
-    let seed = free_address();
-    let start = |number: u8| {
-        let (name, peers) = (format!("n{number}"), free_address());
-        let mut arguments = vec!["--name", &name, "--set", "cluster.partitions=16"];
-        match number {
-            1 => arguments.extend(["--peer-listen", &seed]),
-            _ => arguments.extend(["--peer-listen", &peers, "--join", &seed]),
-        }
-        Server::start_with(&directory.join(&name), &arguments)
-    };
-    let nodes: Vec<Server> = (1..=5).map(start).collect();
+fn start_cluster(directory: &Path) -> [Server; 5] {
+    let nodes = start_nodes::<5>(directory, "16", &[]);
     wait_until("a rebalance has finished", || {
         nodes[0].run(&["cluster", "rebalance", "--wait"]).code == 0
     });

@@ -1,5 +1,6 @@
 //! Helpers that run the `ringwood` binary as a client, as a server, or on a pseudo-terminal.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
@@ -8,25 +9,53 @@ use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 
 use ringwood_env::{Clock, SystemClock, UnixMillis};
-use ringwood_testkit::{Process, log_tail, ports, signal};
+use ringwood_testkit::Launch;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::Value;
 
+const BINARY: &str = env!("CARGO_BIN_EXE_ringwood");
 const CLOCK_OFFSET_FILE: &str = "clock-offset";
+const CLOCK_OFFSET_VARIABLE: &str = "FAULTY_CLOCK_OFFSET_MS";
 
 /// Builds a `ringwood` command without the `RINGWOOD_*` and `OTEL_*` variables of this process.
 pub(crate) fn ringwood(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringwood"));
-    for (name, _) in std::env::vars_os() {
-        if ["RINGWOOD_", "OTEL_"]
-            .iter()
-            .any(|prefix| name.to_string_lossy().starts_with(prefix))
-        {
-            command.env_remove(name);
-        }
+    let mut command = Command::new(BINARY);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(name)) {
+        command.env_remove(name);
     }
     command.args(arguments);
     command
+}
+
+/// Describes `ringwood dev` with its defaults, and the environment of [`ringwood`].
+pub(crate) fn dev(data_dir: &Path) -> Launch {
+    let mut launch = Launch::dev(Path::new(BINARY), data_dir).unwrap();
+    launch.environment.retain(|name, _| !is_setting(name));
+    launch
+}
+
+/// Like [`dev`], with little memory and further flags. This is the node of most tests.
+pub(crate) fn small_dev(data_dir: &Path, flags: &[&str]) -> Launch {
+    let mut launch = dev(data_dir);
+    launch.add_flags(&["--memory-budget", "64MiB"]);
+    launch.add_settings(["storage.log_segment_len=4MiB"]);
+    launch.add_flags(flags);
+    apply_clock(&mut launch);
+    launch
+}
+
+/// Like [`small_dev`], for `ringwood serve` with its data and its log in `directory`.
+pub(crate) fn serve(directory: &Path, flags: &[&str]) -> Launch {
+    let mut launch = Launch::serve(Path::new(BINARY), directory).unwrap();
+    launch.environment.retain(|name, _| !is_setting(name));
+    launch.add_flags(&["--memory-budget", "64MiB"]);
+    launch.add_flags(flags);
+    launch
+}
+
+fn is_setting(name: &OsStr) -> bool {
+    let name = name.to_string_lossy();
+    name.starts_with("RINGWOOD_") || name.starts_with("OTEL_")
 }
 
 /// The exit code and output of a finished command.
@@ -150,12 +179,10 @@ pub(crate) fn at_terminal(command: Command, typed: &str) -> (i32, String) {
     (code, String::from_utf8_lossy(&shown).into_owned())
 }
 
-/// A `ringwood dev` process on a free loopback port. It is killed on drop.
+/// A node of the test kit whose methods panic on failure. It is killed on drop.
 pub(crate) struct Server {
-    process: Process,
+    node: ringwood_testkit::Server,
     pub(crate) url: String,
-    data_dir: PathBuf,
-    arguments: Vec<String>,
 }
 
 impl Server {
@@ -171,36 +198,42 @@ impl Server {
     }
 
     pub(crate) fn start_with(data_dir: &Path, arguments: &[&str]) -> Self {
-        // With port 0, another process could take the port during a restart.
-        let listen = ports::free_address().unwrap().to_string();
-        let mut server = Self::begin_at(data_dir, &listen, arguments);
-        server.url = server.wait_until_ready();
-        server
+        Self::launch(small_dev(data_dir, arguments))
     }
 
     /// Starts a server without waiting for it to become ready.
     pub(crate) fn begin_at(data_dir: &Path, listen: &str, arguments: &[&str]) -> Self {
-        Self {
-            url: format!("http://{listen}"),
-            process: begin(data_dir, listen, arguments),
-            data_dir: data_dir.to_owned(),
-            arguments: arguments.iter().map(ToString::to_string).collect(),
-        }
+        let mut launch = small_dev(data_dir, arguments);
+        launch.listen = listen.to_owned();
+        Self::spawn(launch)
     }
 
-    fn wait_until_ready(&mut self) -> String {
-        let url = self.process.ready_url();
-        url.unwrap_or_else(|error| panic!("{error}:\n{}", self.log()))
+    pub(crate) fn launch(launch: Launch) -> Self {
+        let mut server = Self::spawn(launch);
+        server.wait_until_ready();
+        server
+    }
+
+    /// Like [`Self::launch`], without waiting.
+    pub(crate) fn spawn(launch: Launch) -> Self {
+        let node = ringwood_testkit::Server::spawn(launch).unwrap();
+        let url = node.url().to_owned();
+        Self { node, url }
+    }
+
+    pub(crate) fn wait_until_ready(&mut self) {
+        self.node.wait_until_ready().unwrap();
+        self.url = self.node.url().to_owned();
     }
 
     /// Stops the process with SIGSTOP. Its kernel still accepts connections.
     pub(crate) fn freeze(&self) {
-        signal(&self.process.child, "STOP").unwrap();
+        self.node.signal("STOP").unwrap();
     }
 
-    /// Kills the server with SIGKILL.
+    /// Kills the server with SIGKILL, unless it has exited.
     pub(crate) fn kill(&mut self) {
-        self.process.kill().unwrap();
+        self.node.process.kill().unwrap();
     }
 
     /// Restarts the server on the same address and waits until it is ready.
@@ -211,19 +244,18 @@ impl Server {
 
     /// Like [`Self::restart`], without waiting.
     pub(crate) fn begin_restart(&mut self) {
-        let arguments: Vec<&str> = self.arguments.iter().map(String::as_str).collect();
-        let listen = self.url.trim_start_matches("http://");
-        self.process = begin(&self.data_dir, listen, &arguments);
+        apply_clock(&mut self.node.launch);
+        self.node.respawn().unwrap();
     }
 
     /// Returns the server's stderr since its last start.
     pub(crate) fn log(&self) -> String {
-        fs::read_to_string(log_of(&self.data_dir)).unwrap()
+        self.node.log().unwrap()
     }
 
     /// Stops the server with SIGTERM and returns its exit code.
     pub(crate) fn stop(mut self) -> Option<i32> {
-        self.process.stop().unwrap().code()
+        self.node.process.stop().unwrap().code()
     }
 
     /// Builds a client command that addresses this server.
@@ -252,24 +284,9 @@ impl Drop for Server {
     /// Shows the log of a failed test's server, which is deleted with the temporary directory.
     fn drop(&mut self) {
         if thread::panicking() {
-            eprintln!("{}", log_tail(&log_of(&self.data_dir)));
+            eprintln!("{}", self.node.log_tail());
         }
     }
-}
-
-/// Returns the path of the server's log, which is outside the data directory.
-fn log_of(data_dir: &Path) -> PathBuf {
-    let mut name = data_dir.as_os_str().to_owned();
-    name.push(".log");
-    name.into()
-}
-
-fn begin(data_dir: &Path, listen: &str, arguments: &[&str]) -> Process {
-    let mut command = ringwood(&["dev", "--memory-budget", "64MiB"]);
-    command.args(["--set", "storage.log_segment_len=4MiB"]);
-    use_clock_of(data_dir, &mut command);
-    command.stderr(File::create(log_of(data_dir)).unwrap());
-    Process::node(command.args(arguments), listen, data_dir).unwrap()
 }
 
 /// Sets the clock of the servers that later start on a subdirectory of `directory`. They share one
@@ -281,9 +298,17 @@ pub(crate) fn set_clock(directory: &Path, now: UnixMillis) {
 
 /// Gives `command` the clock that [`set_clock`] has set for `data_dir`, if there is one.
 pub(crate) fn use_clock_of(data_dir: &Path, command: &mut Command) {
-    if let Ok(offset) = fs::read_to_string(data_dir.with_file_name(CLOCK_OFFSET_FILE)) {
-        command.env("FAULTY_CLOCK_OFFSET_MS", offset);
+    command.envs(clock_offset(data_dir).map(|offset| (CLOCK_OFFSET_VARIABLE, offset)));
+}
+
+fn apply_clock(launch: &mut Launch) {
+    if let Some(offset) = clock_offset(&launch.data_dir) {
+        launch.set_variable(CLOCK_OFFSET_VARIABLE, offset);
     }
+}
+
+fn clock_offset(data_dir: &Path) -> Option<String> {
+    fs::read_to_string(data_dir.with_file_name(CLOCK_OFFSET_FILE)).ok()
 }
 
 pub(crate) fn flip(path: &Path, offset: usize) {

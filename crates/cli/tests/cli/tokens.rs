@@ -5,11 +5,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use crate::cluster::{TIMEOUT, free_address, wait_until};
-use crate::support::{Ran, Server, must, ringwood, run, wait_for};
-use ringwood_testkit::Process;
+use crate::support::{Ran, Server, must, ringwood, run, serve, wait_for};
 use serde_json::Value;
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
@@ -129,30 +127,6 @@ fn tokens_rotate_without_a_restart() {
     );
 }
 
-/// A running `ringwood serve`.
-struct Serve {
-    process: Process,
-    address: String,
-}
-
-impl Serve {
-    fn start(arguments: &[&str]) -> Self {
-        let mut command = ringwood(&["-o", "json", "serve", "--memory-budget", "64MiB"]);
-        command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = Process::spawn(command.args(arguments)).unwrap();
-        let url = process.ready_url().unwrap();
-        let port = url.rsplit(':').next().unwrap();
-        let address = format!("127.0.0.1:{port}");
-        Self { process, address }
-    }
-
-    /// Kills the server and returns its stderr.
-    fn stop(mut self) -> String {
-        self.process.kill().unwrap();
-        std::io::read_to_string(self.process.child.stderr.take().unwrap()).unwrap()
-    }
-}
-
 #[test]
 fn ports_beyond_loopback_require_a_secret_or_insecure() {
     let directory = tempfile::tempdir().unwrap();
@@ -202,9 +176,19 @@ fn ports_beyond_loopback_require_a_secret_or_insecure() {
     refused(&["dev"], &all, &["loopback", "ringwood serve"]);
     assert!(!Path::new(data).exists(), "nothing was started");
 
-    let server = Serve::start(&[&one[..], &["--token-file", tokens]].concat());
+    let start = |flags: &[&str]| {
+        let mut launch = serve(directory.path(), flags);
+        launch.listen = "0.0.0.0:0".to_owned();
+        Server::launch(launch)
+    };
+    let log_of = |mut server: Server| {
+        server.kill();
+        server.log()
+    };
+    let server = start(&["--token-file", tokens]);
+    let address = format!("127.0.0.1:{}", server.url.rsplit(':').next().unwrap());
     for (token, status) in [("", "401"), (TOKEN, "404")] {
-        let mut stream = TcpStream::connect(&server.address).unwrap();
+        let mut stream = TcpStream::connect(&address).unwrap();
         let request = format!(
             "GET /kv/k HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer \
              {token}\r\nConnection: close\r\n\r\n"
@@ -217,7 +201,7 @@ fn ports_beyond_loopback_require_a_secret_or_insecure() {
             "{answer}"
         );
     }
-    let reported = server.stop();
+    let reported = log_of(server);
     assert!(
         !reported.contains("insecure") && !reported.contains(TOKEN),
         "{reported}"
@@ -225,12 +209,12 @@ fn ports_beyond_loopback_require_a_secret_or_insecure() {
     assert!(reported.contains("http.allowed_hosts"), "{reported}");
 
     fs::set_permissions(tokens, Permissions::from_mode(0o644)).unwrap();
-    let reported = Serve::start(&[&both[..], &["--insecure"]].concat()).stop();
+    let insecure = [&both[one.len()..], &["--insecure"]].concat();
+    let reported = log_of(start(&insecure));
     for port in ["reach the client port", "reach the peer port"] {
         assert!(reported.contains(port), "{port} is missing in {reported}");
     }
-    let reported =
-        Serve::start(&[&both[..], &["--insecure", "--token-file", tokens]].concat()).stop();
+    let reported = log_of(start(&[&insecure[..], &["--token-file", tokens]].concat()));
     assert!(!reported.contains("reach the client port"), "{reported}");
     assert!(reported.contains("reach the peer port"), "{reported}");
     assert!(

@@ -8,11 +8,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::thread;
 use std::time::Duration;
 
+use ringwood_testkit::Cluster;
 use serde_json::Value;
 
 use super::{Site, agent, delete_keys, entries, get, key, latest_job, put_keys, value};
-use crate::cluster::{free_address, wait_until};
-use crate::support::{Ran, Server, ringwood, run};
+use crate::cluster::wait_until;
+use crate::support::{Ran, Server, ringwood, run, small_dev};
 
 const KEYS: usize = 1000;
 
@@ -26,21 +27,16 @@ pub(super) fn start_cluster_with(
     site: &Site,
     prefix: &str,
     size: usize,
-    more: impl Fn(usize) -> String + Sync,
+    more: impl Fn(usize) -> String,
 ) -> Vec<Server> {
-    let peers: Vec<String> = (0..size).map(|_| free_address()).collect();
-    let (join, expect) = (peers.join(","), size.to_string());
-    let start = |(number, peer): (usize, &String)| {
+    let mut cluster = Cluster::bootstrap(size).unwrap();
+    let spawn = |number: usize| {
         let name = format!("{prefix}{number}");
-        let flags = format!("--name {name} --peer-listen {peer} --join {join}");
-        let flags = format!("{flags} --bootstrap-expect {expect}{}", more(number));
-        Server::start_with(&site.path(&name), &site.words(&flags))
+        let launch = small_dev(&site.path(&name), &site.words(&more(number))[1..]);
+        Server::spawn(cluster.member(&name, launch).unwrap())
     };
-    let nodes: Vec<Server> = thread::scope(|scope| {
-        let starts = peers.iter().enumerate();
-        let starts: Vec<_> = starts.map(|one| scope.spawn(move || start(one))).collect();
-        starts.into_iter().map(|one| one.join().unwrap()).collect()
-    });
+    let mut nodes = Vec::from_iter((0..size).map(spawn));
+    nodes.iter_mut().for_each(Server::wait_until_ready);
     wait_until("the cluster is idle and has its voters", || {
         let members = get(&nodes[0], "/v1/cluster/nodes")["nodes"].take();
         let members = members.as_array().unwrap();

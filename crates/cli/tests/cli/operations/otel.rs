@@ -1,28 +1,24 @@
 //! The `OTEL_*` variables, with a mock collector on loopback, and the warnings about ignored settings.
 
+use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read};
 use std::net::{TcpListener, TcpStream};
-use std::process::Command;
 
-use ringwood_testkit::{Process, http};
+use ringwood_testkit::http;
 
 use crate::cluster::{TIMEOUT, wait_until};
-use crate::support::{ringwood, run, wait_for};
+use crate::support::{Server, dev, ringwood, run, wait_for};
 
-/// Builds a command with the space-separated `variables`, each without its prefix `OTEL_`.
-fn with_variables(arguments: &[&str], variables: &str) -> Command {
-    let mut command = ringwood(arguments);
-    for (name, value) in variables.split(' ').filter_map(|one| one.split_once('=')) {
-        command.env(format!("OTEL_{name}"), value);
-    }
-    command
+/// Parses the space-separated `variables`, each without its prefix `OTEL_`.
+fn environment(variables: &str) -> impl Iterator<Item = (OsString, OsString)> {
+    let pairs = variables.split(' ').filter_map(|one| one.split_once('='));
+    pairs.map(|(name, value)| (format!("OTEL_{name}").into(), value.into()))
 }
 
 /// A node, and a collector that never responds.
 struct Exporting {
-    _node: Process,
+    server: Server,
     _directory: tempfile::TempDir,
-    url: String,
     collector: TcpListener,
 }
 
@@ -33,12 +29,10 @@ impl Exporting {
         collector.set_nonblocking(true).unwrap();
         let variables = variables.replace('@', &collector.local_addr().unwrap().to_string());
         let directory = tempfile::tempdir().unwrap();
-        let mut command = with_variables(&["dev"], &variables);
-        let mut node =
-            Process::node(&mut command, "127.0.0.1:0", &directory.path().join("data")).unwrap();
+        let mut launch = dev(&directory.path().join("data"));
+        launch.environment.extend(environment(&variables));
         Self {
-            url: node.ready_url().unwrap(),
-            _node: node,
+            server: Server::launch(launch),
             _directory: directory,
             collector,
         }
@@ -49,7 +43,7 @@ impl Exporting {
         let id = format!("{byte:02x}").repeat(16);
         let parent = format!("00-{id}-{:016}-0{}", 1, u8::from(is_sampled));
         let put = http::agent()
-            .put(format!("{}/kv/k", self.url))
+            .put(format!("{}/kv/k", self.server.url))
             .header("traceparent", parent);
         assert_eq!(put.send("v").unwrap().status(), 204);
     }
@@ -95,7 +89,7 @@ fn variables_set_the_collector_the_resource_and_the_sampler() {
         "{export}"
     );
     wait_until("the export times out", || {
-        http::metric::<u64>(&node.url, "ringwood_traces_dropped_total").unwrap() == 1
+        http::metric::<u64>(&node.server.url, "ringwood_traces_dropped_total").unwrap() == 1
     });
 }
 
@@ -172,11 +166,8 @@ fn settings_without_effect_are_reported_without_their_values() {
         ),
         ("audit.keep_files=3", "", "no effect without audit.log"),
     ] {
-        let ran = run(&mut with_variables(
-            &["config", "show", "--set", setting],
-            variables,
-        ))
-        .assert_ok();
+        let ran = run(ringwood(&["config", "show", "--set", setting]).envs(environment(variables)))
+            .assert_ok();
         ran.assert_stderr(warning);
         assert!(!format!("{ran:?}").contains("hunter2"), "{ran:?}");
     }

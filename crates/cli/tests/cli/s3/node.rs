@@ -1,15 +1,13 @@
 //! A `ringwood` process that can reach only the test's store, and a client for its HTTP routes.
 
-use std::fs;
-use std::path::PathBuf;
 use std::{array, thread};
 
-use ringwood_testkit::{Process, http, log_tail};
+use ringwood_testkit::{Cluster, Launch, http};
 use serde_json::Value;
 
 use super::store::{SECRET_MARK, Store, URL, Variables};
-use crate::cluster::{free_address, wait_until};
-use crate::support::ringwood;
+use crate::cluster::wait_until;
+use crate::support::{Server, dev};
 
 const SETTINGS: [&str; 4] = [
     "log.filter=trace",
@@ -19,36 +17,23 @@ const SETTINGS: [&str; 4] = [
 ];
 
 /// A node. On drop, it is killed and its log is searched for credentials.
-pub(super) struct Node {
-    process: Process,
-    url: String,
-    log: PathBuf,
-}
+pub(super) struct Node(Server);
 
 impl Node {
     /// Starts a standalone node. `credentials` must supply static keys.
     pub(super) fn start(store: &Store, name: &str, credentials: Variables<'_>) -> Self {
-        let node = Self::spawn(store, name, credentials, &[]);
+        let node = Self(Server::spawn(launch(store, name, credentials)));
         node.wait_until_ready();
         node
     }
 
     /// Starts a cluster of the nodes `n0`, `n1` and `n2`.
     pub(super) fn cluster(store: &Store, credentials: [Variables<'_>; 3]) -> [Self; 3] {
-        let peers = [(); 3].map(|()| free_address());
-        let join = peers.join(",");
+        let mut cluster = Cluster::bootstrap(3).unwrap();
         let nodes: [Self; 3] = array::from_fn(|at| {
             let name = format!("n{at}");
-            let flags = [
-                "--name",
-                &name,
-                "--peer-listen",
-                &peers[at],
-                "--join",
-                &join,
-                "--bootstrap-expect=3",
-            ];
-            Self::spawn(store, &name, credentials[at], &flags)
+            let member = cluster.member(&name, launch(store, &name, credentials[at]));
+            Self(Server::spawn(member.unwrap()))
         });
         for node in &nodes {
             node.wait_until_ready();
@@ -64,37 +49,19 @@ impl Node {
         nodes
     }
 
-    fn spawn(store: &Store, name: &str, credentials: Variables<'_>, flags: &[&str]) -> Self {
-        let (listen, log) = (free_address(), store.path(&format!("{name}.log")));
-        let endpoint = format!("http://{}", store.proxy.address);
-        let mut command = ringwood(&["dev", "--listen", &listen]);
-        command.arg("--data-dir").arg(store.path(name)).args(flags);
-        command.args(SETTINGS.iter().flat_map(|setting| ["--set", setting]));
-        command.env_clear().env("HOME", store.path("home"));
-        command.envs(credentials.iter().copied());
-        command.env("AWS_ENDPOINT_URL", &endpoint);
-        // Even a node that overlooks its credentials must not contact a cloud's metadata address.
-        command.env("AWS_METADATA_ENDPOINT", &endpoint);
-        Self {
-            process: Process::logged(&mut command, &log).unwrap(),
-            url: format!("http://{listen}"),
-            log,
-        }
-    }
-
     fn wait_until_ready(&self) {
         wait_until("the node is ready", || {
-            matches!(http::send("GET", &self.url, "/readyz", &[]), Ok((200, _)))
+            matches!(http::send("GET", &self.0.url, "/readyz", &[]), Ok((200, _)))
         });
     }
 
     pub(super) fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap()
+        self.0.log()
     }
 
     /// Sends a request, and returns the status and the body.
     fn send(&self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
-        http::send(method, &self.url, path, body).unwrap()
+        http::send(method, &self.0.url, path, body).unwrap()
     }
 
     /// Like [`Self::send`], but repeats the request if a loaded machine has missed a deadline.
@@ -177,12 +144,26 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        let _ = self.process.kill();
-        match thread::panicking() {
-            true => eprintln!("{}", log_tail(&self.log)),
-            false => assert_no_secret(&self.log()),
+        self.0.kill();
+        if !thread::panicking() {
+            assert_no_secret(&self.log());
         }
     }
+}
+
+fn launch(store: &Store, name: &str, credentials: Variables<'_>) -> Launch {
+    let mut launch = dev(&store.path(name));
+    launch.add_settings(SETTINGS);
+    launch.environment.clear();
+    launch.set_variable("HOME", store.path("home"));
+    for &(name, value) in credentials {
+        launch.set_variable(name, value);
+    }
+    let endpoint = format!("http://{}", store.proxy.address);
+    launch.set_variable("AWS_ENDPOINT_URL", &endpoint);
+    // Even a node that overlooks its credentials must not contact a cloud's metadata address.
+    launch.set_variable("AWS_METADATA_ENDPOINT", &endpoint);
+    launch
 }
 
 fn parse(body: &[u8]) -> Value {
