@@ -12,6 +12,16 @@ impl Draw {
         (x ^ (x >> 31)) % bound
     }
 
+    /// Returns bytes that do not compress.
+    pub(crate) fn bytes(&mut self, len: usize) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(len + 8);
+        while bytes.len() < len {
+            bytes.extend_from_slice(&self.below(u64::MAX).to_le_bytes());
+        }
+        bytes.truncate(len);
+        bytes
+    }
+
     /// Returns an index below `len`, which must not be 0.
     pub(crate) fn index(&mut self, len: usize) -> usize {
         usize::try_from(self.below(len as u64)).expect("less than a length")

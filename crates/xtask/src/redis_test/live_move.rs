@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ringwood_testkit::{Process, ports, wait};
+use ringwood_testkit::{Process, ports, threads, wait};
 use serde_json::Value as Json;
 
 use super::generate::Generator;
@@ -80,16 +80,10 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let start = || Import::start(importer("redis").args(&access), directory.path());
 
     println!("moving the keys");
-    let is_writing = AtomicBool::new(true);
-    let import = thread::scope(|scope| {
-        let writer = scope.spawn(|| write(origin, &mut random, &keys, &is_writing));
-        let import = kill_and_resume(&mut source, start);
-        is_writing.store(false, Relaxed);
-        writer
-            .join()
-            .expect("the writer does not panic")
-            .and(import)
-    })?;
+    let ((), import) = threads::beside(
+        |is_over| write(origin, &mut random, &keys, is_over),
+        || kill_and_resume(&mut source, start),
+    )?;
     find_differences(import, &mut source, &mut connect(address)?)?;
     let again = importer("redis")
         .arg(format!("redis://{origin}"))
@@ -170,10 +164,10 @@ fn write(
     source: SocketAddr,
     random: &mut Generator,
     keys: &[String],
-    is_writing: &AtomicBool,
+    is_over: &AtomicBool,
 ) -> Result<()> {
     let mut source = connect(source)?;
-    while is_writing.load(Relaxed) {
+    while !is_over.load(Relaxed) {
         let at = random.below(keys.len());
         source.call(&["select", DATABASES[at / BATCH_LEN % DATABASES.len()]])?;
         let mut commands = vec![random.fill("multi")];

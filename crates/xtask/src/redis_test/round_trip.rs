@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -76,11 +75,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         &[format!("resp_listen={address}")],
     )?;
     for (verb, place) in [("import", &from), ("export", &to)] {
-        let mut command = Command::new(&binary);
-        command
-            .args(["--url", server.url(), verb, "rdb"])
-            .arg(place.join("dump.rdb"));
-        ensure!(command.status()?.success(), "the {verb} failed");
+        server.client(&[verb, "rdb", &place.join("dump.rdb").to_string_lossy()])?;
     }
     let (_target, target) = load(&arguments.valkey, &to)?;
     let copies = [

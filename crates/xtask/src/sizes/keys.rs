@@ -6,9 +6,10 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::generator::{self, Pace};
 use ringwood_testkit::usage;
 use serde_json::{Value, json};
 
@@ -157,21 +158,22 @@ impl Client {
     fn measure(&mut self, server: &Server, first: u64) -> Result<Value> {
         let reads = || device::counters(server.data_dir()).map(|device| device.reads);
         let (reads_before, bytes_before) = (reads()?, read_bytes(server)?);
-        let (agent, mut micros) = (http::agent(), Vec::new());
-        for _ in 0..self.gets {
-            let (key, began) = (first + self.draw.below(self.keys), Instant::now());
-            let mut response = agent.get(format!("{}/kv/{key:016}", server.url())).call()?;
-            let (status, body) = (response.status(), response.body_mut().read_to_string()?);
-            micros.push(began.elapsed().as_micros());
-            let is_right = self
-                .expected(key)
-                .map_or(status == 404, |value| value == body);
+        let keys = Vec::from_iter((0..self.gets).map(|_| first + self.draw.below(self.keys)));
+        let url = server.url();
+        let pace = Pace::Count(self.gets.into());
+        let tally = generator::run([http::agent()], pace, |agent, number| {
+            let key = keys[usize::try_from(number)?];
+            let mut response = agent.get(format!("{url}/kv/{key:016}")).call()?;
+            let status = response.status();
+            let body = response.body_mut().read_to_string()?;
+            let expected = self.expected(key);
+            let is_right = expected.map_or(status == 404, |value| value == body);
             ensure!(is_right, "key {key} has the wrong value: {status} {body}");
-        }
-        micros.sort_unstable();
+            Ok(())
+        })?;
         Ok(json!({
-            "p50_us": micros[micros.len() / 2],
-            "p99_us": micros[micros.len() * 99 / 100],
+            "p50_us": tally.percentile(50).as_micros(),
+            "p99_us": tally.percentile(99).as_micros(),
             "device_reads_each": (reads()? - reads_before) as f64 / f64::from(self.gets),
             "read_bytes_each": (read_bytes(server)? - bytes_before) / u64::from(self.gets),
         }))

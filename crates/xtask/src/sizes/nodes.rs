@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use std::{slice, thread};
 
 use anyhow::{Context, Result};
-use ringwood_testkit::wait;
+use ringwood_testkit::{start_cluster, wait};
 use serde_json::json;
 
 use crate::count::callgrind;
@@ -54,18 +54,17 @@ pub(super) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     for &count in &arguments.nodes {
         let directory = tempfile::tempdir()?;
         let directory = directory.path();
-        let mut servers = Server::cluster(&binary, directory, count, &SETTINGS.map(String::from))?;
+        let mut servers = start_cluster(&binary, directory, count, &SETTINGS.map(String::from))?;
         http::call("POST", servers[0].url(), "/v1/namespaces", NAMESPACE)?;
         settle(&servers[0])?;
-        let address = |server: &Server| server.url().trim_start_matches("http://").parse();
-        let addresses: Result<Vec<SocketAddr>, _> = servers.iter().map(address).collect();
+        let addresses: Result<Vec<_>> = servers.iter().map(Server::address).collect();
         let connections = addresses?.repeat(arguments.connections.into());
         let fill = || clients::send(&connections[..count.into()], PROTOCOL, Operation::Put, KEYS);
         wait::retry(PATIENCE, POLL, fill)?;
 
         let mut sampled = servers.pop().context("the cluster is empty")?;
         sampled.stop()?;
-        sampled.replace_binary(&callgrind::wrap(&binary, directory)?);
+        sampled.launch.binary = callgrind::wrap(&binary, directory)?;
         sampled.restart()?;
         let mut cluster = Cluster {
             sampled,

@@ -7,13 +7,12 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ringwood_testkit::usage;
+use ringwood_testkit::{generator, http, threads, usage};
 use serde_json::{Value, json};
 use ureq::Agent;
 
@@ -76,11 +75,11 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         let streams =
             begin(server.url().trim_start_matches("http://")).with_context(|| name.to_owned())?;
         let count = streams.len();
-        let attackers = Attackers::start(streams, go_on);
-        let peak = Peak::watch(server.pid());
-        let p99 = others.p99(time)?;
-        let peak_kib = peak.stop()?;
-        let cut = attackers.stop()?;
+        let pid = server.pid();
+        let (cut, (peak_kib, p99)) = threads::beside(
+            |is_over| keep_open(streams, go_on, is_over),
+            || threads::beside(|is_over| peak_rss_kib(pid, is_over), || others.p99(time)),
+        )?;
         figures.push(json!({
             "attack": name,
             "connections": count,
@@ -108,12 +107,8 @@ struct Others {
 
 impl Others {
     fn new(url: &str) -> Self {
-        let agent = Agent::config_builder()
-            .proxy(None)
-            .timeout_global(Some(Duration::from_secs(60)))
-            .build();
         Self {
-            agent: agent.into(),
+            agent: http::agent(),
             url: url.to_owned(),
         }
     }
@@ -121,7 +116,7 @@ impl Others {
     fn fill_pages(&self) -> Result<()> {
         for row in 0..PAGE_ROWS {
             let url = format!("{}/kv/page%2F{row:04}", self.url);
-            self.agent.put(url).send(&vec![b'x'; ROW_LEN])?;
+            http::put(&self.agent, &url, &vec![b'x'; ROW_LEN])?;
         }
         Ok(())
     }
@@ -130,17 +125,16 @@ impl Others {
     fn p99(&self, time: Duration) -> Result<Duration> {
         let value = vec![7; OTHERS_LEN];
         let url = format!("{}/kv/others", self.url);
-        let (mut took, begun) = (Vec::new(), Instant::now());
-        while begun.elapsed() < time {
-            let began = Instant::now();
-            self.agent.put(&url).send(&value)?;
-            let mut answer = self.agent.get(&url).call()?;
-            ensure!(answer.body_mut().read_to_vec()? == value, "another value");
-            took.push(began.elapsed());
-            thread::sleep(Duration::from_millis(2));
-        }
-        took.sort_unstable();
-        Ok(took[took.len() * 99 / 100])
+        let pair = |_| {
+            http::put(&self.agent, &url, &value)?;
+            ensure!(http::get(&self.agent, &url)? == value, "another value");
+            Ok(())
+        };
+        let (tally, ()) = generator::probe(Duration::from_millis(2), pair, || {
+            thread::sleep(time);
+            Ok(())
+        })?;
+        Ok(tally.percentile(99))
     }
 }
 
@@ -206,35 +200,16 @@ fn send_a_little(stream: &mut TcpStream) {
     let _ = stream.write(b"x");
 }
 
-/// A thread that continues an attack until it is stopped.
-struct Attackers {
-    stopped: Arc<AtomicBool>,
-    thread: JoinHandle<Result<usize>>,
-}
-
-impl Attackers {
-    fn start(mut streams: Vec<TcpStream>, go_on: GoOn) -> Self {
-        let stopped = Arc::new(AtomicBool::new(false));
-        let is_stopped = Arc::clone(&stopped);
-        let thread = thread::spawn(move || {
-            for stream in &streams {
-                stream.set_nonblocking(true)?;
-            }
-            while !is_stopped.load(Ordering::Relaxed) {
-                streams.iter_mut().for_each(go_on);
-                thread::sleep(Duration::from_millis(100));
-            }
-            Ok(streams.iter_mut().filter_map(is_cut).count())
-        });
-        Self { stopped, thread }
+/// Keeps the slow connections open until `is_over` is set. Returns how many the server has closed.
+fn keep_open(mut streams: Vec<TcpStream>, go_on: GoOn, is_over: &AtomicBool) -> Result<usize> {
+    for stream in &streams {
+        stream.set_nonblocking(true)?;
     }
-
-    /// Stops the attack and returns how many connections the server has closed.
-    fn stop(self) -> Result<usize> {
-        self.stopped.store(true, Ordering::Relaxed);
-        let ended = self.thread.join();
-        ended.map_err(|_| anyhow::anyhow!("an attacker panicked"))?
+    while !is_over.load(Ordering::Relaxed) {
+        streams.iter_mut().for_each(go_on);
+        thread::sleep(Duration::from_millis(100));
     }
+    Ok(streams.iter_mut().filter_map(is_cut).count())
 }
 
 /// Drains a connection, and returns `Some` if the server has closed it.
@@ -250,38 +225,12 @@ fn is_cut(stream: &mut TcpStream) -> Option<()> {
     }
 }
 
-/// A thread that samples the peak resident memory of a process.
-struct Peak {
-    stopped: Arc<AtomicBool>,
-    most: Arc<AtomicU64>,
-    thread: JoinHandle<Result<()>>,
-}
-
-impl Peak {
-    fn watch(pid: u32) -> Self {
-        let (stopped, most) = (
-            Arc::new(AtomicBool::new(false)),
-            Arc::new(AtomicU64::new(0)),
-        );
-        let (is_stopped, seen) = (Arc::clone(&stopped), Arc::clone(&most));
-        let thread = thread::spawn(move || {
-            while !is_stopped.load(Ordering::Relaxed) {
-                seen.fetch_max(usage::rss_kib(pid)?, Ordering::Relaxed);
-                thread::sleep(Duration::from_millis(50));
-            }
-            Ok(())
-        });
-        Self {
-            stopped,
-            most,
-            thread,
-        }
+/// Samples the resident memory of a process until `is_over` is set, and returns the peak.
+fn peak_rss_kib(pid: u32, is_over: &AtomicBool) -> Result<u64> {
+    let mut peak = 0;
+    while !is_over.load(Ordering::Relaxed) {
+        peak = peak.max(usage::rss_kib(pid)?);
+        thread::sleep(Duration::from_millis(50));
     }
-
-    fn stop(self) -> Result<u64> {
-        self.stopped.store(true, Ordering::Relaxed);
-        let ended = self.thread.join();
-        ended.map_err(|_| anyhow::anyhow!("a watcher panicked"))??;
-        Ok(self.most.load(Ordering::Relaxed))
-    }
+    Ok(peak)
 }

@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::generator::{self, Pace};
 use ringwood_testkit::usage;
 use serde_json::{Value, json};
 
@@ -100,24 +101,14 @@ impl Records {
 
     /// Writes the given keys. Each `generation` has other values.
     fn put(&self, url: &str, keys: &[usize], generation: u8) -> Result<()> {
-        let write = |keys: &[usize]| {
-            let agent = http::agent();
-            for key in keys {
-                let at = usize::try_from(hash((key, generation)) % POOL_LEN as u64)?;
-                let request = agent.put(format!("{url}/kv/record-{key}"));
-                let response = request.send(&self.pool[at..][..self.value_len])?;
-                ensure!(response.status().is_success(), "a put failed: {response:?}");
-            }
-            Ok(())
-        };
-        thread::scope(|scope| {
-            let shares = keys.chunks(keys.len().div_ceil(WRITERS).max(1));
-            let writers: Vec<_> = shares
-                .map(|keys| scope.spawn(move || write(keys)))
-                .collect();
-            let mut writers = writers.into_iter();
-            writers.try_for_each(|writer| writer.join().expect("it does not panic"))
-        })
+        let agents = (0..WRITERS).map(|_| http::agent());
+        generator::run(agents, Pace::Count(keys.len() as u64), |agent, number| {
+            let key = keys[usize::try_from(number)?];
+            let at = usize::try_from(hash((key, generation)) % POOL_LEN as u64)?;
+            let value = &self.pool[at..][..self.value_len];
+            http::put(agent, &format!("{url}/kv/record-{key}"), value)
+        })?;
+        Ok(())
     }
 }
 

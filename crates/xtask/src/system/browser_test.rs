@@ -67,7 +67,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let browser = Browser {
         program: &arguments.browser,
         directory: directory.path(),
-        port: relay(server.url().trim_start_matches("http://").parse()?)?,
+        port: relay(server.address()?)?,
     };
 
     let foreign = answers(&browser.show("evil.example", "/")?)?;

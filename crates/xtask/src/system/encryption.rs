@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::threads;
 use serde_json::{Value, json};
 
 use crate::draw::Draw;
@@ -86,8 +87,8 @@ impl Encryption {
     pub(crate) fn crash(&mut self, server: &mut Server) -> Result<()> {
         if !self.is_on {
             self.is_on = self.mode == Mode::Convert;
-            server.add_settings(self.setting());
-            return server.kill_times(1);
+            server.launch.add_settings(self.setting());
+            return server.crash();
         }
         if self.draw.below(2) == 0 {
             self.data_rotations += 1;
@@ -143,11 +144,10 @@ impl Encryption {
         // Short delays are the most likely, so that kills also hit the write of the key ring.
         let within = KILL_WITHIN >> self.draw.below(6);
         let delay = Duration::from_micros(self.draw.below(within));
-        let response = thread::scope(|scope| {
-            let request = scope.spawn(|| http::agent().post(&url).send_empty());
+        let request = |_: &_| Ok(http::agent().post(&url).send_empty());
+        let (response, ()) = threads::beside(request, || {
             thread::sleep(delay);
-            server.kill()?;
-            anyhow::Ok(request.join().expect("the request does not panic"))
+            server.kill()
         })?;
         // The kill may have prevented a response. An earlier rewrite or a full disk may refuse the
         // rotation.

@@ -8,12 +8,12 @@
 //! root.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use ringwood_testkit::{Launch, log_tail};
 use serde_json::{Value, json};
 use ureq::Agent;
 
@@ -69,23 +69,9 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         let mode = encryption.mode();
         eprintln!("full disk test: seed {seed}, {megabytes} MB, encryption {mode:?}");
         let mounted = Mounted::new(directory.path(), &arguments.file_system, *megabytes)?;
-        let of_size = fill_and_empty(
-            &binary,
-            &mounted,
-            directory.path(),
-            *megabytes,
-            encryption,
-            arguments,
-        )
-        .with_context(|| {
-            let log = fs::read_to_string(directory.path().join("server.log"));
-            let log = log.unwrap_or_default();
-            let lines: Vec<_> = log.lines().rev().take(20).collect();
-            format!(
-                "{megabytes} MB; the server's last lines:\n{}",
-                lines.join("\n")
-            )
-        })?;
+        let log = directory.path().join("server.log");
+        let of_size = fill_and_empty(&binary, &mounted, &log, *megabytes, encryption, arguments)
+            .with_context(|| format!("{megabytes} MB; {}", log_tail(&log)))?;
         eprintln!("full disk test: {of_size}");
         figures.push(of_size);
     }
@@ -96,14 +82,17 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 fn fill_and_empty(
     binary: &Path,
     mounted: &Mounted,
-    logs: &Path,
+    log: &Path,
     megabytes: u64,
     mut encryption: Encryption,
     arguments: &Arguments,
 ) -> Result<Value> {
-    let mut settings = vec!["storage.memory_budget=64MiB".to_owned()];
-    settings.extend(encryption.setting());
-    let mut server = Server::start_beside(binary, &mounted.at, logs, &settings)?;
+    let mut launch = Launch::serve(binary, &mounted.at)?;
+    // The log must stay writable while the disk is full.
+    launch.log = log.to_owned();
+    launch.add_settings(["storage.memory_budget=64MiB"]);
+    launch.add_settings(encryption.setting());
+    let mut server = Server::launch(launch)?;
     let mut client = Client::new(server.url(), arguments.value_bytes);
     let kept: Vec<_> = (0..4)
         .map(|_| client.put())

@@ -4,12 +4,11 @@
 //! It prints the figures and sets no performance targets. It fails if the cluster does not recover.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use ringwood_testkit::wait;
+use anyhow::{Context, Result};
+use ringwood_testkit::{run_client, wait};
 use serde_json::{Value, json};
 
 use crate::http::{self, ask};
@@ -163,13 +162,7 @@ impl Trial {
     }
 
     fn cluster(&self, words: &[&str]) -> Result<()> {
-        let status = Command::new(&self.binary)
-            .args(["--url", &self.url, "cluster"])
-            .args(words)
-            .stdout(Stdio::null())
-            .status()?;
-        ensure!(status.success(), "`cluster {}` fails", words.join(" "));
-        Ok(())
+        run_client(&self.binary, &self.url, &[&["cluster"], words].concat()).map(drop)
     }
 }
 

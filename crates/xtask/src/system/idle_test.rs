@@ -6,18 +6,18 @@ use std::io::Read;
 use std::net::TcpStream;
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::generator::{self, Pace};
 use ringwood_testkit::usage;
 use serde_json::{Value, json};
-use ureq::Agent;
 
 use crate::server::Server;
-use crate::{binary, load};
+use crate::{binary, http, load};
 
 /// The number of puts, and of gets, whose latency is measured.
-const REQUESTS: usize = 2000;
+const REQUESTS: u64 = 2000;
 /// The limits for an idle server. The memory limit applies before any load.
 const CPU_PERCENT_MAX: f64 = 1.0;
 const RSS_KIB_MAX: u64 = 64 << 10;
@@ -96,13 +96,14 @@ fn resting(server: &Server, time: Duration) -> Result<Value> {
 /// Opens `count` idle connections, and measures their memory use and the latency on another
 /// connection.
 fn with_connections(server: &Server, count: usize) -> Result<Value> {
-    let client = Client::new(server.url());
-    let alone = client.latencies()?;
+    let agent = http::agent();
+    let url = format!("{}/kv/idle-test", server.url());
+    let alone = latencies(&agent, &url)?;
     let before = usage::rss_kib(server.pid())?;
     let address = server.url().trim_start_matches("http://");
     let open = |at| TcpStream::connect(address).with_context(|| format!("connection {at}"));
     let idle = (0..count).map(open).collect::<Result<Vec<_>>>()?;
-    let among = client.latencies()?;
+    let among = latencies(&agent, &url)?;
     let with = usage::rss_kib(server.pid())?;
     refused(address)?;
     drop(idle);
@@ -133,42 +134,14 @@ fn refused(address: &str) -> Result<()> {
     Ok(())
 }
 
-struct Client {
-    agent: Agent,
-    url: String,
-}
-
-impl Client {
-    fn new(server: &str) -> Self {
-        let agent = Agent::config_builder().proxy(None).build();
-        Self {
-            agent: agent.into(),
-            url: format!("{server}/kv/idle-test"),
-        }
-    }
-
-    /// Returns the p50 and p99 latencies of puts and gets, in microseconds.
-    fn latencies(&self) -> Result<Value> {
-        let put = percentiles(|| {
-            self.agent.put(&self.url).send(&[7; 1000])?;
-            Ok(())
-        })?;
-        let get = percentiles(|| {
-            let mut answer = self.agent.get(&self.url).call()?;
-            answer.body_mut().read_to_vec()?;
-            Ok(())
-        })?;
-        Ok(json!({ "put_us": put, "get_us": get }))
-    }
-}
-
-fn percentiles(request: impl Fn() -> Result<()>) -> Result<Value> {
-    let mut took = Vec::with_capacity(REQUESTS);
-    for _ in 0..REQUESTS {
-        let began = Instant::now();
-        request()?;
-        took.push(u64::try_from(began.elapsed().as_micros())?);
-    }
-    took.sort_unstable();
-    Ok(json!({ "p50": took[REQUESTS / 2], "p99": took[REQUESTS * 99 / 100] }))
+/// Returns the p50 and p99 latencies of puts and gets, in microseconds.
+fn latencies(agent: &ureq::Agent, url: &str) -> Result<Value> {
+    let pace = Pace::Count(REQUESTS);
+    let puts = generator::run([agent], pace, |agent, _| http::put(agent, url, &[7; 1000]))?;
+    let gets = generator::run([agent], pace, |agent, _| http::get(agent, url).map(drop))?;
+    let [put, get] = [puts, gets].map(|tally| {
+        let micros = |percent| tally.percentile(percent).as_micros();
+        json!({ "p50": micros(50), "p99": micros(99) })
+    });
+    Ok(json!({ "put_us": put, "get_us": get }))
 }

@@ -19,6 +19,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::generator::{self, Pace};
+use ringwood_testkit::threads;
 use serde_json::{Value, json};
 
 use check::CLIENTS;
@@ -192,25 +194,19 @@ impl Run<'_> {
     /// Deletes `keys` with several clients, which retry until each delete is acknowledged.
     fn delete(&mut self, keys: &[String]) -> Result<()> {
         let mut kills = self.moments_of(self.arguments.kills, keys.len());
-        let (next, acknowledged) = (AtomicU64::new(0), AtomicU64::new(0));
-        let url = self.server.url().to_owned();
-        let (server, encryption, draw) = (&mut self.server, &mut self.encryption, &mut self.draw);
-        thread::scope(|scope| {
-            for _ in 0..CLIENTS {
-                scope.spawn(|| {
-                    let reader = Reader::new(&url);
-                    while let Some(key) = usize::try_from(next.fetch_add(1, Ordering::Relaxed))
-                        .ok()
-                        .and_then(|at| keys.get(at))
-                    {
-                        let began = Instant::now();
-                        while !reader.delete(key) && began.elapsed() < STALLED {
-                            thread::sleep(Duration::from_millis(20));
-                        }
-                        acknowledged.fetch_add(1, Ordering::Relaxed);
-                    }
-                });
+        let acknowledged = AtomicU64::new(0);
+        let readers = Vec::from_iter((0..CLIENTS).map(|_| Reader::new(self.server.url())));
+        let delete = |reader: &mut Reader, at: u64| {
+            let key = &keys[usize::try_from(at)?];
+            let began = Instant::now();
+            while !reader.delete(key) && began.elapsed() < STALLED {
+                thread::sleep(Duration::from_millis(20));
             }
+            acknowledged.fetch_add(1, Ordering::Relaxed);
+            Ok(())
+        };
+        let (server, encryption, draw) = (&mut self.server, &mut self.encryption, &mut self.draw);
+        let crash = || {
             let mut watch = Watch::new();
             loop {
                 let done = acknowledged.load(Ordering::Relaxed);
@@ -225,7 +221,9 @@ impl Run<'_> {
                 }
                 thread::sleep(POLL);
             }
-        })
+        };
+        let pace = Pace::Count(keys.len() as u64);
+        threads::beside(|_| generator::run(readers, pace, delete), crash).map(drop)
     }
 
     fn verify(&self) -> Result<()> {

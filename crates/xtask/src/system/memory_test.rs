@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Result, ensure};
-use ringwood_testkit::{ports, usage};
+use ringwood_testkit::{Cluster, ports, usage};
 
 use self::client::{Client, Protocol};
 use self::loads::{Load, Manner};
@@ -53,22 +53,15 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     loads.retain(|load| load.name().contains(&arguments.only));
     ensure!(!loads.is_empty(), "no load has such a name");
     let (binary, directory) = (arguments.binary.path(root)?, tempfile::tempdir()?);
-    let (redis, mut seed) = (ports::free_address()?, None);
+    let redis = ports::free_address()?;
+    let mut cluster = Cluster::default();
     let start = |number| {
         let mut settings = BUDGETS.map(String::from).to_vec();
         settings.extend((number == 1).then(|| format!("resp_listen={redis}")));
-        Server::member(
-            &binary,
-            directory.path(),
-            &format!("n{number}"),
-            &mut seed,
-            &settings,
-        )
+        cluster.start(&binary, directory.path(), &format!("n{number}"), &settings)
     };
     let nodes: Vec<_> = (1..=3).map(start).collect::<Result<_>>()?;
-    let urls = Urls::default();
-    urls.set(nodes.iter().map(|node| node.url().to_owned()).collect());
-    urls.until_whole()?;
+    Urls::of(&nodes).until_whole()?;
     loads::store_data(nodes[0].url(), redis)?;
 
     println!("| Load | Whole | Refused | Broken | Seconds | Peak MiB of each node |");
@@ -92,7 +85,7 @@ fn measure(load: &Load, nodes: &[Server], redis: SocketAddr) -> Result<()> {
     let (began, url) = (Instant::now(), nodes[0].url());
     let address = match load.protocol {
         Protocol::Redis => redis,
-        _ => url.trim_start_matches("http://").parse()?,
+        _ => nodes[0].address()?,
     };
     let signal = |name| match load.manner {
         Manner::FrozenPeer => nodes[2].signal(name),

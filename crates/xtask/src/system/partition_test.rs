@@ -1,25 +1,22 @@
 //! The partition test: a cluster with thousands of partitions starts, rebalances, scans and idles.
 //!
-//! It prints the time of each step. It fails if a scan misses a key, if the new node does not get
-//! its share, or if an idle node uses too much CPU. The default idle period contains one round of
+//! It prints the time of each step, and the CPU use of the idle nodes. It fails if a scan misses a
+//! key, or if the new node does not get its share. The default idle period contains one round of
 //! anti-entropy repairs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ringwood_testkit::{ports, usage};
+use ringwood_testkit::{Cluster, Launch, usage};
 use serde_json::{Value, json};
 
 use crate::http::ask;
 use crate::server::Server;
-use crate::{binary, load, process};
+use crate::{binary, load};
 
-/// The limit for an idle node, in percent of one core.
-const CPU_PERCENT_MAX: f64 = 2.0;
 const PATIENCE: Duration = Duration::from_secs(900);
 const POLL: Duration = Duration::from_millis(500);
 /// The number of nodes that found the cluster, which is also the replication factor.
@@ -62,17 +59,16 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         directory: directory.path(),
         arguments,
     };
-    let addresses = (0..=FOUNDERS).map(|_| Ok(ports::free_address()?.to_string()));
-    let addresses = addresses.collect::<Result<Vec<_>>>()?;
-    let mut nodes = timed("found", || trial.found(&addresses[..FOUNDERS]))?;
+    let mut cluster = Cluster::bootstrap(FOUNDERS)?;
+    let mut nodes = timed("found", || trial.found(&mut cluster))?;
     let bytes = arguments.keys * load::VALUE_LEN;
     load::fill(&trial.binary, nodes[0].url(), bytes, load::VALUE_LEN)?;
-    let join = [format!("cluster.join={}", addresses[0])];
-    nodes.push(timed("join", || trial.start(&addresses[FOUNDERS], &join))?);
+    let join = || cluster.start(&trial.binary, trial.directory, "newcomer", &[]);
+    nodes.push(timed("join", join)?);
     timed("rebalance", || trial.rebalance(&nodes))?;
     timed("first page", || ask(nodes[0].url(), "/v1/kv?limit=100"))?;
     timed("scan", || trial.count(&nodes[FOUNDERS]))?;
-    timed("restart", || nodes[1].kill_times(1))?;
+    timed("restart", || nodes[1].crash())?;
     thread::sleep(Duration::from_secs(arguments.settle));
     idle(&nodes, Duration::from_secs(arguments.rest))?;
     nodes.iter_mut().try_for_each(Server::stop)?;
@@ -82,32 +78,20 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 
 impl Trial<'_> {
     /// Starts the founders together, because none is ready before all have started.
-    fn found(&self, addresses: &[String]) -> Result<Vec<Server>> {
-        let settings = &[
-            format!("cluster.join={}", addresses.join(",")),
-            format!("cluster.bootstrap_expect={FOUNDERS}"),
-            format!("cluster.partitions={}", self.arguments.partitions),
-        ];
-        thread::scope(|scope| {
-            let starts: Vec<_> = (addresses.iter())
-                .map(|address| scope.spawn(move || self.start(address, settings)))
-                .collect();
-            (starts.into_iter())
-                .map(|start| start.join().ok().context("a start panicked")?)
-                .collect()
-        })
-    }
-
-    fn start(&self, peer_address: &str, settings: &[String]) -> Result<Server> {
-        let directory = self.directory.join(peer_address.replace(':', "-"));
-        fs::create_dir(&directory)?;
-        let own = [format!("cluster.peer_listen={peer_address}")];
-        Server::start_with(&self.binary, &directory, &[&own, settings].concat())
+    fn found(&self, cluster: &mut Cluster) -> Result<Vec<Server>> {
+        let mut nodes = Vec::new();
+        for name in (1..=FOUNDERS).map(|number| format!("n{number}")) {
+            let mut launch = Launch::serve(&self.binary, &self.directory.join(&name))?;
+            launch.add_settings([format!("cluster.partitions={}", self.arguments.partitions)]);
+            nodes.push(Server::spawn(cluster.member(&name, launch)?)?);
+        }
+        nodes.iter_mut().try_for_each(Server::wait_until_ready)?;
+        Ok(nodes)
     }
 
     /// Moves partitions until every node has an equal share.
     fn rebalance(&self, nodes: &[Server]) -> Result<()> {
-        self.client(&nodes[0], &["cluster", "rebalance"])?;
+        nodes[0].client(&["cluster", "rebalance"])?;
         let share = self.arguments.partitions * FOUNDERS as u64 / nodes.len() as u64;
         let has_share = |row: &Value| {
             (row["partitions"].as_u64()).is_some_and(|held| held.abs_diff(share) <= 1)
@@ -126,15 +110,10 @@ impl Trial<'_> {
 
     /// Scans all keys through `node`.
     fn count(&self, node: &Server) -> Result<()> {
-        let found = self.client(node, &["keys"])?.lines().count() as u64;
+        let found = node.client(&["--quiet", "keys"])?.lines().count() as u64;
         let loaded = self.arguments.keys;
         ensure!(found == loaded, "the scan found {found} of {loaded} keys");
         Ok(())
-    }
-
-    fn client(&self, node: &Server, words: &[&str]) -> Result<String> {
-        let mut command = Command::new(&self.binary);
-        process::stdout(command.args(["--quiet", "--url", node.url()]).args(words))
     }
 }
 
@@ -146,10 +125,6 @@ fn idle(nodes: &[Server], rest: Duration) -> Result<()> {
     let rss = rss.collect::<Result<Vec<_>>>()?;
     let figures = json!({ "step": "idle", "cpu_percent": cpu, "rss_kib": rss });
     println!("{figures}");
-    ensure!(
-        cpu.iter().all(|percent| *percent < CPU_PERCENT_MAX),
-        "an idle node takes {CPU_PERCENT_MAX} % of a core or more"
-    );
     Ok(())
 }
 

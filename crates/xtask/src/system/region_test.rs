@@ -17,11 +17,11 @@ mod client;
 mod conflicts;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::threads::{self, in_parallel};
 use serde_json::{Value, json};
 
 use self::client::{Client, Counts};
@@ -129,19 +129,13 @@ impl Region {
 
 /// Runs `action` while the clients work, and checks that each of them was served.
 fn step(name: &str, clients: &mut [Client], action: impl FnOnce() -> Result<Value>) -> Result<()> {
-    let (is_over, began) = (AtomicBool::new(false), Instant::now());
-    let (figures, counts) = thread::scope(|scope| {
-        let load = scope.spawn(|| in_parallel(clients, |client| client.work(&is_over)));
-        let figures = action();
-        is_over.store(true, Relaxed);
-        (figures, load.join().expect("the clients do not panic"))
-    });
-    let failed_in = || format!("the step {name:?} failed");
-    let counts: Vec<Counts> = counts.with_context(failed_in)?;
+    let began = Instant::now();
+    let result = threads::during(clients, Client::work, |_| action());
+    let (counts, figures) = result.with_context(|| format!("the step {name:?} failed"))?;
     let line = json!({
         "step": name,
         "seconds": began.elapsed().as_secs_f64(),
-        "figures": figures.with_context(failed_in)?,
+        "figures": figures,
         "served": Vec::from_iter(counts.iter().map(|one| one.served)),
         "failed": Vec::from_iter(counts.iter().map(|one| one.failures.len())),
     });
@@ -153,11 +147,11 @@ fn step(name: &str, clients: &mut [Client], action: impl FnOnce() -> Result<Valu
 fn cut(regions: &[Region; 2], strict: &mut [Client], duration: Duration) -> Result<Value> {
     conflicts::write(regions)?;
     let began = Instant::now();
-    let first_errors = in_parallel(strict, Client::write_to_both_regions)?;
+    let first_errors = in_parallel(&mut *strict, Client::write_to_both_regions)?;
     // Once the other region is known to be down, such a write must be refused without an effect.
     let last_errors = loop {
         thread::sleep(STRICT_WRITE_INTERVAL.min(duration.saturating_sub(began.elapsed())));
-        let errors = in_parallel(strict, Client::write_to_both_regions)?;
+        let errors = in_parallel(&mut *strict, Client::write_to_both_regions)?;
         let are_refused = errors.iter().all(|one| one["outcome"] == "not_applied");
         if are_refused && began.elapsed() >= duration {
             break errors;
@@ -202,17 +196,4 @@ fn until_shipped(regions: &[Region]) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn in_parallel<C: Send, T: Send>(
-    clients: &mut [C],
-    task: impl Fn(&mut C) -> Result<T> + Sync,
-) -> Result<Vec<T>> {
-    let task = &task;
-    thread::scope(|scope| {
-        let running = (clients.iter_mut()).map(|client| scope.spawn(move || task(client)));
-        (Vec::from_iter(running).into_iter())
-            .map(|one| one.join().ok().context("a client panicked")?)
-            .collect()
-    })
 }

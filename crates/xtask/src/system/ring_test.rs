@@ -28,11 +28,10 @@ pub(crate) mod upgrade;
 mod walk;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::threads;
 use serde_json::{Value, json};
 
 use client::Client;
@@ -126,20 +125,7 @@ fn under_load<T>(
     clients: &mut [Client<'_>],
     disturb: impl FnOnce(&dyn Fn() -> bool) -> Result<T>,
 ) -> Result<T> {
-    let ended = AtomicBool::new(false);
-    thread::scope(|scope| {
-        let working: Vec<_> = clients
-            .iter_mut()
-            .map(|client| scope.spawn(|| client.work(&ended)))
-            .collect();
-        let disturbed = disturb(&|| working.iter().any(|one| one.is_finished()));
-        ended.store(true, Ordering::Relaxed);
-        for client in working {
-            let worked = client.join();
-            worked.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        }
-        disturbed
-    })
+    Ok(threads::during(clients, |client, ended| client.work(ended), disturb)?.1)
 }
 
 /// Waits until the replicas of every key that the clients used are equal.

@@ -9,12 +9,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use ringwood_testkit::{usage, wait};
+use anyhow::{Result, ensure};
+use ringwood_testkit::generator::{self, Pace};
+use ringwood_testkit::{Cluster, ensure_settled, usage, wait};
 use serde_json::{Value, json};
 
 use crate::draw::Draw;
@@ -23,7 +23,7 @@ use crate::{binary, http, process};
 
 const FOUNDERS: usize = 3;
 const NAMESPACE: &str = "large";
-const VALUE_LEN: u64 = 8 << 10;
+const VALUE_LEN: usize = 8 << 10;
 /// The number of connections that write or read the shard.
 const CONNECTIONS: u64 = 16;
 /// The memory that a node may use beyond its size at start and the budget with its fragmentation,
@@ -57,8 +57,7 @@ struct Trial<'a> {
     binary: PathBuf,
     directory: &'a Path,
     arguments: &'a Arguments,
-    /// The peer address of the first node, through which the others join.
-    seed: Option<std::net::SocketAddr>,
+    cluster: Cluster,
     nodes: Vec<Server>,
 }
 
@@ -70,7 +69,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         binary: binary::given_or_built(root, arguments.binary.as_deref(), "release")?,
         directory: directory.path(),
         arguments,
-        seed: None,
+        cluster: Cluster::default(),
         nodes: Vec::new(),
     };
     (0..FOUNDERS).try_for_each(|_| trial.add_node())?;
@@ -89,7 +88,7 @@ impl Trial<'_> {
     /// Fills a shard, replaces one of its nodes, and reads the new node's copy.
     fn move_shard(&mut self) -> Result<()> {
         let budget_mib = self.arguments.budget_mib;
-        let keys = 10 * (budget_mib << 20) / VALUE_LEN;
+        let keys = 10 * (budget_mib << 20) / VALUE_LEN as u64;
         let limit_mib = self.resident_mib()?[0] + budget_mib * 5 / 4 + BUFFERS_MIB;
         self.create(NAMESPACE, 1)?;
         let url = self.nodes[0].url().to_owned();
@@ -97,7 +96,7 @@ impl Trial<'_> {
 
         let began = Instant::now();
         self.add_node()?;
-        self.client(&["cluster", "replace", "n2", "n3"])?;
+        self.nodes[0].client(&["cluster", "replace", "n2", "n3"])?;
         let mut peak_mib = vec![0; self.nodes.len()];
         // The replaced node exits by itself once it has handed everything over.
         while let Ok(resident) = self.resident_mib() {
@@ -119,11 +118,8 @@ impl Trial<'_> {
 
         let url = self.nodes[2].url();
         for_each_key(keys, |agent, key| {
-            let mut response = agent.get(key_url(url, key) + "?read=follower").call()?;
-            ensure!(
-                response.body_mut().read_to_vec()? == value(key),
-                "key {key} is damaged"
-            );
+            let stored = http::get(agent, &(key_url(url, key) + "?read=follower"))?;
+            ensure!(stored == value(key), "key {key} is damaged");
             Ok(())
         })
     }
@@ -185,81 +181,38 @@ impl Trial<'_> {
     fn add_node(&mut self) -> Result<()> {
         let name = format!("n{}", self.nodes.len());
         let budget = format!("storage.memory_budget={}MiB", self.arguments.budget_mib);
-        let seed = &mut self.seed;
-        let node = Server::member(&self.binary, self.directory, &name, seed, &[budget])?;
+        let cluster = &mut self.cluster;
+        let node = cluster.start(&self.binary, self.directory, &name, &[budget])?;
         self.nodes.push(node);
         Ok(())
     }
 
     fn create(&self, name: &str, shards: u64) -> Result<()> {
-        let shards = shards.to_string();
-        self.client(&[
-            "namespace",
-            "create",
-            name,
-            "--mode",
-            "strong",
-            "--shards",
-            &shards,
-        ])
+        let line = format!("namespace create {name} --mode strong --shards {shards}");
+        let words = Vec::from_iter(line.split(' '));
+        self.nodes[0].client(&words).map(drop)
     }
 
     /// Waits until all nodes are healthy and nothing moves.
     fn until_settled(&self) -> Result<()> {
-        until(|| {
-            let cluster = http::ask(self.nodes[0].url(), "/v1/cluster")?;
-            let counts = ["partitions_under_replicated", "rebuilding", "moves"];
-            let is_settled = counts.iter().all(|count| cluster[count] == 0);
-            ensure!(
-                is_settled && cluster["nodes"]["healthy"] == self.nodes.len(),
-                "{cluster}"
-            );
-            Ok(())
-        })
+        let url = self.nodes[0].url();
+        until(|| ensure_settled(&http::ask(url, "/v1/cluster")?, self.nodes.len()))
     }
 
     fn resident_mib(&self) -> Result<Vec<u64>> {
         let resident = |node: &Server| Ok(usage::rss_kib(node.pid())? >> 10);
         self.nodes.iter().map(resident).collect()
     }
-
-    fn client(&self, words: &[&str]) -> Result<()> {
-        let mut command = Command::new(&self.binary);
-        process::stdout(
-            command
-                .args(["--quiet", "--url", self.nodes[0].url()])
-                .args(words),
-        )
-        .map(drop)
-    }
 }
 
 /// Calls `act` for the keys below `keys`, on several connections.
 fn for_each_key(keys: u64, act: impl Fn(&ureq::Agent, u64) -> Result<()> + Sync) -> Result<()> {
-    let work = |connection| {
-        let (agent, mut own) = (
-            http::agent(),
-            (0..keys).filter(|key| key % CONNECTIONS == connection),
-        );
-        own.try_for_each(|key| act(&agent, key))
-    };
-    thread::scope(|scope| {
-        let threads: Vec<_> = (0..CONNECTIONS)
-            .map(|connection| scope.spawn(move || work(connection)))
-            .collect();
-        (threads.into_iter())
-            .try_for_each(|thread| thread.join().ok().context("a client panicked")?)
-    })
+    let agents = (0..CONNECTIONS).map(|_| http::agent());
+    generator::run(agents, Pace::Count(keys), |agent, key| act(agent, key)).map(drop)
 }
 
 fn put(agent: &ureq::Agent, url: &str, key: u64) -> Result<()> {
-    let mut response = agent.put(key_url(url, key)).send(value(key))?;
-    let body = response.body_mut().read_to_string()?;
-    ensure!(
-        response.status().is_success(),
-        "cannot put key {key}: {body}"
-    );
-    Ok(())
+    http::put(agent, &key_url(url, key), &value(key))
 }
 
 fn key_url(url: &str, key: u64) -> String {
@@ -268,9 +221,7 @@ fn key_url(url: &str, key: u64) -> String {
 
 /// Returns the value of a key. It does not compress.
 fn value(key: u64) -> Vec<u8> {
-    let mut draw = Draw(key);
-    let words = (0..VALUE_LEN / 8).map(|_| draw.below(u64::MAX));
-    words.flat_map(u64::to_le_bytes).collect()
+    Draw(key).bytes(VALUE_LEN)
 }
 
 /// Repeats `attempt` until it succeeds. Returns its last error after [`PATIENCE`].

@@ -1,11 +1,10 @@
 //! Verifies the server's contents with a client that shares no code with the binary.
 
 use std::fs;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 
 use anyhow::{Context, Result, ensure};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ringwood_testkit::generator::{self, Pace};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use ureq::Agent;
@@ -123,24 +122,8 @@ impl Reader {
     }
 }
 
-/// Calls `each` for every item on several threads. A thread stops at its first error.
+/// Calls `each` for every item on several threads, until the first error.
 fn in_parallel<T: Sync>(all: &[T], each: impl Fn(&T) -> Result<()> + Sync) -> Result<()> {
-    let next = AtomicUsize::new(0);
-    let work = || -> Result<()> {
-        while let Some(one) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
-            each(one)?;
-        }
-        Ok(())
-    };
-    thread::scope(|scope| {
-        let threads: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(work)).collect();
-        let join = |thread: thread::ScopedJoinHandle<'_, _>| {
-            thread
-                .join()
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        };
-        // Join all threads before reporting the first error.
-        let results: Vec<Result<()>> = threads.into_iter().map(join).collect();
-        results.into_iter().collect()
-    })
+    let pace = Pace::Count(all.len() as u64);
+    generator::run(0..CLIENTS, pace, |_, at| each(&all[usize::try_from(at)?])).map(drop)
 }

@@ -11,12 +11,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::generator::{self, Pace, Tally};
 use serde_json::{Value, json};
 use ureq::Agent;
 
 use super::cluster::Cluster;
 use super::transfer::{self, Content, MIB};
-use crate::binary;
+use crate::{binary, http};
 
 /// The connections that send or read values of 1 MiB.
 const CONNECTIONS: usize = 4;
@@ -44,8 +45,8 @@ pub(crate) struct Arguments {
 #[derive(Default)]
 struct Figures {
     seconds: Vec<f64>,
-    /// The latencies of the small requests, in milliseconds.
-    latencies: Vec<f64>,
+    /// The small requests.
+    small: Tally,
 }
 
 /// Runs the loads, and prints a line of JSON for each.
@@ -59,7 +60,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     for round in 0..arguments.rounds {
         let mut sizes = [("1 MiB", 1 << 20), ("stream", data.len())];
         sizes.rotate_left(round % 2);
-        let mut turn = |name: String, load: &(dyn Fn() -> Result<()> + Sync)| {
+        let mut turn = |name: String, load: &dyn Fn() -> Result<()>| {
             figures.entry(name).or_default().measure(url, load)
         };
         turn("idle".into(), &|| {
@@ -68,7 +69,9 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         })?;
         for (name, len) in sizes {
             let prefix = format!("{url}/kv/{round}-{len}");
-            turn(format!("put, {name}"), &|| each(&prefix, &data, len, put))?;
+            turn(format!("put, {name}"), &|| {
+                each(&prefix, &data, len, http::put)
+            })?;
             turn(format!("get, {name}"), &|| each(&prefix, &data, len, get))?;
         }
     }
@@ -82,37 +85,31 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 
 impl Figures {
     /// Runs `load`, and sends small puts and gets until it ends.
-    fn measure(&mut self, url: &str, load: &(dyn Fn() -> Result<()> + Sync)) -> Result<()> {
-        thread::scope(|scope| {
-            let began = Instant::now();
-            let running = scope.spawn(move || load().map(|()| began.elapsed()));
-            let (agent, url) = (transfer::agent(), format!("{url}/kv/small"));
-            while !running.is_finished() {
-                for request in [put, get] {
-                    let began = Instant::now();
-                    request(&agent, &url, &[7; 100])?;
-                    self.latencies.push(began.elapsed().as_secs_f64() * 1000.0);
-                    thread::sleep(PROBE_PAUSE);
-                }
-            }
-            let took = running.join().expect("the load does not panic")?;
-            self.seconds.push(took.as_secs_f64());
-            Ok(())
-        })
+    fn measure(&mut self, url: &str, load: &dyn Fn() -> Result<()>) -> Result<()> {
+        let agent = transfer::agent();
+        let url = format!("{url}/kv/small");
+        let request = |number: u64| match number % 2 {
+            0 => http::put(&agent, &url, &[7; 100]),
+            _ => get(&agent, &url, &[7; 100]),
+        };
+        let began = Instant::now();
+        let timed = || load().map(|()| began.elapsed());
+        let (small, took) = generator::probe(PROBE_PAUSE, request, timed)?;
+        self.small.extend(small);
+        self.seconds.push(took.as_secs_f64());
+        Ok(())
     }
 
     fn report(mut self, load: &str, mebibytes: Option<u64>) -> Value {
         self.seconds.sort_by(f64::total_cmp);
-        self.latencies.sort_by(f64::total_cmp);
-        let percentile = |sorted: &[f64], percent: usize| sorted[sorted.len() * percent / 100];
         let rate = |seconds: f64| mebibytes.map(|len| (len as f64 / seconds).round());
         json!({
             "load": load,
-            "median_mib_per_second": rate(percentile(&self.seconds, 50)),
+            "median_mib_per_second": rate(self.seconds[self.seconds.len() / 2]),
             "rounds": Vec::from_iter(self.seconds.iter().filter_map(|&one| rate(one))),
-            "small_requests": self.latencies.len(),
-            "small_p50_ms": percentile(&self.latencies, 50),
-            "small_p99_ms": percentile(&self.latencies, 99),
+            "small_requests": self.small.latencies.len(),
+            "small_p50_ms": self.small.percentile_ms(50),
+            "small_p99_ms": self.small.percentile_ms(99),
         })
     }
 }
@@ -124,25 +121,16 @@ fn each(
     len: usize,
     request: fn(&Agent, &str, &[u8]) -> Result<()>,
 ) -> Result<()> {
-    let connection = |first: usize| {
-        let agent = transfer::agent();
-        let mut values = data
-            .chunks(len)
-            .enumerate()
-            .skip(first)
-            .step_by(CONNECTIONS);
-        values.try_for_each(|(at, value)| request(&agent, &format!("{prefix}-{at}"), value))
-    };
-    thread::scope(|scope| {
-        let spawn = |first| scope.spawn(move || connection(first));
-        let mut connections = Vec::from_iter((0..CONNECTIONS).map(spawn)).into_iter();
-        connections.try_for_each(|one| one.join().expect("a connection does not panic"))
-    })
-}
-
-fn put(agent: &Agent, url: &str, value: &[u8]) -> Result<()> {
-    let response = agent.put(url).send(value)?;
-    ensure!(response.status().is_success(), "a put failed: {response:?}");
+    let values = Vec::from_iter(data.chunks(len));
+    let agents = (0..CONNECTIONS).map(|_| transfer::agent());
+    let pace = Pace::Count(values.len() as u64);
+    generator::run(agents, pace, |agent, at| {
+        request(
+            agent,
+            &format!("{prefix}-{at}"),
+            values[usize::try_from(at)?],
+        )
+    })?;
     Ok(())
 }
 

@@ -3,10 +3,9 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::Result;
-use ringwood_testkit::usage;
+use ringwood_testkit::{start_cluster, usage};
 
 use super::transfer::MIB;
 use crate::server::Server;
@@ -39,12 +38,10 @@ impl Cluster {
             format!("storage.memory_budget={}MiB", MEMORY_BUDGET / MIB),
         ];
         settings.extend(encrypt.then(|| format!("encryption_key_file={}", key_file.display())));
-        let nodes = Server::cluster(binary, directory, count, &settings)?;
-        let urls = Urls::default();
-        urls.set(nodes.iter().map(|node| node.url().to_owned()).collect());
+        let nodes = start_cluster(binary, directory, count, &settings)?;
+        let urls = Urls::of(&nodes);
         urls.until_whole()?;
-        let rebalance = ["--url", nodes[0].url(), "cluster", "rebalance", "--wait"];
-        process::stdout(Command::new(binary).args(rebalance))?;
+        nodes[0].client(&["cluster", "rebalance", "--wait"])?;
         urls.until_whole()?;
         Ok(Self {
             nodes,

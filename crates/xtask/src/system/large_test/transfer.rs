@@ -36,11 +36,8 @@ impl Content {
 impl Read for Content {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.block.position() == self.block.get_ref().len() as u64 {
-            let mut block = Vec::with_capacity(BLOCK_LEN);
-            block.extend_from_slice(MARKER);
-            while block.len() < BLOCK_LEN {
-                block.extend_from_slice(&self.draw.below(u64::MAX).to_le_bytes());
-            }
+            let noise = self.draw.bytes(BLOCK_LEN - MARKER.len());
+            let mut block = [&MARKER[..], &noise].concat();
             block.truncate(self.left.try_into().unwrap_or(BLOCK_LEN));
             self.left -= block.len() as u64;
             self.block = io::Cursor::new(block);

@@ -13,17 +13,21 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::generator::{self, Pace, Tally};
+use ringwood_testkit::threads;
 use serde_json::{Value, json};
 
 use super::conflicts::succeeded;
-use super::{PATIENCE, Region, in_parallel, until_shipped};
+use super::{PATIENCE, Region, until_shipped};
 use crate::draw::Draw;
 use crate::system::ring_test::Nodes;
 use crate::{binary, http, process};
 
-const CONNECTIONS: u32 = 6;
+const CONNECTIONS: usize = 6;
 /// The nodes of the second region.
 const REMOTE_NODES: [&str; 3] = ["n4", "n5", "n6"];
+/// The length of a key of the load.
+const KEY_LEN: usize = "bench-0000-00000000".len();
 const VALUE_LEN: usize = 1000;
 /// The pause between two probes of the lag, and between two reads of one probe.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
@@ -92,7 +96,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         (order.into_iter()).try_for_each(|subject| subject.round(round, arguments))?;
     }
     let millis = |times: &[Duration]| Vec::from_iter(times.iter().map(|t| t.as_secs_f64() * 1e3));
-    let p99_ratio = percentile(&two.p99s, 50).div_duration_f64(percentile(&one.p99s, 50));
+    let p99_ratio = median(&two.p99s).div_duration_f64(median(&one.p99s));
     let wan_ratio = two.wan_bytes as f64 / two.bytes_written as f64;
     let figures = json!({
         "puts_per_second": arguments.rate,
@@ -145,20 +149,18 @@ impl Subject {
 
     fn round(&mut self, round: u32, arguments: &Arguments) -> Result<()> {
         let wan_before = self.wan_bytes_so_far()?;
-        let (regions, began) = (&self.regions, Instant::now());
-        let end = began + Duration::from_secs(arguments.seconds.into());
-        let mut connections = Vec::from_iter(0..CONNECTIONS);
-        let (loads, lag) = thread::scope(|scope| {
-            let lag = scope.spawn(|| probe_lag(regions, round, end));
-            let put = |&mut number: &mut u32| put(&regions[0], round, number, arguments, began);
-            let loads = in_parallel(&mut connections, put);
-            (loads, lag.join().expect("the probe does not panic"))
-        });
-        let (times, bytes): (Vec<_>, Vec<_>) = loads?.into_iter().unzip();
-        self.p50s.push(percentile(&times.concat(), 50));
-        self.p99s.push(percentile(&times.concat(), 99));
-        self.lag_max = self.lag_max.max(lag?);
-        self.bytes_written += bytes.iter().sum::<u64>();
+        let regions = &self.regions;
+        let duration = Duration::from_secs(arguments.seconds.into());
+        let end = Instant::now() + duration;
+        let pace = Pace::Fixed(arguments.rate.into(), duration);
+        let (lag, tally) = threads::beside(
+            |_| probe_lag(regions, round, end),
+            || put(&regions[0], round, pace),
+        )?;
+        self.p50s.push(tally.percentile(50));
+        self.p99s.push(tally.percentile(99));
+        self.lag_max = self.lag_max.max(lag);
+        self.bytes_written += (tally.latencies.len() * (KEY_LEN + VALUE_LEN)) as u64;
         if regions.len() > 1 {
             until_shipped(regions)?;
         }
@@ -183,30 +185,18 @@ fn run_when_idle(pid: u64) -> Result<()> {
     process::stdout(chrt.arg(pid.to_string())).map(drop)
 }
 
-/// Sends the share of one connection. Returns the latencies, and the bytes of the keys and values.
-fn put(
-    region: &Region,
-    round: u32,
-    number: u32,
-    arguments: &Arguments,
-    began: Instant,
-) -> Result<(Vec<Duration>, u64)> {
-    let url = &region.urls[number as usize % region.urls.len()];
-    let (agent, mut draw) = (
-        http::agent(),
-        Draw(u64::from(round * CONNECTIONS + number) << 32),
-    );
-    let (mut times, mut bytes) = (Vec::new(), 0);
-    for index in (number..arguments.rate * arguments.seconds).step_by(CONNECTIONS as usize) {
-        let key = format!("bench-{round:04}-{index:08}");
-        let value = Vec::from_iter((0..VALUE_LEN).map(|_| draw.below(256).to_le_bytes()[0]));
-        let due = began + Duration::from_secs(index.into()) / arguments.rate;
-        thread::sleep(due.saturating_duration_since(Instant::now()));
-        succeeded(agent.put(format!("{url}/kv/{key}")).send(&value)?)?;
-        times.push(due.elapsed());
-        bytes += (key.len() + value.len()) as u64;
-    }
-    Ok((times, bytes))
+/// Sends the puts of one round to the nodes of a region.
+fn put(region: &Region, round: u32, pace: Pace) -> Result<Tally> {
+    let urls = region.urls.iter().cycle().take(CONNECTIONS);
+    let clients = urls.map(|url| (http::agent(), url));
+    generator::run(clients, pace, |(agent, url), number| {
+        let value = Draw((u64::from(round) << 32) | number).bytes(VALUE_LEN);
+        http::put(
+            agent,
+            &format!("{url}/kv/bench-{round:04}-{number:08}"),
+            &value,
+        )
+    })
 }
 
 /// Returns the longest time from a put in the first region until the last region returns its value.
@@ -226,8 +216,8 @@ fn probe_lag(regions: &[Region], round: u32, end: Instant) -> Result<Duration> {
     Ok(longest)
 }
 
-fn percentile(times: &[Duration], percent: usize) -> Duration {
+fn median(times: &[Duration]) -> Duration {
     let mut times = times.to_vec();
     times.sort_unstable();
-    times[times.len() * percent / 100]
+    times[times.len() / 2]
 }

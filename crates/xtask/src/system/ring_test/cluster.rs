@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ringwood_testkit::wait;
+use ringwood_testkit::{Server, wait};
 use serde_json::{Value, json};
 
 use super::clock::{Millis, now};
@@ -24,6 +24,11 @@ pub(super) const SIBLINGS: &str = "siblings";
 pub(crate) struct Urls(Arc<RwLock<Vec<String>>>);
 
 impl Urls {
+    pub(crate) fn of(nodes: &[Server]) -> Self {
+        let urls = nodes.iter().map(|node| node.url().to_owned());
+        Self(Arc::new(RwLock::new(urls.collect())))
+    }
+
     pub(crate) fn get(&self) -> Vec<String> {
         let urls = self.0.read().unwrap_or_else(PoisonError::into_inner);
         urls.clone()

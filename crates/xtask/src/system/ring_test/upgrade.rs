@@ -10,12 +10,13 @@ mod commands;
 mod held_data;
 mod strong_load;
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Result, ensure};
-use ringwood_testkit::{http, ports, wait};
+use ringwood_testkit::{http, ports, start_cluster, wait};
 use serde_json::json;
 
 use super::client::Client;
@@ -28,7 +29,7 @@ use held_data::HeldData;
 
 const CLIENTS: u64 = 4;
 /// The setting that the manual recommends, because the old release also starts with it.
-const HOLD: &[(&str, &str)] = &[("RINGWOOD_CLUSTER_HOLD_UPGRADE", "true")];
+const HOLD: &str = "RINGWOOD_CLUSTER_HOLD_UPGRADE";
 
 /// `cargo xtask upgrade-test`.
 #[derive(clap::Args)]
@@ -74,9 +75,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     check_standalone(releases, &directory.path().join("standalone"))?;
 
     let settings = ["storage.memory_budget=128MiB".to_owned()];
-    let mut nodes = Server::cluster(&old, directory.path(), arguments.nodes, &settings)?;
-    let urls = Urls::default();
-    urls.set(nodes.iter().map(|node| node.url().to_owned()).collect());
+    let mut nodes = start_cluster(&old, directory.path(), arguments.nodes, &settings)?;
+    let urls = Urls::of(&nodes);
     urls.until_whole()?;
     urls.create_siblings_namespace()?;
     commands::check(&new, nodes[0].url(), directory.path(), "new-client")?;
@@ -120,12 +120,11 @@ struct Releases<'a> {
 }
 
 fn check_standalone(releases: Releases<'_>, directory: &Path) -> Result<()> {
-    fs::create_dir(directory)?;
     let mut nodes = [Server::start(releases.old, directory)?];
     round_trip(&mut nodes, releases, directory, |nodes, binary| {
         // After a kill, the other release must also read the write-ahead log.
         nodes[0].kill()?;
-        nodes[0].replace_binary(binary);
+        nodes[0].launch.binary = binary.to_owned();
         nodes[0].restart()
     })?;
     nodes[0].stop()
@@ -146,7 +145,9 @@ fn round_trip(
         redis: ports::free_address()?,
         backups: &backups,
     };
-    nodes[0].add_settings([format!("resp_listen={}", data.redis)]);
+    nodes[0]
+        .launch
+        .add_settings([format!("resp_listen={}", data.redis)]);
     let protocol = http::ask(&url, "/v1/cluster")?["peer_protocol"].take();
     let ensure_held = || {
         let summary = http::ask(&url, "/v1/cluster")?;
@@ -157,7 +158,9 @@ fn round_trip(
         Ok(())
     };
 
-    nodes.iter_mut().for_each(|node| node.set_environment(HOLD));
+    for node in &mut *nodes {
+        node.launch.set_variable(HOLD, "true");
+    }
     install(nodes, new)?;
     data.write()?;
     commands::check(new, &url, directory, "held")?;
@@ -168,7 +171,9 @@ fn round_trip(
     commands::check(old, &url, directory, "rolled-back")?;
 
     // The hold is stored, and the old release has kept it.
-    nodes.iter_mut().for_each(|node| node.set_environment(&[]));
+    for node in &mut *nodes {
+        node.launch.environment.remove(OsStr::new(HOLD));
+    }
     install(nodes, new)?;
     data.check()?;
     ensure_held()?;
@@ -188,7 +193,7 @@ fn replace(
 ) -> Result<()> {
     eprintln!("restarting n{} with {}", index + 1, binary.display());
     nodes[index].stop()?;
-    nodes[index].replace_binary(binary);
+    nodes[index].launch.binary = binary.to_owned();
     nodes[index].restart()?;
     urls.until_whole()?;
     thread::sleep(pause / 2);

@@ -1,10 +1,11 @@
 //! Runs the clients of a strong namespace on threads, and checks their results at the end.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, ScopedJoinHandle};
+use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::threads;
 use serde_json::{Value, json};
 
 use super::super::cluster::Urls;
@@ -16,6 +17,9 @@ use crate::draw::Draw;
 
 /// One step of a client. A thread repeats it until the load ends or the step finds a violation.
 pub(super) type Step<'a> = Box<dyn FnMut() -> Result<()> + Send + 'a>;
+
+/// The whole work of one thread. Its argument is set when the load ends.
+type Task<'a> = Box<dyn FnOnce(&AtomicBool) -> Result<()> + Send + 'a>;
 
 /// Makes one attempt to write, and returns whether it was committed.
 type Act = fn(&mut Requests, &mut Draw, &mut History) -> Result<bool>;
@@ -77,28 +81,18 @@ impl Clients {
         for writer in self.bank.iter_mut().chain(&mut self.counters) {
             steps.push(Box::new(move || writer.step()));
         }
-        let (watcher, ended) = (&mut self.watcher, AtomicBool::new(false));
-        let has_ended = || ended.load(Ordering::Relaxed);
-        let repeat = |mut step: Step<'a>| {
-            while !has_ended() {
-                step()?;
-            }
-            Ok(())
-        };
-        thread::scope(|scope| {
-            let mut threads = vec![scope.spawn(|| watcher.follow(|_| has_ended()))];
-            threads.extend(
-                steps
-                    .into_iter()
-                    .map(|step| scope.spawn(move || repeat(step))),
-            );
-            let disturbed = disturb(&|| threads.iter().any(ScopedJoinHandle::is_finished));
-            ended.store(true, Ordering::Relaxed);
-            for thread in threads {
-                (thread.join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-            }
-            disturbed
-        })
+        let watcher = &mut self.watcher;
+        let follow = move |ended: &AtomicBool| watcher.follow(|_| ended.load(Ordering::Relaxed));
+        let mut tasks: Vec<Task<'a>> = vec![Box::new(follow)];
+        for mut step in steps {
+            tasks.push(Box::new(move |ended: &AtomicBool| {
+                while !ended.load(Ordering::Relaxed) {
+                    step()?;
+                }
+                Ok(())
+            }));
+        }
+        Ok(threads::during(tasks, |task, ended| task(ended), disturb)?.1)
     }
 
     /// Checks the final state, the events and the history, and returns the figures. `history` has the

@@ -1,11 +1,9 @@
 //! A writer of a strong namespace, which runs beside the eventual clients of the ring test.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ringwood_testkit::{http, wait};
+use ringwood_testkit::{generator, http, wait};
 use serde_json::json;
 
 use super::super::cluster::{PATIENCE, POLL, Urls};
@@ -16,24 +14,18 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// and returns their number.
 pub(super) fn during(urls: &Urls, work: impl FnOnce() -> Result<()>) -> Result<usize> {
     urls.create_namespace("load", &json!({"mode": "strong", "shards": 2}))?;
-    let (urls, has_ended) = (urls.get(), AtomicBool::new(false));
-    let path = |number: usize| format!("/v1/namespaces/load/kv/{number}");
+    let urls = urls.get();
+    let path = |number: u64| format!("/v1/namespaces/load/kv/{number}");
     let mut acknowledged = Vec::new();
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            for number in (0_usize..).take_while(|_| !has_ended.load(Ordering::Relaxed)) {
-                let body = json!({"value": number.to_string(), "encoding": "utf8"}).to_string();
-                let url = &urls[number % urls.len()];
-                if http::call("PUT", url, &path(number), &body).is_ok() {
-                    acknowledged.push(number);
-                }
-                thread::sleep(PAUSE);
-            }
-        });
-        let result = work();
-        has_ended.store(true, Ordering::Relaxed);
-        result
-    })?;
+    let write = |number: u64| {
+        let body = json!({"value": number.to_string(), "encoding": "utf8"}).to_string();
+        let url = &urls[usize::try_from(number)? % urls.len()];
+        if http::call("PUT", url, &path(number), &body).is_ok() {
+            acknowledged.push(number);
+        }
+        Ok(())
+    };
+    generator::probe(PAUSE, write, work)?;
     ensure!(!acknowledged.is_empty(), "no strong write succeeded");
     for &number in &acknowledged {
         let path = format!("{}?encoding=utf8", path(number));
