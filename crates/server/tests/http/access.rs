@@ -1,7 +1,6 @@
 //! Roles, scopes, revocation and the audit lines of the gate, with a server that these tests share.
 
 mod audit;
-mod channels;
 mod matrix;
 mod oracle;
 mod revocation;

@@ -32,41 +32,6 @@ async fn a_checkpoint_is_a_store_of_its_own_and_made_while_serving() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_checkpoints_are_refused_and_leave_nothing() {
-    let (server, mut client) = started().await;
-    for (body, status, code) in [
-        (json!({"to": "copy"}), 400, "PATH_INVALID"),
-        (json!({"to": ""}), 400, "PATH_INVALID"),
-        (json!({"to": "../copy"}), 400, "PATH_INVALID"),
-        (json!({}), 400, "JSON_INVALID"),
-        (json!({"to": "/tmp", "force": true}), 400, "JSON_INVALID"),
-        (json!({"to": server.directory.path()}), 409, "TARGET_EXISTS"),
-        (
-            json!({"to": server.directory.path().join("copy")}),
-            400,
-            "PATH_INVALID",
-        ),
-        (json!({"to": "/no/such/place"}), 400, "PATH_INVALID"),
-    ] {
-        let answer = client.json("POST", CHECKPOINT, &body).await;
-        assert_eq!(
-            (answer.status, answer.code().as_str()),
-            (status, code),
-            "{body}"
-        );
-    }
-    assert_eq!(client.get(CHECKPOINT).await.code(), "METHOD_NOT_ALLOWED");
-    // The target is on another file system, in which even root cannot create a directory.
-    let refused = client
-        .json("POST", CHECKPOINT, &json!({"to": "/proc/copy"}))
-        .await;
-    assert!(refused.status >= 400);
-    assert_eq!(refused.json()["outcome"], "not_applied");
-    assert_eq!(client.put("/kv/go", b"on").await.status, 204);
-    assert_eq!(client.get("/readyz").await.status, 200);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_node_tells_where_it_is_and_verifies_itself() {
     let (server, mut client) = started().await;
     let node = client.get("/v1/cluster/nodes/self").await.json();

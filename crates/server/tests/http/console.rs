@@ -1,15 +1,13 @@
-//! The files of the console, and the reports that it needs: history, events and the use of quotas.
+//! The reports that the console needs: history, events and the use of quotas.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringwood_server::Tokens;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
 use crate::members::Whole;
-use crate::{Running, config_with_tokens, started};
 
 const HISTORY: &str = "/v1/cluster/history";
 const STATS: &str = "/v1/cluster/node-stats";
@@ -40,80 +38,6 @@ async fn write_until(
 fn peak(history: &Value, series: &str) -> Option<f64> {
     let points = history["series"][series].as_array().unwrap().iter();
     points.filter_map(Value::as_f64).reduce(f64::max)
-}
-
-#[tokio::test]
-async fn files_need_no_token_and_are_revalidated() {
-    let config = config_with_tokens(Tokens::parse(b"0123456789abcdef").unwrap());
-    let server = Running::with(config).await;
-    let mut client = Client::connect(server.address).await;
-    assert_eq!(client.get(HISTORY).await.status, 401);
-
-    let mut tags = Vec::new();
-    for (path, media_type) in [("/ui/", "text/html"), ("/ui/main.js?x", "text/javascript")] {
-        let file = client.get(path).await;
-        assert_eq!(file.status, 200);
-        assert!(file.header("content-type").unwrap().starts_with(media_type));
-        assert_eq!(file.header("cache-control"), Some("no-cache"));
-        let policy = file.header("content-security-policy").unwrap();
-        assert!(policy.starts_with("default-src 'none'; script-src 'self'; style-src 'self';"));
-        tags.push(file.header("etag").unwrap().to_owned());
-    }
-    for (tag, status) in tags.iter().zip([304, 200]) {
-        let headers = [("If-None-Match", tag.as_str())];
-        assert_eq!(
-            client.call("GET", "/ui/", &headers, b"").await.status,
-            status
-        );
-    }
-    for (path, accept, expected) in [
-        ("/ui", "*/*", (307, Some("ui/"))),
-        ("/", "text/html,*/*;q=0.8", (307, Some("ui/"))),
-        ("/", "*/*", (401, None)),
-    ] {
-        let answer = client.call("GET", path, &[("Accept", accept)], b"").await;
-        assert_eq!((answer.status, answer.header("location")), expected);
-    }
-}
-
-#[tokio::test]
-async fn other_paths_methods_and_hosts_are_refused() {
-    let (_server, mut client) = started().await;
-    for path in [
-        "/ui/../v1/cluster",
-        "/ui/lib/",
-        "/ui/%2e%2e/metrics",
-        "/uix",
-    ] {
-        assert_eq!(client.get(path).await.code(), "ROUTE_NOT_FOUND", "{path}");
-    }
-    assert_eq!(client.put("/ui/", b"x").await.code(), "METHOD_NOT_ALLOWED");
-    client
-        .send(b"GET /ui/ HTTP/1.1\r\nHost: other.example\r\n\r\n")
-        .await;
-    assert_eq!(client.answer(false).await.code(), "HOST_FORBIDDEN");
-}
-
-#[tokio::test]
-async fn reports_check_their_parameters() {
-    let (_server, mut client) = started().await;
-    for (query, points) in [("", 300), ("?seconds=1", 1), ("?seconds=600", 300)] {
-        let history = client.get(&format!("{HISTORY}{query}")).await.json();
-        assert_eq!(
-            history["series"]["cpu_cores"].as_array().unwrap().len(),
-            points
-        );
-    }
-    for (query, code) in [
-        ("seconds=0", "PARAMETER_INVALID"),
-        ("seconds=601", "PARAMETER_INVALID"),
-        ("node=n9", "NODE_NOT_FOUND"),
-    ] {
-        assert_eq!(client.get(&format!("{HISTORY}?{query}")).await.code(), code);
-        assert_eq!(client.get(&format!("{STATS}?{query}")).await.code(), code);
-        let query = query.replace("seconds", "limit");
-        assert_eq!(client.get(&format!("{EVENTS}?{query}")).await.code(), code);
-    }
 }
 
 #[tokio::test]

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::cluster::{Member, cluster};
-use crate::started;
 
 const TOO_FEW: &str = "INSUFFICIENT_REPLICAS";
 
@@ -111,21 +110,6 @@ async fn read_and_write_levels_apply_separately() {
     ] {
         assert_eq!(result(&mut client, request, &Value::Null).await, expected);
     }
-}
-
-#[tokio::test]
-async fn policy_shows_the_levels_until_they_are_removed() {
-    let (_server, mut client) = started().await;
-    let mut set = async |change| client.json("PUT", "/v1/namespaces/default", &change).await;
-    let both = set(json!({"read_consistency": "eventual", "write_consistency": "all"})).await;
-    assert_eq!(both.json()["policy"]["read_consistency"], "one");
-    for invalid in [json!("most"), json!(2)] {
-        let refused = set(json!({"write_consistency": invalid})).await;
-        assert_eq!(refused.code(), "JSON_INVALID");
-    }
-    let policy = set(json!({"read_consistency": null})).await.json()["policy"].take();
-    assert_eq!(policy.get("read_consistency"), None);
-    assert_eq!(policy["write_consistency"], "all");
 }
 
 #[tokio::test]

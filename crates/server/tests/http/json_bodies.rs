@@ -1,7 +1,5 @@
 //! JSON request bodies as editors and shells save them, and their difference from raw values.
 
-use serde_json::json;
-
 use crate::started;
 
 const JSON: &[(&str, &str)] = &[("Content-Type", "application/json")];
@@ -53,42 +51,5 @@ async fn raw_values_are_stored_byte_for_byte() {
             client.call("PUT", path, headers, &body).await;
             assert_eq!(client.get("/kv/a").await.body, body, "{path} {text}");
         }
-    }
-}
-
-#[tokio::test]
-async fn envelope_with_a_misspelled_field_is_rejected_by_name() {
-    let (_server, mut client) = started().await;
-    let text = r#"{"value":"hello","encoding":"utf8","tll":60}"#;
-    for body in saved_forms(text).into_iter().chain([text.into()]) {
-        let answer = client.put("/v1/kv/a", &body).await;
-        assert_eq!(answer.code(), "JSON_INVALID");
-        assert!(answer.json()["detail"].to_string().contains("`tll`"));
-    }
-    assert_eq!(client.get("/kv/a").await.status, 404);
-}
-
-#[tokio::test]
-async fn unreadable_text_is_rejected_with_its_cause() {
-    let (_server, mut client) = started().await;
-    for (body, cause) in [
-        (&b"{\"value\":\"gr\xfc\xdfe\"}"[..], "save it as UTF-8"),
-        (b"\xff\xfe{\0\0\xd8}\0", "save it as UTF-8"),
-        (b"\xff\xfe{\0}", "save it as UTF-8"),
-        (b"\xff\xfe\0\0{\0\0\0}\0\0\0", "save it as UTF-8"),
-        (b"", "it is empty"),
-    ] {
-        let answer = client.call("PUT", "/v1/kv/a", JSON, body).await;
-        let detail = answer.json()["detail"].to_string();
-        assert!(detail.contains(cause), "{detail}");
-    }
-}
-
-#[tokio::test]
-async fn invalid_fields_of_an_increment_are_not_called_invalid_json() {
-    let (_server, mut client) = started().await;
-    for body in [json!({"id": ""}), json!({"actor": "me"})] {
-        let answer = client.json("POST", "/v1/counters/c", &body).await;
-        assert_eq!(answer.code(), "PARAMETER_INVALID", "{body}");
     }
 }

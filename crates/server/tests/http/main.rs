@@ -8,10 +8,8 @@ mod answers;
 mod backup;
 mod bad_input;
 mod batches;
-mod classic;
 mod client;
 mod cluster;
-mod compat;
 mod conditional;
 mod connections;
 mod console;
@@ -38,6 +36,7 @@ mod strong;
 mod tls;
 mod tokens;
 mod traffic;
+mod transcripts;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

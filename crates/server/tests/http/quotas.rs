@@ -127,31 +127,6 @@ async fn a_tenant_with_all_its_bytes_reads_and_deletes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn policies_with_impossible_quotas_are_refused() {
-    let (_server, mut client) = with_namespace(json!({})).await;
-    for quota in [
-        json!({"requests_per_second": 0}),
-        json!({"requests_per_second": 1_000_000_001u64}),
-        json!({"bytes_max": 0}),
-    ] {
-        let refused = client.json("PUT", "/v1/namespaces/tenant", &quota).await;
-        let expected = (
-            422,
-            "NAMESPACE_INVALID".to_owned(),
-            "not_applied".to_owned(),
-        );
-        assert_eq!(refused.refusal(), expected, "{quota}");
-    }
-    for quota in [
-        json!({"requests_per_second": -1}),
-        json!({"bytes_max": "1GB"}),
-    ] {
-        let refused = client.json("PUT", "/v1/namespaces/tenant", &quota).await;
-        assert_eq!(refused.code(), "JSON_INVALID", "{quota}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn bodies_beyond_their_memory_wait_and_are_told_to_come_back() {
     let limits = Limits {
         body_bytes: 64 << 10,

@@ -7,7 +7,6 @@ mod connections;
 mod cross_shard;
 mod databases;
 mod discovery;
-mod eventual;
 mod memory;
 mod operations;
 mod pubsub;
@@ -73,8 +72,12 @@ async fn until_metric(address: SocketAddr, name: &str, check: impl Fn(u64) -> bo
 
 /// Encodes a command whose arguments are separated by single spaces.
 pub(crate) fn encode(command: &str) -> String {
-    let bulk = |arg: &str| format!("${}\r\n{arg}\r\n", arg.len());
-    let args: Vec<_> = command.split(' ').map(bulk).collect();
+    encode_words(&Vec::from_iter(command.split(' ')))
+}
+
+pub(crate) fn encode_words(words: &[&str]) -> String {
+    let bulk = |arg: &&str| format!("${}\r\n{arg}\r\n", arg.len());
+    let args: Vec<_> = words.iter().map(bulk).collect();
     format!("*{}\r\n{}", args.len(), args.concat())
 }
 

@@ -1,25 +1,9 @@
-//! Health checks, metrics, the OpenAPI document and request ids.
+//! Metrics and the OpenAPI document.
 
 use serde_json::Value;
 
 use crate::client::Client;
 use crate::{Running, started};
-
-#[tokio::test(flavor = "multi_thread")]
-async fn health_and_the_first_page_answer() {
-    let (_server, mut client) = started().await;
-    assert_eq!(client.get("/livez").await.body, b"ok\n");
-    assert_eq!(client.get("/readyz").await.body, b"ready\n");
-    let page = String::from_utf8(client.get("/").await.body).unwrap();
-    assert!(page.contains("curl -T"));
-    assert_eq!(
-        client
-            .call("HEAD", "/livez", &[], b"")
-            .await
-            .header("content-length"),
-        Some("3")
-    );
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_count_what_happened() {
@@ -133,16 +117,4 @@ async fn check_known(server: &Running, method: &str, path: &str) {
             "{method} {path}: {detail}"
         );
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn request_ids_come_back_or_are_made() {
-    let (_server, mut client) = started().await;
-    let given = [("X-Request-Id", "trace-7")];
-    let answer = client.call("GET", "/kv/none", &given, b"").await;
-    assert_eq!(answer.header("x-request-id"), Some("trace-7"));
-    assert_eq!(answer.json()["request_id"], "trace-7");
-    let first = client.get("/livez").await;
-    let second = client.get("/livez").await;
-    assert_ne!(first.header("x-request-id"), second.header("x-request-id"));
 }

@@ -205,10 +205,6 @@ fn revision(answer: &Answer) -> u64 {
     etag.trim_matches('"').parse().unwrap()
 }
 
-fn tag(revision: u64) -> String {
-    format!("\"{revision}\"")
-}
-
 #[track_caller]
 fn text(value: &Value) -> String {
     value.as_str().expect("a string").to_owned()

@@ -124,18 +124,3 @@ async fn one_right_token_is_let_in_and_nothing_like_it() {
         );
     }
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn web_pages_of_other_origins_stay_out_token_or_not() {
-    let (server, _) = guarded().await;
-    let mut client = Client::connect(server.address).await;
-    let first = bearer(TOKEN);
-    let page = ("Origin", "http://evil.example");
-    for headers in [&[page][..], &[page, ("Authorization", &first)]] {
-        for method in ["OPTIONS", "GET"] {
-            let answer = client.call(method, "/kv/a", headers, b"").await;
-            assert_eq!(answer.code(), "ORIGIN_FORBIDDEN", "{method} {headers:?}");
-            assert_eq!(answer.header("access-control-allow-origin"), None);
-        }
-    }
-}

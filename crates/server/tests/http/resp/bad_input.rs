@@ -112,21 +112,3 @@ async fn queued_transactions_count_towards_the_memory_for_requests() {
     assert!(reply.starts_with("-OOM"), "{reply}");
     first.expect(&[("DISCARD", "OK"), ("GET k", "nil")]).await;
 }
-
-#[tokio::test]
-async fn bad_command_does_not_fail_its_neighbours() {
-    let (_server, mut redis) = start(config()).await;
-    let large = format!("SETRANGE large 536870912 {}", "v".repeat((3 << 20) + 1));
-    let long_key = format!("SET {} v", "k".repeat(70_000));
-    let exchanges = [
-        ("SET a 1", "OK"),
-        (&large, "-ERR"),
-        ("INCR a", "2"),
-        (&long_key, "-ERR"),
-        ("NO\r\n+OK", "-ERR unknown command 'NO  +OK'"),
-        ("MODULE LIST", "-ERR Ringwood does not support modules"),
-        ("INCR a", "3"),
-        ("DBSIZE", "1"),
-    ];
-    redis.expect(&exchanges).await;
-}

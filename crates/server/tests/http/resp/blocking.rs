@@ -1,4 +1,4 @@
-//! Blocking commands: waking, order, timeouts and disconnection.
+//! Blocking commands: waking, order and disconnection.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -58,22 +58,6 @@ async fn half_closed_connection_ends_at_its_first_blocking_command() {
     assert_eq!(closing.reply().await, "1");
     assert_eq!(closing.reply().await, "closed");
     redis.expect(&[("LLEN jobs", "1")]).await;
-}
-
-#[tokio::test]
-async fn blocking_command_times_out_and_does_not_wait_in_a_transaction() {
-    let (_server, mut redis) = start(config()).await;
-    let exchanges = [
-        ("BRPOP jobs 0.05", "nil"),
-        ("BRPOP jobs -1", "-ERR timeout is negative"),
-        ("MULTI", "OK"),
-        ("BLPOP jobs 0", "QUEUED"),
-        ("EXEC", "[nil]"),
-        ("SET text 1", "OK"),
-        ("BLPOP text 0", "-WRONGTYPE"),
-        (&format!("BLPOP {}0", "k ".repeat(1025)), "-ERR a blocking"),
-    ];
-    redis.expect(&exchanges).await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Pipelines, transactions, tokens and limits of a connection.
+//! Pipelines, tokens and limits of a connection.
 
 use std::time::Duration;
 
@@ -32,49 +32,6 @@ async fn pipeline_has_its_replies_in_order() {
         assert_eq!(redis.reply().await, count.to_string());
     }
     assert_eq!(redis.reply().await, "closed");
-}
-
-#[tokio::test]
-async fn quit_ends_a_pipeline() {
-    let (server, mut redis) = start(config()).await;
-    let exchanges = [("SET k 1", "OK"), ("QUIT", "OK"), ("SET k 2", "closed")];
-    redis.expect(&exchanges).await;
-    let mut other = Redis::connect(server.resp_address).await;
-    other.expect(&[("GET k", "1")]).await;
-}
-
-#[tokio::test]
-async fn transaction_reports_each_result_and_fails_if_a_watched_key_changed() {
-    let (server, mut redis) = start(config()).await;
-    let mut other = Redis::connect(server.resp_address).await;
-    let queue = |commands: &[&'static str], result| {
-        let queued = commands.iter().map(|command| (*command, "QUEUED"));
-        let start = [("MULTI", "OK")].into_iter();
-        Vec::from_iter(start.chain(queued).chain([("EXEC", result)]))
-    };
-    let results = "[OK PONG -ERR value is not an integer or out of range a]";
-    let commands = ["SET k a", "PING", "INCR k", "GET k"];
-    redis.expect(&queue(&commands, results)).await;
-
-    redis.expect(&[("WATCH k absent", "OK")]).await;
-    other.expect(&[("SET unrelated 1", "OK")]).await;
-    redis.expect(&queue(&["SET k b"], "[OK]")).await;
-    for change in [
-        &["SET k b"][..],
-        &["SET absent 1", "DEL absent"],
-        &["FLUSHDB"],
-    ] {
-        redis.expect(&[("WATCH k absent", "OK")]).await;
-        for command in change {
-            other.call(command).await;
-        }
-        redis.expect(&queue(&["SET result 1"], "nil")).await;
-    }
-    redis.expect(&queue(&["GET result"], "[nil]")).await;
-
-    redis.expect(&[("WATCH k", "OK"), ("SELECT 1", "OK")]).await;
-    let error = "-ERR keys of another database";
-    redis.expect(&queue(&["SET k c"], error)).await;
 }
 
 #[tokio::test]

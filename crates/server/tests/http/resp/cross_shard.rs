@@ -64,22 +64,6 @@ async fn scripts_use_declared_and_undeclared_keys_of_all_shards() {
 }
 
 #[tokio::test]
-async fn transaction_with_a_script_respects_its_watched_keys() {
-    let (_server, mut redis) = sharded_with(patient_config()).await;
-    for (between, reply) in [("SET guard 1", "nil"), ("SET other 1", "[1 13]")] {
-        let exchanges = [
-            ("WATCH guard", "OK"),
-            (between, "OK"),
-            ("MULTI", "OK"),
-            ("INCR k1", "QUEUED"),
-            (&eval(COUNT_ALL, "0"), "QUEUED"),
-            ("EXEC", reply),
-        ];
-        redis.expect(&exchanges).await;
-    }
-}
-
-#[tokio::test]
 async fn line_1_concurrent_scripts_run_once_each_beside_one_that_fails() {
     let (server, _redis) = sharded_with(patient_config()).await;
     let mut clients = JoinSet::new();

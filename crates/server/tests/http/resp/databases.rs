@@ -1,4 +1,4 @@
-//! Databases and their namespaces, `FLUSHALL`, and `SCAN`.
+//! `SCAN` in each kind of database.
 
 use serde_json::{Value, json};
 
@@ -10,44 +10,6 @@ async fn create(server: &Running, name: &str, policy: Value) {
     let namespace = json!({"name": name, "policy": policy});
     let mut http = Client::connect(server.address).await;
     http.create_namespace(&namespace).await;
-}
-
-#[tokio::test]
-async fn databases_are_namespaces_and_flushall_clears_only_its_own() {
-    let (server, mut redis) = start(config()).await;
-    create(&server, "redis-2", json!({"mode": "strong"})).await;
-    create(&server, "app", json!({"mode": "strong"})).await;
-    redis.fails("SELECT missing", "ERR").await;
-    let databases = ["0", "1", "2", "app"];
-    for database in databases {
-        let (select, set) = (format!("SELECT {database}"), format!("SET k {database}"));
-        redis.expect(&[(&select, "OK"), (&set, "OK")]).await;
-    }
-    let mut http = Client::connect(server.address).await;
-    assert_eq!(http.get("/v1/namespaces/redis/raw/k").await.body, b"0");
-    assert_eq!(http.get("/v1/namespaces/redis-1/raw/k").await.body, b"1");
-
-    redis.expect(&[("FLUSHALL ASYNC", "OK")]).await;
-    for (database, value) in databases.into_iter().zip(["nil", "nil", "2", "app"]) {
-        let select = format!("SELECT {database}");
-        redis.expect(&[(&select, "OK"), ("GET k", value)]).await;
-    }
-}
-
-#[tokio::test]
-async fn dropped_database_is_created_again_and_fails_a_watch() {
-    let (server, mut redis) = start(config()).await;
-    redis.expect(&[("SET k v", "OK"), ("WATCH k", "OK")]).await;
-    let mut http = Client::connect(server.address).await;
-    assert_eq!(http.delete("/v1/namespaces/redis").await.status, 200);
-    let exchanges = [
-        ("GET k", "nil"),
-        ("SET k v", "OK"),
-        ("MULTI", "OK"),
-        ("DEL k", "QUEUED"),
-        ("EXEC", "nil"),
-    ];
-    redis.expect(&exchanges).await;
 }
 
 #[tokio::test]

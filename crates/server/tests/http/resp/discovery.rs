@@ -33,38 +33,6 @@ async fn until_readiness(node: &Whole, status: u16) {
 }
 
 #[tokio::test]
-async fn cluster_mode_needs_its_setting_and_announces_the_advertised_address() {
-    let (_plain, mut redis) = start(config()).await;
-    redis
-        .fails(
-            "CLUSTER SLOTS",
-            "ERR This instance has cluster support disabled",
-        )
-        .await;
-    let (_server, mut redis) = start(config_with(|resp| {
-        resp.cluster_mode = true;
-        resp.advertise = Some(("db.example".to_owned(), 7));
-    }))
-    .await;
-    let id = redis.call("CLUSTER MYID").await;
-    redis
-        .expect(&[
-            (ADDRESS, "[db.example 7]"),
-            (
-                "CLUSTER SLOTS",
-                &format!("[[0 16383 [db.example 7 {id} []]]]"),
-            ),
-            (
-                "CLUSTER NODES",
-                &format!("{id} db.example:7@0 myself,master - 0 0 0 connected 0-16383\n"),
-            ),
-            ("CLUSTER KEYSLOT 123456789", "12739"),
-            ("CLUSTER KEYSLOT a{123456789}{b}", "12739"),
-        ])
-        .await;
-}
-
-#[tokio::test]
 async fn sentinels_agree_and_announce_the_successor_of_a_dead_primary() {
     let spread = || {
         config_with(|resp| {

@@ -1,5 +1,4 @@
-//! Operating Ringwood like Redis: cursors across nodes, `SENTINEL`, `INFO`, eviction, and patterns of
-//! `SORT` across shards.
+//! Operating Ringwood like Redis: cursors across nodes, `SENTINEL`, `INFO` and eviction.
 
 use serde_json::{Value, json};
 
@@ -106,23 +105,6 @@ async fn info_counts_expiring_keys_and_names_the_namespace_except_to_the_exporte
         info.contains("db0:keys=2,expires=1,") && !info.contains("namespace")
     })
     .await;
-}
-
-#[tokio::test]
-async fn sort_reads_its_patterns_from_all_shards() {
-    let (_server, mut redis) = start_with_policy(json!({"mode": "strong", "shards": 8})).await;
-    let exchanges = [
-        ("RPUSH l a b c d", "4"),
-        ("MSET w:a 3 w:b 2 w:c 1 h:b text", "OK"),
-        ("HSET h:a name Ada", "1"),
-        (
-            "SORT l BY w:* GET # GET h:*->name",
-            "[d nil c nil b nil a Ada]",
-        ),
-        ("SORT l BY w:* DESC LIMIT 0 2 GET w:* STORE out", "2"),
-        ("LRANGE out 0 -1", "[3 2]"),
-    ];
-    redis.expect(&exchanges).await;
 }
 
 #[tokio::test]

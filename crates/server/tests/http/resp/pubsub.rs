@@ -1,6 +1,4 @@
-//! Pub/sub, keyspace notifications, `CLIENT KILL` and `CLIENT UNBLOCK`.
-
-use serde_json::json;
+//! Pub/sub, `CLIENT KILL` and `CLIENT UNBLOCK`.
 
 use super::*;
 use crate::members::{self, Whole};
@@ -45,90 +43,6 @@ async fn subscription_holds_on_another_node_once_it_is_acknowledged() {
     ];
     publisher.expect(&exchanges).await;
     assert_eq!(listener.reply().await, "[smessage s m]");
-}
-
-#[tokio::test]
-async fn message_of_a_transaction_goes_out_once_and_only_after_a_commit() {
-    let (server, mut redis) = start(config()).await;
-    let mut listener = subscriber(server.resp_address, "subscribe c").await;
-    let large = "v".repeat(100_000);
-    let exchanges = [
-        ("WATCH k", "OK"),
-        (&*format!("SET k {large}"), "OK"),
-        ("MULTI", "OK"),
-        ("PUBLISH c aborted", "QUEUED"),
-        ("EXEC", "nil"),
-        // The large reply makes the program run twice.
-        ("MULTI", "OK"),
-        ("EVAL redis.call('publish','c','script') 0", "QUEUED"),
-        ("PUBLISH c queued", "QUEUED"),
-        ("GET k", "QUEUED"),
-        ("EXEC", &format!("[nil 1 {large}]")),
-        (
-            &format!("PUBLISH {} m", &large[..5000]),
-            "-ERR a channel or pattern can have",
-        ),
-        ("MULTI", "OK"),
-        ("SUBSCRIBE c", "-ERR Command not allowed"),
-    ];
-    redis.expect(&exchanges).await;
-    assert_eq!(listener.reply().await, "[message c script]");
-    assert_eq!(listener.reply().await, "[message c queued]");
-    let exchanges = [
-        ("PING", "[pong ]"),
-        ("GET k", "-ERR Can't execute 'get'"),
-        ("RESET", "RESET"),
-        ("PUBLISH c m", "0"),
-    ];
-    listener.expect(&exchanges).await;
-}
-
-#[tokio::test]
-async fn keyspace_events_cover_several_shards_and_expiry() {
-    let (server, mut redis) = start(config()).await;
-    let namespace = json!({"name": "redis", "policy": {"mode": "strong", "shards": 8}});
-    Client::connect(server.address)
-        .await
-        .create_namespace(&namespace)
-        .await;
-    let exchanges = [
-        (
-            "CONFIG SET notify-keyspace-events Kq",
-            "-ERR CONFIG SET failed",
-        ),
-        ("CONFIG SET notify-keyspace-events KA", "OK"),
-        (
-            "CONFIG GET notify-keyspace-events",
-            "[notify-keyspace-events AK]",
-        ),
-    ];
-    redis.expect(&exchanges).await;
-    let mut listener = subscriber(server.resp_address, "subscribe __keyspace@0__:a").await;
-    for (command, events) in [
-        ("SET a 1", "set"),
-        ("LPUSH a 1", ""),
-        ("MSET a 1 b 1 c 1 d 1 e 1", "set"),
-        ("DEL a b c d e", "del"),
-        ("RPUSH a 1", "rpush"),
-        ("BLPOP a 0", "lpop del"),
-        ("SET a 1", "set"),
-    ] {
-        redis.call(command).await;
-        for event in events.split_whitespace() {
-            assert_eq!(
-                listener.reply().await,
-                format!("[message __keyspace@0__:a {event}]"),
-                "{command}"
-            );
-        }
-    }
-    redis
-        .expect(&[
-            ("CONFIG SET notify-keyspace-events Kx", "OK"),
-            ("PEXPIRE a 50", "1"),
-        ])
-        .await;
-    assert_eq!(listener.reply().await, "[message __keyspace@0__:a expired]");
 }
 
 #[tokio::test]

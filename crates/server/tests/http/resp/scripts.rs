@@ -3,8 +3,6 @@
 use super::*;
 use crate::members::Whole;
 
-const COUNT: &str = "return\tredis.call('incr',KEYS[1])";
-
 /// Returns the command that loads a function `f` with a constant result.
 fn load_function(result: u32) -> String {
     format!(
@@ -27,31 +25,6 @@ async fn settled(redis: &mut Redis, command: &str) -> String {
         }
     };
     timeout(PATIENCE, poll).await.expect(command)
-}
-
-#[tokio::test]
-async fn scripts_run_in_pipelines_and_transactions_until_they_are_flushed() {
-    let (_server, mut redis) = start(config()).await;
-    let digest = ringwood_redis::script::digest(COUNT.as_bytes());
-    let call = format!("EVALSHA {digest} 1 n");
-    let exchanges = [
-        (&*call, "-NOSCRIPT"),
-        ("MULTI", "OK"),
-        (&format!("SCRIPT LOAD {COUNT}"), "QUEUED"),
-        (&call, "QUEUED"),
-        ("EXEC", &format!("[{digest} 1]")),
-        (&load_function(7), "l"),
-        ("FLUSHALL", "OK"),
-        (&call, "1"),
-        ("FCALL f 0", "7"),
-        ("SCRIPT FLUSH", "OK"),
-        (&call, "-NOSCRIPT"),
-        (&format!("EVAL {COUNT} 1 n"), "2"),
-        (&call, "3"),
-        ("FUNCTION DELETE l", "OK"),
-        ("FCALL f 0", "-ERR Function not found"),
-    ];
-    redis.expect(&exchanges).await;
 }
 
 #[tokio::test]
@@ -94,22 +67,6 @@ async fn endless_script_is_stopped_while_another_database_serves() {
     let is_late = reply.starts_with('-') && tokio::time::Instant::now() > timed_out_at;
     assert!(is_stopped || is_late, "{reply}");
     redis.expect(&[("GET n", "nil")]).await;
-}
-
-#[tokio::test]
-async fn scripts_can_be_turned_off() {
-    let mut config = config();
-    config.limits.script_bytes = 0;
-    let (_server, mut redis) = start(config).await;
-    let off = "-NOPERM scripts are turned off";
-    redis
-        .expect(&[
-            ("INCR n", "1"),
-            ("EVAL return 0", off),
-            ("INCR n", "2"),
-            (&load_function(1), off),
-        ])
-        .await;
 }
 
 #[tokio::test]

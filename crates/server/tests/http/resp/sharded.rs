@@ -36,26 +36,6 @@ fn on_all(command: &str, suffix: &str) -> String {
 }
 
 #[tokio::test]
-async fn commands_on_many_keys_apply_to_all_or_none() {
-    let (_server, mut redis) = sharded().await;
-    let too_large = format!("{} last {}", on_all("MSET", " 2"), "x".repeat(1001));
-    let exchanges = [
-        ("RANDOMKEY", "nil"),
-        (&*on_all("MSET", " 1"), "OK"),
-        (&on_all("MSETNX new 2", " 2"), "0"),
-        (&too_large, "-ERR"),
-        (&on_all("MGET new", ""), "[nil 1 1 1 1 1 1 1 1 1 1 1 1]"),
-        ("DBSIZE", "12"),
-        ("KEYS k11", "[k11]"),
-        ("DEL k0 k1 k2 k3 k0", "4"),
-        (&on_all("EXISTS", ""), "8"),
-        ("FLUSHDB", "OK"),
-        ("DBSIZE", "0"),
-    ];
-    redis.expect(&exchanges).await;
-}
-
-#[tokio::test]
 async fn large_collection_moves_between_shards_with_its_expiry() {
     let (_server, mut redis) = sharded().await;
     let elements = Vec::from_iter((0..200).map(|number| format!("{number:0200}"))).join(" ");

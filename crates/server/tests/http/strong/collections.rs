@@ -1,4 +1,4 @@
-//! Collections over HTTP: how the routes for values treat them, and reading and writing their parts.
+//! Collections over HTTP: how the routes for values treat them, their snapshots and their limits.
 
 use super::*;
 
@@ -67,105 +67,6 @@ async fn routes_for_values_name_the_type_and_never_show_the_head() {
 }
 
 #[tokio::test]
-async fn edit_applies_only_to_the_element_that_its_sender_has_read() {
-    let (_server, mut strong) = standalone(json!({})).await;
-    let plain = |value: &str| json!({"value": value});
-    let field = |name: &str, value: &str| json!({"field": name, "value": value});
-    let scored = |value: &str, score: &str| json!({"value": value, "score": score});
-    let entry =
-        |id: &str| json!({"value": id, "stream": {"record": "entry", "fields": ["f", "v"]}});
-    for (kind, elements) in [
-        ("list", values(&["a", "b"])),
-        ("set", values(&["a"])),
-        ("hash", json!([field("x", "1"), field("y", "2")])),
-        ("zset", json!([scored("a", "1"), scored("b", "2")])),
-        ("stream", json!([entry("5-0")])),
-    ] {
-        ok(strong.put_part(kind, kind, 0, elements).await);
-    }
-    for (kind, mut edit, status) in [
-        ("list", json!({"position": 0, "old": plain("b")}), 412),
-        ("list", json!({"position": 3, "new": plain("c")}), 412),
-        ("list", json!({"old": plain("b")}), 400),
-        (
-            "list",
-            json!({"position": 1, "old": plain("b"), "new": plain("c")}),
-            200,
-        ),
-        ("list", json!({"new": plain("d")}), 200),
-        ("list", json!({"position": 0, "old": plain("a")}), 200),
-        ("set", json!({}), 400),
-        ("set", json!({"new": entry("1-0")}), 400),
-        ("set", json!({"old": plain("a")}), 200),
-        ("set", json!({"new": plain("a")}), 412),
-        ("hash", json!({"old": field("x", "stale")}), 412),
-        (
-            "hash",
-            json!({"old": field("x", "1"), "new": field("y", "1")}),
-            412,
-        ),
-        (
-            "hash",
-            json!({"old": field("x", "1"), "new": field("x", "2")}),
-            200,
-        ),
-        (
-            "zset",
-            json!({"old": scored("a", "1"), "new": scored("a", "3")}),
-            200,
-        ),
-        ("stream", json!({"old": entry("5-0")}), 200),
-        ("stream", json!({"new": entry("5-0")}), 412),
-        ("stream", json!({"new": entry("five")}), 400),
-        ("stream", json!({"new": plain("6-0")}), 400),
-        ("stream", json!({"new": entry("9000000000000-0")}), 200),
-        ("stream", json!({"new": entry("*")}), 200),
-    ] {
-        edit["type"] = json!(kind);
-        edit["encoding"] = json!("utf8");
-        let answer = strong
-            .post(&format!("/collections/{kind}"), edit.clone())
-            .await;
-        assert_eq!(answer.status, status, "{edit}");
-    }
-    assert_eq!(strong.members("list", "limit=9").await, ["c", "d"]);
-    assert_eq!(strong.members("hash", "limit=9").await, ["2", "2"]);
-    assert_eq!(strong.members("zset", "limit=9").await, ["b", "a"]);
-    let ids = strong.members("stream", "limit=1").await;
-    assert_eq!(
-        ids,
-        ["9000000000000-1", "9000000000000-0", "9000000000000-1"]
-    );
-}
-
-#[tokio::test]
-async fn part_can_be_repeated_but_cannot_leave_a_gap() {
-    let (_server, mut strong) = standalone(json!({"shards": 2})).await;
-    let second = || values(&["c", "a"]);
-    let early = strong.put_part("jobs", "list", 2, second()).await;
-    assert_refused(&early, 412, "PRECONDITION_FAILED");
-    ok(strong
-        .put_part("jobs", "list", 0, values(&["a", "b"]))
-        .await);
-    for _ in 0..2 {
-        ok(strong.put_part("jobs", "list", 2, second()).await);
-    }
-    for (kind, offset) in [("list", 5), ("set", 2)] {
-        let refused = strong.put_part("jobs", kind, offset, second()).await;
-        assert_refused(&refused, 412, "PRECONDITION_FAILED");
-    }
-    let nan = json!([{"value": "a", "score": "nan"}]);
-    for (kind, elements) in [("hash", second()), ("zset", nan), ("list", json!([]))] {
-        let refused = strong.put_part("jobs", kind, 0, elements).await;
-        assert_refused(&refused, 400, "PARAMETER_INVALID");
-    }
-    assert_eq!(
-        strong.members("jobs", "limit=3").await,
-        ["a", "b", "c", "a"]
-    );
-}
-
-#[tokio::test]
 async fn snapshot_keeps_the_elements_of_a_collection_that_is_replaced() {
     let (_server, mut strong) = standalone(json!({"shards": 2})).await;
     let old = Vec::from_iter((0..300).map(|number| format!("{number:0200}")));
@@ -193,10 +94,4 @@ async fn elements_count_towards_the_limits_of_the_namespace() {
         }
         patience.pause().await;
     }
-}
-
-#[tokio::test]
-async fn client_cannot_mark_a_namespace_as_created_by_the_redis_listener() {
-    let (_server, mut strong) = standalone(json!({"created_by": "redis"})).await;
-    assert!(ok(strong.get("").await)["policy"]["created_by"].is_null());
 }

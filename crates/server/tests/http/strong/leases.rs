@@ -6,71 +6,11 @@ use super::*;
 use crate::client::request;
 
 #[tokio::test]
-async fn revoking_a_lease_deletes_its_keys_and_ends_every_use_of_it() {
-    let (_server, mut strong) = standalone(json!({"default_ttl": 5000})).await;
-    let lease = text(&ok(strong.post("/leases", json!({"ttl": 900})).await)["lease"]);
-    let path = format!("/leases/{lease}");
-    strong.put(&format!("a?lease={lease}"), "").await;
-    let entry = ok(strong.get("/kv/a").await);
-    assert_eq!(
-        (&entry["lease"], &entry["ttl"]),
-        (&json!(lease), &Value::Null)
-    );
-    let keep_alive = format!("{path}/keep-alive");
-    let renewed = ok(strong.call("POST", &keep_alive, &[], "").await);
-    assert_eq!(
-        (&renewed["ttl"], &renewed["keys"]),
-        (&json!(900), &json!(1))
-    );
-    assert!(ok(strong.get(&path).await)["remaining_ms"].as_u64() <= Some(900_000));
-
-    assert_eq!(ok(strong.delete(&path).await)["deleted"], 1);
-    assert_eq!(strong.value("a").await, None);
-    assert_eq!(strong.get(&path).await.code(), "LEASE_NOT_FOUND");
-    let renewal = strong.post(&keep_alive, json!({})).await;
-    assert_eq!(renewal.code(), "LEASE_NOT_FOUND");
-    assert_refused(&strong.delete(&path).await, 404, "LEASE_NOT_FOUND");
-    let lock = strong.post("/locks/a", json!({"lease": lease})).await;
-    assert_refused(&lock, 404, "LEASE_NOT_FOUND");
-}
-
-#[tokio::test]
-async fn invalid_lease_requests_get_their_own_errors() {
+async fn key_cannot_use_the_lease_of_another_shard() {
     let (_server, mut strong) = standalone(json!({"shards": 8})).await;
-    let chosen = json!({"ttl": 900, "id": "42"});
-    assert_eq!(
-        ok(strong.post("/leases", chosen.clone()).await)["lease"],
-        "42"
-    );
-    for (body, status, code) in [
-        (chosen, 409, "LEASE_EXISTS"),
-        (json!({"ttl": 900}), 400, "PARAMETER_INVALID"),
-        (
-            json!({"ttl": 9, "id": "1", "for_key": "a"}),
-            400,
-            "PARAMETER_INVALID",
-        ),
-        (json!({"ttl": 900, "id": 43}), 400, "LEASE_INVALID"),
-        (json!({"for_key": "a"}), 400, "JSON_INVALID"),
-        (json!({"ttl": 0, "for_key": "a"}), 422, "TTL_INVALID"),
-        (json!({"ttl": "never", "for_key": "a"}), 422, "TTL_INVALID"),
-        (
-            json!({"ttl": 31_536_001, "for_key": "a"}),
-            422,
-            "TTL_INVALID",
-        ),
-    ] {
-        assert_refused(&strong.post("/leases", body).await, status, code);
-    }
-    assert_eq!(strong.get("/leases/x").await.code(), "LEASE_INVALID");
-    let long = json!({"lease": "42", "wait_ms": 60_001});
-    assert_refused(
-        &strong.post("/locks/a", long).await,
-        400,
-        "PARAMETER_INVALID",
-    );
-    assert_refused(&strong.delete("/locks/a").await, 400, "PARAMETER_INVALID");
-
+    ok(strong
+        .post("/leases", json!({"ttl": 900, "id": "42"}))
+        .await);
     // Seven of eight keys belong to another shard than the lease.
     for n in 0.. {
         let path = format!("/raw/{n}?lease=42");
