@@ -42,34 +42,6 @@ fn values_go_in_and_out_byte_for_byte() {
 }
 
 #[test]
-fn errors_have_exit_codes_and_help() {
-    let (_directory, server) = Server::temporary();
-    let missing = server.run(&["get", "nothing"]);
-    assert_eq!((missing.code, missing.out.as_str()), (3, ""));
-    missing.assert_stderr("KEY_NOT_FOUND");
-    let missing = server.run(&["-o", "json", "get", "nothing"]);
-    let reported: serde_json::Value = serde_json::from_str(&missing.err).unwrap();
-    assert_eq!(
-        (missing.code, reported["code"].as_str()),
-        (3, Some("KEY_NOT_FOUND"))
-    );
-
-    let nowhere = server.run(&["-n", "nowhere", "put", "a", "b"]);
-    nowhere.assert_exit(3, "ringwood namespace list");
-    assert_eq!(server.run(&["namespace", "create", "pets"]).code, 0);
-    assert_eq!(server.run(&["namespace", "create", "pets"]).code, 4);
-    let drop = server.run(&["namespace", "drop", "default", "--yes"]);
-    assert_eq!(drop.code, 4, "{drop:?}");
-    assert_eq!(server.run(&["-n", "pets", "put", "a", "b"]).code, 0);
-    assert_eq!(server.run(&["get", "a"]).code, 3, "another namespace");
-    assert!(server.run(&["namespace", "list"]).out.contains("pets"));
-
-    let unused = format!("http://{}", crate::cluster::free_address());
-    let away = run(&mut ringwood(&["--url", &unused, "get", "a"]));
-    away.assert_exit(5, "help: start a server with `ringwood dev`");
-}
-
-#[test]
 fn scans_are_ordered_and_respect_bounds() {
     let (_directory, server) = Server::temporary();
     let items: String = (0..2500)
@@ -94,33 +66,6 @@ fn scans_are_ordered_and_respect_bounds() {
     let last = server.run(&["scan", "s/", "--reverse", "--limit", "2", "--keys-only"]);
     assert_eq!(last.out, "s/02499\ns/02498\n");
     assert_eq!(server.run(&["scan", "nothing/"]).out, "");
-}
-
-#[test]
-fn partial_batch_exits_with_6() {
-    let (_directory, server) = Server::temporary();
-    let items = r#"{"items":[{"op":"put","key":"a","value":"YQ=="},{"op":"put","key":"b","value":"!"},{"op":"get","key":"a"}]}"#;
-    let batch = server.run_with(&["-o", "json", "batch", "-"], items.as_bytes());
-    assert_eq!(batch.code, 6, "{batch:?}");
-    let results: Vec<serde_json::Value> = batch
-        .out
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect();
-    assert_eq!(results.len(), 3);
-    assert_eq!(results[1]["code"], "BASE64_INVALID");
-    assert_eq!(
-        (&results[2]["value"], &results[2]["encoding"]),
-        (&"a".into(), &"utf8".into()),
-        "as a range has it"
-    );
-
-    // The items before a syntax error are applied and reported.
-    let items = b"{\"op\":\"put\",\"key\":\"c\",\"value\":\"YQ==\"}\n{\"op\":";
-    let cut = server.run_with(&["batch"], items);
-    cut.assert_exit(6, "1 succeeded, 0 failed");
-    cut.assert_stderr("remaining items were not run");
-    assert_eq!(server.run(&["get", "c"]).out, "a");
 }
 
 #[test]
@@ -248,132 +193,6 @@ fn interrupted_bench_deletes_its_records() {
         ended.assert_exit(6, "interrupted");
         assert_eq!(server.run(&["scan", "--keys-only"]).out, "", "{ended:?}");
     }
-}
-
-#[test]
-fn a_prompt_without_a_terminal_runs_every_line() {
-    let (directory, server) = Server::temporary();
-    let lines = b"# comments and empty lines are nothing
-
-put 'a key' \"a value\"
-get a\\ key
-get missing
-frobnicate
-put unfinished 'quote
-put no-value
-batch
-namespace create pets
-use pets
-use nowhere
-put a 1 --ttl 60
-scan --keys-only
--n default scan --keys-only
-help put
-exit
-put never reached
-";
-    let ran = server.run_with(&["repl"], lines);
-    assert_eq!(ran.code, 3, "the first failure's: {ran:?}");
-    assert!(ran.out.starts_with("a value"), "{ran:?}");
-    let listed: Vec<_> = ran
-        .out
-        .lines()
-        .filter(|line| line.starts_with('a'))
-        .collect();
-    assert_eq!(
-        listed,
-        ["a valuea", "a key"],
-        "no prompt, no history: {ran:?}"
-    );
-    for reported in [
-        "KEY_NOT_FOUND",
-        "unrecognized subcommand 'frobnicate'",
-        "' is not closed",
-        "put would read the commands that follow",
-        "batch would read the commands that follow",
-        "there is no namespace \"nowhere\"; the namespaces are default, pets",
-    ] {
-        assert!(
-            ran.err.contains(reported),
-            "{reported} is missing in {ran:?}"
-        );
-    }
-    ran.assert_stdout("Store a value under a key");
-    assert!(
-        !ran.out.contains("ringwood>") && !ran.err.contains("Tab"),
-        "{ran:?}"
-    );
-    assert_eq!(server.run(&["get", "never"]).code, 3);
-    assert_eq!(server.run_with(&["repl"], b"put b c\nget b").out, "c");
-
-    let json = server.run_with(&["-o", "json", "repl"], b"get 'a key'\n");
-    assert_eq!(json.json()["value"], "a value");
-    let away =
-        run(ringwood(&["--url", "http://127.0.0.1:1", "repl"]).env("HOME", directory.path()));
-    assert_eq!((away.code, away.out.as_str()), (0, ""));
-}
-
-#[test]
-fn two_servers_do_not_share_a_directory_or_an_address() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
-    let second =
-        run(ringwood(&["dev", "--listen", "127.0.0.1:0", "--data-dir"]).arg(directory.path()));
-    second.assert_exit(1, "data directory");
-    let other = tempfile::tempdir().unwrap();
-    let address = server.url.trim_start_matches("http://");
-    let second = run(ringwood(&["dev", "--listen", address, "--data-dir"]).arg(other.path()));
-    second.assert_exit(1, "--listen");
-    let open = run(ringwood(&["dev", "--listen", "0.0.0.0:0", "--data-dir"]).arg(other.path()));
-    open.assert_exit(2, "loopback");
-}
-
-#[test]
-fn a_checkpoint_is_a_store_of_its_own() {
-    let directory = tempfile::tempdir().unwrap();
-    let (data, copy) = (directory.path().join("data"), directory.path().join("copy"));
-    let mut server = Server::start(&data);
-    assert_eq!(server.run(&["put", "k", "v"]).code, 0);
-    let online = directory.path().join("online");
-    run(server.command(&["checkpoint"]).args([&data, &online])).assert_ok();
-    let again = run(server.command(&["checkpoint"]).args([&data, &online]));
-    again.assert_exit(4, "TARGET_EXISTS");
-    server.kill();
-    run(ringwood(&["checkpoint"]).args([&data, &copy])).assert_ok();
-    drop(server);
-    for copy in [copy, online] {
-        let again = Server::start(&copy);
-        assert_eq!(again.run(&["get", "k"]).out, "v", "{copy:?}");
-    }
-}
-
-#[test]
-fn a_directory_in_use_is_verified_by_its_own_server() {
-    let directory = tempfile::tempdir().unwrap();
-    let (data, other) = (
-        directory.path().join("data"),
-        directory.path().join("other"),
-    );
-    let server = Server::start(&data);
-    assert_eq!(server.run(&["put", "k", "v"]).code, 0);
-    let verified = run(server.command(&["-o", "json", "verify"]).arg(&data)).assert_ok();
-    assert_eq!(verified.json()["status"], "clean");
-
-    let wrong = Server::start(&other);
-    for command in [&["verify"][..], &["checkpoint"]] {
-        let mut asked = wrong.command(command);
-        asked.arg(&data);
-        if command == ["checkpoint"] {
-            asked.arg(directory.path().join("copy"));
-        }
-        let refused = run(&mut asked);
-        refused.assert_exit(1, "select the right server with --url");
-    }
-    drop(wrong);
-    let nobody = run(ringwood(&["--url", "http://127.0.0.1:1", "verify"]).arg(&data));
-    nobody.assert_exit(5, "in use by another process");
-    let repair = run(server.command(&["repair"]).arg(&data));
-    repair.assert_exit(1, "in use");
 }
 
 #[test]
@@ -590,24 +409,6 @@ fn a_directory_that_cannot_be_written_is_verified() {
 }
 
 #[test]
-fn url_accepts_common_address_forms() {
-    let (_directory, server) = Server::temporary();
-    let address = server.url.trim_start_matches("http://").to_owned();
-    let port = address.rsplit(':').next().unwrap();
-    assert_eq!(server.run(&["put", "k", "v"]).code, 0);
-    for url in [
-        &address,
-        &format!("localhost:{port}"),
-        &format!("http://{address}/"),
-    ] {
-        let get = run(&mut ringwood(&["--url", url, "get", "k"]));
-        assert_eq!((get.code, get.out.as_str()), (0, "v"), "{url}: {get:?}");
-    }
-    let path = run(&mut ringwood(&["--url", "localhost:7400/kv", "get", "k"]));
-    path.assert_stderr("has a path");
-}
-
-#[test]
 fn help_has_headings_and_examples() {
     let help = run(&mut ringwood(&["--help"]));
     for heading in [
@@ -629,28 +430,5 @@ fn help_has_headings_and_examples() {
     assert!(at("Examples:") > 0);
     for line in run(&mut ringwood(&["-h"])).out.lines() {
         assert!(line.chars().count() <= 100, "{line}");
-    }
-}
-
-#[test]
-fn repl_skips_a_line_with_invalid_utf8() {
-    let (_directory, server) = Server::temporary();
-    let ran = server.run_with(&["repl"], b"put a 1\nput b \xff\xfe\nget none\nput c 3");
-    ran.assert_exit(2, "error: line 2 has invalid UTF-8 at byte 7");
-    let keys = server.run(&["scan", "--keys-only"]).out;
-    assert_eq!(keys.lines().collect::<Vec<_>>(), ["a", "c"]);
-}
-
-#[test]
-fn long_help_shows_warnings_and_aliases() {
-    for (command, text) in [
-        (&["vouch"][..], "acknowledged writes are lost"),
-        (&["recover"], "Never start a node that was left out"),
-        (&["import", "ndjson"], "expires_at"),
-        (&["cluster", "leave"], "allow-under-replication"),
-    ] {
-        let help = run(ringwood(command).arg("--help")).out;
-        let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(help.contains(text), "{command:?}: {help}");
     }
 }

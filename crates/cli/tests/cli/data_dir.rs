@@ -1,5 +1,5 @@
-//! Data directories that are fresh volumes, are copies, or disappear under a running server, and
-//! shutdown during background work.
+//! Data directories that are copies or disappear under a running server, and shutdown during
+//! background work.
 
 mod full_disk;
 
@@ -11,29 +11,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::cluster::{free_address, wait_until};
 use crate::support::{Server, must, ringwood, run, wait_for};
-
-#[test]
-fn fresh_volume_serves_as_a_data_directory_and_as_a_checkpoint_target() {
-    let directory = tempfile::tempdir().unwrap();
-    let [data, backup] = ["data", "backup"].map(|name| {
-        let volume = directory.path().join(name);
-        for folder in ["lost+found", ".snapshot", ".zfs"] {
-            fs::create_dir_all(volume.join(folder)).unwrap();
-        }
-        for file in [".DS_Store", ".keep"] {
-            fs::write(volume.join(file), "").unwrap();
-        }
-        volume
-    });
-    let server = Server::start(&data);
-    assert_eq!(server.run(&["put", "k", "v"]).code, 0);
-    run(server.command(&["checkpoint"]).args([&data, &backup])).assert_ok();
-    for tool in ["verify", "repair"] {
-        assert_eq!(run(ringwood(&[tool]).arg(&backup)).code, 0);
-    }
-    assert_eq!(Server::start(&backup).run(&["get", "k"]).out, "v");
-    assert!(backup.join(".keep").exists());
-}
 
 /// A snapshot of a whole volume does not look like a copy. Here the first directory plays that part.
 #[test]

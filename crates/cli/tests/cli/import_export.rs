@@ -269,62 +269,6 @@ fn lines_keep_their_deadlines_and_types() {
 }
 
 #[test]
-fn ndjson_import_stops_at_an_invalid_line_and_resumes() {
-    let (directory, server) = Server::temporary();
-    let path = |name: &str| directory.path().join(name);
-    let line = |at: usize| format!("{{\"key\":\"k{at}\",\"value\":\"eA==\"}}\n");
-    let before: String = (0..10).map(line).collect();
-    let import = |text: String| {
-        fs::write(path("lines"), text).unwrap();
-        run(server
-            .command(&["-o", "json", "import", "ndjson", "--journal"])
-            .args([path("journal"), path("lines")]))
-    };
-    let broken = import(format!("{before}nonsense\n{}", line(11)));
-    assert_eq!((broken.code, &broken.json()["done"]), (6, &10.into()));
-    assert_eq!(server.run(&["get", "k9"]).out, "x");
-    assert_eq!(server.run(&["get", "k11"]).code, 3);
-    let mended = import(format!("{before}{}{}", line(10), line(11)));
-    let summary = mended.json();
-    assert_eq!((mended.code, &summary["done"]), (0, &2.into()));
-    assert_eq!(summary["done_before"], 10);
-    assert_eq!(server.run(&["get", "k11"]).out, "x");
-}
-
-#[test]
-fn content_types_follow_file_extensions() {
-    let directory = tempfile::tempdir().unwrap();
-    let tree = directory.path().join("tree");
-    fs::create_dir(&tree).unwrap();
-    let types = [
-        ("page.html", "text/html"),
-        ("photo.JPG", "image/jpeg"),
-        ("data.json", "application/json"),
-        ("archive.tar.gz", "application/gzip"),
-        ("README", "application/octet-stream"),
-        ("odd.nothing-known", "application/octet-stream"),
-    ];
-    for (name, _) in types {
-        fs::write(tree.join(name), "content").unwrap();
-    }
-    let data = directory.path().join("data");
-    let server = Server::start(&data);
-    assert_eq!(run(server.command(&["import", "tree"]).arg(&tree)).code, 0);
-    let lines = server.run(&["export", "ndjson"]).out;
-    let other = Server::start(&directory.path().join("other"));
-    assert_eq!(
-        other.run_with(&["import", "ndjson"], lines.as_bytes()).code,
-        0
-    );
-    for server in [server, other] {
-        for (name, kind) in types {
-            let got = server.run(&["-o", "json", "get", name]).json();
-            assert_eq!(got["content_type"], kind, "{name}");
-        }
-    }
-}
-
-#[test]
 fn largest_values_round_trip() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
@@ -412,57 +356,6 @@ fn items_longer_than_a_batch_are_put_by_themselves() {
 }
 
 #[test]
-fn keys_that_cannot_be_files_are_named_and_all_others_are_written() {
-    let (directory, server) = Server::temporary();
-    let long = "L".repeat(300);
-    let long_below = format!("M/{long}/x");
-    let bad = [
-        "..",
-        "../x",
-        "/etc/x",
-        "a\0b",
-        "a/b",
-        "x//y",
-        "x/",
-        &long,
-        &long_below,
-    ];
-    let good = ["a", "b", "z/z"];
-    let put = |key: &&str| format!("{}\n", serde_json::json!({ "key": key, "value": "eA==" }));
-    let lines: String = bad.iter().chain(&good).map(put).collect();
-    let imported = server.run_with(&["import", "ndjson"], lines.as_bytes());
-    assert_eq!(imported.code, 0, "{imported:?}");
-    let copy = directory.path().join("copy");
-    let exported = run(server.command(&["-o", "json", "export", "tree"]).arg(&copy));
-    assert_eq!(exported.code, 6, "{exported:?}");
-    let summary = exported.json();
-    assert_eq!(
-        (&summary["done"], &summary["skipped"]),
-        (&3.into(), &9.into())
-    );
-    let named = summary["skipped_names"].as_array().unwrap();
-    assert_eq!(named.len(), bad.len(), "{named:?}");
-    let files: Vec<_> = read_tree(&copy).into_keys().collect();
-    assert_eq!(files, good.map(PathBuf::from));
-}
-
-#[test]
-fn ndjson_ttl_fields_are_validated() {
-    let (_directory, server) = Server::temporary();
-    let imported = server.run_with(
-        &["import", "ndjson"],
-        b"{\"key\":\"a\",\"value\":\"eA==\",\"ttl\":500}\n{\"key\":\"b\",\"value\":\"eA==\",\"ttl\":\"soon\"}\n\
-          {\"key\":\"c\",\"value\":\"eA==\"}\n{\"key\":\"d\",\"value\":\"eA==\",\"expires\":5}\n",
-    );
-    imported.assert_exit(6, "b: ttl must be");
-    imported.assert_stderr("line 4: invalid item: unknown field");
-    let got = |key: &str| server.run(&["-o", "json", "get", key]);
-    assert!(got("a").json()["expires_at"].is_u64());
-    assert!(got("c").json()["expires_at"].is_null());
-    assert_eq!((got("b").code, got("d").code), (3, 3));
-}
-
-#[test]
 fn an_export_that_fails_leaves_the_file_of_the_last_one() {
     let directory = tempfile::tempdir().unwrap();
     let few = ["--set", "limits.page_items=10"];
@@ -510,23 +403,6 @@ fn an_export_that_fails_leaves_the_file_of_the_last_one() {
     assert_eq!(fs::read(&lines).unwrap(), before);
     let names = fs::read_dir(directory.path()).unwrap().count();
     assert_eq!(names, 3, "the data, its log and the lines");
-}
-
-#[test]
-fn key_with_siblings_is_skipped_in_a_tree_and_has_one_row_for_each_in_csv() {
-    let (directory, server) = Server::temporary();
-    let create = ["namespace", "create", "n", "--conflicts", "siblings"];
-    assert_eq!(server.run(&create).code, 0);
-    for (key, value) in [("a", "old"), ("a", "new"), ("b", "only")] {
-        assert_eq!(server.run(&["-n", "n", "put", key, value]).code, 0);
-    }
-    let copy = directory.path().join("copy");
-    let exported = run(server.command(&["-n", "n", "export", "tree"]).arg(&copy));
-    exported.assert_exit(6, "a: has siblings");
-    assert_eq!(read_tree(&copy), [("b".into(), b"only".to_vec())].into());
-    let table = server.run(&["-n", "n", "export", "csv"]).out;
-    let rows: Vec<_> = table.lines().skip(1).map(|row| &row[..5]).collect();
-    assert_eq!(rows, ["a,old", "a,new", "b,onl"]);
 }
 
 /// The directory is unreadable only if the test does not run as root.

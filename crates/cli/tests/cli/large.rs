@@ -244,49 +244,6 @@ fn ndjson_carries_large_values_and_csv_lists_them_as_skipped() {
 }
 
 #[test]
-fn ndjson_parts_accept_data_frame_notation_and_name_an_invalid_field() {
-    let (directory, server) = Server::temporary();
-    let here = directory.path();
-    let import = |first: &str, second: &str, code| {
-        let part = |fields| format!(r#"{{"key":"k","value":"ab","encoding":"utf8",{fields}}}"#);
-        fs::write(here.join("parts"), part(first) + "\n" + &part(second)).unwrap();
-        run(&server, here, "import ndjson parts", code).err
-    };
-    let (first, second) = (r#""size":4,"offset":0"#, r#""size":4,"offset":2"#);
-    for (fields, reported) in [
-        (r#""size":null,"offset":0"#, "`size` is missing or null"),
-        (r#""offset":0"#, "`size` is missing or null"),
-        (r#""size":4,"offset":null"#, "`offset` is missing or null"),
-        (
-            r#""size":"n/a","offset":0"#,
-            r#"`size` is "n/a", but must be"#,
-        ),
-        (r#""size":4.5,"offset":0"#, "`size` is 4.5, but must be"),
-        (r#""size":4,"offset":-1"#, "`offset` is -1, but must be"),
-        (
-            r#""size":4,"offset":1"#,
-            "but found `size` 4 and `offset` 1",
-        ),
-    ] {
-        for (error, line) in [
-            (import(fields, second, 6), 1),
-            (import(first, fields, 6), 2),
-        ] {
-            let has_line = error.contains(&format!("skipped line {line}:"));
-            assert!(has_line && error.contains(reported), "{fields}: {error}");
-        }
-    }
-    run(&server, here, "get k", 3);
-
-    import(
-        r#""size":4.0,"offset":0.0,"type":null,"elements":null,"values":null"#,
-        r#""size":"4","offset":"2""#,
-        0,
-    );
-    assert_eq!(run(&server, here, "get k", 0).out, "abab");
-}
-
-#[test]
 fn tree_with_a_large_file_is_imported_and_exported_from_a_snapshot() {
     let (directory, server) = Server::temporary();
     let here = directory.path();

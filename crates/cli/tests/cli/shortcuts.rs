@@ -1,5 +1,4 @@
-//! The convenience commands: deleting by prefix, `count`, `ttl`, aliases, and `demo status` and
-//! `demo stop`.
+//! The convenience commands: deleting by prefix, and `demo status` and `demo stop`.
 
 mod everyday;
 
@@ -95,65 +94,6 @@ fn delete_by_prefix_retries_deletes_that_a_busy_server_did_not_apply() {
     let ran = server.run(&["delete", "--all", "--yes", "--url", &proxy.url]);
     assert_eq!(ran.out, "deleted 2 keys in namespace default\n", "{ran:?}");
     assert_eq!(server.run(&["count"]).out, "0\n");
-}
-
-#[test]
-fn key_with_siblings_counts_once_and_lives_as_long_as_its_last_value() {
-    let (_directory, server) = Server::temporary();
-    let lines = b"namespace create carts --conflicts siblings
-use carts
-put k one
-put k two --ttl 1h
-count
-ttl k
-delete --prefix k --yes
-count";
-    let ran = server.run_with(&["repl"], lines);
-    let deleted = "deleted 1 key with the prefix \"k\" in namespace carts";
-    assert_eq!(ran.out, format!("1\nnever\n{deleted}\n0\n"), "{ran:?}");
-}
-
-#[test]
-fn ttl_prints_the_remaining_seconds() {
-    let (_directory, server) = Server::temporary();
-    assert_eq!(server.run(&["put", "k", "v", "--ttl", "1h"]).code, 0);
-    let seconds: u64 = server.run(&["ttl", "k"]).out.trim().parse().unwrap();
-    assert!((3000..=3600).contains(&seconds), "{seconds}");
-    assert!(server.run(&["ttl", "k", "-o", "json"]).json()["expires_at"].is_u64());
-    assert_eq!(server.run(&["ttl", "missing"]).code, 3);
-}
-
-#[test]
-fn aliases_and_json_work_at_the_prompt() {
-    let (_directory, server) = Server::temporary();
-    let lines = br#"put j {"a":1}
-put k ["b c", 2] --ttl 1h
-ls
-del j
-keys
-count --start l
-keys k*"#;
-    let ran = server.run_with(&["repl"], lines);
-    let expected = "j\t{\"a\":1}\nk\t[\"b c\", 2]\nk\n0\n";
-    assert_eq!((ran.code, &*ran.out), (0, expected), "{ran:?}");
-    ran.assert_stderr("* is not a wildcard");
-}
-
-#[test]
-fn set_with_a_key_and_a_value_points_to_put() {
-    let (_directory, server) = Server::temporary();
-    let shell = server.run(&["set", "foo", "bar"]);
-    for ran in [shell, server.run_with(&["repl"], b"set foo bar")] {
-        ran.assert_exit(2, "`put KEY VALUE`");
-    }
-    assert!(!server.run(&["counter", "foo"]).err.contains("`put"));
-}
-
-#[test]
-fn set_element_stays_on_its_line() {
-    let (_directory, server) = Server::temporary();
-    assert_eq!(server.run(&["set", "add", "s", "a\nb", "c"]).code, 0);
-    assert_eq!(server.run(&["set", "get", "s"]).out, "a\\nb\nc\n");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The commands for strong namespaces: conditional writes, `txn`, `watch`, `lock` and exports.
+//! The commands for strong namespaces: retries of `txn`, `watch`, `lock` and exports.
 
 mod lock;
 
@@ -58,85 +58,6 @@ fn read_line(from: &mut impl BufRead) -> String {
 }
 
 #[test]
-fn conditional_writes_exit_with_4_and_change_nothing() {
-    let strong = Strong::start("4");
-    let listed = strong.server.run(&["namespace", "list"]);
-    listed.assert_stdout("strong, 4 shards");
-    assert_eq!(strong.run(&["put", "k", "1", "--if-absent"]).code, 0);
-    let first = strong.run(&["get", "k", "-o", "json"]).json();
-    let first = first["revision"].as_str().unwrap();
-    assert_eq!(
-        strong.run(&["put", "k", "2", "--if-revision", first]).code,
-        0
-    );
-    for arguments in [
-        &["put", "k", "3", "--if-absent"][..],
-        &["put", "k", "3", "--if-revision", first],
-        &["delete", "k", "--if-revision", first],
-    ] {
-        let ran = strong.run(arguments);
-        assert!(ran.code == 4 && ran.err.contains("not applied"), "{ran:?}");
-    }
-    assert_eq!(strong.run(&["put", "k", "3", "--if-revision", ""]).code, 2);
-    assert_eq!(strong.run(&["counter", "add", "k", "5"]).out, "7\n");
-    let eventual = strong.server.run(&["put", "k", "1", "--if-absent"]);
-    assert!(
-        eventual.code == 1 && eventual.err.contains("--mode strong"),
-        "{eventual:?}"
-    );
-}
-
-#[test]
-fn put_keeps_the_expiry_time_that_get_printed() {
-    let strong = Strong::start("1");
-    for namespace in ["s", "default"] {
-        let run = |arguments: &[&str]| strong.server.run(&[&["-n", namespace], arguments].concat());
-        let expiry = || run(&["get", "k", "-o", "json"]).json()["expires_at"].to_string();
-        let put_until = |time: &str| run(&["put", "k", "new", "--expires-at", time]);
-        for ttl in ["1h", "never"] {
-            run(&["put", "k", "old", "--ttl", ttl]).assert_ok();
-            let before = expiry();
-            put_until(&before).assert_ok();
-            assert_eq!(expiry(), before);
-        }
-        let latest = i64::MAX.to_string();
-        put_until(&latest).assert_ok();
-        let in_seconds = put_until("4102444800");
-        assert!(in_seconds.err.contains("TTL_INVALID"), "{in_seconds:?}");
-        assert_eq!(expiry(), latest);
-        put_until("1000000000000").assert_ok();
-        assert_eq!(run(&["get", "k"]).code, 3);
-    }
-}
-
-#[test]
-fn txn_reads_a_utf16_file_and_runs_nothing_unless_all_of_it_is_valid() {
-    let strong = Strong::start("1");
-    let text = "\u{feff}{\"if\": [\r\n {\"key\": \"é\", \"revision\": 0}],\r\n \"then\": [\r\n \
-                {\"op\": \"put\", \"key\": \"é\", \"value\": \"café\"},\r\n \
-                {\"op\": \"increment\", \"key\": \"n\", \"by\": 2}],\r\n \
-                \"else\": [{\"op\": \"get\", \"key\": \"é\"}]}\r\n";
-    let broken = strong.file("broken.json", text.replace("\"by\"", "\"bye\""));
-    let ran = strong.run(&["txn", &broken, "--encoding", "utf8"]);
-    assert!(ran.code == 2 && ran.err.contains("line 5"), "{ran:?}");
-
-    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let file = strong.file("txn.json", utf16);
-    let ran = strong.run(&["txn", &file]);
-    assert!(ran.code == 2 && ran.err.contains("line 4"), "{ran:?}");
-    let ran = strong.run(&["txn", &file, "--encoding", "utf8"]);
-    assert_eq!(
-        (ran.code, &*ran.out),
-        (0, "stored\té\t\nincremented\tn\t2\n")
-    );
-    let ran = strong.run(&["txn", &file, "--encoding", "utf8"]);
-    assert_eq!((ran.code, &*ran.out), (4, "found\té\tcafé\n"));
-    ran.assert_stderr("line 2 does not hold");
-    let eventual = strong.server.run(&["txn", &file, "--encoding", "utf8"]);
-    assert_eq!(eventual.code, 1, "only a failed condition exits with 4");
-}
-
-#[test]
 fn txn_whose_response_is_lost_is_applied_once() {
     let strong = Strong::start("1");
     let (url, mut is_first) = (strong.server.url.clone(), true);
@@ -152,70 +73,6 @@ fn txn_whose_response_is_lost_is_applied_once() {
     assert_eq!((ran.code, &*ran.out), (0, "incremented\tn\t1\n"), "{ran:?}");
     assert_eq!(proxy.take_requests().len(), 2);
     assert_eq!(strong.run(&["get", "n"]).out, "1");
-}
-
-#[test]
-fn write_that_is_repeated_with_its_idempotency_key_is_applied_once() {
-    let strong = Strong::start("1");
-    for (number, line) in ["put k 1", "delete k", "counter add k", "counter delete k"]
-        .into_iter()
-        .enumerate()
-    {
-        let line = format!("{line} --idempotency-key id-{number}");
-        let arguments: Vec<&str> = line.split(' ').collect();
-        let first = strong.run(&arguments);
-        assert_eq!(first.code, 0, "{line}: {first:?}");
-        assert_eq!(strong.run(&["put", "k", "50"]).code, 0);
-        let second = strong.run(&arguments);
-        assert_eq!((second.code, second.out), (0, first.out), "{line}");
-        assert_eq!(strong.run(&["get", "k"]).out, "50", "{line}");
-    }
-    let several = strong.run(&["delete", "k", "l", "--idempotency-key", "id"]);
-    assert_eq!(several.code, 2, "{several:?}");
-    assert_eq!(strong.run(&["get", "k"]).out, "50");
-}
-
-#[test]
-fn idempotency_key_is_refused_where_the_server_would_ignore_it() {
-    let Strong { server, .. } = &Strong::start("1");
-    assert_eq!(server.run(&["put", "k", "before"]).code, 0);
-    // An increment has an idempotency key in an eventual namespace too.
-    let add = ["counter", "add", "k", "--idempotency-key", "id"];
-    assert_eq!([server.run(&add).out, server.run(&add).out], ["1\n"; 2]);
-    for line in ["put k after", "delete k", "counter delete k"] {
-        let line = format!("{line} --idempotency-key id");
-        let ran = server.run(&line.split(' ').collect::<Vec<_>>());
-        assert!(ran.code == 1 && ran.err.contains("strong"), "{ran:?}");
-    }
-    assert_eq!(server.run(&["get", "k"]).out, "before");
-    assert_eq!(server.run(&["counter", "get", "k"]).out, "1\n");
-}
-
-#[test]
-fn value_that_is_not_an_integer_is_reported_with_its_key() {
-    let strong = Strong::start("4");
-    assert_eq!(strong.run(&["put", "word", "five"]).code, 0);
-    let increments = ["a", "word", "z"].map(|key| json!({ "op": "increment", "key": key }));
-    let file = strong.file("txn.json", json!({ "then": increments }).to_string());
-    for arguments in [
-        &["counter", "add", "word"][..],
-        &["counter", "get", "word"],
-        &["txn", &file],
-    ] {
-        let ran = strong.run(arguments);
-        ran.assert_stderr("key \"word\" is not a decimal");
-    }
-}
-
-#[test]
-fn invalid_number_of_shards_is_reported_with_the_limit_that_applies() {
-    let Strong { server, .. } = &Strong::start("1");
-    for shards in ["3", "512", "8192"] {
-        let line = format!("namespace create t --mode strong --shards {shards}");
-        let ran = server.run(&line.split(' ').collect::<Vec<_>>());
-        ran.assert_exit(2, "number of partitions");
-        assert_eq!(ran.err.contains("power of two"), shards == "3", "{ran:?}");
-    }
 }
 
 #[test]

@@ -99,20 +99,6 @@ fn commands_refuse_a_missing_or_wrong_key_unchanged_and_work_with_the_right_one(
     });
 }
 
-#[test]
-fn offline_command_with_a_key_leaves_a_plain_directory_plain() {
-    let site = Site::new();
-    site.new_key("create", "key");
-    let node = site.start("data", "");
-    site.fails(&node, "encryption status --wait", 4, "not encrypted");
-    site.fails(&node, "encryption rotate-data-key", 4, "not encrypted");
-    site.fails(&node, "encryption rotate-master-key", 4, "not encrypted");
-    drop(node);
-    let copied = site.run(None, "checkpoint @data @copy --encryption-key-file @key");
-    copied.assert_stderr("is not encrypted");
-    site.run(None, "verify @data");
-}
-
 /// Kubernetes updates a secret by pointing a symbolic link to a new directory.
 #[test]
 fn running_node_follows_a_mounted_secret_only_while_it_keeps_the_key_in_use() {

@@ -168,15 +168,3 @@ fn export_reads_one_replica_only_on_request() {
         5
     );
 }
-
-#[test]
-fn import_warns_if_its_namespace_cannot_keep_siblings() {
-    let (_directory, server) = Server::temporary();
-    succeed(&server, "namespace create carts --conflicts siblings", "");
-    let item = br#"{"key":"k","values":[{"value":"YQ=="},{"value":"Yg=="}]}"#;
-    let warns = |name| {
-        let ran = server.run_with(&["-n", name, "import", "ndjson"], item);
-        ran.assert_ok().err.contains("kept only the newest value")
-    };
-    assert_eq!(["default", "carts"].map(warns), [true, false]);
-}

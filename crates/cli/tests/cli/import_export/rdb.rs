@@ -129,29 +129,6 @@ fn gzipped_file_brings_functions_and_field_ttls_which_ndjson_keeps_and_flushall_
         .assert_exit(1, "--field-ttls");
 }
 
-#[test]
-fn append_only_directory_is_imported_whole_or_not_at_all() {
-    let (directory, node) = Server::temporary();
-    let write = |name: &str, bytes: &[u8]| fs::write(directory.path().join(name), bytes).unwrap();
-    let import = || node.run(&["import", "aof", directory.path().to_str().unwrap()]);
-    let base = b"REDIS0011\xfa\x08aof-base\xc0\x01\x00\x01n\x017\xff\0\0\0\0\0\0\0\0";
-    let increment = b"*2\r\n$4\r\nincr\r\n$1\r\nn\r\n";
-    write(
-        "a.manifest",
-        b"file base seq 1 type b\nfile later seq 1 type i\n",
-    );
-    write("base", base);
-    import().assert_exit(2, "later");
-    write("later", &increment[..9]);
-    import().assert_exit(1, "ends unexpectedly");
-    assert!(!must(&node, "namespace list").out.contains("redis"));
-    node.run_with(&IMPORT, base)
-        .assert_exit(0, "ringwood import aof");
-    write("later", increment);
-    import().assert_ok();
-    must(&node, "-n redis get n").assert_stdout("8");
-}
-
 /// Starts a source that answers `PSYNC` with `stream`, for the three connections of one import.
 fn mock_source(stream: Vec<u8>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

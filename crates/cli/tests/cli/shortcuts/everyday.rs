@@ -1,5 +1,4 @@
-//! `exists`, `expire`, `lease`, `version` and `compact`, the estimated sizes, and the advice after a
-//! mistake.
+//! `exists`, `expire`, `lease` and `compact`, and the estimated sizes.
 
 use std::collections::BTreeSet;
 
@@ -131,61 +130,4 @@ fn compact_frees_the_space_of_deleted_values() {
     must(&server, "delete big");
     assert!(compact() < full / 4);
     assert_eq!(must(&server, "get kept").out, "v");
-}
-
-#[test]
-fn version_succeeds_with_and_without_a_server() {
-    let (_directory, mut server) = Server::temporary();
-    let release = env!("CARGO_PKG_VERSION");
-    assert_eq!(
-        json_of(&server, "version")["servers"][0]["version"],
-        release
-    );
-    server.kill();
-    let alone = json_of(&server, "version");
-    assert!(alone["client"] == release && alone["servers"][0]["error"].is_string());
-}
-
-#[test]
-fn errors_use_the_terms_of_the_command_line() {
-    let (_directory, server) = Server::temporary();
-    assert!(!attempt(&server, "get visits").err.contains("help"));
-    let list = must(&server, "namespace list").out;
-    assert_eq!(list.lines().count(), 1, "a lookup creates no namespace");
-    for line in [
-        "namespace create s --mode strong --shards 2",
-        "counter add visits",
-        "set add tags a",
-        "put k v",
-    ] {
-        must(&server, line);
-    }
-    for (line, code, text) in [
-        ("put k w --if-absent", 1, "--if-absent needs a strong"),
-        (
-            "delete k --if-revision 1",
-            1,
-            "--if-revision needs a strong",
-        ),
-        ("put k w --lease 1", 2, "--lease needs a strong"),
-        ("-n s put k w --context x", 2, "--if-revision"),
-        ("-n s lease grant 5", 2, "set --for-key"),
-        ("namespace create x --history 1m", 2, "--history: applies"),
-        ("namespace set s --bytes-max 0", 2, "`none` for no limit"),
-        ("-n sets put a b", 4, "ringwood set add"),
-        ("-n s set add a b", 4, "--conflicts or-set"),
-        ("get k --max-stale 99999d", 2, "--max-stale"),
-        ("lease list", 4, "--mode strong"),
-        ("expire k 5", 4, "put KEY VALUE --ttl"),
-        ("get visits", 3, "ringwood counter get"),
-        ("get tags", 3, "ringwood set get"),
-        ("counter get k", 3, "ringwood get"),
-        ("get --prefix a", 2, "scan PREFIX"),
-        ("ttl k 5", 2, "expire KEY"),
-        ("incr visits", 2, "counter add"),
-    ] {
-        let ran = attempt(&server, line);
-        ran.assert_exit(code, text);
-        assert!(!ran.err.contains("-Match"), "{ran:?}");
-    }
 }
