@@ -23,12 +23,13 @@ impl Choice {
     }
 }
 
-/// Builds the binary with `profile` and returns its path. The `test` profile reuses the binary of
-/// the workspace's tests, so it needs no extra build once they are built.
+/// Builds the binary with `profile` and returns its path. The profiles `test` and `full` reuse the
+/// binary of the workspace's tests, so they need no extra build once those are built.
 pub(crate) fn build(root: &Path, profile: &str) -> Result<PathBuf> {
     match profile {
-        "test" => {
-            let target = [["test", "--no-run"], crate::cargo::TEST_BUILD].concat();
+        "test" | crate::cargo::SLOW_PROFILE => {
+            let mut target = vec!["test", "--no-run", "--test", "cli", "--profile", profile];
+            target.extend(crate::cargo::TEST_BUILD);
             run_cargo(root, &target, "ringwood")
         }
         _ => {

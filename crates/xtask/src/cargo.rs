@@ -10,6 +10,9 @@ use cargo_metadata::{Metadata, MetadataCommand};
 /// uses that build passes these flags, so that nothing is compiled twice.
 pub(crate) const TEST_BUILD: [&str; 2] = ["--workspace", "--all-features"];
 
+/// The profile of the slow integration tests: optimised, with debug assertions.
+pub(crate) const SLOW_PROFILE: &str = "full";
+
 /// Returns a cargo command that runs in `directory`.
 pub(crate) fn command(directory: &Path) -> Command {
     let mut command = Command::new("cargo");

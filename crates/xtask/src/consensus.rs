@@ -30,6 +30,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             "raft::",
             "--",
             "--nocapture",
+            "--include-ignored",
         ])
         .env("RINGWOOD_CONSENSUS_SEEDS", arguments.seeds.to_string())
         .env("RINGWOOD_CONSENSUS_FIRST", arguments.first.to_string())

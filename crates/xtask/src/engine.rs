@@ -6,6 +6,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
+/// Unlike `--release`, this profile keeps the debug assertions.
+const OPTIMISED: &str = "--profile=full";
+
 /// `cargo xtask crash`.
 #[derive(clap::Args)]
 pub(crate) struct Crash {
@@ -51,7 +54,7 @@ pub(crate) struct Threads {
 }
 
 pub(crate) fn crash(root: &Path, arguments: &Crash) -> Result<()> {
-    let flags = ["--features", "plant", "--test", "injected_bugs"];
+    let flags = [OPTIMISED, "--features=plant", "--test=injected_bugs"];
     let modules = ["crash::", "model::", "plants::", "orders::"];
     let variables = [
         ("RINGWOOD_CRASH_SCHEDULES", arguments.schedules.to_string()),
@@ -71,7 +74,7 @@ pub(crate) fn power(root: &Path, arguments: &Power) -> Result<()> {
         ("RINGWOOD_POWER_STORES", arguments.stores.to_string()),
         ("RINGWOOD_POWER_FIRST", arguments.first.to_string()),
     ];
-    test(root, &[], &["power::"], &variables)
+    test(root, &[OPTIMISED], &["power::"], &variables)
 }
 
 pub(crate) fn threads(root: &Path, arguments: &Threads) -> Result<()> {
@@ -88,7 +91,7 @@ fn test(root: &Path, flags: &[&str], modules: &[&str], variables: &[(&str, Strin
     command
         .args(["test", "--package", "ringwood-lsm", "--test", "engine"])
         .args(flags)
-        .args(["--", "--nocapture"])
+        .args(["--", "--nocapture", "--include-ignored"])
         .args(modules)
         .envs(variables.iter().map(|(name, value)| (name, value)));
     crate::process::run(&mut command).context("a promise was broken; the report is above")

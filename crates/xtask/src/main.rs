@@ -48,8 +48,8 @@ struct Arguments {
 enum Chore {
     /// Check the rules that the compiler cannot: dependency direction, documents, invariants.
     Tidy,
-    /// Run all tests of the workspace, with nextest if it is installed, and the doctests.
-    Test,
+    /// Run the quick tests, or all tests with `--full`. Uses nextest if it is installed.
+    Test(suite::Arguments),
     /// Run rustfmt and clippy on the new files of bench/, fuzz/ and models/.
     LintNew,
     /// Check that no command, flag, configuration key, route, field, error code or metric was removed.
@@ -130,7 +130,7 @@ enum Chore {
     FullDiskTest(system::full_disk_test::Arguments),
     /// Kill a server with gigabytes of data during writes, and time its restarts.
     StartTest(system::start_test::Arguments),
-    /// Count the instructions, allocations and clock reads per request, and compare with the record.
+    /// Count the instructions, allocations and clock reads per request, and compare with earlier builds.
     Count(count::Arguments),
     /// Measure the CPU and memory of an idle server, also with thousands of open connections.
     IdleTest(system::idle_test::Arguments),
@@ -151,7 +151,7 @@ fn main() -> ExitCode {
 fn run(chore: Chore) -> Result<()> {
     match chore {
         Chore::Tidy => tidy::run(&root()),
-        Chore::Test => suite::run(&root()),
+        Chore::Test(arguments) => suite::run(&root(), &arguments),
         Chore::LintNew => lint_new::run(&root()),
         Chore::Surface(arguments) => surface::run(&root(), &arguments),
         Chore::Semver { list } => release::check_semver(&root(), list),

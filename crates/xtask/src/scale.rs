@@ -42,7 +42,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             .arg("swim::scale::")
             .env("RINGWOOD_MEMBERSHIP_NODES", nodes.to_string()),
         Part::Plot => return plot::draw(&root.join("docs/internals")),
-        Part::Topology => command.arg("topology::plan::a_thousand_nodes"),
+        Part::Topology => command.arg("topology::plan::by_hand_a_thousand_nodes"),
     };
     command.args(["--", "--nocapture", "--include-ignored", "--test-threads=1"]);
     crate::process::run(&mut command).context("a limit was passed; the report is above")

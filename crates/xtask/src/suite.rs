@@ -1,4 +1,8 @@
-//! `cargo xtask test`: runs the whole test suite, with the same command locally and in CI.
+//! `cargo xtask test`: runs the test suite, with the same command locally and in CI.
+//!
+//! The suite has two tiers. A test that needs more than a second of CPU time without optimisation
+//! carries `#[ignore = "slow"]`, and every other test is quick. Optimising the quick tests would take
+//! far longer than running them, so only slow tests use the profile `full`.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -6,21 +10,90 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-pub(crate) fn run(root: &Path) -> Result<()> {
-    if has_nextest() {
-        nextest(root)?;
-        // nextest does not run doctests. Select them by the "(line " in their names, because
-        // `--doc` would rebuild all dependencies with fewer features.
-        return cargo(root, &["test"], &["(line "]);
+use crate::cargo::{self, SLOW_PROFILE};
+
+/// Marks an ignored test that belongs to neither tier, because it needs a service, rewrites files or
+/// measures time. Its function's name starts with `by_hand_`.
+pub(crate) const BY_HAND: &str = "::by_hand_";
+/// The arguments that select the slow tests.
+const SLOW: &[&str] = &["--ignored", "--skip", BY_HAND];
+
+/// `cargo xtask test`.
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Run the quick tests, and then the slow ones.
+    #[arg(long)]
+    full: bool,
+    /// Run only the slow tests.
+    #[arg(long, conflicts_with = "full")]
+    slow: bool,
+}
+
+/// Tests that share a build.
+struct Selection {
+    profile: &'static str,
+    /// Cargo's flags for the packages and their targets.
+    targets: &'static [&'static str],
+    /// The arguments of the test binaries.
+    filters: &'static [&'static str],
+}
+
+const QUICK_TESTS: Selection = Selection {
+    profile: "test",
+    targets: &["--workspace"],
+    filters: &[],
+};
+
+/// Selects doctests by the "(line " in their names, because `--doc` would rebuild all dependencies
+/// with fewer features.
+const DOCTESTS: Selection = Selection {
+    filters: &["(line "],
+    ..QUICK_TESTS
+};
+
+/// Unit tests need a second copy of their crate. An optimised one pays only for the engine.
+const SLOW_TESTS: [Selection; 3] = [
+    Selection {
+        profile: "test",
+        targets: &["--workspace", "--exclude=ringwood-lsm", "--lib", "--bins"],
+        filters: SLOW,
+    },
+    Selection {
+        profile: SLOW_PROFILE,
+        targets: &["--package=ringwood-lsm", "--lib"],
+        filters: SLOW,
+    },
+    Selection {
+        profile: SLOW_PROFILE,
+        targets: &["--workspace", "--test=*"],
+        filters: SLOW,
+    },
+];
+
+pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
+    let has_nextest = has_nextest();
+    let test = if has_nextest { nextest } else { cargo_test };
+    if !arguments.slow {
+        test(root, &QUICK_TESTS)?;
+        // Unlike `cargo test`, nextest does not run doctests.
+        if has_nextest {
+            cargo_test(root, &DOCTESTS)?;
+        }
     }
-    cargo(root, &["test", "--no-fail-fast"], &[])
+    if arguments.slow || arguments.full {
+        return SLOW_TESTS.iter().try_for_each(|tests| test(root, tests));
+    }
+    println!("The quick tests passed. `cargo xtask test --full` also runs the slow ones.");
+    Ok(())
 }
 
 /// Runs nextest, and inserts the twenty slowest tests before its summary.
-fn nextest(root: &Path) -> Result<()> {
-    let mut command = crate::cargo::command(root);
+fn nextest(root: &Path, selection: &Selection) -> Result<()> {
+    let mut command = cargo::command(root);
     command.args(["nextest", "run", "--color=never"]);
-    let command = command.args(crate::cargo::TEST_BUILD);
+    command.args(["--cargo-profile", selection.profile]);
+    command.arg("--all-features").args(selection.targets);
+    command.arg("--").args(selection.filters);
     let mut runner = command.stderr(Stdio::piped()).spawn()?;
     let report = BufReader::new(runner.stderr.take().context("stderr is not piped")?);
     let mut times: Vec<(f64, String)> = Vec::new();
@@ -60,15 +133,16 @@ fn has_nextest() -> bool {
     probe.is_ok_and(|status| status.success())
 }
 
-fn cargo(root: &Path, subcommand: &[&str], filters: &[&str]) -> Result<()> {
-    let status = crate::cargo::command(root)
-        .args(subcommand)
-        .args(crate::cargo::TEST_BUILD)
+fn cargo_test(root: &Path, selection: &Selection) -> Result<()> {
+    let status = cargo::command(root)
+        .args(["test", "--no-fail-fast", "--profile", selection.profile])
+        .arg("--all-features")
+        .args(selection.targets)
         .arg("--")
-        .args(filters)
+        .args(selection.filters)
         .status()
         .context("cargo does not start")?;
-    ensure!(status.success(), "cargo {} failed", subcommand.join(" "));
+    ensure!(status.success(), "cargo test failed");
     Ok(())
 }
 

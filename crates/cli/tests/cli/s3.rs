@@ -58,7 +58,7 @@ fn wait_for_problem(node: &Node, job: &Value, cause: &str) {
 
 #[test]
 #[ignore = "needs SeaweedFS: `.ci/s3`"]
-fn three_nodes_back_up_incrementally_prune_a_paged_listing_and_restore() {
+fn by_hand_three_nodes_back_up_incrementally_prune_a_paged_listing_and_restore() {
     let store = Store::start();
     let nodes = Node::cluster(&store, [KEYS; 3]);
     let mut expected = fill(&nodes[0], 60);
@@ -110,7 +110,7 @@ fn three_nodes_back_up_incrementally_prune_a_paged_listing_and_restore() {
 
 #[test]
 #[ignore = "needs SeaweedFS: `.ci/s3`"]
-fn large_segment_is_uploaded_in_parts_with_credentials_from_a_profile() {
+fn by_hand_large_segment_is_uploaded_in_parts_with_credentials_from_a_profile() {
     let store = Store::start();
     let file = store.path("credentials");
     let profiles = format!(
@@ -140,7 +140,7 @@ fn large_segment_is_uploaded_in_parts_with_credentials_from_a_profile() {
 
 #[test]
 #[ignore = "needs SeaweedFS: `.ci/s3`"]
-fn wrong_bucket_and_wrong_credentials_are_named_and_leave_no_backup() {
+fn by_hand_wrong_bucket_and_wrong_credentials_are_named_and_leave_no_backup() {
     let store = Store::start();
     let [good, other, _third] = Node::cluster(&store, [KEYS, OTHER_KEYS, KEYS]);
     assert_refused(&good, "s3://missing/site", "NoSuchBucket");
@@ -165,7 +165,7 @@ fn wrong_bucket_and_wrong_credentials_are_named_and_leave_no_backup() {
 
 #[test]
 #[ignore = "needs SeaweedFS: `.ci/s3`"]
-fn unavailable_store_is_retried_and_a_full_or_read_only_store_fails_the_job() {
+fn by_hand_unavailable_store_is_retried_and_a_full_or_read_only_store_fails_the_job() {
     let store = Store::start();
     let node = Node::start(&store, "node", KEYS);
     fill(&node, 10);
@@ -208,7 +208,7 @@ fn unavailable_store_is_retried_and_a_full_or_read_only_store_fails_the_job() {
 
 #[test]
 #[ignore = "needs SeaweedFS: `.ci/s3`"]
-fn node_keeps_serving_while_the_store_hangs_and_the_job_then_finishes() {
+fn by_hand_node_keeps_serving_while_the_store_hangs_and_the_job_then_finishes() {
     let store = Store::start();
     let node = Node::start(&store, "node", &[KEYS[0], KEYS[1], ("AWS_TIMEOUT", "2s")]);
     fill(&node, 10);
@@ -236,7 +236,7 @@ fn node_keeps_serving_while_the_store_hangs_and_the_job_then_finishes() {
 
 #[test]
 #[ignore = "needs SeaweedFS: `.ci/s3`"]
-fn upload_has_the_region_of_the_default_profile_and_the_checksum_for_object_lock() {
+fn by_hand_upload_has_the_region_of_the_default_profile_and_the_checksum_for_object_lock() {
     let store = Store::start();
     let file = store.path("config");
     fs::write(&file, "[profile default]\nregion=eu-west-1\n").unwrap();
@@ -250,7 +250,7 @@ fn upload_has_the_region_of_the_default_profile_and_the_checksum_for_object_lock
 
 #[test]
 #[ignore = "needs SeaweedFS: `.ci/s3`"]
-fn backup_continues_after_throttling_and_after_a_conflicting_operation() {
+fn by_hand_backup_continues_after_throttling_and_after_a_conflicting_operation() {
     let store = Store::start();
     let node = Node::start(&store, "node", KEYS);
     store

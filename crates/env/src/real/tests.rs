@@ -168,7 +168,7 @@ const LOCK_PATH: &str = "RINGWOOD_TEST_LOCK_PATH";
 /// Not a test of its own: the other process of the next one.
 #[test]
 #[ignore = "run by a_lock_keeps_out_another_process_until_that_is_killed"]
-fn hold_a_lock_until_killed() {
+fn by_hand_hold_a_lock_until_killed() {
     let Some(path) = std::env::var_os(LOCK_PATH) else {
         return;
     };
@@ -183,7 +183,7 @@ fn a_lock_keeps_out_another_process_until_that_is_killed() {
     let path = directory.path().join("LOCK");
     let mut other = Command::new(std::env::current_exe().unwrap())
         .args(["--ignored", "--exact", "--nocapture"])
-        .arg("real::tests::hold_a_lock_until_killed")
+        .arg("real::tests::by_hand_hold_a_lock_until_killed")
         .env(LOCK_PATH, &path)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

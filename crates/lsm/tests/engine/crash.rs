@@ -1,7 +1,6 @@
 //! Crash tests: random operations on a failing disk, checked against a model after each recovery.
 //!
-//! The long run: `RINGWOOD_CRASH_SCHEDULES=20000 cargo test -p ringwood-lsm --test engine --
-//! crash:: --nocapture`. One schedule: `RINGWOOD_CRASH_SEED=17`.
+//! The long run: `cargo xtask crash`. One schedule: `RINGWOOD_CRASH_SEED=17`.
 
 use crate::oracle::coverage::Coverage;
 use crate::oracle::schedule::Schedule;

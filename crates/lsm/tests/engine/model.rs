@@ -1,7 +1,6 @@
 //! Model test: compares the store with a sorted map, with restarts but no faults.
 //!
-//! The long run: `RINGWOOD_MODEL_STEPS=1000000 cargo test -p ringwood-lsm --test engine --
-//! model:: --nocapture`.
+//! The long run: `cargo xtask crash --steps 1000000`.
 
 use crate::oracle::coverage::Coverage;
 use crate::oracle::schedule;

@@ -156,7 +156,7 @@ impl Copy {
         let output = Command::new("cargo")
             .args(["test", "--no-run", "--message-format", "json", "--tests"])
             .args(["--package", &format!("ringwood-{}", self.krate)])
-            .env("CARGO_PROFILE_DEV_DEBUG", "false")
+            .args(["--profile", crate::cargo::SLOW_PROFILE])
             // Use a separate target directory. Cargo would confuse the copied crates with the
             // originals and run mutated code in ordinary tests.
             .env("CARGO_TARGET_DIR", self.root.join("target/mutants/target"))

@@ -70,7 +70,7 @@ pub(super) fn measure(
             directory: directory.to_owned(),
         }));
     }
-    tests.retain(|test| is_wanted(&test.name));
+    tests.retain(|test| is_wanted(&test.name) && !test.name.contains(crate::suite::BY_HAND));
     tests.iter_mut().try_for_each(Test::measure)?;
     Ok(tests)
 }
@@ -101,7 +101,7 @@ impl Test {
     fn command(&self) -> Command {
         let mut command = Command::new(&self.binary);
         command
-            .arg("--exact")
+            .args(["--include-ignored", "--exact"])
             .args(self.name.split(' ').next_back())
             .envs(VARIABLES)
             .current_dir(&self.directory)

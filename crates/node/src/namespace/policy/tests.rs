@@ -193,7 +193,7 @@ fn hand_written_contracts_have_every_option() {
         (PROTO, "message NamespacePolicy", "\n}", " NAME = "),
         (SDK, "impl PolicySpec", "\n}", "with(\"NAME\""),
         (SDK, "pub struct Policy {", "\n}", "pub NAME:"),
-        (MANUAL, "These policy fields", "\n#", "`NAME`"),
+        (MANUAL, "these policy fields", "\n#", "`NAME`"),
     ] {
         let file = format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(file).unwrap();

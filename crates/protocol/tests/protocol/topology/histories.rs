@@ -159,7 +159,7 @@ fn fixtures_of_an_earlier_version_decode_unchanged() {
 #[test]
 #[ignore = "writes files of the source tree"]
 #[allow(clippy::disallowed_methods)]
-fn write_fixtures() {
+fn by_hand_write_fixtures() {
     let mut history = History::with(3, |topology| topology.limited_to(2));
     let mut log = Writer::new();
     for _ in 0..250 {

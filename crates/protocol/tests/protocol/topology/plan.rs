@@ -240,7 +240,7 @@ fn a_thousand_nodes_take_less_than_four_megabytes() {
 #[test]
 #[ignore = "times of an optimised build: `cargo xtask scale topology`"]
 #[allow(clippy::disallowed_methods)] // real time is what is measured
-fn a_thousand_nodes_are_planned_for_and_routed_to_quickly() {
+fn by_hand_a_thousand_nodes_are_planned_for_and_routed_to_quickly() {
     let median = |work: &dyn Fn()| {
         let mut times = [(); 5].map(|()| {
             let began = Instant::now();
