@@ -286,7 +286,11 @@ impl<V: Send + Sync> BlockCache<V> {
     }
 
     fn release(&self, bytes: usize) {
-        self.used.fetch_sub(bytes, Ordering::SeqCst);
+        let used = self.used.fetch_sub(bytes, Ordering::SeqCst);
+        debug_assert!(
+            used >= bytes + Self::SHARD_LEN,
+            "cache-1: only charged memory is released"
+        );
     }
 
     /// Evicts until `cache-1` holds.

@@ -29,6 +29,7 @@ use arc_swap::{ArcSwap, Guard};
 
 pub(crate) use self::cursor::MemtableCursor;
 use self::skiplist::SkipList;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::key::{InternalKey, Kind, SeqNo, split_deadline};
 use crate::memory::budget::{Consumer, MemoryBudget, Reservation};
 use crate::memory::slice::Slice;
@@ -146,6 +147,10 @@ impl Memtable {
             Readers::Everywhere => SeqNo::ZERO,
             Readers::At(read_points) => read_points.last().copied().unwrap_or(SeqNo::ZERO),
         };
+        debug_assert!(
+            floor < key.seq() || is_planted(Plant::PublishBeforeApply),
+            "memtable-3: the read points precede the new range tombstone"
+        );
         self.ranges.rcu(|ranges| Ranges {
             set: Arc::new(ranges.set.with(key.user, end, key.seq(), readers)),
             floor: ranges.floor.max(floor),

@@ -34,6 +34,10 @@ impl SnapshotList {
             seq: now(),
             unseen: open.ingestions.iter().copied().collect(),
         };
+        debug_assert!(
+            (held.points().skip(1)).all(|point| open.points.contains_key(&point)),
+            "ingest-5: a snapshot shares the read point of each open ingestion"
+        );
         for point in held.points() {
             *open.points.entry(point).or_insert(0) += 1;
         }
@@ -56,6 +60,10 @@ impl SnapshotList {
     /// the other readers.
     pub(crate) fn end_ingestion(&self, seq: SeqNo, publish: impl FnOnce()) {
         let mut open = self.lock();
+        debug_assert!(
+            !open.ingestions.contains(&seq) || open.points.contains_key(&SeqNo::new(seq.get() - 1)),
+            "ingest-4: an ingestion holds its read point until it ends"
+        );
         publish();
         open.ingestions.remove(&seq);
     }

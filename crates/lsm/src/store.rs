@@ -20,6 +20,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::Weak;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -35,6 +36,7 @@ use crate::batch::{Batch, BatchReader, KeyspaceId, KeyspaceNumber, MalformedBatc
 use crate::damage::KnownDamage;
 use crate::error::{Error, Result};
 use crate::files::FileNumber;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::key::{InternalKey, SeqNo};
 use crate::manifest::Manifest;
 use crate::options::{Durability, Options};
@@ -158,6 +160,10 @@ impl Store {
         let leader = self.commit.become_leader().ok_or(Error::Closed)?;
         self.check_writable()?;
         self.sync_log()?;
+        debug_assert!(
+            !self.log().is_dirty(),
+            "wal-8: the lock file notes only synced changes"
+        );
         self.commit.mark_all_synced(&leader);
         self.note_synced(self.commit.synced());
         Ok(())
@@ -399,6 +405,10 @@ impl CommitTarget for Store {
         durability: Durability,
     ) -> Result<()> {
         let now_ms = self.clock.wall();
+        debug_assert!(
+            direct.is_none() || self.log.allows_pointers.load(Relaxed),
+            "direct-3: the format is upgraded before a pointer is logged"
+        );
         let begin = self.clock.monotonic();
         if durability == Durability::Synced {
             self.counters.slow_writes.begin(begin);
@@ -421,6 +431,10 @@ impl CommitTarget for Store {
     }
 
     fn apply(&self, frame: &Frame, first_seq: SeqNo) {
+        debug_assert!(
+            self.commit.published() < first_seq || is_planted(Plant::PublishBeforeApply),
+            "commit-2: a group is published after it is logged and applied"
+        );
         let read_points = OnceCell::new();
         let readers = || Readers::At(read_points.get_or_init(|| self.read_points()));
         let (keyspaces, log) = (&self.contents.keyspaces, self.current_log());

@@ -73,17 +73,23 @@ struct Capture {
 /// INVARIANT checkpoint-1.
 fn capture(store: &Store) -> Result<Capture> {
     let _one = lock(&store.checkpointing);
+    let upto;
     let (sealed, held) = {
         let leader = store.commit.become_leader().ok_or(Error::Closed)?;
         store.check_writable()?;
         // ORDER: hold back flushes before giving up leadership, so that any memtable sealed
         // afterwards contains only later changes.
-        let held = store.jobs.hold_flushes_after(store.commit.published());
+        upto = store.commit.published();
+        let held = store.jobs.hold_flushes_after(upto);
         (store.seal_all(&leader), held)
     };
     store.wait_for_flush(&sealed)?;
     let manifest = store.manifest();
     let keyspaces = store.contents.keyspaces.all();
+    debug_assert!(
+        keyspaces.values().all(|one| one.view().is_flushed(upto)),
+        "checkpoint-1: the tables hold every change up to the checkpoint"
+    );
     let mut state = manifest.state().without_logs();
     state.fork(&*store.options.random);
     let captured = Capture {

@@ -246,6 +246,14 @@ impl Store {
         self.free_logs(manifest, logs);
 
         let manifest = self.manifest();
+        debug_assert!(
+            manifest
+                .state()
+                .all_logs()
+                .iter()
+                .all(|log| *log >= first_new),
+            "crypt-1: no listed segment needs the key that is dropped"
+        );
         // The usual removals ignore errors, and those of other threads may not have happened yet.
         for entry in self.list(&self.options.path)? {
             let path = self.options.file(&entry.name);

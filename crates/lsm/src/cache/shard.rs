@@ -211,12 +211,20 @@ impl<V> Slot<V> {
         if found.is_some() && word & USED == 0 {
             self.word.fetch_or(USED, Ordering::Relaxed);
         }
-        self.word.fetch_sub(READER, Ordering::Release);
+        let left = self.word.fetch_sub(READER, Ordering::Release);
+        debug_assert!(
+            left & READERS != 0,
+            "slot-2: a reader counts until it leaves"
+        );
         found
     }
 
     /// Fills an empty slot. The caller holds the shard's lock.
     fn fill(&self, entry: Entry<V>) {
+        debug_assert!(
+            self.value.load(Ordering::Relaxed).is_null(),
+            "slot-1: only an emptied slot is filled"
+        );
         self.file.store(entry.key.file.get(), Ordering::Relaxed);
         self.offset.store(entry.key.offset, Ordering::Relaxed);
         let value = Arc::into_raw(entry.value).cast_mut();
@@ -235,6 +243,7 @@ impl<V> Slot<V> {
         let own = READERS | PASSED_MASK;
         let word = self.word.fetch_and(own, Ordering::Relaxed);
         let value = self.value.swap(std::ptr::null_mut(), Ordering::Relaxed);
+        debug_assert!(!value.is_null(), "slot-3: a full slot owns a value");
         // SAFETY: this is the slot's own reference (slot-3), and the slot has been marked empty.
         let value = unsafe { Arc::from_raw(value) };
         Entry {

@@ -18,6 +18,7 @@ use super::retain::{Dropped, Fate, Retention, RetentionFilter};
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::files::DataFile;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::key::{InternalKey, Kind, SeqNo};
 use crate::range_tombstone::RangeTombstones;
 use crate::sstable::{TableMeta, ValueLogMeta};
@@ -138,6 +139,11 @@ fn merge_entries<T: NewTables>(
     let values_len = outputs.values_len();
     let (tables, value_logs) = outputs.finish()?;
     read.entries_written = read.entries_read - read.dropped.total();
+    debug_assert!(
+        tables.iter().map(|table| table.entries).sum::<u64>() == read.entries_written
+            || is_planted(Plant::CollectorDropsValue),
+        "job-1: the tables hold all retained entries"
+    );
     read.bytes_written = values_len + tables.iter().map(|table| table.len).sum::<u64>();
     Ok(Some(Compacted {
         tables,

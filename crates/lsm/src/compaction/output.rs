@@ -249,6 +249,10 @@ impl<'a, T: NewTables> Outputs<'a, T> {
             table.add_range_tombstone(&tombstone)?;
         }
         let meta = table.finish()?;
+        debug_assert!(
+            (self.made.last()).is_none_or(|last| !last.reaches(meta.smallest().user)),
+            "output-1: a table starts after the previous one"
+        );
         self.finished_len += meta.len;
         self.pay_for_written();
         self.made.push(meta);

@@ -228,7 +228,10 @@ impl InProgress {
     /// # Panics
     /// If it conflicts with a running compaction. Plans must be picked one at a time.
     pub(crate) fn begin(&mut self, plan: CompactionPlan) -> JobId {
-        assert!(self.admits(&plan), "two compactions in each other's way");
+        assert!(
+            self.admits(&plan),
+            "plan-1, plan-2: a new compaction conflicts with no running one"
+        );
         self.busy.extend(plan.tables().map(|table| table.number));
         if let Some((level, tables)) = plan.inputs.first()
             && let Some(last) = tables.last()
@@ -248,7 +251,11 @@ impl InProgress {
         let at = self.jobs.iter().position(|(other, _)| *other == id);
         let (_, plan) = self.jobs.swap_remove(at.expect("a job ends once"));
         for table in plan.tables() {
-            self.busy.remove(&table.number);
+            let was_busy = self.busy.remove(&table.number);
+            debug_assert!(
+                was_busy,
+                "plan-1: an input stays claimed until its job ends"
+            );
         }
     }
 

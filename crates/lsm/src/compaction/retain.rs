@@ -161,7 +161,10 @@ pub(crate) struct RetentionFilter<'a> {
 impl<'a> RetentionFilter<'a> {
     /// `tombstones` are the range tombstones of all inputs.
     pub(crate) fn new(retention: &'a Retention<'a>, tombstones: Arc<RangeTombstones>) -> Self {
-        debug_assert!(retention.snapshots.is_sorted());
+        debug_assert!(
+            retention.snapshots.is_sorted(),
+            "retain-1: the snapshots that bound the stripes ascend"
+        );
         Self {
             retention,
             cover: RangeTombstoneCursor::new(tombstones),
@@ -183,6 +186,10 @@ impl<'a> RetentionFilter<'a> {
         if !is_new_key && stripe == self.stripe {
             return Ok((false, Fate::Drop(DropReason::Shadowed)));
         }
+        debug_assert!(
+            is_new_key || stripe < self.stripe,
+            "retain-2: a key keeps at most one change in each stripe"
+        );
         self.stripe = stripe;
         let newest = self.retention.newest_in(stripe);
         if self.cover.newest_covering(key.user, newest) > Some(key.seq()) {

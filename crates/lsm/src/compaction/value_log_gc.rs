@@ -126,7 +126,12 @@ impl Picker<'_> {
             let is_ripe = is_due
                 && log.garbage() > EAGER_GC_FACTOR * self.garbage_max()
                 && 2 * len >= log.live_len;
-            must.contains(log.number) || is_sparse || is_ripe
+            let moves = must.contains(log.number) || is_sparse || is_ripe;
+            debug_assert!(
+                !moves || !plan.is_in_place() || log.garbage_len() > 0,
+                "values-3: GC empties only logs that have garbage"
+            );
+            moves
         })
     }
 

@@ -83,6 +83,14 @@ impl Keyring {
         master: Key,
         data: DataKeys,
     ) -> Result<Weak<()>> {
+        debug_assert!(
+            data.get(self.data_keys().active.id()).is_some(),
+            "crypt-1: the key of the newest files stays in the keyring"
+        );
+        debug_assert!(
+            !data.accepts_plain() || self.data_keys().accepts_plain(),
+            "crypt-2: a finished conversion never accepts plain files again"
+        );
         keyring_file::write(disk, directory, &master, &data)?;
         let mut state = lock(&self.0);
         let old_writers = match state.data.active == data.active {

@@ -69,6 +69,11 @@ impl Commit<'_> {
         self.exclude_compactions()?;
         match self.levels(&staged) {
             Some(levels) => {
+                debug_assert!(
+                    !self.with_running(|running| running.runs_in_excluded_range())
+                        || IngestionPlant::IgnoresCompaction.is_planted(),
+                    "ingest-3: no compaction of the key range runs during the commit"
+                );
                 self.store
                     .install_ingestion(self.keyspace, &[], (staged, &levels), self.seq)
             }

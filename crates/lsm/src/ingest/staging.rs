@@ -130,6 +130,10 @@ impl Staging {
         let _running = store.jobs.enter()?;
         store.check_writable()?;
         self.keyspace.check_alive()?;
+        debug_assert!(
+            self.keyspace.view().is_flushed(self.seq()),
+            "ingest-1: older changes are in tables before a row is written"
+        );
         // The buffers of the files are not on the disk yet either.
         store.check_spare_space(buffer.encoded_len() as u64 + 2 * BUFFER_LEN)?;
         let slice = store.limits.rate.begin_slice();

@@ -149,6 +149,10 @@ impl<C: Cursor> VisibleCursor<C> {
 
     /// Moves to the next key. Does nothing if the cursor is not positioned.
     pub(crate) fn next(&mut self) -> Result<()> {
+        debug_assert!(
+            self.place != Place::Forward || self.entries.valid(),
+            "visible-2: going forward, the source is at the shown entry"
+        );
         match std::mem::replace(&mut self.place, Place::Nowhere) {
             Place::Nowhere => Ok(()),
             Place::Forward | Place::ForwardHidden => {

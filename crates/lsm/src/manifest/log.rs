@@ -319,6 +319,10 @@ impl Manifest {
     }
 
     fn write(&mut self, payload: &[u8]) -> Result<()> {
+        debug_assert!(
+            self.damage.is_empty(),
+            "manifest-3: nothing is appended to a damaged file"
+        );
         let Position { end, index, chain } = self.position;
         let keys = data_keys_of(&*self.disk);
         assert_eq!(keys.is_some(), self.is_encrypted, "crypt-2");

@@ -102,7 +102,9 @@ impl ValueLogs {
     fn count(&mut self, tables: &[(usize, Arc<Table>)], change: fn(u64, u64) -> u64) {
         for (_, table) in tables {
             for (log, len) in table.references.iter() {
-                let at = self.find(log).expect("tables point into logs that exist");
+                let at = self
+                    .find(log)
+                    .expect("values-1: tables point into logs that exist");
                 let usage = &mut self.logs[at];
                 usage.live_len = change(usage.live_len, len);
                 usage.tables_len = change(usage.tables_len, table.len);

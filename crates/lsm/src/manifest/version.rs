@@ -64,7 +64,7 @@ impl Version {
         removed: &[(usize, FileNumber)],
     ) -> Self {
         self.try_with(added, removed)
-            .expect("a change keeps levels in order")
+            .expect("version-1, version-2: a change keeps levels in order")
     }
 
     /// The same tables, with the value logs that they point into.

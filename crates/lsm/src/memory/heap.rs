@@ -90,7 +90,8 @@ impl Heap {
 fn release_free_pages(heap: &mut Dlmalloc<Regions>) {
     heap.allocator_mut().may_grow = false;
     let mut taken = Vec::new();
-    let mut len = heap.allocator().total_len.get();
+    let total_len = heap.allocator().total_len.get();
+    let mut len = total_len;
     // SAFETY: each chunk allocated here is exclusively ours and is freed once.
     unsafe {
         while len >= RELEASE_LEN_MIN {
@@ -106,6 +107,10 @@ fn release_free_pages(heap: &mut Dlmalloc<Regions>) {
             heap.c_free(start);
         }
     }
+    debug_assert!(
+        heap.allocator().total_len.get() == total_len,
+        "heap-2: releasing free pages does not grow the heap"
+    );
     heap.allocator_mut().may_grow = true;
 }
 

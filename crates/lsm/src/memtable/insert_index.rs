@@ -81,6 +81,10 @@ impl<T: Copy> InsertIndex<T> {
             prefetch_all(&page.below);
             let at = page.place(user, keys);
             if page.below.is_empty() {
+                debug_assert!(
+                    user.starts_with(&keys.user(page.entries[0])[..page.shared]),
+                    "guide-2: a key has the shared prefix of its page"
+                );
                 return Slot { page, at };
             }
             let below = &mut page.below[at - 1];
@@ -157,6 +161,11 @@ impl<T: Copy> Page<T> {
         self.heights[at] = height;
         self.entries[at] = entry;
         self.len += 1;
+        debug_assert!(
+            (at == 1 || self.heads[at - 1] <= self.heads[at])
+                && (at + 1 == self.len || self.heads[at] <= self.heads[at + 1]),
+            "guide-1: the entries of a page ascend"
+        );
     }
 
     /// Splits a full page and returns its upper half.

@@ -180,6 +180,10 @@ impl SkipList {
             self.index.insert(hash, node);
         }
         self.update_sizes(writer);
+        debug_assert!(
+            !matches!(self.index.find(hash, |_| true), Lookup::Absent),
+            "list-4: the filter has the inserted key"
+        );
     }
 
     /// Returns the node of `user`, and whether it is new. A new node is not linked yet. Its height
@@ -209,11 +213,23 @@ impl SkipList {
 
     /// Links a new node, which has one link for each of the `gaps`.
     fn link(&self, node: NonNull<Node>, gaps: &[Gap]) {
+        debug_assert!(
+            self.versions(node).newest().is_some(),
+            "list-1: a node has a version before it is linked"
+        );
         if self.height.load(Ordering::Relaxed) < gaps.len() {
             self.height.store(gaps.len(), Ordering::Relaxed);
         }
         // ORDER: from the bottom up (list-2).
         for (level, gap) in gaps.iter().enumerate() {
+            debug_assert!(
+                self.next(gap.before, level) == gap.behind,
+                "list-2: a new link drops no node from its level"
+            );
+            debug_assert!(
+                self.fits(node, *gap),
+                "list-3: user keys ascend strictly on every level"
+            );
             // SAFETY: `node` was allocated with more than `level` links, and so was `before`, as it is
             // linked on `level` or the head.
             let (own, link) = unsafe { (Node::link(node, level), Node::link(gap.before, level)) };
@@ -221,6 +237,13 @@ impl SkipList {
             // INVARIANT list-1: release.
             link.store(node.as_ptr(), Ordering::Release);
         }
+    }
+
+    /// Whether the key of `node` sorts strictly between the two ends of `gap`.
+    fn fits(&self, node: NonNull<Node>, gap: Gap) -> bool {
+        let user = self.user(node);
+        (gap.before == self.head || self.user(gap.before) < user)
+            && NonNull::new(gap.behind).is_none_or(|behind| user < self.user(behind))
     }
 
     /// Grows the hash index if necessary, and publishes the list's sizes.

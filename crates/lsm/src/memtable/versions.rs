@@ -79,7 +79,7 @@ impl Versions {
         let (newer, older) = self.split(|other| other > trailer);
         debug_assert!(
             older.is_none_or(|older| older.trailer != trailer),
-            "an internal key is inserted once"
+            "memtable-1: an internal key is inserted once"
         );
         let (jump, rank) = older.map_or((None, 0), Version::jump_of_successor);
         let older = older.map_or(ptr::null(), ptr::from_ref).cast_mut();
@@ -134,6 +134,10 @@ impl Version {
     /// The jump and rank of the next newer version. It spans two consecutive jumps of equal length,
     /// and otherwise leads to this version.
     fn jump_of_successor(&self) -> (Option<NonNull<Self>>, u32) {
+        debug_assert!(
+            self.jump().is_none_or(|to| to.trailer < self.trailer),
+            "versions-2: a jump leads to an older version"
+        );
         match self.jump() {
             Some(target) if target.rank == self.rank => (target.jump, self.rank + 1),
             _ => (Some(NonNull::from(self)), 1),

@@ -81,8 +81,13 @@ impl Run {
         if start >= end {
             return;
         }
+        debug_assert!(
+            !seqs.is_empty() && seqs.is_sorted_by(|newer, older| newer > older),
+            "range-2: a fragment has sequence numbers, in descending order"
+        );
         if let Some(last) = self.len().checked_sub(1) {
             let before = self.get(last);
+            debug_assert!(before.end <= start, "range-1: fragments do not overlap");
             if before.end == start && before.seqs == seqs {
                 self.keys.truncate(self.ends[last].start);
                 self.keys.extend_from_slice(end);
@@ -141,6 +146,10 @@ pub(super) struct Inner {
 
 impl Inner {
     fn of(children: Vec<Arc<Node>>) -> Self {
+        debug_assert!(
+            children.is_sorted_by(|left, right| left.first_start() < right.first_start()),
+            "tree-1: the first keys of the children ascend"
+        );
         let len = children.iter().map(|child| child.first_start().len()).sum();
         let mut keys = Vec::with_capacity(len);
         let mut ends = Vec::with_capacity(children.len());
@@ -357,7 +366,7 @@ fn concat(left: &Node, right: &Node) -> Node {
             let children = left.children.iter().chain(&right.children);
             Node::Inner(Inner::of(children.cloned().collect()))
         }
-        _ => unreachable!("INVARIANT tree-1: neighbours are equally deep"),
+        _ => unreachable!("tree-1: neighbours are equally deep"),
     }
 }
 

@@ -5,6 +5,7 @@
 //! *Durability on return*: after [`TableWriter::finish`] the file's contents are durable. The
 //! caller must sync the directory.
 
+use std::cmp::Reverse;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -129,7 +130,7 @@ impl TableWriter {
         if !is_first {
             assert!(
                 is_new_user || self.last_key() < key,
-                "entries come in order"
+                "table-1: entries come in order"
             );
             self.cut_block_before(key, value.len())?;
         }
@@ -184,7 +185,7 @@ impl TableWriter {
     /// # Panics
     /// If the table is empty, because it would have no bounds.
     pub(crate) fn finish(mut self) -> Result<TableMeta> {
-        assert!(!self.is_empty(), "a table has entries");
+        assert!(!self.is_empty(), "output-2: a table has entries");
         self.finish_block()?;
         if let Some(end) = self.unnamed_block.take() {
             self.partition.add(&self.last_user, 0, end);
@@ -206,6 +207,11 @@ impl TableWriter {
             encoded.len(),
             &encoded,
         )?;
+        debug_assert!(
+            [partitions, filter, tombstones, top_index, properties]
+                .is_sorted_by(|block, next| block.end() == next.offset),
+            "table-4: the blocks are contiguous"
+        );
         let footer = Footer {
             partitions,
             filter,
@@ -236,6 +242,11 @@ impl TableWriter {
         if let Some(end) = self.unnamed_block.take() {
             let mut user = std::mem::take(&mut self.separator);
             let trailer = separator(self.last_key(), next, &mut user);
+            debug_assert!(
+                (rank(&self.last_user, self.last_trailer)..rank(next.user, next.trailer()))
+                    .contains(&rank(&user, trailer)),
+                "table-2: a separator lies between its block and the next"
+            );
             self.partition.add(&user, trailer, end);
             self.separator = user;
             let (len, named) = self.partition.lens();
@@ -329,6 +340,11 @@ impl TableWriter {
 
 fn last_key(user: &[u8], trailer: u64) -> InternalKey<'_> {
     InternalKey::from_parts(user, trailer).expect("it was a key when it was added")
+}
+
+/// A value that sorts like an internal key. The trailer of a separator may have no kind.
+fn rank(user: &[u8], trailer: u64) -> (&[u8], Reverse<u64>) {
+    (user, Reverse(trailer))
 }
 
 fn no_entries(number: FileNumber, options: &TableOptions, created_at_ms: u64) -> TableProperties {

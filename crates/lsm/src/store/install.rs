@@ -124,6 +124,10 @@ impl Store {
         if !is_planted(Plant::FlushBeforeLogSync) {
             self.sync_log_for_flush(keyspace, &made.tables)?;
         }
+        debug_assert!(
+            self.jobs.flushable(memtables).len() == memtables.len(),
+            "checkpoint-1: no later change is flushed during a capture"
+        );
         let last_seq = memtables
             .iter()
             .filter_map(|memtable| memtable.table.last_seq())
@@ -157,11 +161,16 @@ impl Store {
         let logs_before = manifest.state().all_logs();
         self.append_or_remove(&mut manifest, &edits, &added.new)?;
         let version = next_version(&keyspace.view().version, &added, &[]);
+        debug_assert_recorded(&manifest, keyspace.id, &version);
         keyspace.change_view(|view| View {
             active: Arc::clone(&view.active),
             sealed: without(&view.sealed, memtables),
             version: Arc::clone(&version),
         });
+        debug_assert!(
+            last_seq.is_none_or(|upto| keyspace.view().is_flushed(upto)),
+            "read-2: a flush leaves no older change in a memtable"
+        );
         self.free_logs(manifest, logs_before);
         self.limits.space.note_flush(true);
         self.update_pressure();
@@ -266,6 +275,7 @@ impl Store {
         edits.push(Edit::ClockHigh(self.clock.wall()));
         self.append_or_remove(&mut manifest, &edits, &added.new)?;
         let version = next_version(&keyspace.view().version, added, removed);
+        debug_assert_recorded(&manifest, keyspace.id, &version);
         let publish = || {
             keyspace.change_view(|view| View {
                 active: Arc::clone(&view.active),
@@ -338,9 +348,17 @@ impl Store {
 /// Applies a recorded change to `version`, and marks value logs that lose their last reference as
 /// obsolete.
 fn next_version(version: &Version, added: &Added, removed: &[(usize, Arc<Table>)]) -> Arc<Version> {
+    debug_assert!(
+        (added.value_logs.iter()).all(|log| version.value_logs().get(log.number).is_none()),
+        "direct-2: only one change adds a value log to the version"
+    );
     let new = added.value_logs.iter().cloned();
     let (value_logs, dead) = version.value_logs().with(new, &added.tables, removed);
     for usage in dead {
+        debug_assert!(
+            usage.tables_len == 0,
+            "values-1: no table points into an obsolete value log"
+        );
         usage.log.mark_obsolete();
     }
     let gone: Vec<_> = removed
@@ -348,6 +366,15 @@ fn next_version(version: &Version, added: &Added, removed: &[(usize, Arc<Table>)
         .map(|(level, table)| (*level, table.number))
         .collect();
     Arc::new(version.with(&added.tables, &gone).pointing_into(value_logs))
+}
+
+/// Checks that the manifest lists as many tables as the `version` that readers are about to see.
+#[inline]
+fn debug_assert_recorded(manifest: &Manifest, keyspace: KeyspaceNumber, version: &Version) {
+    debug_assert!(
+        manifest.state().keyspaces[&keyspace].tables.len() == version.tables().count(),
+        "install-2: a view shows only the changes that the manifest has recorded"
+    );
 }
 
 fn add_edits(keyspace: KeyspaceNumber, added: &[(usize, Arc<Table>)]) -> Vec<Edit> {

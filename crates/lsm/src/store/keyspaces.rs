@@ -97,6 +97,10 @@ impl OpenKeyspace {
     /// Seals the active memtable and replaces it with `active`. INVARIANT commit-3: only the leader
     /// may do this.
     pub(crate) fn seal(&self, active: &Arc<LoggedMemtable>) {
+        debug_assert!(
+            self.view().is_active_newest(),
+            "read-2: a newer memtable holds only newer changes"
+        );
         self.change_view(|view| View {
             active: Arc::clone(active),
             sealed: view.memtables().cloned().collect(),

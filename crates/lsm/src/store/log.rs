@@ -282,6 +282,16 @@ impl Store {
         mut before: Vec<FileNumber>,
     ) {
         let (min_log, for_feeds) = (manifest.state().min_log, &manifest.state().kept_logs);
+        debug_assert!(
+            min_log <= self.current_log() || self.commit.is_closed(),
+            "log-1: the current segment stays in the manifest"
+        );
+        debug_assert!(
+            self.first_log_in_memtables(&[])
+                .is_none_or(|first| first >= min_log)
+                || is_planted(Plant::CurrentLogAfterMemtables),
+            "install-3: no memtable needs a released segment"
+        );
         for number in before.extract_if(.., |log| for_feeds.contains_key(log)) {
             lock(&self.log.segments).forget(number);
         }

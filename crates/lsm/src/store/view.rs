@@ -87,6 +87,13 @@ impl View {
         firsts.all(|first| first > seq)
     }
 
+    /// Whether the changes in the active memtable follow those in the newest sealed one.
+    pub(crate) fn is_active_newest(&self) -> bool {
+        let sealed = self.sealed.first().and_then(|one| one.table.last_seq());
+        let first = self.active.table.first_seq();
+        first.is_none() || sealed < first
+    }
+
     /// Whether any memtable holds changes that are not in a table yet.
     pub(crate) fn has_unflushed(&self) -> bool {
         self.memtables().any(|memtable| !memtable.table.is_empty())

@@ -467,6 +467,10 @@ impl SegmentPool {
     /// Stores a prepared segment. A previous spare that was too small is skipped. It is listed in
     /// the manifest, so it is released with its neighbours.
     pub(crate) fn put_spare(&mut self, segment: Segment) {
+        debug_assert!(
+            self.lens.range(segment.number()..).next().is_none(),
+            "wal-1: a new segment has a higher number than all live ones"
+        );
         self.preparing = false;
         self.note(segment.number(), segment.len());
         self.spare = Some(segment);

@@ -165,7 +165,7 @@ impl LogWriter {
         if self.has_begun() && self.offset == FIRST_FRAME {
             self.append(&mut Frame::new(), Durability::Synced, false)?;
         }
-        assert!(next.number() > self.number, "the log goes up");
+        assert!(next.number() > self.number, "wal-1: segment numbers ascend");
         self.number = next.number();
         let previous = self.segment.replace(next);
         if self.dirty {
@@ -195,7 +195,7 @@ impl LogWriter {
     ) -> Result<()> {
         assert!(!frame.is_empty(), "a group has an entry");
         assert!(self.fits(frame), "a frame never crosses a segment");
-        assert_eq!(first_seq, self.next_seq, "the log has no gaps");
+        assert_eq!(first_seq, self.next_seq, "wal-2: the log has no gaps");
         self.last_time_ms = time_ms;
         self.is_waited_for |= durability == Durability::Synced;
         self.append(frame, durability, false)
@@ -307,6 +307,14 @@ impl LogWriter {
         self.offset = header.next_offset(self.offset);
         self.next_seq = header.next_seq();
         if durability == Durability::Synced {
+            debug_assert!(
+                !self.is_dirty(),
+                "wal-3: a watermark covers only synced bytes"
+            );
+            debug_assert!(
+                self.offset.is_multiple_of(PAGE_LEN as u64),
+                "wal-4: a synced frame is padded to the end of its page"
+            );
             self.durable = self.position();
         }
         Ok(())
@@ -351,7 +359,14 @@ impl LogWriter {
 
     /// Writes a frame to new pages. It is durable on return.
     fn write_durably(&mut self, frame: &mut Frame, header: &FrameHeader) -> Result<()> {
-        assert!(self.offset.is_multiple_of(PAGE_LEN as u64), "wal-4");
+        assert!(
+            self.offset.is_multiple_of(PAGE_LEN as u64),
+            "wal-4: a direct write starts a new page"
+        );
+        debug_assert!(
+            !self.is_dirty(),
+            "wal-5: no direct write follows unsynced buffered writes"
+        );
         let end = header.next_offset(self.offset);
         let segment = self.segment();
         let bytes = frame.sealed(header, segment.header.salt, to_usize(end - self.offset));

@@ -595,6 +595,10 @@ impl CommitQueue {
         let log = target.reserve_log(frame)?;
         let first_seq = SeqNo::new(self.next_seq.load(Ordering::Relaxed));
         let next_seq = first_seq.plus(u64::from(frame.count()));
+        debug_assert!(
+            first_seq == self.published().plus(1),
+            "commit-1: a group directly follows the last published change"
+        );
 
         // ORDER: append, then sync. A failure leaves the outcome unknown and stops all writes.
         target
@@ -727,6 +731,7 @@ impl Drop for CompletionGuard<'_> {
 impl Drop for LeaderGuard<'_> {
     fn drop(&mut self) {
         let mut queue = self.queue.lock();
+        debug_assert!(queue.has_leader, "commit-3: there is one leader at a time");
         queue.has_leader = false;
         let has_notifications = self.queue.has_notifications.load(Ordering::Acquire);
         let wanted = queue.leader_waiters > 0

@@ -11,8 +11,13 @@ use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options, ReadOptions};
 use crate::many_keys;
 use crate::oracle::schedule::Schedule;
 
-/// Runs schedules until one detects a bug. Returns the number of schedules and the violation.
-fn first_found(defects: &FaultPlan, budget: u64) -> Option<(u64, String)> {
+/// Runs schedules until one reports a violation that `counts`. Returns the number of schedules and
+/// the violation.
+fn first_found(
+    defects: &FaultPlan,
+    budget: u64,
+    counts: fn(&str) -> bool,
+) -> Option<(u64, String)> {
     // Silence the panics of the store's own assertions, which are expected here.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
@@ -22,23 +27,37 @@ fn first_found(defects: &FaultPlan, budget: u64) -> Option<(u64, String)> {
             ..Schedule::new(seed)
         };
         let what = schedule.run().violation?;
-        Some((seed + 1, what.lines().nth(1)?.to_owned()))
+        let what = what.lines().nth(1)?;
+        counts(what).then(|| (seed + 1, what.to_owned()))
     });
     std::panic::set_hook(hook);
     found
 }
 
 fn must_find(name: &str, defects: &FaultPlan, budget: u64) {
-    let (schedules, what) = first_found(defects, budget)
+    let (schedules, what) = first_found(defects, budget, |what| !is_assertion(what))
         .unwrap_or_else(|| panic!("{name}: not found in {budget} schedules"));
     println!("{name}: found after {schedules} schedules: {what}");
+}
+
+/// Whether a violation is the failed assertion of a named invariant, such as `panic: wal-3: …`. It
+/// does not count as a detection, because release builds lack most of these assertions.
+fn is_assertion(what: &str) -> bool {
+    let message = what.strip_prefix("panic: ").unwrap_or_default();
+    let id = message.split(':').next().unwrap_or_default();
+    id.split_once('-')
+        .is_some_and(|(_, number)| number.parse::<u32>().is_ok())
 }
 
 #[test]
 fn every_planted_defect_is_found() {
     let _exclusive = crate::exclusive();
     let none = FaultPlan::default();
-    assert_eq!(first_found(&none, 300), None, "there is nothing to find");
+    assert_eq!(
+        first_found(&none, 300, |_| true),
+        None,
+        "there is nothing to find"
+    );
     let log_sync = FaultPlan {
         ignore_sync_of: vec![".log".to_owned()],
         ..none.clone()
