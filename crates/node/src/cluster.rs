@@ -35,7 +35,6 @@ mod clock_skew;
 mod context;
 mod feature_gate;
 mod health;
-mod incarnation_gc;
 mod interface;
 mod message;
 mod moves;

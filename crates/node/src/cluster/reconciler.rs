@@ -11,6 +11,7 @@
 //!   that region respond. A cut between regions therefore never moves data.
 
 mod auto_rebalance;
+mod incarnation_gc;
 mod regions;
 
 use std::time::Duration;
@@ -25,11 +26,11 @@ use ringwood_protocol::topology::{
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::context::Context;
-use super::incarnation_gc::IncarnationGc;
 use super::voters;
 use crate::metadata;
 
 use auto_rebalance::Rebalancer;
+use incarnation_gc::IncarnationGc;
 use regions::Reachability;
 
 /// How long a layout must be stable before planning, so that nodes that join together share a plan.

@@ -20,9 +20,9 @@ use ringwood_protocol::topology::{
 };
 use ringwood_types::{DotSet, Epoch, Incarnation, NodeId, PartitionId};
 
-use super::context::Context;
-use super::outbox::StatusPurpose;
 use crate::anti_entropy::streaming::{ReplicaStatus, StatusResponse};
+use crate::cluster::context::Context;
+use crate::cluster::outbox::StatusPurpose;
 use crate::coverage::sometimes;
 
 /// The time between two passes. Each pass evaluates the responses to the previous one.
@@ -32,7 +32,7 @@ const BATCH_MAX: usize = 256;
 
 /// The leader's state between two passes.
 #[derive(Debug, Default)]
-pub(super) struct IncarnationGc {
+pub(in crate::cluster) struct IncarnationGc {
     last_pass: Time,
     /// The round-robin position among the partitions, so that a stuck partition cannot block
     /// others.
@@ -108,7 +108,7 @@ impl IncarnationGc {
         }
     }
 
-    pub(super) fn on_status(&mut self, from: NodeId, response: StatusResponse) {
+    pub(in crate::cluster) fn on_status(&mut self, from: NodeId, response: StatusResponse) {
         self.responses
             .hint_free
             .push((from, response.hint_free_epoch));
