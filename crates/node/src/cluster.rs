@@ -2,8 +2,8 @@
 //!
 //! [`Cluster`] combines three state machines: the metadata Raft group, which commits the topology;
 //! the SWIM failure detector; and the anti-entropy scheduler. It takes [`Input`]s and emits
-//! [`Effect`]s (both in `interface`). Its owner sends the messages and waits for the disk. Client
-//! requests do not pass through it.
+//! [`Effect`]s (both in `interface`). The [`runner`] performs the effects, and its host sends the
+//! messages and waits for the disk. Client requests do not pass through the control plane.
 //!
 //! This file routes events between the components. Each component owns its state, and receives the
 //! shared state as a `Context`.
@@ -48,6 +48,7 @@ mod reconciler;
 mod registration;
 mod report;
 mod rollback_check;
+pub mod runner;
 mod shards;
 mod sole_voter;
 mod status;
@@ -121,7 +122,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Processes one input. Collect the resulting effects with [`Self::poll_effect`].
+    /// Processes one input. Perform the resulting effects with [`runner::run_effects`].
     pub fn handle(&mut self, now: Time, input: Input) {
         if !self.cx.outbox.has_stopped() {
             self.process(now, input);

@@ -12,12 +12,13 @@ use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDi
 use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::{Batch, Durability, Ticket, ValueLogOptions};
 use ringwood_node::Healer;
+use ringwood_node::cluster::runner::ViewMailbox;
 use ringwood_node::{
-    Cluster, ClusterParams, Deferred, Node, NodeConfig, NodeError, NodeInfo, OfflineMember,
-    OpenError, PeerReply, ReplicaStatus, reset_clock,
+    Cluster, ClusterParams, Deferred, Node, NodeConfig, NodeInfo, OfflineMember, OpenError,
+    PeerReply, ReplicaStatus, reset_clock,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::{Namespace, NewNode, NodeRole, View};
+use ringwood_protocol::topology::{NewNode, NodeRole};
 use ringwood_strong::driver;
 use ringwood_types::{Hlc, NodeId, PartitionCount, PartitionId, Version};
 
@@ -130,18 +131,11 @@ pub(crate) struct Up {
     pub(crate) node: Node,
     pub(crate) cluster: Cluster,
     /// Committed changes that the node has not applied yet.
-    pub(crate) news: News,
+    pub(crate) views: ViewMailbox,
     /// When the cluster state machine is woken next.
     pub(crate) wakes: Option<Moment>,
     pub(crate) strong: Option<StrongHost>,
     pub(crate) healer: Option<Healer>,
-}
-
-/// Committed cluster state that waits to be applied. Only the latest view is needed.
-#[derive(Default)]
-pub(crate) struct News {
-    pub(crate) view: Option<Arc<View>>,
-    pub(crate) namespaces: Option<Vec<Namespace>>,
 }
 
 /// The identity of a node that has not joined a cluster yet.
@@ -275,7 +269,7 @@ impl Member {
             healer: self.heals.then(|| Healer::new(&node)),
             node,
             cluster,
-            news: News::default(),
+            views: ViewMailbox::default(),
             wakes: None,
             strong,
         });
@@ -493,19 +487,5 @@ impl Member {
                 return; // a failed job is offered again immediately
             }
         }
-    }
-}
-
-impl Up {
-    /// Applies the committed changes to the node. After an error they stay pending.
-    pub(crate) fn learn(&mut self) -> Result<(), NodeError> {
-        if let Some(namespaces) = &self.news.namespaces {
-            self.node.namespace_admin().adopt(namespaces)?;
-        }
-        if let Some(view) = &self.news.view {
-            self.node.placement().set_view(Arc::clone(view))?;
-        }
-        self.news = News::default();
-        Ok(())
     }
 }

@@ -18,6 +18,7 @@ use ringwood_types::{Epoch, NodeId, PartitionId};
 use super::message::{JoinRequest, JoinResponse, ProposeRequest, ProposeResponse, VersionReport};
 use crate::anti_entropy::scrub::ScrubOutcome;
 use crate::anti_entropy::streaming::{StatusRequest, StatusResponse};
+use crate::eventual::handoff::{HintDelivery, HintDeliveryResponse};
 use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
 
 /// A one-way message between control planes. It may be lost, because both protocols retransmit.
@@ -155,7 +156,17 @@ pub enum Input {
     Change(Change),
 }
 
-/// An action that the owner of the control plane must carry out.
+impl Input {
+    /// Returns the input, if any, that is due after this node has applied a delivery of hints.
+    #[must_use]
+    pub fn after_hints(delivery: &HintDelivery, response: &HintDeliveryResponse) -> Option<Self> {
+        let is_gap = response.needs_repair(delivery)?;
+        let partition = delivery.partition;
+        Some(Self::HintsReceived { partition, is_gap })
+    }
+}
+
+/// An action of the control plane, which the [`runner`](super::runner) performs.
 #[derive(Debug)]
 pub enum Effect {
     /// Send a message now or drop it. It must not be queued for later.
@@ -184,10 +195,7 @@ pub enum Effect {
         /// The request.
         join: JoinRequest,
     },
-    /// Pull the next chunk of a partition and apply it. Call
-    /// [`Streaming::next_pull`](crate::Streaming::next_pull) here,
-    /// [`Streaming::pull`](crate::Streaming::pull) on the source, and then
-    /// [`Streaming::apply`](crate::Streaming::apply) here. Answered by [`Input::ChunkPulled`].
+    /// Pull the next chunk of a partition and apply it. Answered by [`Input::ChunkPulled`].
     PullChunk {
         /// The partition, to return with the result.
         partition: PartitionId,

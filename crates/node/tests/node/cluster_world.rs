@@ -6,6 +6,9 @@ use std::sync::Arc;
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_env::{ManualClock, Random, SeededRandom};
 use ringwood_lsm::Ticket;
+use ringwood_node::cluster::runner::{
+    Host, Request, Response, Resume, Step, ViewMailbox, WorkContext, run_effects,
+};
 use ringwood_node::{
     Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, ClusterParams,
     JoinRequest, JoinResponse, Node, NodeConfig, NodeInfo, Payload, PeerReply, PeerRequest,
@@ -16,7 +19,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum;
 use ringwood_protocol::streaming::{Failure, Page, Source};
-use ringwood_protocol::topology::{Command, Outcome, Plan, Topology};
+use ringwood_protocol::topology::{Command, Namespace, Outcome, Topology, View};
 use ringwood_types::{Hlc, NodeId, PartitionCount, PartitionId, Routing};
 
 use crate::builders::mint_request;
@@ -39,10 +42,10 @@ pub(crate) enum Packet {
     Came(Input),
     Tell(NodeId, ClusterMessage),
     Propose(NodeId, u64, ProposeRequest),
+    /// A join request. The number 0 belongs to a node that is not a member yet.
     Join(u64, JoinRequest),
-    Proposed(u64, ProposeResponse),
-    Joined(u64, JoinResponse),
-    Failed(u64, bool),
+    /// The response to the call with this number, or `None` if the call failed.
+    Response(u64, Option<Response>),
 }
 
 /// Replaces the result of a chunk request. `None` keeps the real chunk.
@@ -53,9 +56,9 @@ pub(crate) struct World {
     pub(crate) now: Time,
     pub(crate) machines: Vec<Machine>,
     pub(crate) packets: Vec<(usize, usize, Packet)>,
-    /// The sender of each request to a member, by the member's number for the request.
-    asks: BTreeMap<u64, (usize, u64)>,
-    last_ask: u64,
+    /// The calls in flight, by number: the calling machine and its task. A joining node has no task.
+    calls: BTreeMap<u64, (usize, Option<Resume>)>,
+    last_call: u64,
     decided: BTreeMap<u64, Option<Outcome>>,
     /// The join responses, by the machine of the joining node.
     pub(crate) joined: BTreeMap<usize, JoinResponse>,
@@ -107,8 +110,8 @@ impl World {
             now: Time::from_micros(1),
             machines: Vec::new(),
             packets: Vec::new(),
-            asks: BTreeMap::new(),
-            last_ask: 0,
+            calls: BTreeMap::new(),
+            last_call: 0,
             decided: BTreeMap::new(),
             joined: BTreeMap::new(),
             words_lost: 0,
@@ -219,144 +222,82 @@ impl World {
     }
 
     pub(crate) fn carry(&mut self, at: usize) {
-        while let Some((node, cluster)) = &mut self.machines[at].up
-            && let Some(effect) = cluster.poll_effect()
-        {
-            let addresses = cluster.addresses();
-            let address = |to: NodeId| {
-                let found = addresses.iter().find(|(node, _)| *node == to);
-                found.map(|(_, address)| machine_at(address))
-            };
-            match effect {
-                Effect::Send { to, message } => {
-                    if let Some(to) = address(to) {
-                        let packet = Packet::Tell(cluster.id(), message);
-                        self.packets.push((at, to, packet));
-                    }
-                }
-                Effect::Propose {
-                    to,
-                    number,
-                    propose,
-                } => match address(to) {
-                    Some(to) => {
-                        let packet = Packet::Propose(cluster.id(), number, propose);
-                        self.packets.push((at, to, packet));
-                    }
-                    None => self.packets.push((at, at, Packet::Failed(number, false))),
-                },
-                Effect::Join { to, number, join } => {
-                    let to = address(to).unwrap();
-                    self.packets.push((at, to, Packet::Join(number, join)));
-                }
-                Effect::PullChunk {
-                    partition,
-                    number,
-                    source,
-                    path,
-                } => {
-                    let node = node.clone();
-                    self.pages += 1;
-                    let result = (self.on_page)(at, source, path)
-                        .unwrap_or_else(|| self.page(&node, partition, source, path));
-                    let paged = Input::ChunkPulled {
-                        partition,
-                        number,
-                        result,
-                    };
-                    self.packets.push((at, at, Packet::Came(paged)));
-                }
-                Effect::RequestStatus {
-                    to,
-                    number,
-                    request,
-                } => {
-                    let mut told = self
-                        .node_of(to)
-                        .and_then(|node| node.streaming().status(&request).ok());
-                    let said = told.iter_mut().flat_map(|told| &mut told.statuses);
-                    said.for_each(&self.on_word);
-                    let comes = self.words_lost == 0;
-                    self.words_lost = self.words_lost.saturating_sub(1);
-                    let response = Input::StatusReplied {
-                        number,
-                        response: told.filter(|_| comes),
-                    };
-                    self.packets.push((at, at, Packet::Came(response)));
-                }
-                Effect::RequestVersion { to, number } => {
-                    let peer = address(to).filter(|peer| !self.outdated.contains(peer));
-                    let peer = peer.and_then(|peer| self.machines[peer].up.as_ref());
-                    let report = peer.map(|(_, cluster)| cluster.version_report());
-                    let replied = Input::VersionReplied { number, report };
-                    self.packets.push((at, at, Packet::Came(replied)));
-                }
-                Effect::PlanRebalance(topology) => {
-                    let planned = Input::RebalancePlanned(Box::new(Plan::balance(&topology)));
-                    self.packets.push((at, at, Packet::Came(planned)));
-                }
-                Effect::DeliverHints { number, queue } => {
-                    let node = node.clone();
-                    let handed = match node.hints().next_page(node.now(), queue) {
-                        Ok(handing) => {
-                            let to = self.node_of(handing.target());
-                            let answer =
-                                to.map(|to| to.hints().receive(to.now(), &handing.request()));
-                            node.hints()
-                                .acknowledge(&handing, answer.unwrap_or_default())
-                        }
-                        Err(handed) => handed,
-                    };
-                    let handed = Input::HintsDelivered {
-                        number,
-                        result: handed,
-                    };
-                    self.packets.push((at, at, Packet::Came(handed)));
-                }
-                Effect::Purge {
-                    partition,
-                    stable,
-                    after,
-                } => {
-                    let purged =
-                        node.streaming()
-                            .purge(node.now(), partition, &stable, after.as_ref());
-                    let purged = Input::Purged(purged.unwrap());
-                    self.packets.push((at, at, Packet::Came(purged)));
-                    self.purges.push((at, partition, stable));
-                }
-                Effect::CleanUp { partition } => {
-                    let epoch = node.view().map(|view| view.epoch());
-                    let gone = node.streaming().clean_up(partition).unwrap();
-                    let applied = epoch.filter(|_| gone);
-                    let gone = Input::CleanedUp { partition, applied };
-                    self.packets.push((at, at, Packet::Came(gone)));
-                }
-                Effect::ReplyToPropose { call_id, answer } => {
-                    let (to, number) = self.asks.remove(&call_id).unwrap();
-                    let packet = Packet::Proposed(number, answer);
+        run_effects(&mut MachineHost { world: self, at });
+    }
+
+    /// Runs a task until it waits for a packet, or until it ends with the returned input.
+    fn advance(&mut self, at: usize, step: Step) -> Option<Input> {
+        let (node, cluster) = self.machines[at].up.as_ref()?;
+        let me = cluster.id();
+        let next = match step {
+            Step::Work(work) => (work.run)(WorkContext {
+                node,
+                chunk_len: 4096,
+                on_error: &|error| panic!("{error:?}"),
+            }),
+            Step::Call(to, request, resume) => match (self.address(at, to), request) {
+                (Some(to), Request::Propose(propose)) => {
+                    let packet = Packet::Propose(me, self.begin_call(at, Some(resume)), propose);
                     self.packets.push((at, to, packet));
+                    return None;
                 }
-                Effect::ReplyToJoin { call_id, answer } => {
-                    let (to, number) = self.asks.remove(&call_id).unwrap();
-                    self.packets.push((at, to, Packet::Joined(number, answer)));
+                (Some(to), Request::Join(join)) => {
+                    let packet = Packet::Join(self.begin_call(at, Some(resume)), join);
+                    self.packets.push((at, to, packet));
+                    return None;
                 }
-                Effect::Write { number, ticket } => {
-                    self.machines[at].writing.push((number, ticket));
+                (_, request) => resume(self.respond(at, to, request)),
+            },
+            Step::Done(input) => return Some(input),
+        };
+        self.advance(at, next)
+    }
+
+    fn begin_call(&mut self, at: usize, resume: Option<Resume>) -> u64 {
+        self.last_call += 1;
+        self.calls.insert(self.last_call, (at, resume));
+        self.last_call
+    }
+
+    /// Serves a request of the machine `at` at once. Returns `None` if the call fails.
+    fn respond(&mut self, at: usize, to: NodeId, request: Request) -> Option<Response> {
+        let node = self.node_of(to).cloned();
+        match request {
+            // These requests travel in packets, unless the peer's address is unknown.
+            Request::Propose(_) | Request::Join(_) => None,
+            Request::Status(request) => {
+                let mut response = node.and_then(|node| node.streaming().status(&request).ok());
+                let statuses = response.iter_mut().flat_map(|one| &mut one.statuses);
+                statuses.for_each(&self.on_word);
+                let arrives = self.words_lost == 0;
+                self.words_lost = self.words_lost.saturating_sub(1);
+                response.filter(|_| arrives).map(Response::Status)
+            }
+            Request::Version(_) => {
+                let peer = self.address(at, to)?;
+                let (_, cluster) = self.machines[peer].up.as_ref()?;
+                let is_current = !self.outdated.contains(&peer);
+                is_current.then(|| Response::Version(cluster.version_report()))
+            }
+            Request::Pull(pull) => Some(Response::Pull(node?.streaming().pull(&pull))),
+            Request::Scrub(request) => Some(Response::Scrub(node?.scrub().respond(&request))),
+            Request::Hints(hints) => {
+                let node = node?;
+                let taken = node.hints().receive(node.now(), &hints);
+                if let Some(input) = Input::after_hints(&hints, &taken) {
+                    let peer = self.machine(to);
+                    self.packets.push((peer, peer, Packet::Came(input)));
                 }
-                Effect::View { view, namespaces } => {
-                    node.placement().set_view(view).unwrap();
-                    if let Some(namespaces) = namespaces {
-                        node.namespace_admin().adopt(&namespaces).unwrap();
-                    }
-                }
-                Effect::Unhealthy(_) | Effect::Addresses | Effect::Scrub { .. } => {}
-                Effect::ProposalEnded { tag, outcome } => {
-                    self.decided.insert(tag, outcome);
-                }
-                Effect::Stopped(why) => self.machines[at].stopped = Some(why),
+                Some(Response::Hints(taken))
             }
         }
+    }
+
+    /// Returns the machine of a node, according to the addresses that the machine `at` knows.
+    fn address(&self, at: usize, node: NodeId) -> Option<usize> {
+        let addresses = self.machines[at].up.as_ref()?.1.addresses();
+        let (_, address) = addresses.iter().find(|(one, _)| *one == node)?;
+        Some(machine_at(address))
     }
 
     pub(crate) fn node_of(&self, id: NodeId) -> Option<&Node> {
@@ -366,21 +307,6 @@ impl World {
             .filter_map(|machine| machine.up.as_ref());
         up.find(|(_, cluster)| cluster.id() == id)
             .map(|(node, _)| node)
-    }
-
-    pub(crate) fn page(
-        &self,
-        node: &Node,
-        partition: PartitionId,
-        source: Source,
-        path: Path,
-    ) -> Result<Page, Failure> {
-        let pull = node
-            .streaming()
-            .next_pull(partition, source.incarnation, path, 4096)?;
-        let from = self.node_of(source.node).ok_or(Failure::Unreachable)?;
-        node.streaming()
-            .apply(node.now(), &pull, &from.streaming().pull(&pull))
     }
 
     pub(crate) fn step(&mut self) {
@@ -409,56 +335,41 @@ impl World {
 
     pub(crate) fn deliver(&mut self, from: usize, to: usize, packet: Packet) {
         let is_up = self.machines[to].up.is_some();
-        let call_id = |world: &mut Self, number| {
-            world.last_ask += 1;
-            world.asks.insert(world.last_ask, (from, number));
-            world.last_ask
-        };
         match packet {
             Packet::Came(input) => self.handle(to, input),
             Packet::Tell(from, message) => self.handle(to, Input::Received { from, message }),
-            Packet::Propose(_, number, _) if !is_up => {
-                self.packets.push((to, from, Packet::Failed(number, false)));
+            Packet::Join(0, join) => {
+                let number = self.begin_call(from, None);
+                self.deliver(from, to, Packet::Join(number, join));
             }
-            Packet::Join(number, _) if !is_up => {
-                self.packets.push((to, from, Packet::Failed(number, true)));
+            Packet::Propose(_, number, _) | Packet::Join(number, _) if !is_up => {
+                self.reply(to, number, None);
             }
-            Packet::Propose(node, number, propose) => {
-                let (call_id, from) = (call_id(self, number), node);
-                self.handle(
-                    to,
-                    Input::ProposeRequested {
-                        call_id,
-                        from,
-                        propose,
-                    },
-                );
+            Packet::Propose(from, call_id, propose) => {
+                let input = Input::ProposeRequested {
+                    call_id,
+                    from,
+                    propose,
+                };
+                self.handle(to, input);
             }
-            Packet::Join(number, join) => {
-                let call_id = call_id(self, number);
-                self.handle(to, Input::JoinRequested { call_id, join });
-            }
-            Packet::Proposed(number, answer) => {
-                let answer = Some(answer);
-                self.handle(to, Input::ProposeReplied { number, answer });
-            }
-            // Request number 0 belongs to a joining node.
-            Packet::Joined(0, answer) => {
-                self.joined.insert(to, answer);
-            }
-            Packet::Joined(number, answer) => {
-                let answer = Some(answer);
-                self.handle(to, Input::JoinReplied { number, answer });
-            }
-            Packet::Failed(number, true) => {
-                let answer = None;
-                self.handle(to, Input::JoinReplied { number, answer });
-            }
-            Packet::Failed(number, false) => {
-                let answer = None;
-                self.handle(to, Input::ProposeReplied { number, answer });
+            Packet::Join(call_id, join) => self.handle(to, Input::JoinRequested { call_id, join }),
+            Packet::Response(number, response) => {
+                if let (_, Some(resume)) = self.calls.remove(&number).unwrap() {
+                    if let Some(input) = self.advance(to, resume(response)) {
+                        self.handle(to, input);
+                    }
+                } else if let Some(Response::Join(answer)) = response {
+                    self.joined.insert(to, answer);
+                }
             }
         }
+    }
+
+    fn reply(&mut self, at: usize, number: u64, response: Option<Response>) {
+        let (caller, _) = self.calls[&number];
+        let packet = Packet::Response(number, response);
+        self.packets.push((at, caller, packet));
     }
 
     pub(crate) fn steps(&mut self, most: usize, done: impl Fn(&Self) -> bool) {
@@ -625,5 +536,94 @@ impl World {
     pub(crate) fn at_rest(&self) -> bool {
         let mut partitions = self.topology(0).unwrap().partitions().iter();
         self.is_complete() && partitions.all(|one| one.gone.is_empty())
+    }
+}
+
+/// The environment of the control plane on the machine `at`.
+struct MachineHost<'a> {
+    world: &'a mut World,
+    at: usize,
+}
+
+impl MachineHost<'_> {
+    fn report(&mut self, input: Input) {
+        let packet = Packet::Came(input);
+        self.world.packets.push((self.at, self.at, packet));
+    }
+}
+
+impl Host for MachineHost<'_> {
+    fn cluster(&mut self) -> Option<&mut Cluster> {
+        Some(&mut self.world.machines[self.at].up.as_mut()?.1)
+    }
+
+    fn intercept(&mut self, effect: Effect) -> Option<Effect> {
+        match &effect {
+            &Effect::PullChunk {
+                partition,
+                number,
+                source,
+                path,
+            } => {
+                self.world.pages += 1;
+                if let Some(result) = (self.world.on_page)(self.at, source, path) {
+                    self.report(Input::ChunkPulled {
+                        partition,
+                        number,
+                        result,
+                    });
+                    return None;
+                }
+            }
+            Effect::Purge {
+                partition, stable, ..
+            } => {
+                let purge = (self.at, *partition, stable.clone());
+                self.world.purges.push(purge);
+            }
+            _ => {}
+        }
+        Some(effect)
+    }
+
+    fn send(&mut self, to: NodeId, message: ClusterMessage) {
+        if let Some(to) = self.world.address(self.at, to) {
+            let packet = Packet::Tell(self.world.id(self.at), message);
+            self.world.packets.push((self.at, to, packet));
+        }
+    }
+
+    fn spawn(&mut self, task: Step) {
+        if let Some(input) = self.world.advance(self.at, task) {
+            self.report(input);
+        }
+    }
+
+    fn reply_to_propose(&mut self, call_id: u64, answer: ProposeResponse) {
+        let response = Response::Propose(answer);
+        self.world.reply(self.at, call_id, Some(response));
+    }
+
+    fn reply_to_join(&mut self, call_id: u64, answer: JoinResponse) {
+        let response = Response::Join(answer);
+        self.world.reply(self.at, call_id, Some(response));
+    }
+
+    fn end_proposal(&mut self, tag: u64, outcome: Option<Outcome>) {
+        self.world.decided.insert(tag, outcome);
+    }
+
+    fn await_write(&mut self, number: u64, ticket: Ticket) {
+        self.world.machines[self.at].writing.push((number, ticket));
+    }
+
+    fn submit_view(&mut self, view: Arc<View>, namespaces: Option<Vec<Namespace>>) {
+        let mailbox = ViewMailbox::default();
+        mailbox.submit(view, namespaces);
+        mailbox.install(self.world.node(self.at)).unwrap();
+    }
+
+    fn stop(&mut self, reason: StopReason) {
+        self.world.machines[self.at].stopped = Some(reason);
     }
 }

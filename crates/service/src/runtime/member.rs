@@ -3,8 +3,9 @@
 //! [`Joining`] binds the peer port, joins a cluster if necessary, and starts the tasks. It returns
 //! a [`Member`], the handle through which the rest of the program reaches the cluster.
 //!
-//! - `cluster_task` owns the [`Cluster`] state machine and executes its effects.
-//! - `anti_entropy` runs the multi-step effects: streaming, scrubs and hint delivery.
+//! - `cluster_task` owns the [`Cluster`] state machine and is the host of its effects.
+//! - `task_driver` runs the effects that wait for the disk or a peer.
+//! - `anti_entropy` applies delivered hints and runs the tasks of ownerless writes.
 //! - `shipping` replicates writes between regions.
 //! - `topology_applier` applies committed topologies to the node.
 //! - `rpc_handler` serves the requests of other nodes.
@@ -24,6 +25,7 @@ mod join;
 mod reports;
 mod rpc_handler;
 mod shipping;
+mod task_driver;
 mod topology_applier;
 mod versions;
 

@@ -1,29 +1,30 @@
 //! The driver of each node's cluster state machine.
 //!
-//! Executes the state machine's effects (control-plane messages, disk writes, streaming, hinted
-//! handoff, scrubbing and view updates) and feeds the results back as inputs. Also handles joins.
+//! Delivers inputs, timers and the requests of peers to the state machine, and handles joins. The
+//! server's runner performs the effects, and `host` connects it to the simulated network and disks.
+
+mod host;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_env::Random;
 use ringwood_env::faulty::CrashMode;
+use ringwood_node::cluster::runner::{
+    self, Request, Response, Resume, Step, ViewMailbox, WorkContext,
+};
 use ringwood_node::{
-    ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, ClusterParams, HintDelivery,
-    HintDeliveryResponse, HintPage, JoinRequest, JoinResponse, Node, ProposeRequest,
-    ProposeResponse, PullRequest, PullResponse, ScrubRequest, ScrubResponse, ScrubSession,
-    ScrubStep, StatusRequest, StatusResponse, StopReason, VersionReport,
+    ClusterInput as Input, ClusterMessage, ClusterParams, JoinRequest, JoinResponse, Node,
+    PullRequest, StatusResponse, StopReason,
 };
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::handoff::HandoffResult;
-use ringwood_protocol::streaming::{Failure, Source};
-use ringwood_protocol::topology::{Command, Plan, Refused};
-use ringwood_types::{NodeId, PartitionId};
+use ringwood_protocol::topology::{Command, Refused};
+use ringwood_types::NodeId;
 
 use super::checks::contents::{
-    check_contents, check_group, check_hints_stored, check_rebuild_sources, check_reported,
-    check_scrub_outcome,
+    check_contents, check_group, check_hints_stored, check_reported, check_scrub_outcome,
 };
 use super::checks::epochs::Epochs;
 use super::checks::purges::Statuses;
@@ -32,9 +33,10 @@ use super::checks::tokens::{SPREADS_WITHIN, TokenHistory, tokens_must_spread};
 use super::planted;
 use super::state::Sim;
 use super::{Event, Message, OLD_PEER};
-use crate::member::{Member, Newcomer, Up, Waiting};
+use crate::member::{Member, Newcomer};
 use crate::mix::Aim;
 use crate::queue::{MILLI, Moment, SECOND};
+use host::SimHost;
 
 /// How long a proposed topology change is retried.
 pub(crate) const CHANGES_WITHIN: Moment = 5 * SECOND;
@@ -45,39 +47,15 @@ const JOIN_TIMEOUT: Moment = 10 * SECOND;
 const PAUSE: Moment = 200 * MILLI;
 /// The page size for streaming, in bytes. It is small so that a transfer takes several pages.
 const PAGE_LEN: u32 = 64;
-/// The number of a page request whose result no state machine waits for.
-const NO_NUMBER: u64 = u64::MAX;
 
 /// A control-plane message between nodes.
 #[derive(Clone)]
 pub(crate) enum ControlMessage {
     /// A one-way message, with the sender's id and index.
     OneWay(NodeId, usize, ClusterMessage),
-    /// A request. The response carries the same number.
-    Request(u64, Request),
+    /// A request, with the sender's id. The response carries the same number.
+    Request(NodeId, u64, Request),
     Response(u64, Response),
-}
-
-#[derive(Clone)]
-pub(crate) enum Request {
-    Propose(NodeId, ProposeRequest),
-    Join(JoinRequest),
-    Pull(PullRequest),
-    Status(StatusRequest),
-    HandOver(HintDelivery),
-    Scrub(ScrubRequest),
-    Version,
-}
-
-#[derive(Clone)]
-pub(crate) enum Response {
-    Proposed(ProposeResponse),
-    Joined(JoinResponse),
-    Pulled(PullResponse),
-    Status(StatusResponse),
-    HandedOver(HintDeliveryResponse),
-    Scrub(ScrubResponse),
-    Version(VersionReport),
 }
 
 /// A request that awaits its response.
@@ -88,16 +66,10 @@ pub(crate) struct PendingRequest {
 }
 
 enum Purpose {
-    Propose(u64),
-    /// A join request sent by a member, to check whether another member is running.
-    Probe(u64),
+    /// A call of a task. A pull is kept for the faults that follow its response.
+    Task(Resume, Option<Arc<PullRequest>>),
     /// A new node's join request.
     Welcome(Newcomer),
-    Page(PartitionId, u64, PullRequest),
-    Status(u64),
-    HandOver(u64, HintPage),
-    Scrub(Box<ScrubSession>),
-    Version(u64),
 }
 
 /// The control-plane requests in flight, and the checkers that observe the control plane.
@@ -149,11 +121,8 @@ impl ControlPlane {
     }
 
     fn run_effects(&mut self, sim: &mut Sim, at: usize) {
-        while let Some(up) = &mut sim.nodes[at].up
-            && let Some(effect) = up.cluster.poll_effect()
-        {
-            self.run_effect(sim, at, effect);
-        }
+        let control = self;
+        runner::run_effects(&mut SimHost { control, sim, at });
         let member = &mut sim.nodes[at];
         // A readmission replaces the log in which the node is the only voter.
         member.is_outgrown = member.is_outgrown && (!member.is_up() || member.votes_alone());
@@ -170,170 +139,30 @@ impl ControlPlane {
         }
     }
 
-    fn run_effect(&mut self, sim: &mut Sim, at: usize, effect: Effect) {
-        let Some(Up { node, cluster, .. }) = &sim.nodes[at].up else {
-            return;
-        };
-        let (node, me) = (node.clone(), cluster.id());
-        match effect {
-            Effect::Send { to, message } => {
-                if let Some(to) = sim.nodes.address(at, to) {
-                    let message = ControlMessage::OneWay(me, at, message);
-                    sim.send(at, to, Message::Control(message));
-                }
-            }
-            Effect::Propose {
-                to,
-                number,
-                propose,
-            } => {
-                check_rebuild_sources(sim, at, &propose.0.command);
-                let request = Request::Propose(me, propose);
-                let to = sim.nodes.address(at, to);
-                self.send_control(sim, at, to, Purpose::Propose(number), request);
-            }
-            Effect::Join { to, number, join } => {
-                let request = Request::Join(join);
-                let to = sim.nodes.address(at, to);
-                self.send_control(sim, at, to, Purpose::Probe(number), request);
-            }
-            Effect::PullChunk {
-                partition,
-                number,
-                source,
-                path,
-            } => {
-                if path == Path::Full && sim.hits(Aim::RepairWhileFilled, 0.3) {
-                    self.request_page(sim, at, &node, (partition, NO_NUMBER), source, Path::Fast);
-                }
-                self.request_page(sim, at, &node, (partition, number), source, path);
-            }
-            Effect::RequestStatus {
-                to,
-                number,
-                request,
-            } => {
-                let (to, request) = (sim.nodes.address(at, to), Request::Status(request));
-                self.send_control(sim, at, to, Purpose::Status(number), request);
-            }
-            Effect::RequestVersion { to, number } => {
-                let purpose = Purpose::Version(number);
-                let to = sim.nodes.address(at, to);
-                self.send_control(sim, at, to, purpose, Request::Version);
-            }
-            Effect::PlanRebalance(topology) => {
-                sim.report.rebalances += u64::from(sim.began > 0);
-                let plan = Box::new(Plan::balance(&topology));
-                schedule_input(sim, at, Input::RebalancePlanned(plan));
-            }
-            Effect::DeliverHints { number, queue } => {
-                match node.hints().next_page(node.now(), queue) {
-                    Ok(page) => {
-                        let to = sim.nodes.address(at, page.target());
-                        let request = Request::HandOver(page.request());
-                        self.send_control(sim, at, to, Purpose::HandOver(number, page), request);
-                    }
-                    Err(result) => {
-                        schedule_input(sim, at, Input::HintsDelivered { number, result })
-                    }
-                }
-            }
-            Effect::Scrub { partition, after } => {
-                self.continue_scrub(sim, at, node.scrub().begin(node.now(), partition, after));
-            }
-            Effect::Purge {
-                partition,
-                stable,
-                after,
-            } => {
-                self.statuses.check_purge(sim, &node, partition, &stable);
-                let purged = node
-                    .streaming()
-                    .purge(node.now(), partition, &stable, after.as_ref());
-                let purged = sim.nodes[at].unless_faulty(purged).unwrap_or_default();
-                sim.report.purged += purged.keys;
-                schedule_input(sim, at, Input::Purged(purged));
-            }
-            Effect::CleanUp { partition } => {
-                sim.nodes[at].said.remove(&partition);
-                let epoch = node.view().map(|view| view.epoch());
-                let gone =
-                    sim.nodes[at].unless_faulty(node.streaming().clean_up(partition)) == Some(true);
-                let applied = epoch.filter(|_| gone);
-                schedule_input(sim, at, Input::CleanedUp { partition, applied });
-            }
-            Effect::ReplyToPropose { call_id, answer } => {
-                self.reply(sim, at, call_id, Response::Proposed(answer));
-            }
-            Effect::ReplyToJoin { call_id, answer } => {
-                self.reply(sim, at, call_id, Response::Joined(answer))
-            }
-            Effect::Write { number, ticket } => {
-                sim.persist(at, ticket, Waiting::Cluster(number));
-            }
-            Effect::View { view, namespaces } => {
-                self.epochs.check_committed(sim, at);
-                let changes = std::mem::take(&mut self.epochs.changes);
-                sim.report.given_up += changes.given_up;
-                sim.report.returned += changes.returned;
-                if changes.has_move {
-                    sim.note_possible_loss();
-                }
-                let life = sim.nodes[at].life;
-                let up = sim.nodes[at].up.as_mut().expect("it is up");
-                up.news.view = Some(view);
-                if namespaces.is_some() {
-                    up.news.namespaces = namespaces;
-                }
-                let takes = 1 + sim.random.below(sim.mix.disk_max);
-                let event = Event::ApplyView { member: at, life };
-                sim.schedule(takes, event);
-            }
-            Effect::Unhealthy(unwell) => {
-                #[cfg(feature = "plant")]
-                planted::on_suspicion(sim, unwell.keys());
-                node.placement().set_health(unwell);
-            }
-            Effect::ProposalEnded { .. } | Effect::Addresses => {}
-            Effect::Stopped(why) => self.on_self_stop(sim, at, why),
-        }
-    }
-
-    fn request_page(
-        &mut self,
-        sim: &mut Sim,
-        at: usize,
-        node: &Node,
-        (partition, number): (PartitionId, u64),
-        source: Source,
-        path: Path,
-    ) {
-        match node
-            .streaming()
-            .next_pull(partition, source.incarnation, path, PAGE_LEN)
-        {
-            Ok(pull) => {
-                let purpose = Purpose::Page(partition, number, pull.clone());
-                let to = sim.nodes.address(at, source.node);
-                self.send_control(sim, at, to, purpose, Request::Pull(pull));
-            }
-            Err(failure) => schedule_input(sim, at, paged(partition, number, Err(failure))),
-        }
-    }
-
-    fn continue_scrub(&mut self, sim: &mut Sim, at: usize, step: Result<ScrubStep, Failure>) {
+    /// Runs a task until it waits for a response, or until it ends with the returned input.
+    fn advance(&mut self, sim: &mut Sim, at: usize, step: Step) -> Option<Input> {
+        let member = &sim.nodes[at];
+        let node = &member.up.as_ref()?.node;
         match step {
-            Ok(ScrubStep::Request(to, request, session)) => {
-                let request = Request::Scrub(request);
+            Step::Work(work) => {
+                let next = (work.run)(WorkContext {
+                    node,
+                    chunk_len: PAGE_LEN,
+                    on_error: &|error| assert!(member.may_fail, "no disk fault: {error:?}"),
+                });
+                self.advance(sim, at, next)
+            }
+            Step::Call(to, request, resume) => {
+                let pull = match &request {
+                    Request::Pull(pull) => Some(Arc::clone(pull)),
+                    _ => None,
+                };
+                let from = (at, node.identity().node);
                 let to = sim.nodes.address(at, to);
-                self.send_control(sim, at, to, Purpose::Scrub(session), request);
+                self.send_control(sim, from, to, Purpose::Task(resume, pull), request);
+                None
             }
-            Ok(ScrubStep::Done(found)) => {
-                sim.report.audited += 1;
-                check_scrub_outcome(sim, at, &found);
-                schedule_input(sim, at, Input::Scrubbed(Ok(found)));
-            }
-            Err(failure) => schedule_input(sim, at, Input::Scrubbed(Err(failure))),
+            Step::Done(input) => Some(input),
         }
     }
 
@@ -341,7 +170,7 @@ impl ControlPlane {
     fn send_control(
         &mut self,
         sim: &mut Sim,
-        from: usize,
+        (from, sender): (usize, NodeId),
         to: Option<usize>,
         purpose: Purpose,
         request: Request,
@@ -361,7 +190,7 @@ impl ControlPlane {
         self.pending.insert(number, asked);
         sim.schedule(patience, Event::ControlTimeout { number });
         if let Some(to) = to {
-            let message = ControlMessage::Request(number, request);
+            let message = ControlMessage::Request(sender, number, request);
             sim.send(from, to, Message::Control(message));
         }
     }
@@ -381,18 +210,28 @@ impl ControlPlane {
                 self.input(sim, at, Input::PeerAddress { node, address });
                 self.input(sim, at, Input::Received { from, message });
             }
-            ControlMessage::Request(call_id, request) => self.on_request(sim, at, call_id, request),
+            ControlMessage::Request(from, call_id, request) => {
+                self.on_request(sim, at, from, call_id, request)
+            }
             ControlMessage::Response(number, answer) => self.on_response(sim, number, Some(answer)),
         }
     }
 
-    fn on_request(&mut self, sim: &mut Sim, at: usize, call_id: u64, request: Request) {
+    fn on_request(
+        &mut self,
+        sim: &mut Sim,
+        at: usize,
+        from: NodeId,
+        call_id: u64,
+        request: Request,
+    ) {
         let Some(node) = sim.node(at) else {
             // The node is down, so the connection is refused.
             return sim.schedule(sim.delay(), Event::ControlTimeout { number: call_id });
         };
+        let is_old_peer = at == OLD_PEER && sim.began == 0 && sim.mix.strong.is_none();
         match request {
-            Request::Propose(from, propose) => {
+            Request::Propose(propose) => {
                 let input = Input::ProposeRequested {
                     call_id,
                     from,
@@ -401,8 +240,8 @@ impl ControlPlane {
                 self.input(sim, at, input);
             }
             Request::Join(join) => self.input(sim, at, Input::JoinRequested { call_id, join }),
-            Request::Version if at == OLD_PEER && sim.began == 0 && sim.mix.strong.is_none() => {}
-            Request::Version => {
+            Request::Version(_) if is_old_peer => {}
+            Request::Version(_) => {
                 let up = sim.nodes[at].up.as_ref().expect("it is up");
                 let report = up.cluster.version_report();
                 self.reply(sim, at, call_id, Response::Version(report));
@@ -411,12 +250,8 @@ impl ControlPlane {
                 let pulled = node.streaming().pull(&pull);
                 #[cfg(feature = "plant")]
                 let pulled = planted::alter_page(sim, &node, &pull, pulled);
-                self.reply(
-                    sim,
-                    at,
-                    call_id,
-                    Response::Pulled(node.streaming().compress(pulled)),
-                );
+                let response = Response::Pull(node.streaming().compress(pulled));
+                self.reply(sim, at, call_id, response);
             }
             Request::Scrub(request) => {
                 let response = node.scrub().respond(&request);
@@ -430,17 +265,16 @@ impl ControlPlane {
                     self.reply(sim, at, call_id, Response::Status(report));
                 }
             }
-            Request::HandOver(hints) => {
+            Request::Hints(hints) => {
                 let arrived = &hints;
                 #[cfg(feature = "plant")]
                 let arrived = &planted::alter_hints(sim, arrived);
                 let taken = node.hints().receive(node.now(), arrived);
                 check_hints_stored(sim, at, &hints, &taken);
-                if let Some(is_gap) = taken.needs_repair(&hints) {
-                    let partition = hints.partition;
-                    self.input(sim, at, Input::HintsReceived { partition, is_gap });
+                if let Some(input) = Input::after_hints(&hints, &taken) {
+                    self.input(sim, at, input);
                 }
-                self.reply(sim, at, call_id, Response::HandedOver(taken));
+                self.reply(sim, at, call_id, Response::Hints(taken));
             }
         }
     }
@@ -454,73 +288,34 @@ impl ControlPlane {
         if sim.nodes[at].life != life {
             return;
         }
-        let input = match (purpose, answer) {
-            (Purpose::Propose(number), Some(Response::Proposed(answer))) => {
-                let answer = Some(answer);
-                Input::ProposeReplied { number, answer }
+        let (resume, pull) = match purpose {
+            Purpose::Task(resume, pull) => (resume, pull.filter(|_| answer.is_some())),
+            Purpose::Welcome(newcomer) => {
+                return match answer {
+                    Some(Response::Join(answer)) => {
+                        self.on_join_response(sim, at, newcomer, answer)
+                    }
+                    _ => self.request_join(sim, at, life, None),
+                };
             }
-            (Purpose::Propose(number), _) => Input::ProposeReplied {
-                number,
-                answer: None,
-            },
-            (Purpose::Probe(number), Some(Response::Joined(answer))) => {
-                let answer = Some(answer);
-                Input::JoinReplied { number, answer }
-            }
-            (Purpose::Probe(number), _) => Input::JoinReplied {
-                number,
-                answer: None,
-            },
-            (Purpose::Welcome(newcomer), Some(Response::Joined(answer))) => {
-                return self.on_join_response(sim, at, newcomer, answer);
-            }
-            (Purpose::Welcome(_), _) => return self.request_join(sim, at, life, None),
-            (Purpose::Page(partition, number, pull), Some(Response::Pulled(pulled))) => {
-                let Some(node) = sim.node(at) else { return };
-                let result = node.streaming().apply(node.now(), &pull, &pulled);
-                if result.is_ok_and(|page| page.ended.is_some()) {
-                    check_contents(sim, at);
-                } else if pull.path == Path::Full {
-                    super::streams::disturb(sim, at, &node, &pull);
-                }
-                paged(partition, number, result)
-            }
-            (Purpose::Page(partition, number, _), _) => {
-                paged(partition, number, Err(Failure::Unreachable))
-            }
-            (Purpose::Scrub(session), Some(Response::Scrub(response))) => {
-                let Some(node) = sim.node(at) else { return };
-                let step = session.on_response(&node, node.now(), response);
-                return self.continue_scrub(sim, at, step);
-            }
-            (Purpose::Version(number), Some(Response::Version(report))) => {
-                let report = Some(report);
-                Input::VersionReplied { number, report }
-            }
-            (Purpose::Version(number), _) => Input::VersionReplied {
-                number,
-                report: None,
-            },
-            (Purpose::Scrub(_), _) => Input::Scrubbed(Err(Failure::Unreachable)),
-            (Purpose::Status(number), Some(Response::Status(response))) => {
-                let response = Some(response);
-                Input::StatusReplied { number, response }
-            }
-            (Purpose::Status(number), _) => Input::StatusReplied {
-                number,
-                response: None,
-            },
-            (Purpose::HandOver(number, page), Some(Response::HandedOver(answer))) => {
-                let Some(node) = sim.node(at) else { return };
-                let result = node.hints().acknowledge(&page, answer);
-                Input::HintsDelivered { number, result }
-            }
-            (Purpose::HandOver(number, _), _) => Input::HintsDelivered {
-                number,
-                result: HandoffResult::NotNow,
-            },
         };
-        self.input(sim, at, input);
+        let Some(node) = sim.node(at) else { return };
+        let is_scrub = matches!(answer, Some(Response::Scrub(_)));
+        let Some(input) = self.advance(sim, at, resume(answer)) else {
+            return;
+        };
+        if let (Some(pull), Input::ChunkPulled { result, .. }) = (pull, &input) {
+            if result.is_ok_and(|page| page.ended.is_some()) {
+                check_contents(sim, at);
+            } else if pull.path == Path::Full {
+                super::streams::disturb(sim, at, &node, &pull);
+            }
+        }
+        if is_scrub {
+            schedule_result(sim, at, input);
+        } else {
+            self.input(sim, at, input);
+        }
     }
 
     /// Sends a new node's join request to `address`, or to a random node.
@@ -540,7 +335,8 @@ impl ControlPlane {
         let join = JoinRequest(member.site.to_new_node(newcomer.id, newcomer.start));
         sim.log(|| format!("n{at} asks n{to} to admit it"));
         let to = Some(to).filter(|&to| !sim.nodes[to].is_outgrown);
-        self.send_control(sim, at, to, Purpose::Welcome(newcomer), Request::Join(join));
+        let purpose = Purpose::Welcome(newcomer);
+        self.send_control(sim, (at, newcomer.id), to, purpose, Request::Join(join));
     }
 
     fn on_join_response(
@@ -671,8 +467,16 @@ impl ControlPlane {
     }
 }
 
-/// Schedules the result of local work as an input to the cluster state machine.
-fn schedule_input(sim: &mut Sim, member: usize, input: Input) {
+/// Counts and checks the result of local work, and schedules it as an input to the state machine.
+fn schedule_result(sim: &mut Sim, member: usize, input: Input) {
+    match &input {
+        Input::Purged(purged) => sim.report.purged += purged.keys,
+        Input::Scrubbed(Ok(found)) => {
+            sim.report.audited += 1;
+            check_scrub_outcome(sim, member, found);
+        }
+        _ => {}
+    }
     let life = sim.nodes[member].life;
     let event = Event::LocalResult(member, life, input);
     sim.schedule(1, event);
@@ -684,11 +488,12 @@ pub(super) fn apply_view(sim: &mut Sim, at: usize, life: u64) {
         return sim.queue.push(until, Event::ApplyView { member: at, life });
     }
     if sim.nodes[at].life == life
-        && let Some(up) = &mut sim.nodes[at].up
+        && let Some(up) = &sim.nodes[at].up
     {
-        let learned = up.learn();
-        if sim.nodes[at].unless_faulty(learned).is_none() {
-            sim.schedule(SECOND, Event::ApplyView { member: at, life });
+        let installed = up.views.install(&up.node);
+        if sim.nodes[at].unless_faulty(installed).is_none() {
+            let retry = sim.time().after(ViewMailbox::RETRY_PAUSE).micros();
+            sim.queue.push(retry, Event::ApplyView { member: at, life });
         }
         check_contents(sim, at);
         sim.request_turn(at);
@@ -717,17 +522,5 @@ fn draw_newcomer(sim: &Sim) -> Newcomer {
 fn record_reported(sim: &mut Sim, at: usize, report: &StatusResponse) {
     for status in &report.statuses {
         sim.nodes[at].said.insert(status.partition, status.clone());
-    }
-}
-
-fn paged(
-    partition: PartitionId,
-    number: u64,
-    result: Result<ringwood_protocol::streaming::Page, Failure>,
-) -> Input {
-    Input::ChunkPulled {
-        partition,
-        number,
-        result,
     }
 }

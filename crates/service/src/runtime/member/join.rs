@@ -41,6 +41,7 @@ use super::cluster_task::{ClusterTask, PendingReplies};
 use super::command::ClusterCommand;
 use super::rpc_handler::MemberRpcHandler;
 use super::shipping::ShippingDriver;
+use super::task_driver::TaskDriver;
 use super::topology_applier::TopologyApplier;
 use crate::peer::{
     PeerConfig, PeerListener, Peers, Relay, VersionFloor, find_detours, node_at, version_at,
@@ -312,10 +313,13 @@ impl Joining {
         spawn(find_detours(Arc::clone(&peers)));
         let task = ClusterTask {
             cluster,
-            scheduler: Arc::clone(&driver.scheduler),
-            peers: Arc::clone(&peers),
+            tasks: Arc::new(TaskDriver {
+                node: node.clone(),
+                peers: Arc::clone(&peers),
+                scheduler: Arc::clone(&driver.scheduler),
+                commands: sender.clone(),
+            }),
             commands,
-            sender: sender.clone(),
             applier: Arc::clone(&applier),
             stopped: stopping,
             started,

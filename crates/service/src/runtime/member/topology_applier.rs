@@ -1,12 +1,10 @@
-//! Applies committed topologies and namespace lists to the node, in commit order.
-//!
-//! Applying a topology syncs the log, which must not block the cluster task. The task therefore
-//! leaves the latest topology here, and a separate task applies it and retries on errors.
+//! The task that installs committed topologies and namespace lists on a blocking thread, in commit
+//! order, and retries after errors.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
 use ringwood_node::Node;
+use ringwood_node::cluster::runner::ViewMailbox;
 use ringwood_protocol::topology::{Namespace, View};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -14,23 +12,13 @@ use tokio::time::sleep;
 use crate::runtime::replication::ReplicationDriver;
 use crate::task::spawn_blocking;
 
-/// The pause before a failed attempt to apply a topology is repeated.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
 /// The mailbox and state of the task that applies topologies.
 pub(super) struct TopologyApplier {
-    pub(super) node: Node,
+    node: Node,
     driver: Arc<ReplicationDriver>,
-    /// The update that has not been applied yet. A newer view replaces an older one.
-    pending: Mutex<Update>,
+    mailbox: ViewMailbox,
     updated: Notify,
     has_topology: watch::Sender<bool>,
-}
-
-#[derive(Clone, Default)]
-struct Update {
-    view: Option<Arc<View>>,
-    namespaces: Option<Vec<Namespace>>,
 }
 
 impl TopologyApplier {
@@ -38,19 +26,14 @@ impl TopologyApplier {
         Self {
             node,
             driver,
-            pending: Mutex::default(),
+            mailbox: ViewMailbox::default(),
             updated: Notify::new(),
             has_topology: watch::Sender::new(false),
         }
     }
 
     pub(super) fn submit(&self, view: Arc<View>, namespaces: Option<Vec<Namespace>>) {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        pending.view = Some(view);
-        if namespaces.is_some() {
-            pending.namespaces = namespaces;
-        }
-        drop(pending);
+        self.mailbox.submit(view, namespaces);
         self.updated.notify_one();
     }
 
@@ -63,7 +46,7 @@ impl TopologyApplier {
                 // A panic has already been reported by the panic hook.
                 match spawn_blocking(move || applier.apply()).await {
                     Ok(true) | Err(_) => break,
-                    Ok(false) => sleep(RETRY_PAUSE).await,
+                    Ok(false) => sleep(ViewMailbox::RETRY_PAUSE).await,
                 }
             }
             self.driver.strong.refresh();
@@ -72,32 +55,18 @@ impl TopologyApplier {
 
     /// Applies the pending update. Returns `false` if it must be retried.
     fn apply(&self) -> bool {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        let Update { view, namespaces } = pending.clone();
-        drop(pending);
-        let applied = match &namespaces {
-            Some(all) => self.node.namespace_admin().adopt(all),
-            None => Ok(()),
+        let view = match self.mailbox.install(&self.node) {
+            Ok(view) => view,
+            Err(error) => {
+                tracing::error!(%error, "cannot store the committed topology; retrying");
+                return false;
+            }
         };
-        let applied = applied.and_then(|()| match &view {
-            Some(view) => self.node.placement().set_view(Arc::clone(view)),
-            None => Ok(()),
-        });
-        if let Err(error) = applied {
-            tracing::error!(%error, "cannot store the committed topology; retrying");
-            return false;
-        }
         let me = self.node.identity().node;
         let has_me = |view: &Arc<View>| view.nodes().iter().any(|node| node.id == me);
         // The topology in the join response may predate this node's admission.
         if view.as_ref().is_some_and(has_me) {
             self.has_topology.send_replace(true);
-        }
-        pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        // Keep an update that arrived in the meantime.
-        if pending.view.as_ref().map(|view| view.epoch()) == view.as_ref().map(|view| view.epoch())
-        {
-            *pending = Update::default();
         }
         true
     }
