@@ -3,6 +3,15 @@
 //! Each protocol lists its bugs in an `injected_bugs` module, and its tests must detect all of
 //! them. Without the `plant` feature, the switch has no size and every check is compiled out.
 
+/// Asserts a named invariant in debug builds, unless `$injected` holds a bug. The tests must detect
+/// an injected bug without assertions, because release builds have none.
+macro_rules! invariant {
+    ($injected:expr, $holds:expr, $($message:tt)+) => {
+        debug_assert!($injected.has_any() || $holds, $($message)+)
+    };
+}
+pub(crate) use invariant;
+
 /// The bug injected into one instance, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Injected<Bug>(Slot<Bug>);
@@ -27,6 +36,10 @@ impl<Bug: Copy + PartialEq> Injected<Bug> {
     pub(crate) fn has(self, bug: Bug) -> bool {
         self.0 == Some(bug)
     }
+
+    pub(crate) const fn has_any(self) -> bool {
+        self.0.is_some()
+    }
 }
 
 #[cfg(not(feature = "plant"))]
@@ -34,6 +47,11 @@ impl<Bug: Copy> Injected<Bug> {
     #[inline]
     #[allow(clippy::unused_self)] // same signature as with the feature
     pub(crate) const fn has(self, _bug: Bug) -> bool {
+        false
+    }
+
+    #[allow(clippy::unused_self)] // same signature as with the feature
+    pub(crate) const fn has_any(self) -> bool {
         false
     }
 }

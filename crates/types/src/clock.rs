@@ -262,6 +262,11 @@ impl Counters {
         } else {
             self.ranges.splice(start..end, [union]);
         }
+        debug_assert!(
+            self.ranges[start.saturating_sub(1)..self.ranges.len().min(start + 2)]
+                .is_sorted_by(|a, b| a.last < b.first - 1),
+            "clock-1: ranges are sorted and have gaps between them"
+        );
     }
 
     fn intersection(&self, other: &Self) -> Self {

@@ -322,6 +322,10 @@ impl Object {
     /// If a content type or value is too long. Request validation prevents that.
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
+        debug_assert!(
+            self.siblings.is_sorted_by(|a, b| a.dot() < b.dot()),
+            "object-1: siblings are sorted by dot and distinct"
+        );
         let mut writer = Writer::new();
         // The metadata of a sibling with a short history takes less than 64 bytes.
         writer.reserve(self.siblings.iter().map(|one| 64 + one.value.len()).sum());

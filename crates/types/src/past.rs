@@ -105,6 +105,11 @@ impl CausalHistory {
 
     /// Appends the encoding.
     pub fn write(&self, to: &mut Writer) {
+        debug_assert!(
+            self.singles.is_sorted_by(|a, b| a < b)
+                && !self.singles.iter().any(|&dot| self.vector.covers(dot)),
+            "past-1: single dots are sorted, distinct and outside the vector"
+        );
         to.varint(self.vector.iter().len() as u64);
         self.vector.iter().for_each(|dot| write_dot(dot, to));
         to.varint(self.singles.len() as u64);

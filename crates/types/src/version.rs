@@ -89,6 +89,10 @@ impl VersionVector {
         for dot in other.iter() {
             self.add(dot);
         }
+        debug_assert!(
+            self.descends(other),
+            "version-1: a merged vector includes the other one"
+        );
     }
 
     /// Returns the last dot of each incarnation, sorted.

@@ -188,6 +188,13 @@ impl<M: MemberId> Members<M> {
         Some(())
     }
 
+    /// Returns whether this configuration keeps the quorums of `old`, or changes at most one voter.
+    pub(super) fn may_follow(&self, old: &Self) -> bool {
+        let added = self.voters.iter().filter(|one| !old.voters.contains(one));
+        let removed = old.voters.iter().filter(|one| !self.voters.contains(one));
+        self.outgoing == old.voters || added.chain(removed).count() <= usize::from(!old.is_joint())
+    }
+
     /// Returns the configuration that follows this joint configuration.
     pub(super) fn leave_joint(&self) -> Self {
         Self {

@@ -31,6 +31,7 @@ use super::interface::{
 };
 use super::log::Log;
 use super::message::{Body, Message, Round};
+use crate::injection::invariant;
 use crate::random::Random;
 use crate::time::Time;
 use reads::Reads;
@@ -218,6 +219,9 @@ impl<M: MemberId> RaftNode<M> {
             Input::StepDown => self.step_down(),
         }
         self.emit_effects();
+        if cfg!(debug_assertions) {
+            self.assert_invariants();
+        }
     }
 
     /// Appends a command to the leader's log and returns its index, or `None` if this node is not
@@ -259,6 +263,33 @@ impl<M: MemberId> RaftNode<M> {
     #[cfg(feature = "plant")]
     pub fn plant(&mut self, defect: Plant) {
         self.planted = Planted::new(defect);
+    }
+
+    /// Asserts the invariants that hold between two steps, whatever messages have arrived.
+    fn assert_invariants(&self) {
+        invariant!(
+            self.planted,
+            self.log.base() <= self.applying && self.applying <= self.hard.commit,
+            "raft-2: only committed entries are applied, and only applied ones are compacted"
+        );
+        invariant!(
+            self.planted,
+            self.hard.commit.max(self.durable) <= self.log.last(),
+            "raft-7: the log has all entries that count as committed or durable"
+        );
+        invariant!(
+            self.planted,
+            self.role != RoleState::Leader || self.log.last_term() == self.hard.term,
+            "raft-3: a leader's log ends with an entry of its own term"
+        );
+        invariant!(
+            self.planted,
+            self.proposals
+                .keys()
+                .next()
+                .is_none_or(|&first| first > self.applying),
+            "raft-6: a proposal is resolved when its index is applied"
+        );
     }
 
     fn has_quorum(&self, yes: impl Fn(M) -> bool) -> bool {

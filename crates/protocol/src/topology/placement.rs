@@ -26,6 +26,7 @@ use ringwood_types::{NodeId, PartitionId};
 
 use self::flow::Flow;
 use super::injected_bugs::{Plant, Planted};
+use crate::injection::invariant;
 
 mod flow;
 mod share;
@@ -109,6 +110,11 @@ pub(super) fn place_with(
         }
         solver.balance_primaries();
     }
+    invariant!(
+        planted,
+        solver.has_complete_rows(),
+        "placement-1: each partition has min(N, nodes) distinct nodes"
+    );
     solver.finish(wants)
 }
 
@@ -240,6 +246,14 @@ impl Solver {
                 .for_each(|(node, quota)| quotas[node] = quota);
         }
         quotas
+    }
+
+    /// Returns whether each partition has exactly `len` distinct nodes.
+    fn has_complete_rows(&self) -> bool {
+        let is_distinct = |row: &[usize]| (1..row.len()).all(|at| !row[..at].contains(&row[at]));
+        self.table
+            .iter()
+            .all(|row| row.len() == self.len && is_distinct(row))
     }
 
     fn nodes_of(&self, zone: usize) -> impl Iterator<Item = usize> + '_ {

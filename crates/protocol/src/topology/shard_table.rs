@@ -302,6 +302,10 @@ impl ShardTable {
         self.update(parent, |one| {
             (one.state, one.aborted) = (ShardState::Splitting { children }, None)
         });
+        debug_assert!(
+            self.fits(parent) && children.iter().all(|&id| self.fits(id)),
+            "spans-1: the children of a split cover their parent"
+        );
         Ok(children)
     }
 
@@ -316,6 +320,10 @@ impl ShardTable {
                     (one.state, one.filled) = (ShardState::Serving, filled)
                 });
             }
+            debug_assert!(
+                children.iter().all(|&id| self.fits(id)),
+                "spans-1: the children of a split serve in place of their parent"
+            );
             self.index();
         }
     }
@@ -377,6 +385,12 @@ impl ShardTable {
             })
     }
 
+    /// Returns whether `shard` exists, and agrees with its parents and its children.
+    fn fits(&self, shard: u16) -> bool {
+        self.get(shard)
+            .is_some_and(|one| self.fits_parent(one) && self.fits_children(one))
+    }
+
     fn fits_parent(&self, entry: &ShardEntry) -> bool {
         let is_filling = entry.state == ShardState::Filling;
         if let Some(merge) = entry.merge {
@@ -410,14 +424,22 @@ impl ShardTable {
     }
 
     fn index(&mut self) {
+        debug_assert!(
+            self.version == 0 || self.count_started() > self.version,
+            "spans-3: the version rises when the serving shards change"
+        );
         let serving = self.entries.values().filter(|one| one.state.serves());
         self.by_span = serving.map(|one| (one.span.clone(), one.id)).collect();
         self.by_id = self.by_span.iter().map(|&(_, id)| id).collect();
         self.by_span.sort_unstable();
-        self.version = self
-            .iter()
+        self.version = self.count_started();
+    }
+
+    /// Returns the number of shards that serve or have served.
+    fn count_started(&self) -> u32 {
+        self.iter()
             .map(|one| u32::from(one.state != ShardState::Filling))
-            .sum();
+            .sum()
     }
 }
 

@@ -191,6 +191,9 @@ impl Topology {
             if changed == Changed::Layout {
                 self.layout = self.epoch;
             }
+            if cfg!(debug_assertions) && changed != Changed::Nothing && !self.planted.has_any() {
+                self.assert_invariants(&request.command);
+            }
             Applied {
                 epoch: self.epoch,
                 namespace: match changed {

@@ -6,6 +6,7 @@ use super::super::index::{Index, Term};
 use super::super::injected_bugs::Plant;
 use super::super::message::Body;
 use super::{RaftNode, RoleState};
+use crate::injection::invariant;
 
 impl<M: MemberId> RaftNode<M> {
     pub(super) fn reset_election_timer(&mut self) {
@@ -57,6 +58,11 @@ impl<M: MemberId> RaftNode<M> {
     }
 
     pub(super) fn on_leader_contact(&mut self, from: M) {
+        invariant!(
+            self.planted,
+            self.role != RoleState::Leader,
+            "raft-1: a leader follows no other leader of its term"
+        );
         if self.role != RoleState::Follower || self.leader != Some(from) {
             self.become_follower(self.hard.term, Some(from));
         }
@@ -159,6 +165,11 @@ impl<M: MemberId> RaftNode<M> {
     }
 
     fn become_leader(&mut self) {
+        invariant!(
+            self.planted,
+            self.hard.vote == Some(self.id),
+            "raft-1: a leader has voted for itself in its term"
+        );
         self.role = RoleState::Leader;
         self.leader = Some(self.id);
         self.peers.clear();

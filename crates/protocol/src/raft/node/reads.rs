@@ -12,6 +12,7 @@ use super::super::injected_bugs::Plant;
 use super::super::interface::Effect;
 use super::super::message::{Body, ReadId, Round};
 use super::{RaftNode, RoleState};
+use crate::injection::invariant;
 
 /// Reads that wait for the leader to be confirmed, by round.
 #[derive(Clone, Debug, Hash)]
@@ -106,6 +107,11 @@ impl<M: MemberId> RaftNode<M> {
     }
 
     fn answer_read(&mut self, asker: M, id: ReadId, at: Index) {
+        invariant!(
+            self.planted,
+            self.role == RoleState::Leader && self.has_committed_in_term(),
+            "raft-5: only a leader that has committed in its term answers a read"
+        );
         if asker == self.id {
             self.effects.push_back(Effect::ReadAt { id, at });
         } else {

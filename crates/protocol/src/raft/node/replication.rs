@@ -10,6 +10,7 @@ use super::super::injected_bugs::Plant;
 use super::super::message::{Body, Round};
 use super::catch_up::CatchUp;
 use super::{RaftNode, RoleState};
+use crate::injection::invariant;
 use crate::time::Time;
 
 /// The leader's record of one follower's replication progress.
@@ -40,6 +41,16 @@ impl<M: MemberId> RaftNode<M> {
     pub(super) fn append(&mut self, payload: Payload<M>) -> Index {
         let index = self.log.last().next();
         if let Payload::Change(members) = &payload {
+            invariant!(
+                self.planted,
+                self.has_committed_in_term() && self.configurations.newest().0 <= self.hard.commit,
+                "raft-4: a change follows the commit of the previous one, and a commit in this term"
+            );
+            invariant!(
+                self.planted,
+                members.may_follow(self.members()),
+                "raft-4: a change affects one voter or uses joint consensus"
+            );
             self.configurations.push(index, members.clone());
             // Drop the progress of removed nodes. They may return with an empty disk.
             self.peers.retain(|&node, _| members.contains(node));
@@ -241,7 +252,12 @@ impl<M: MemberId> RaftNode<M> {
             return;
         }
         if index <= self.log.last() {
-            // INVARIANT raft-2: an append that conflicts with a committed entry was dropped.
+            // An append that conflicts with a committed entry was dropped as illegitimate.
+            invariant!(
+                self.planted,
+                index > self.hard.commit,
+                "raft-2: a committed entry is never replaced"
+            );
             self.log.truncate(index);
             self.durable = self.durable.min(index.previous());
             // A later leader may restore a truncated entry. The batch that first wrote that entry

@@ -102,6 +102,14 @@ impl ShardTable {
         }
         self.update(child, |one| one.state = ShardState::Serving);
         self.index();
+        debug_assert!(
+            self.fits(child),
+            "spans-1: the child of a merge serves in place of its parents"
+        );
+        debug_assert!(
+            self.serving().len() > 1,
+            "spans-4: the child of a merge never serves alone"
+        );
     }
 
     /// Aborts the unfinished merge in which `shard` takes part, and returns its child.

@@ -1,11 +1,12 @@
 //! Checks the invariants of a whole topology. Used when a snapshot is decoded, and by tests and
-//! simulations.
+//! simulations. Debug builds also check the parts that each command has changed.
 
 use alloc::collections::BTreeSet;
 use core::fmt;
 
 use ringwood_types::PartitionId;
 
+use super::super::command::Command;
 use super::super::model::{Node, NodeRole, NodeState, Partition, REPLICAS_MAX, Stage};
 use super::{Topology, distinct};
 
@@ -98,6 +99,42 @@ impl Topology {
                 })?;
         }
         self.check_groups().map_err(whole)
+    }
+
+    /// Asserts the invariants of the parts that `command` may have changed in the current epoch.
+    pub(super) fn assert_invariants(&self, command: &Command) {
+        let candidates = match command {
+            Command::Begin { partition }
+            | Command::Streamed { partition, .. }
+            | Command::ReadNew { partition, .. }
+            | Command::UseNew { partition, .. }
+            | Command::CleanedUp { partition, .. }
+            | Command::Rebuilt { partition, .. }
+            | Command::Retire { partition, .. }
+            | Command::Settle { partition, .. }
+            | Command::Forget { partition, .. } => {
+                core::slice::from_ref(&self.partitions[partition.index()])
+            }
+            _ => {
+                assert_eq!(
+                    self.check_regions(),
+                    Ok(()),
+                    "regions-3: every active node is in a valid region"
+                );
+                assert!(
+                    !self.has_orphaned_tokens(),
+                    "tokens-2: a scoped token ends with its namespace"
+                );
+                &self.partitions[..]
+            }
+        };
+        // `check_partition` covers `topology-3`, `topology-4`, `topology-6`, `topology-21`,
+        // `topology-26` and `regions-2`.
+        for partition in candidates.iter().filter(|one| one.epoch >= self.epoch) {
+            if let Err((number, what)) = self.check_partition(partition) {
+                panic!("topology-{number}: {what}, after {command:?}");
+            }
+        }
     }
 
     fn check_partition(&self, partition: &Partition) -> Result<(), (u8, &'static str)> {

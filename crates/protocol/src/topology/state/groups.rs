@@ -18,6 +18,7 @@ use super::super::model::{NodeRole, majority};
 use super::super::shard_table::{AbortReason, ShardState, SplitRefusal};
 use super::homes::Roles;
 use super::{Change, Changed, Topology, distinct};
+use crate::injection::invariant;
 use crate::region::RegionId;
 
 /// 2^16 divided by the golden ratio. Its multiples spread evenly over a range of any size.
@@ -126,6 +127,11 @@ impl Topology {
         region: Home,
         since: Epoch,
     ) {
+        invariant!(
+            self.planted,
+            self.groups.get(id).is_none(),
+            "spans-2: a shard id is never reused"
+        );
         let replicas = &self.partitions[home.index()].replicas;
         let mut founders = self.roles(region, home, replicas.iter()).voters;
         if founders.iter().any(|one| self.lives(one.node)) {
@@ -214,6 +220,29 @@ impl Topology {
     }
 
     pub(super) fn store_group(&mut self, group: Group) {
+        if cfg!(debug_assertions)
+            && let Some(old) = self.groups.get(group.id)
+        {
+            invariant!(
+                self.planted,
+                old.generation <= group.generation,
+                "groups-3: the generation of a group never decreases"
+            );
+            let is_new = old.generation != group.generation;
+            let keeps = |old: &[NodeId], new: &[NodeId]| old.iter().all(|one| new.contains(one));
+            invariant!(
+                self.planted,
+                is_new
+                    || keeps(&old.hosts, &group.hosts)
+                    || group.reported_epoch >= group.target_since,
+                "groups-1: a host is released only by a report for the current target"
+            );
+            invariant!(
+                self.planted,
+                is_new || keeps(&old.former_founders, &group.former_founders),
+                "groups-2: a former founder never founds the same generation again"
+            );
+        }
         let groups = Arc::make_mut(&mut self.groups);
         groups.highest_generation = groups.highest_generation.max(group.generation);
         groups.by_id.insert(group.id, group);

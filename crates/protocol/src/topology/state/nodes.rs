@@ -13,6 +13,7 @@ use super::super::model::{
 };
 use super::super::region::RegionRefusal;
 use super::{Change, Changed, Topology, meets_quorum, stays};
+use crate::injection::invariant;
 use crate::region::RegionId;
 
 /// Highest weight of a node.
@@ -300,9 +301,19 @@ impl Topology {
     pub(super) fn set_state(&mut self, id: NodeId, state: NodeState) {
         let since = self.next_epoch();
         if let Some(node) = self.nodes.get_mut(&id) {
+            invariant!(
+                self.planted,
+                may_become(node.state, state),
+                "topology-20: a node changes its state only along the legal transitions"
+            );
             (node.state, node.since) = (state, since);
         }
         if state == NodeState::Removed {
+            invariant!(
+                self.planted,
+                !self.holds(id),
+                "topology-21: a removed node hosts no replica"
+            );
             self.forget_empty_region(self.region_of(id));
         }
     }
@@ -395,6 +406,17 @@ impl Topology {
     #[must_use]
     pub fn is_of_removed_region(&self, id: NodeId) -> bool {
         self.regions.get(self.region_of(id)).is_none()
+    }
+}
+
+/// Returns whether a node may change from the state `old` to the state `new`.
+const fn may_become(old: NodeState, new: NodeState) -> bool {
+    match old {
+        NodeState::Joined => !matches!(new, NodeState::Removed),
+        NodeState::Leaving => true,
+        NodeState::PermanentlyFailed => matches!(new, NodeState::Joined | NodeState::Removing),
+        NodeState::Removing => matches!(new, NodeState::Removing | NodeState::Removed),
+        NodeState::Removed => false,
     }
 }
 

@@ -14,6 +14,7 @@ use super::super::staging::{
 };
 use super::namespaces::{DEFAULT_NAME, DEFAULT_NAMESPACE};
 use super::{Change, Changed, Topology};
+use crate::injection::invariant;
 
 impl Topology {
     /// Returns this topology with the namespaces, groups and tokens that result from `step`.
@@ -26,6 +27,13 @@ impl Topology {
             StagingStep::Switch { namespaces } => {
                 namespaces.iter().try_for_each(|one| self.switch(one))?;
                 self.revoke_orphaned_tokens();
+                invariant!(
+                    self.planted,
+                    namespaces
+                        .iter()
+                        .all(|one| self.namespace_named(&one.name).is_some()),
+                    "staging-1: every name exists after a switch"
+                );
             }
             StagingStep::Discard => {
                 let hidden = self.namespaces().filter(|one| is_hidden(&one.name));
