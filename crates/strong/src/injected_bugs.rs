@@ -3,6 +3,15 @@
 //! Without the cargo feature `plant`, `is_planted` is a constant `false` and the compiler removes
 //! the buggy branches.
 
+/// Asserts a named invariant in debug builds, unless a bug is injected. The tests must detect an
+/// injected bug without assertions, because release builds have none.
+macro_rules! invariant {
+    ($holds:expr, $($message:tt)+) => {
+        debug_assert!($crate::injected_bugs::is_any_planted() || $holds, $($message)+)
+    };
+}
+pub(crate) use invariant;
+
 /// A bug that can be injected into the code of strong namespaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
@@ -227,12 +236,30 @@ pub enum Plant {
 #[cfg(feature = "plant")]
 thread_local! {
     static PLANTED: std::cell::Cell<Option<Plant>> = const { std::cell::Cell::new(None) };
+    static HAS_OUTER_BUG: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
 /// Injects a bug into every node that runs on this thread. `None` removes it.
 #[cfg(feature = "plant")]
 pub fn plant(bug: Option<Plant>) {
     PLANTED.set(bug);
+}
+
+/// Records whether a bug is injected into the nodes that host the shards on this thread. Such a bug
+/// can break the invariants of this crate too.
+#[cfg(feature = "plant")]
+pub fn set_outer_bug(is_injected: bool) {
+    HAS_OUTER_BUG.set(is_injected);
+}
+
+#[cfg(feature = "plant")]
+pub(crate) fn is_any_planted() -> bool {
+    PLANTED.get().is_some() || HAS_OUTER_BUG.get()
+}
+
+#[cfg(not(feature = "plant"))]
+pub(crate) const fn is_any_planted() -> bool {
+    false
 }
 
 /// Returns whether `bug` is injected on this thread.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use ringwood_protocol::Time;
 
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::model::{
     Error, Idempotency, Now, Operation, Revision, ShardId, Sharding, Transaction, Verdict, limits,
 };
@@ -255,6 +255,10 @@ impl<C> Coordinator<C> {
         attempt: AttemptId,
     ) -> Option<Run<C>> {
         let run = self.runs.remove(&attempt)?;
+        invariant!(
+            !self.decisions.contains(attempt),
+            "commit-3: an attempt with a decision is never abandoned"
+        );
         locks.withdraw_attempt(attempt);
         run.abort(host, attempt, None, Release::Now);
         Some(run)

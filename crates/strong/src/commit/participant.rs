@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::model::{Error, Now, Revision, ShardId, Transaction, limits};
 
 use super::host::{Evaluation, Host, Release};
@@ -121,6 +121,10 @@ impl Participant {
             writes: needed.has_exclusive(),
             result,
         };
+        invariant!(
+            !locks.held().any(|held| held.conflicts_with(&needed)),
+            "commit-1: prepared attempts hold no conflicting locks"
+        );
         self.hold(now, locks, attempt, index, needed);
         let release = match is_planted(Plant::VoteBeforeCommit) {
             true => Release::Now,

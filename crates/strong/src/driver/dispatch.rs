@@ -11,6 +11,7 @@ use super::calls::{Attempt, CallKey};
 use super::hosted::Output;
 use super::mail::Mail;
 use super::{Driver, Effect, transfers};
+use crate::injected_bugs::invariant;
 use crate::message::{Item, Subject};
 use crate::model::Error;
 use crate::shard::{RequestId, ShardRequest, ShardResponse};
@@ -184,6 +185,10 @@ impl Driver {
     pub(super) fn next_request_id(&mut self) -> RequestId {
         // INVARIANT lanes-2
         self.last_request += self.lane.all.count.get() as u64;
+        invariant!(
+            self.last_request % self.lane.all.count.get() as u64 == self.lane.index as u64,
+            "lanes-2: a request id identifies the lane that has issued it"
+        );
         self.last_request
     }
 
@@ -193,6 +198,10 @@ impl Driver {
             return;
         };
         let (me, group) = (self.me, call.group);
+        invariant!(
+            self.lane.owns(group),
+            "lanes-1: only the lane of a group runs the calls to it"
+        );
         let mut is_usable = |node| node == me || self.outbox.want(&self.lane.all, node);
         let nearby = match call.failures == 0 && !call.request.needs_leader() {
             true if self.hosted.contains(group) => Some(me),

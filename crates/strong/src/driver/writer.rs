@@ -13,7 +13,7 @@ use std::time::Duration;
 use ringwood_lsm::{Batch, Db, Durability, Error, Ticket};
 use ringwood_protocol::Time;
 
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 
 /// The pause before a refused batch is submitted again.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -73,6 +73,10 @@ impl BatchWriter {
     /// for the engine's backpressure, because no admission control has delayed the entries and
     /// requests of other nodes.
     pub(super) fn close_batch(&mut self, now: Time, db: &Db, durability: Durability) {
+        invariant!(
+            self.is_idle(),
+            "writer-1: a batch is closed only after the previous one is stored"
+        );
         let delay = db.write_delay().unwrap_or_default().min(DELAY_MAX);
         self.state = State::Pending {
             since: now,

@@ -16,6 +16,7 @@ use ringwood_env::UnixMillis;
 use ringwood_protocol::topology::GroupId;
 use ringwood_types::NamespaceId;
 
+use crate::injected_bugs::invariant;
 use crate::model::{Program, ReadMode, Record, Revision};
 use crate::shard::DirectReader;
 
@@ -113,6 +114,10 @@ pub(super) struct Offer {
 impl Offer {
     /// Records that the engine has the rows of the entries up to `commit`.
     pub(super) fn advance(&self, commit: Revision) {
+        invariant!(
+            commit.get() >= self.commit.load(Ordering::Relaxed),
+            "group-7: the offered revision never decreases"
+        );
         self.commit.store(commit.get(), Ordering::Release);
     }
 }

@@ -16,6 +16,7 @@ use super::interface::Config;
 use super::job::{Done, Job};
 use super::replay::{Before, Replay, Step, apply_some, open_shard};
 use crate::format::Slot;
+use crate::injected_bugs::invariant;
 use crate::log::{self, Applied, CopyRecord, Entry, Member, Position, Store};
 use crate::model::{Error, Revision};
 use crate::shard::Shard;
@@ -184,6 +185,10 @@ impl Start {
         }
         // INVARIANT group-4: the old copy and the new one trade places atomically.
         if let Some(slot) = self.replaces {
+            invariant!(
+                slot != self.record.slot,
+                "group-4: the deleted copy is not the one that replaces it"
+            );
             store.delete_slot(batch, slot);
         }
         store.put_record(batch, &self.record);

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringwood_protocol::Time;
 
 use crate::format::{Effects, Slot};
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::log::{self, Command, Entry, Store};
 use crate::model::{Change, Error, Event, KeyRange, RangeIndex, Revision};
 use crate::shard::{RequestId, ShardResponse};
@@ -174,6 +174,14 @@ impl Collector {
     }
 
     fn into_response(self) -> ShardResponse {
+        invariant!(
+            self.events.is_sorted_by_key(|event| event.revision)
+                && self
+                    .events
+                    .last()
+                    .is_none_or(|last| last.revision <= self.through),
+            "group-6: the events of a response are in order, and none follows its cursor"
+        );
         ShardResponse::Events {
             events: self.events,
             through: self.through,

@@ -17,7 +17,7 @@ use super::command::entry_len;
 use super::record::{Applied, CopyRecord, Member, Position, Unflushed};
 use super::row::{self, Row};
 use super::{Entry, Store};
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::model::Error;
 
 /// The maximum number of entries for which a row reserves memory at once.
@@ -123,6 +123,12 @@ impl LogWriter {
         while let Some(persist) = self.queue.front_mut() {
             // ORDER: the term is stored no later than its entries.
             if let Some(hard) = persist.hard {
+                invariant!(
+                    hard.term > self.record.term
+                        || hard.term == self.record.term
+                            && self.record.vote.is_none_or(|vote| hard.vote == Some(vote)),
+                    "group-3: a member never forgets its term or its vote"
+                );
                 (self.record.term, self.record.vote) = (hard.term, hard.vote);
             }
             let mut entries = mem::take(&mut persist.entries).into_iter();
@@ -133,6 +139,10 @@ impl LogWriter {
                     self.queue[0].entries = iter::once(entry).chain(entries).collect();
                     return self.put_row(store, batch, &mut row);
                 }
+                invariant!(
+                    entry.index <= self.record.last.index.next(),
+                    "log-1: the stored log has no gap"
+                );
                 let replaces = entry.index <= self.record.last.index;
                 if replaces || row_len + len > row_len_max {
                     self.put_row(store, batch, &mut row)?;
@@ -171,6 +181,10 @@ impl LogWriter {
 
     /// Deletes the entries from `from` on.
     fn truncate(&mut self, store: &Store, batch: &mut Batch, from: Index) -> Result<(), Error> {
+        invariant!(
+            from > self.record.applied.position.index,
+            "log-1: an applied entry is never replaced"
+        );
         let CopyRecord { slot, last, .. } = self.record;
         let unneeded = self.record.last_unneeded();
         store.delete_entries(batch, slot, from.previous(), last.index);
@@ -187,6 +201,10 @@ impl LogWriter {
     /// Completes all queued requests without storing their entries, and drops the history. The batch
     /// must log the state that results from them, and neither another member nor a replay may need them.
     pub(crate) fn omit_entries(&mut self, store: &Store, batch: &mut Batch) {
+        invariant!(
+            self.record.unflushed.is_none(),
+            "log-3: entries that a replay may need are never omitted"
+        );
         let record = &mut self.record;
         store.delete_entries(batch, record.slot, self.deleted, record.last.index);
         let applied = record.applied.position;
@@ -206,6 +224,10 @@ impl LogWriter {
 
     /// Records that the batch contains the state at `applied`.
     pub(crate) fn set_applied(&mut self, applied: Applied) {
+        invariant!(
+            applied.position.index >= self.record.applied.position.index,
+            "log-2: the stored applied position never decreases"
+        );
         self.record.applied = applied;
         self.is_changed = true;
     }
@@ -218,7 +240,11 @@ impl LogWriter {
     }
 
     /// Drops the history up to `floor` with the next batch.
-    pub(crate) const fn set_floor(&mut self, floor: Position) {
+    pub(crate) fn set_floor(&mut self, floor: Position) {
+        invariant!(
+            floor.index <= self.record.applied.position.index,
+            "log-1: the floor never passes the applied position"
+        );
         self.record.floor = floor;
         self.is_changed = true;
     }
@@ -233,6 +259,10 @@ impl LogWriter {
         if !mem::take(&mut self.is_changed) {
             return false;
         }
+        invariant!(
+            self.record.applied.position.index <= self.record.last.index,
+            "log-1: the applied position never passes the last entry"
+        );
         let deleted = mem::replace(&mut self.deleted, self.record.last_unneeded());
         store.delete_entries(batch, self.record.slot, deleted, self.deleted);
         // INVARIANT log-2

@@ -13,7 +13,7 @@ use ringwood_lsm::ReadTier;
 use ringwood_protocol::Time;
 
 use super::draft::Evaluated;
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::model::{Sharding, Verdict};
 
 /// The shards of a namespace together get this many evaluation budgets per turn, and each at least one.
@@ -65,6 +65,10 @@ impl Pacing {
 
     /// Registers a long evaluation, and returns the flag that cancels it.
     pub(super) fn begin(&mut self, ticket: u64, writes: bool) -> Arc<AtomicBool> {
+        invariant!(
+            self.running.is_none(),
+            "shard-7: one long evaluation or staged write runs at a time"
+        );
         self.holds_writes = writes && !is_planted(Plant::WritePassesLongEvaluation);
         let is_cancelled = Arc::default();
         Arc::clone(

@@ -28,7 +28,7 @@ use crate::format::{
     Command, Effect, Effects, Origin, PreparedRow, Progress, Seal, Slot, SplitRows, Stage, Table,
     record_header,
 };
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::model::{Error, KeyRange, Revision, Usage};
 use crate::program::Halt;
 
@@ -245,6 +245,9 @@ impl State {
         revision: Revision,
         entry: Option<&Arc<[u8]>>,
     ) -> Result<(), Error> {
+        if cfg!(debug_assertions) {
+            self.assert_applies_next(revision);
+        }
         let own = self.proposals.pop_front_if(|(next, _)| *next == revision);
         let is_own = own.is_some();
         let effects = match (own, entry) {
@@ -280,6 +283,9 @@ impl State {
 
     pub(super) fn apply_decoded(&mut self, entry: DecodedEntry) {
         let revision = entry.rows.revision;
+        if cfg!(debug_assertions) {
+            self.assert_applies_next(revision);
+        }
         if self
             .proposals
             .pop_front_if(|(next, _)| *next == revision)
@@ -296,6 +302,19 @@ impl State {
         }
         self.usage += entry.usage;
         self.applied = revision;
+    }
+
+    fn assert_applies_next(&self, revision: Revision) {
+        invariant!(
+            revision > self.applied,
+            "group-5: revisions never repeat or decrease"
+        );
+        invariant!(
+            self.proposals
+                .front()
+                .is_none_or(|(first, _)| *first >= revision),
+            "shard-2: an uncommitted entry is applied or forgotten, and never skipped"
+        );
     }
 
     /// Takes or keeps the snapshot that the leader has marked. The marker's entry is not applied yet.
@@ -336,7 +355,10 @@ impl State {
     }
 
     pub(super) fn write(&mut self, batch: &mut Batch, up_to: Revision) -> ringwood_lsm::Result<()> {
-        debug_assert!(up_to >= self.applied, "older states are not kept");
+        debug_assert!(
+            up_to >= self.applied,
+            "log-2: the stored state is never older than the applied one"
+        );
         let header = Writer::new();
         let batch = &mut RowBatch { batch, header };
         self.write_overlay(batch, &self.unwritten)?;

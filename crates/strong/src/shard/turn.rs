@@ -25,7 +25,7 @@ use super::view::Extent;
 use crate::cache::Recency;
 use crate::commit::{AttemptId, Decision, Evaluation, Host, LockSet, Message, Release};
 use crate::format::{Command, DecisionRow, Effect, Effects, PreparedRow, Table};
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::model::{Error, Idempotency, Revision, ShardId, Sharding, Transaction, Verdict, limits};
 
 /// The maximum number of decisions that one entry deletes.
@@ -51,6 +51,10 @@ pub(super) struct Tenure {
 impl Tenure {
     /// Holds back other writes and long evaluations until `staging` has ended.
     pub(super) fn begin_staging(&mut self, now: Time, mut staging: Staging) {
+        invariant!(
+            self.staging.is_none(),
+            "staging-1: a staged write ends before the next one begins"
+        );
         staging.due = Some(now);
         self.pacing.begin(staging::TICKET, true);
         self.staging = Some(staging);
@@ -186,6 +190,14 @@ impl Turn<'_> {
 
     #[inline]
     fn log(&mut self, effects: &mut Effects, grows: bool) -> Revision {
+        invariant!(
+            self.tenure.split.rows.seal.is_none()
+                || !effects
+                    .changes
+                    .iter()
+                    .any(|one| matches!(one, Effect::Put { .. })),
+            "split-3: a sealed parent writes no key"
+        );
         let revision = self.context.last_index.next();
         self.context.last_index = revision;
         self.tenure.timers.on_append(self.context.now, effects);
@@ -326,6 +338,10 @@ impl Host for Turn<'_> {
 
     fn resolve(&mut self, index: Revision, commit: bool) {
         let prepared = self.tenure.prepared.remove(&index);
+        invariant!(
+            prepared.is_some(),
+            "commit-2: a prepare entry is resolved once"
+        );
         let mut effects = prepared.filter(|_| commit).unwrap_or_default();
         effects.delete_row(Table::Prepared, PreparedRow::key(index));
         // A full disk must not keep the locks in place.

@@ -53,6 +53,11 @@ impl Decisions {
         self.unresolved.insert(decision.attempt, unresolved);
     }
 
+    /// Returns whether `attempt` has a decision that some participant has not acknowledged.
+    pub(super) fn contains(&self, attempt: AttemptId) -> bool {
+        self.unresolved.contains_key(&attempt)
+    }
+
     /// Returns whether a decision still awaits the commit of this prepare entry (`commit-2`).
     pub(super) fn commits(&self, attempt: AttemptId, shard: ShardId, index: Revision) -> bool {
         self.unresolved.get(&attempt).is_some_and(|unresolved| {

@@ -13,7 +13,7 @@ use crate::driver::lanes::Opened;
 use crate::driver::lock;
 use crate::format::STATE_KEYSPACE;
 use crate::group::{Config, Group, Host};
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::log::{self, CopyRecord, LOG_KEYSPACE, Store, unreadable};
 use crate::model::Error;
 
@@ -145,6 +145,10 @@ impl Hosted {
     }
 
     fn insert(&mut self, group: Group) {
+        invariant!(
+            self.lane.owns(group.id()),
+            "lanes-1: only the lane of a group opens its copy"
+        );
         let entry = Entry {
             group,
             hosts: Vec::new(),

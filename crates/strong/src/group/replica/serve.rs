@@ -15,7 +15,7 @@ use super::super::job::{Done, Job};
 use super::super::watchers::Collector;
 use super::{Replica, Turn};
 use crate::commit;
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::log;
 use crate::model::{Error, ReadMode, Revision};
 use crate::shard::{self, Barrier, Context, RequestId, Shard, ShardRequest, ShardResponse};
@@ -302,7 +302,18 @@ impl Replica {
         let is_buffered = buffered.is_some() && outputs.iter().all(is_own);
         for output in outputs.drain(..) {
             match output {
-                shard::Output::Append { entry, .. } => self.stage(entry, is_buffered, turn),
+                shard::Output::Append { revision, entry } => {
+                    invariant!(
+                        self.is_serving()
+                            && self.storage.applied().position.term == self.hard_state().term,
+                        "group-1: only a leader that has applied an entry of its term appends"
+                    );
+                    invariant!(
+                        log::index(revision) == self.raft.last().next(),
+                        "group-5: the revision of an entry is its index in the log"
+                    );
+                    self.stage(entry, is_buffered, turn);
+                }
                 shard::Output::Respond {
                     id,
                     result,
@@ -337,6 +348,10 @@ impl Replica {
                 return self.barriers.after_round(round, log::index(revision), held);
             }
         };
+        invariant!(
+            !has_appended || log::index(revision) <= self.raft.last(),
+            "group-2: the entry that a response waits for is in the log"
+        );
         (self.barriers).after_commit(log::index(revision), has_appended, held, out);
     }
 }

@@ -18,7 +18,7 @@ use ringwood_protocol::topology::Feature;
 use super::super::earliest;
 use super::super::interface::Host;
 use crate::format::{Command, Effects, Stage};
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::log::{
     self, Applied, CopyRecord, Entry, FlushTracker, History, LogWriter, Position, Retention,
     Unflushed,
@@ -251,6 +251,11 @@ impl Storage {
         }
         let (settings, record) = (&self.host.settings, self.log.record());
         self.committed_len -= len;
+        invariant!(
+            entry.index == self.applied.position.index.next()
+                && self.shard.applied() == log::revision(entry.index),
+            "shard-5: a copy applies every entry, in order"
+        );
         self.applied.advance(&entry);
         if entry.index > record.floor.index {
             if self.history.is_empty() {
@@ -419,6 +424,10 @@ impl Storage {
         applied: Applied,
         is_logged: bool,
     ) -> Result<(), Error> {
+        invariant!(
+            self.writing.is_none(),
+            "writer-1: the state is written again only after its previous batch is stored"
+        );
         let (record, index) = (self.log.record(), applied.position.index);
         let mut unflushed_after = record.unflushed.map(|unflushed| unflushed.after);
         let mut write = |batch: &mut Batch| self.shard.write(batch, log::revision(index));

@@ -9,6 +9,7 @@ use ringwood_wire::Encoded;
 
 use super::Server;
 use crate::format::{Effect, Effects, LOAD_PIECE, Progress, Table, piece_key};
+use crate::injected_bugs::invariant;
 use crate::model::Usage;
 use crate::shard::staging::{Staging, TICKET, with_progress};
 
@@ -29,6 +30,10 @@ impl Server<'_> {
         match kind {
             LoadEntry::Base => {}
             LoadEntry::Lock => {
+                invariant!(
+                    self.is_unlocked() && self.turn.tenure.staging.is_none(),
+                    "load-4: a load locks only a shard without unfinished writes"
+                );
                 self.turn.tenure.pacing.begin(TICKET, true);
                 // Without a due time, the piece is never published.
                 self.turn.tenure.staging = Some(Staging::resume(Progress::LOADING));
@@ -49,6 +54,10 @@ impl Server<'_> {
     }
 
     fn unlock(&mut self, mut entry: Effects) -> Effects {
+        invariant!(
+            self.turn.tenure.is_publishing(),
+            "load-2: a load is kept or undone only while it locks the shard"
+        );
         self.turn.tenure.staging = None;
         self.turn.tenure.pacing.end(TICKET);
         entry.delete_row(Table::Staged, piece_key(LOAD_PIECE));

@@ -11,7 +11,7 @@ use ringwood_wire::Encoded;
 use super::Server;
 use crate::commit::{Host, Message, Receipt, Release, Vote};
 use crate::format::{Effects, Origin, Seal, Stage, Table};
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::model::{Condition, Error, Operation, Revision, ShardId, Transaction};
 use crate::shard::deletions::Deletions;
 use crate::shard::interface::{Barrier, Output};
@@ -341,6 +341,10 @@ impl Server<'_> {
     }
 
     pub(super) fn seal(&mut self, children: (ShardId, ShardId)) {
+        invariant!(
+            self.turn.tenure.prepared.is_empty() && self.turn.tenure.staging.is_none(),
+            "split-3: a parent seals without prepared transactions and staged writes"
+        );
         self.close();
         let context = &self.turn.context;
         let seal = Seal {
@@ -356,6 +360,10 @@ impl Server<'_> {
 
     /// Takes the next step towards deleting the rows of a retired shard, if that is due.
     fn release_rows(&mut self, settings: SplitSettings) {
+        invariant!(
+            self.turn.tenure.split.is_closed,
+            "split-8: a shard that serves keys never releases its rows"
+        );
         let (context, state) = (&self.turn.context, &mut self.turn.tenure.split);
         let view = self.turn.state.view(Through::Proposed, ReadTier::Disk);
         let (Some(seal), Some(delay)) = (state.rows.seal, settings.release_after) else {

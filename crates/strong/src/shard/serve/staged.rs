@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::{Run, Server};
 use crate::format::{Effect, Effects, Progress, Table, piece_key};
+use crate::injected_bugs::invariant;
 use crate::model::{Error, Revision, Verdict};
 use crate::shard::draft::Changes;
 use crate::shard::interface::Barrier;
@@ -77,6 +78,10 @@ impl Server<'_> {
 
     /// Reads one of `count` pieces, and appends its effects.
     pub(super) fn publish(&mut self, run: Run, number: u64, count: u64) -> Result<(), Wait> {
+        invariant!(
+            self.turn.state.locks().len() > 0,
+            "staging-2: the shard is locked before a piece is published"
+        );
         let key = piece_key(number);
         let read = self.evaluate(run, |draft| draft.view.row::<Effects>(Table::Staged, &key))?;
         let Some(mut staging) = self.turn.tenure.staging.take() else {

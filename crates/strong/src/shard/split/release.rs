@@ -130,7 +130,10 @@ impl ChunkSearch {
         effects.usage -= usage;
         effects.changes.extend(truncations.chain(self.chunks));
         effects.put_row(Table::Split, Seal::KEY.into(), seal.released().to_row());
-        debug_assert!(!effects.clears(), "watches must be able to pass this entry");
+        debug_assert!(
+            !effects.clears(),
+            "split-8: watches must be able to pass this entry"
+        );
         effects
     }
 }
