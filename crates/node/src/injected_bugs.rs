@@ -126,6 +126,7 @@ thread_local! {
 #[cfg(feature = "plant")]
 pub fn plant(bug: Option<Plant>) {
     PLANTED.set(bug);
+    ringwood_strong::injected_bugs::set_outer_bug(bug.is_some());
 }
 
 #[cfg(feature = "plant")]
@@ -138,6 +139,25 @@ pub(crate) fn is_planted(bug: Plant) -> bool {
 pub(crate) const fn is_planted(_bug: Plant) -> bool {
     false
 }
+
+#[cfg(feature = "plant")]
+pub(crate) fn is_any_planted() -> bool {
+    PLANTED.get().is_some()
+}
+
+#[cfg(not(feature = "plant"))]
+pub(crate) const fn is_any_planted() -> bool {
+    false
+}
+
+/// Asserts a named invariant in debug builds, unless a bug is injected. The tests must detect an
+/// injected bug without assertions, because release builds have none.
+macro_rules! invariant {
+    ($holds:expr, $($message:tt)+) => {
+        debug_assert!($crate::injected_bugs::is_any_planted() || $holds, $($message)+)
+    };
+}
+pub(crate) use invariant;
 
 /// Passes an injected bug on to a topology that was just decoded.
 pub(crate) fn with_planted_bug(topology: Topology) -> Topology {

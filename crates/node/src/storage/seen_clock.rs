@@ -34,6 +34,7 @@ use ringwood_types::{Dot, DotSet, Incarnation, PartitionId, Version};
 
 use super::stored_key::PREFIX_LEN;
 use crate::error::OpenError;
+use crate::injected_bugs::invariant;
 
 const SEEN: &[u8] = b"seen/";
 /// Enough bytes for the encoded clocks of a partition with three replicas.
@@ -140,6 +141,10 @@ impl SeenClock {
 
     /// Replaces the clocks.
     pub(super) fn set_known(&mut self, known: KnownClocks) {
+        invariant!(
+            known.journal_position >= self.known.journal_position,
+            "journal-1: a clock record replaces all earlier journal entries"
+        );
         self.known = known;
         self.minted = 0;
     }
@@ -151,6 +156,10 @@ impl SeenClock {
 
     /// Notes that a journal record lists this partition, whether or not its write succeeds.
     pub(super) fn set_journal_position(&mut self, number: u64) {
+        invariant!(
+            number >= self.known.journal_position,
+            "journal-2: the journal numbers of a partition increase"
+        );
         self.known.journal_position = number;
     }
 

@@ -55,7 +55,7 @@ use super::future_versions::FutureMark;
 use super::max_timestamp::MaxTimestamps;
 use super::seen_clock::SeenClock;
 use crate::error::OpenError;
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use journal::DotJournal;
 
 pub(super) use guard::PartitionGuard;
@@ -158,6 +158,10 @@ impl HighWaterMark {
 
     /// Records that the write of `ticket` carries `mark`.
     fn queue(&mut self, mark: u64, ticket: &Ticket) {
+        invariant!(
+            mark >= self.queued,
+            "mint-3: marks never decrease in the log"
+        );
         self.queued = mark;
         self.pending.get_or_insert_with(|| (mark, ticket.clone()));
     }

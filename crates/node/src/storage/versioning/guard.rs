@@ -11,6 +11,7 @@ use ringwood_lsm::{Batch, Db, Durability, Ticket};
 use ringwood_types::{Dot, Epoch, Hlc, PartitionId, SkewTooLarge, Version};
 
 use super::{COUNTERS_RESERVED, PartitionState, ReplicaState, SHARED, VersionAllocator};
+use crate::injected_bugs::invariant;
 use crate::storage::max_timestamp::Slots;
 use crate::storage::seen_clock::SeenClock;
 
@@ -328,12 +329,20 @@ impl<'a> PartitionGuard<'a> {
         };
         let ticket = db.submit(batch, durability)?;
         for locked in &mut self.locked {
+            invariant!(
+                locked.last >= locked.state.last,
+                "mint-2: counters increase in log order"
+            );
             locked.state.last = locked.last;
             let slots = self.has_declared_keys.then_some(locked.slots);
             locked.state.max_timestamps.raise(slots, self.time_needed);
             if let Some(mark) = locked.moved {
                 locked.state.mark.queue(mark, &ticket);
             }
+            invariant!(
+                locked.last <= locked.state.mark.queued,
+                "mint-1: the log has a mark at or above every assigned counter"
+            );
         }
         if let Some((mark, mut time)) = moving_time {
             time.queue(mark, &ticket);
