@@ -37,6 +37,8 @@ mod random;
 pub mod region;
 pub mod replicas;
 pub mod scheduling;
+#[cfg(feature = "testing")]
+pub mod scripted;
 pub mod streaming;
 pub mod swim;
 pub mod time;

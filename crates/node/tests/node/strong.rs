@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ringwood_env::faulty::{Class, Failure, Fault, FaultPlan};
 use ringwood_node::{Consistency, Durability, NodeError};
+use ringwood_protocol::scripted::Stepped;
 use ringwood_protocol::topology::Command;
 use ringwood_strong::client::{Request, ScanRequest};
 use ringwood_strong::driver::{Driver, Input};
@@ -60,11 +61,11 @@ fn writes_to_many_shards_share_batches_and_frames() {
 fn resting_groups_cost_only_the_heartbeats_between_nodes() {
     let mut world = StrongWorld::new(3, 8);
     world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
-    world.run_for(1000);
+    world.run_millis(1000);
     for host in &mut world.hosts {
         (host.batches, host.frames, host.frame_bytes) = (0, 0, 0);
     }
-    world.run_for(2000);
+    world.run_millis(2000);
     for host in &world.hosts {
         assert_eq!((host.batches, host.frames), (0, 40));
         assert!(host.frame_bytes <= 40 * 52, "{}", host.frame_bytes);
@@ -95,17 +96,17 @@ fn link_1_node_without_a_copy_forwards_each_write_once_although_frames_repeat() 
 fn writes_resume_within_two_seconds_when_a_resting_leader_falls_silent() {
     let (mut world, leader) = resting_shard();
     let (other, start) = ((leader + 1) % 3, world.cluster.now);
-    world.isolated.insert(leader);
+    world.network.isolated.insert(leader);
     let early = world.start(other, put("a", "2"));
-    world.run_for(500);
+    world.run_millis(500);
     // The leader has missed heartbeats, so this write waits for its successor.
     world.call(other, put("b", "3")).unwrap();
     assert!(world.cluster.now.since(start) < Duration::from_secs(2));
     assert_eq!(world.finish(early), Err(Error::OutcomeUnknown));
 
-    world.run_for(2000);
+    world.run_millis(2000);
     assert_eq!(world.call(leader, put("a", "4")), Err(Error::NoLeader));
-    world.isolated.clear();
+    world.network.isolated.clear();
     assert_eq!(value(world.call(leader, get("a"))).unwrap(), "1");
     world.run_until(has_preferred_leaders);
 }
@@ -114,8 +115,8 @@ fn writes_resume_within_two_seconds_when_a_resting_leader_falls_silent() {
 fn write_waits_for_the_successor_of_a_leader_whose_connection_has_ended() {
     let (mut world, leader) = resting_shard();
     let other = (leader + 1) % 3;
-    world.isolated.insert(leader);
-    world.run_for(10);
+    world.network.isolated.insert(leader);
+    world.run_millis(10);
     world.input(other, Input::Disconnected(world.cluster.id(leader)));
     world.call(other, put("a", "2")).unwrap();
 }
@@ -164,7 +165,7 @@ fn outlives_the_engine_of_its_resting_leader() -> bool {
     assert!(written.is_err());
     world.run_until(|world| world.hosts[leader].statuses().is_empty());
     // A request would wake the followers too, so none is sent.
-    world.run_for(3000);
+    world.run_millis(3000);
     world.hosts.iter().any(|host| host.leads() > 0)
 }
 
@@ -225,7 +226,7 @@ fn requests_are_refused_while_reads_wait_for_the_disk() {
         snapshot: false,
     });
     let scans: Vec<_> = (0..40).map(|_| world.start(0, scan.clone())).collect();
-    world.run_for(2100);
+    world.run_millis(2100);
     assert_eq!(world.call(0, put("a", "1")), Err(Error::Overloaded));
 
     for job in world.hosts[0].held_jobs.take().unwrap() {
@@ -246,7 +247,7 @@ fn draining_node_hands_over_all_its_groups_at_once() {
     let took = world.run_until(|world| world.hosts[leader].leads() == 0);
     assert!(took < Duration::from_millis(500), "{took:?}");
     assert!(!world.hosts[leader].drivers().any(Driver::can_hand_over));
-    world.run_for(6000);
+    world.run_millis(6000);
     assert_eq!(world.hosts[leader].leads(), 0);
     assert_eq!(world.hosts.iter().map(Host::leads).sum::<usize>(), 8);
 }

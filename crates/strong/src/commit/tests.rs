@@ -126,12 +126,12 @@ fn list_after_a_repeated_prepare() -> Vec<u8> {
     let mut network = Network::new();
     network.submit(append(&[A, B], 7));
     network.advance(0);
-    let prepare = network.messages[0].clone();
+    let prepare = network.messages.packets[0].clone();
     for _ in 0..4 {
         network.round(1, |_, message| !matches!(message, Message::Resolved { .. }));
     }
     assert_eq!(network.lists()[B.index()], [7]);
-    network.messages.push(prepare);
+    network.messages.packets.push(prepare);
     network.settle();
     network.lists().remove(B.index())
 }

@@ -18,6 +18,7 @@ mod sole;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringwood_protocol::scripted::Stepped;
 
 use crate::model::{
     Error, Event, Expiry, KeyRange, OpResult, Operation, ReadMode, Revision, Transaction,

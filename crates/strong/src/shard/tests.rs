@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_env::FaultyDisk;
 use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions, Options};
+use ringwood_protocol::scripted::{Network, Stepped};
 use ringwood_types::{PartitionCount, Routing};
 use ringwood_wire::Encoded;
 
@@ -46,7 +47,8 @@ struct Replicas {
     log: Vec<Option<Arc<[u8]>>>,
     next_id: RequestId,
     responses: Vec<(RequestId, Response, Barrier)>,
-    messages: Vec<(ShardId, Message)>,
+    /// The messages that this shard has sent to others.
+    network: Network<Message, ShardId>,
     jobs_run: usize,
     /// The jobs that have not run. With `None`, every job runs at once.
     held_jobs: Option<Vec<Job>>,
@@ -89,7 +91,7 @@ impl Replicas {
             log: Vec::new(),
             next_id: 0,
             responses: Vec::new(),
-            messages: Vec::new(),
+            network: Network::default(),
             jobs_run: 0,
             held_jobs: None,
         };
@@ -123,7 +125,7 @@ impl Replicas {
                     result,
                     barrier,
                 } => self.responses.push((id, result, barrier)),
-                Output::Send { to, message, .. } => self.messages.push((to, message)),
+                Output::Send { to, message, .. } => self.network.send(self.id, to, message),
                 Output::Run(job) => self.held_jobs.as_mut().unwrap_or(&mut jobs).push(job),
             }
         }

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringwood_env::SeededRandom;
 use ringwood_env::faulty::{CrashMode, FaultyDisk};
 use ringwood_lsm::{KeyspaceOptions, Options};
 use ringwood_protocol::raft::{Index, Role, Term};
+use ringwood_protocol::scripted::{Network, Stepped};
 use ringwood_protocol::topology::{Command, NewNode, Origin};
 use ringwood_types::{ClusterId, Incarnation, NamespaceId, PartitionCount, Ring};
 
 use super::*;
-
-const STEP_MICROS: u64 = 10_000;
 
 fn node(n: usize) -> NodeId {
     NodeId::new(n as u64 + 1)
@@ -78,7 +78,7 @@ struct World {
     random: SeededRandom,
     now: Time,
     machines: Vec<Machine>,
-    messages: Vec<(usize, usize, Message)>,
+    network: Network<Message>,
     decided: BTreeMap<CommandId, ProposalResult>,
     drop: f64,
     /// The probability that a write completes within one step.
@@ -112,7 +112,7 @@ impl World {
             random,
             now,
             machines,
-            messages: Vec::new(),
+            network: Network::default(),
             decided: BTreeMap::new(),
         }
     }
@@ -129,7 +129,7 @@ impl World {
             match effect {
                 Effect::Send { to, message } => {
                     let to = usize::try_from(to.get()).unwrap() - 1;
-                    self.messages.push((at, to, message));
+                    self.network.send(at, to, message);
                 }
                 Effect::Write { number, ticket } => {
                     self.machines[at].writing.push((number, ticket));
@@ -143,30 +143,6 @@ impl World {
                 Effect::Decided(id, decided) => {
                     self.decided.insert(id, decided);
                 }
-            }
-        }
-    }
-
-    /// Advances the simulation by 10 ms.
-    fn step(&mut self) {
-        self.now = Time::from_micros(self.now.micros() + STEP_MICROS);
-        let mut messages = std::mem::take(&mut self.messages);
-        self.random.shuffle(&mut messages);
-        for (from, to, message) in messages {
-            if !self.random.chance(self.drop) {
-                let from = node(from);
-                self.handle(to, Input::Received { from, message });
-            }
-        }
-        for at in 0..self.machines.len() {
-            let now = self.now;
-            let is_due =
-                |(_, member): &(Db, Metadata)| member.next_deadline().is_some_and(|due| due <= now);
-            if self.machines[at].member.as_ref().is_some_and(is_due) {
-                self.handle(at, Input::Wake);
-            }
-            if self.random.chance(self.written) {
-                self.write(at);
             }
         }
     }
@@ -217,16 +193,6 @@ impl World {
         self.machines.iter().position(leads)
     }
 
-    fn steps_until(&mut self, most: usize, done: impl Fn(&Self) -> bool) {
-        for _ in 0..most {
-            if done(self) {
-                return;
-            }
-            self.step();
-        }
-        panic!("it never comes to be");
-    }
-
     /// Makes every member a voter.
     fn grow(&mut self) {
         for at in 1..self.machines.len() {
@@ -247,8 +213,37 @@ impl World {
                     if let Some(leader) = self.leader() {
                         self.handle(leader, Input::Change(change));
                     }
-                    (0..20).for_each(|_| self.step());
+                    self.run_steps(20);
                 }
+            }
+        }
+    }
+}
+
+impl Stepped for World {
+    const STEP: Duration = Duration::from_millis(10);
+    const STEPS_MAX: usize = 1000;
+
+    fn step(&mut self) {
+        self.now = self.now.after(Self::STEP);
+        let mut packets = self.network.arrivals(self.now);
+        self.random.shuffle(&mut packets);
+        for packet in packets {
+            if !self.random.chance(self.drop) {
+                let from = node(packet.from);
+                let message = packet.message;
+                self.handle(packet.to, Input::Received { from, message });
+            }
+        }
+        for at in 0..self.machines.len() {
+            let now = self.now;
+            let is_due =
+                |(_, member): &(Db, Metadata)| member.next_deadline().is_some_and(|due| due <= now);
+            if self.machines[at].member.as_ref().is_some_and(is_due) {
+                self.handle(at, Input::Wake);
+            }
+            if self.random.chance(self.written) {
+                self.write(at);
             }
         }
     }
@@ -273,9 +268,7 @@ fn metadata_1_and_2_members_agree_despite_crashes() {
             let command = Command::AddNode { node };
             world.handle(at, Input::Propose(Request { id, command }));
             proposed.push((id, NodeId::new(10 + number)));
-            for _ in 0..world.random.index(40) {
-                world.step();
-            }
+            world.run_steps(world.random.index(40));
             if world.random.chance(0.4) {
                 // Prefer a member that loses something in the crash.
                 let busy = |machine: &Machine| !machine.writing.is_empty();
@@ -289,10 +282,10 @@ fn metadata_1_and_2_members_agree_despite_crashes() {
             let (_, member) = world.machines[at].member.as_ref()?;
             Some(member.topology()?.to_snapshot())
         };
-        world.steps_until(2000, |world| {
+        world.run_within(2000, |world| {
             world.leader().is_some() && (1..3).all(|at| topology(world, at) == topology(world, 0))
         });
-        (0..300).for_each(|_| world.step());
+        world.run_steps(300);
         let last = topology(&world, 0).unwrap();
         assert!((1..3).all(|at| topology(&world, at).as_ref() == Some(&last)));
         let last = Topology::from_snapshot(&last).unwrap();
@@ -326,7 +319,7 @@ fn retried_command_is_appended_once() {
         world.propose_a_node(leader);
     }
     assert_eq!(last(&world), before + 1);
-    world.steps_until(500, |world| world.decided.contains_key(&id));
+    world.run_within(500, |world| world.decided.contains_key(&id));
     assert!(matches!(world.decided[&id], ProposalResult::Outcome(Ok(_))));
 }
 
@@ -334,7 +327,7 @@ fn retried_command_is_appended_once() {
 #[test]
 fn member_waits_out_a_write_stall() {
     let mut world = World::new(6, 1);
-    world.steps_until(1000, |world| world.leader().is_some());
+    world.run_until(|world| world.leader().is_some());
     let db = world.machines[0].member.as_ref().unwrap().0.clone();
     let system = db.keyspace("system").unwrap();
     let mut batch = Batch::new();
@@ -345,26 +338,26 @@ fn member_waits_out_a_write_stall() {
         assert!(taken < 100, "writes are never held back");
     }
     let id = world.propose_a_node(0);
-    world.steps_until(1000, |world| world.decided.contains_key(&id));
+    world.run_until(|world| world.decided.contains_key(&id));
     assert!(matches!(world.decided[&id], ProposalResult::Outcome(Ok(_))));
 }
 
 #[test]
 fn member_resumes_without_gaps_after_a_full_disk() {
     let mut world = World::new(6, 1);
-    world.steps_until(1000, |world| world.leader().is_some());
+    world.run_until(|world| world.leader().is_some());
     // An engine that is opened with no free space has no write-ahead log to append to.
     let (now, machine) = (world.now, &mut world.machines[0]);
     machine.disk.crash(CrashMode::LoseAll);
     (machine.member, machine.writing, machine.epoch) = (None, Vec::new(), 0);
     machine.disk.set_capacity(Some(0));
     machine.start(node(0), 1, now);
-    (0..500).for_each(|_| world.step());
+    world.run_steps(500);
     assert_eq!(world.leader(), None, "its vote is not written");
     world.machines[0].disk.set_capacity(None);
-    world.steps_until(1000, |world| world.leader().is_some());
+    world.run_until(|world| world.leader().is_some());
     let id = world.propose_a_node(0);
-    world.steps_until(1000, |world| world.decided.contains_key(&id));
+    world.run_until(|world| world.decided.contains_key(&id));
     let (db, _) = world.machines[0].member.as_ref().unwrap();
     let stored = Metadata::replay(db.keyspace("system").unwrap()).unwrap();
     assert_eq!(stored.unwrap().nodes().count(), 2);
@@ -381,7 +374,7 @@ fn leader_with_a_full_disk_is_replaced() {
     let system = db.keyspace("system").unwrap();
     while system.delete(b"nothing", Durability::Synced).is_ok() {}
     world.propose_a_node(full);
-    world.steps_until(2000, |world| {
+    world.run_within(2000, |world| {
         let role = |at: usize| world.machines[at].member.as_ref().unwrap().1.status().role;
         (0..3).any(|at| at != full && role(at) == Role::Leader)
     });
@@ -423,7 +416,7 @@ fn lagging_member_catches_up_from_a_snapshot() {
     world.machines[2].epoch = 0;
     let now = world.now;
     world.machines[2].start(node(2), 5, now);
-    world.steps_until(3000, |world| {
+    world.run_within(3000, |world| {
         let snapshot = |at: usize| {
             let (_, member) = world.machines[at].member.as_ref()?;
             Some(member.topology()?.to_snapshot())

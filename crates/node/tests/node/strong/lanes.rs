@@ -1,6 +1,7 @@
 //! Tests of the division of groups among lanes. The other tests run several lanes too.
 
 use ringwood_node::Strong;
+use ringwood_protocol::scripted::Stepped;
 use ringwood_strong::client::{Request, Response, WatchRequest};
 use ringwood_strong::model::{KeyRange, Operation, Transaction};
 
@@ -80,11 +81,11 @@ fn watch_receives_the_events_of_all_lanes() {
 #[test]
 fn only_the_first_lane_of_an_idle_node_wakes() {
     let mut world = resting_shards(3);
-    world.run_for(3000);
+    world.run_millis(3000);
     for lane in &mut world.hosts[0].lanes {
         lane.turns = 0;
     }
-    world.run_for(2000);
+    world.run_millis(2000);
     let turns = world.hosts[0].lanes.iter().map(|lane| lane.turns);
     assert_eq!(Vec::from_iter(turns), [20, 0, 0]);
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringwood_protocol::scripted::Stepped;
 use ringwood_strong::client::{Request, Response, ScanRequest, WatchCursor, WatchRequest};
 use ringwood_strong::driver::{Driver, Input};
 use ringwood_strong::model::{Error, KeyRange, Operation, ReadMode, Scan, Transaction};
@@ -31,7 +32,7 @@ fn large_write_is_evaluated_and_decoded_by_jobs_and_causes_no_election() {
     };
     let id = world.start(leader, Request::Transact(large));
     // A read of this length would count as a hung disk.
-    world.run_for(4300);
+    world.run_millis(4300);
     let job = &mut world.hosts[leader].held_jobs.as_mut().unwrap()[0];
     assert!(job.bulk_work().is_some() && job.demote().is_none());
     assert_eq!(value(world.call(follower, get("7"))), None);
@@ -39,10 +40,10 @@ fn large_write_is_evaluated_and_decoded_by_jobs_and_causes_no_election() {
     release_jobs(&mut world, leader);
     world.finish(id).unwrap();
 
-    world.run_for(1500);
+    world.run_millis(1500);
     assert_eq!(world.hosts[follower].statuses()[0].applied, before.applied);
     release_jobs(&mut world, follower);
-    world.run_for(500);
+    world.run_millis(500);
     for status in world.hosts.iter().flat_map(Host::statuses) {
         assert_eq!((status.term, status.usage.keys), (before.term, 4201));
     }
@@ -68,12 +69,12 @@ fn starved_scans_are_no_stalled_disk_and_hold_up_only_other_bulk_reads() {
     world.call(0, put("a", "1")).unwrap();
     world.hosts[0].held_jobs = Some(Vec::new());
     let scans = Vec::from_iter((0..40).map(|_| world.start(0, scan(1000))));
-    world.run_for(50);
+    world.run_millis(50);
     let mut starved = world.hosts[0].held_jobs.take().unwrap();
     for job in &mut starved {
         world.input(0, Input::JobDemoted(job.demote().unwrap()));
     }
-    world.run_for(4100);
+    world.run_millis(4100);
     world.call(0, scan(10)).unwrap();
     assert!(!world.hosts[0].drivers().any(Driver::has_stalled_disk));
     assert_eq!(world.call(0, scan(1000)), Err(Error::Overloaded));
@@ -119,6 +120,6 @@ fn idle_watchers_send_nothing_and_a_write_wakes_only_its_own() {
 
     let ids = start(&mut world, 400);
     world.call(at, put("17-a", "v")).unwrap();
-    world.run_for(200);
+    world.run_millis(200);
     assert!(world.outcomes.keys().eq([&ids[17]]));
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringwood_protocol::scripted::Stepped;
 use ringwood_strong::client::{Request, Response, WatchCursor, WatchPage, WatchRequest};
 use ringwood_strong::driver::{ClientId, Driver, Input};
 use ringwood_strong::model::{KeyRange, NewLease, Operation, ReadMode, Transaction};
@@ -57,7 +58,7 @@ fn elections(world: &StrongWorld) -> u64 {
 fn write_for(world: &mut StrongWorld, seconds: u32) {
     for _ in 0..10 * seconds {
         world.start(0, put("load", "1"));
-        world.run_for(100);
+        world.run_millis(100);
     }
 }
 
@@ -79,7 +80,7 @@ fn watch_and_read_leave_a_follower_whose_disk_hangs() {
         let page = page(&mut world, id);
         assert_eq!(page.events.len(), 1);
         cursor = Some(page.cursor);
-        world.run_for(4000);
+        world.run_millis(4000);
     }
     let mode = ReadMode::Stale {
         max_stale_ms: Some(100),
@@ -95,7 +96,7 @@ fn watch_continues_when_a_full_follower_has_dropped_its_history() {
     let follower = (leader + 1) % 3;
     let cursor = present_cursor(&mut world, follower);
     world.call(leader, put("a", "2")).unwrap();
-    world.run_for(1000);
+    world.run_millis(1000);
     world.fill_disk(follower);
     world.run_until(|world| {
         let status = &world.hosts[follower].statuses()[0];
@@ -118,7 +119,7 @@ fn requests_leave_a_replica_whose_reads_hang() {
         let sick = (leader + offset) % 3;
         let cursor = present_cursor(&mut world, sick);
         world.call(leader, put("a", "2")).unwrap();
-        world.run_for(100);
+        world.run_millis(100);
         world.hosts[sick].held_jobs = Some(Vec::new());
         for millis in [4500, 50] {
             let id = watch(&mut world, sick, cursor.clone());
@@ -141,7 +142,7 @@ fn new_leader_reads_its_leases_in_a_job() {
         world.finish(id).unwrap();
     }
     // Wait until the rows are stored, so that the restart does not replay them into memory.
-    world.run_for(1000);
+    world.run_millis(1000);
     world.node(0).engine().flush().unwrap();
     world.restart(0);
     world.hosts[0].held_jobs = Some(Vec::new());
@@ -165,21 +166,21 @@ fn follower_and_node_without_a_copy_reach_the_leader_around_a_cut_link() {
         let node = (0..4).find(fits).unwrap();
         let (there, back) = ((node, leader), (leader, node));
         for cut in [&[there][..], &[back], &[there, back]] {
-            world.cut.extend(cut);
+            world.network.cut.extend(cut);
             assert_served_within(&mut world, node, get("a"), 2000);
             let cursor = present_cursor(&mut world, node);
             for _ in 0..20 {
                 assert_served_within(&mut world, node, put("a", "2"), 100);
-                world.run_for(250);
+                world.run_millis(250);
             }
             let id = watch(&mut world, node, cursor);
             assert_eq!(page(&mut world, id).events.len(), 20);
             assert_eq!(cut_links(&world), cut.len());
-            world.cut.clear();
-            world.run_for(300);
+            world.network.cut.clear();
+            world.run_millis(300);
             assert_eq!(cut_links(&world), 0);
             // A node without a copy loses interest in the leader, so the next case starts cold.
-            world.run_for(13_000);
+            world.run_millis(13_000);
             assert_eq!(world.hosts[node].has_timer(), has_copy);
         }
     }
@@ -191,14 +192,14 @@ fn transaction_commits_between_leaders_whose_link_is_cut() {
     let mut world = StrongWorld::new(3, 8);
     world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
     let before = elections(&world);
-    world.cut.extend([(0, 1), (1, 0)]);
-    world.run_for(2000);
+    world.network.cut.extend([(0, 1), (1, 0)]);
+    world.run_millis(2000);
     for at in 0..3 {
         let write = |n| Operation::put(format!("key{at}-{n}").into(), "v".into());
         let mut transaction = Transaction::of(write(0));
         transaction.then.extend((1..40).map(write));
         assert_served_within(&mut world, at, Request::Transact(transaction), 500);
-        world.run_for(4000);
+        world.run_millis(4000);
     }
     assert_eq!(elections(&world), before);
 }
@@ -210,10 +211,10 @@ fn detour_moves_when_its_third_node_fails() {
     let leader = world.leader();
     let is_outside = |host: &Host| host.statuses().is_empty();
     let node = world.hosts.iter().position(is_outside).unwrap();
-    world.cut.extend([(node, leader), (leader, node)]);
+    world.network.cut.extend([(node, leader), (leader, node)]);
     world.call(node, get("a")).unwrap();
     for third in (0..4).filter(|&at| at != leader && at != node) {
-        world.isolated = [third].into();
+        world.network.isolated = [third].into();
         assert_served_within(&mut world, node, get("a"), 3000);
     }
 }
@@ -240,7 +241,7 @@ fn slow_leader_hands_over_once_and_returns_when_its_disk_recovers() {
     write_for(&mut world, 5);
     assert_eq!(world.hosts[leader].leads(), 0);
     write_for(&mut world, 10);
-    world.run_for(20_000);
+    world.run_millis(20_000);
     assert_eq!(elections(&world), before + 1);
     world.hosts[leader].sync_time = Duration::ZERO;
     world.run_until(has_preferred_leaders);
@@ -261,7 +262,7 @@ fn leader_stays_if_no_majority_is_much_faster() {
             world.hosts[(leader + offset) % 3].sync_time = Duration::from_millis(millis);
         }
         write_for(&mut world, 10);
-        world.run_for(10_000);
+        world.run_millis(10_000);
         assert_eq!(world.hosts[leader].leads(), 1, "{millis:?}");
         assert_eq!(elections(&world), before, "{millis:?}");
     }
@@ -274,7 +275,7 @@ fn election_ends_although_all_syncs_are_slow() {
     for host in &mut world.hosts {
         host.sync_time = SLOW_SYNC;
     }
-    world.isolated.insert(leader);
+    world.network.isolated.insert(leader);
     world.run_until(|world| elections(world) > before);
     world.call((leader + 1) % 3, put("a", "2")).unwrap();
 }

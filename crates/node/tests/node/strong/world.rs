@@ -1,6 +1,6 @@
 //! A test harness that adds the drivers of strong namespaces to a cluster of control planes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_env::{Random, SeededRandom};
@@ -8,6 +8,7 @@ use ringwood_lsm::{Batch, Durability, Ticket};
 use ringwood_node::{ClusterInput, Mode, Node, Policy, Strong};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Role;
+use ringwood_protocol::scripted::{Network, Stepped};
 use ringwood_protocol::topology::AutoRebalance;
 use ringwood_strong::client::{Outcome, Request, Response};
 use ringwood_strong::driver::{ClientId, Driver, Effect, Input, Job, Settings, lane_of};
@@ -53,10 +54,8 @@ pub(super) struct Host {
 pub(super) struct StrongWorld {
     pub(super) cluster: World,
     pub(super) hosts: Vec<Host>,
-    /// The machines whose frames are lost, in both directions.
-    pub(super) isolated: BTreeSet<usize>,
-    /// The senders and receivers between which frames are lost.
-    pub(super) cut: BTreeSet<(usize, usize)>,
+    /// Carries the frames of the drivers. Its faults do not affect the control planes.
+    pub(super) network: Network<Frame>,
     /// How many times each frame is delivered.
     pub(super) copies: usize,
     pub(super) outcomes: BTreeMap<ClientId, Outcome>,
@@ -176,8 +175,7 @@ impl StrongWorld {
         let mut world = Self {
             hosts: hosts.collect(),
             cluster,
-            isolated: BTreeSet::new(),
-            cut: BTreeSet::new(),
+            network: Network::default(),
             copies: 1,
             outcomes: BTreeMap::new(),
             in_transit: Vec::new(),
@@ -254,45 +252,6 @@ impl StrongWorld {
         self.finish(id)
     }
 
-    /// Runs until `is_done`, and returns the simulated time that this took.
-    pub(super) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Duration {
-        let start = self.cluster.now;
-        while !is_done(self) {
-            assert!(self.cluster.now.since(start).as_secs() < 30, "timed out");
-            self.step();
-        }
-        self.cluster.now.since(start)
-    }
-
-    pub(super) fn run_for(&mut self, millis: u64) {
-        let end = self.cluster.now.after(Duration::from_millis(millis));
-        self.run_until(|world| world.cluster.now >= end);
-    }
-
-    fn step(&mut self) {
-        self.cluster.step();
-        let mut frames = std::mem::take(&mut self.in_transit);
-        for at in 0..self.hosts.len() {
-            if self.cluster.machines[at].up.is_some() {
-                for lane in 0..self.hosts[at].lanes.len() {
-                    self.turn(at, lane, &mut frames);
-                }
-            }
-        }
-        frames.retain(|(_, frame)| self.cluster.node_of(frame.to).is_some());
-        for (sender, Frame { to, kind, payload }) in frames {
-            let (from, to) = (self.cluster.id(sender), self.cluster.machine(to));
-            let is_lost = self.isolated.contains(&sender)
-                || self.isolated.contains(&to)
-                || self.cut.contains(&(sender, to));
-            for _ in 0..if is_lost { 0 } else { self.copies } {
-                let receiver = self.hosts[to].lanes[0].strong.receiver();
-                let passed = receiver.receive(from, kind, payload.clone());
-                self.in_transit.extend(passed.map(|frame| (to, frame)));
-            }
-        }
-    }
-
     /// Runs one turn of a driver, if it has a reason for one.
     fn turn(&mut self, at: usize, lane: usize, frames: &mut Vec<(usize, Frame)>) {
         let (host, time) = (&mut self.hosts[at], self.cluster.now);
@@ -348,6 +307,38 @@ impl StrongWorld {
                     };
                     self.cluster.handle(at, propose);
                 }
+            }
+        }
+    }
+}
+
+impl Stepped for StrongWorld {
+    const STEP: Duration = Duration::from_millis(5);
+    const STEPS_MAX: usize = 6000;
+
+    fn step(&mut self) {
+        self.cluster.step();
+        let mut frames = std::mem::take(&mut self.in_transit);
+        for at in 0..self.hosts.len() {
+            if self.cluster.machines[at].up.is_some() {
+                for lane in 0..self.hosts[at].lanes.len() {
+                    self.turn(at, lane, &mut frames);
+                }
+            }
+        }
+        for (from, frame) in frames {
+            if self.cluster.node_of(frame.to).is_some() {
+                let to = self.cluster.machine(frame.to);
+                self.network.send(from, to, frame);
+            }
+        }
+        for packet in self.network.arrivals(self.cluster.now) {
+            let from = self.cluster.id(packet.from);
+            let Frame { kind, payload, .. } = packet.message;
+            for _ in 0..self.copies {
+                let receiver = self.hosts[packet.to].lanes[0].strong.receiver();
+                let passed = receiver.receive(from, kind, payload.clone());
+                self.in_transit.extend(passed.map(|one| (packet.to, one)));
             }
         }
     }

@@ -37,11 +37,11 @@ fn majority_1_preferred_leader_that_restarts_a_day_ahead_deletes_nothing() {
     let (mut world, fast) = resting_shard();
     world.call(fast, put_for_an_hour("old")).unwrap();
     world.call(fast, increment_once()).unwrap();
-    world.run_for(3000);
+    world.run_millis(3000);
     world.cluster.machines[(fast + 1) % 3].up = None;
     world.cluster.machines[fast].clock.set_wall(START + DAY_MS);
     world.restart(fast);
-    world.run_for(15_000);
+    world.run_millis(15_000);
     assert!(value(world.call(fast, get("old"))).is_some());
     world.call(fast, increment_once()).unwrap();
     assert_eq!(value(world.call(fast, get("count"))).unwrap(), "1");
@@ -75,12 +75,12 @@ fn majority_1_2_keys_outlive_a_dispute_and_expire_once_the_third_node_decides_it
             machine.clock.set_wall(START + wall);
         }
         (0..2).for_each(|at| world.restart(at));
-        world.run_for(8000);
+        world.run_millis(8000);
         world.call(0, put_for_an_hour("new")).unwrap();
         world.call(0, increment_once()).unwrap();
 
         world.restart(2);
-        world.run_for(15_000);
+        world.run_millis(15_000);
         world.call(0, increment_once()).unwrap();
         assert_eq!(value(world.call(0, get("count"))).unwrap(), "1");
         pass(&world, HOUR_MS - 10_000);

@@ -90,14 +90,15 @@ fn run(seed: u64) -> Network {
             );
             leader.request(now, caller, transaction, now.monotonic.after(TIMEOUT));
         }
-        if !network.messages.is_empty() && random.chance(0.7) {
-            let position = random.index(network.messages.len());
-            let (to, message) = match random.chance(repeats) {
-                true => network.messages[position].clone(),
-                false => network.messages.swap_remove(position),
+        let packets = &mut network.messages.packets;
+        if !packets.is_empty() && random.chance(0.7) {
+            let position = random.index(packets.len());
+            let packet = match random.chance(repeats) {
+                true => packets[position].clone(),
+                false => packets.swap_remove(position),
             };
             if !random.chance(0.04) {
-                pick_leader(&mut network, &random, to, stale).receive(now, message);
+                pick_leader(&mut network, &random, packet.to, stale).receive(now, packet.message);
             }
         }
     }

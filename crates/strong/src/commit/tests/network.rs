@@ -1,9 +1,8 @@
 //! The leaders of four shards, the messages between them, and the requests of clients.
 
-use std::mem;
 use std::time::Duration;
 
-use ringwood_protocol::Time;
+use ringwood_protocol::{Time, scripted};
 
 use crate::commit::{Message, home_shard};
 use crate::model::{Now, ShardId, Transaction};
@@ -24,7 +23,7 @@ pub(super) struct Network {
     pub(super) now: Now,
     /// All leaders that each shard has had. The last is the present one.
     pub(super) leaders: Vec<Vec<Leader>>,
-    pub(super) messages: Vec<(ShardId, Message)>,
+    pub(super) messages: scripted::Network<Message, ShardId>,
     pub(super) requests: Vec<Request>,
 }
 
@@ -35,7 +34,7 @@ impl Network {
         Self {
             now,
             leaders: sharding().shards().map(first).collect(),
-            messages: Vec::new(),
+            messages: scripted::Network::default(),
             requests: Vec::new(),
         }
     }
@@ -80,13 +79,13 @@ impl Network {
     pub(super) fn advance(&mut self, millis: u64) {
         self.now.wall += millis;
         self.now.monotonic = self.now.monotonic.after(Duration::from_millis(millis));
-        for leaders in &mut self.leaders {
+        for (from, leaders) in sharding().shards().zip(&mut self.leaders) {
             let present = leaders.len() - 1;
             for (term, leader) in leaders.iter_mut().enumerate() {
                 leader.wake(self.now);
                 for output in leader.release(term < present) {
                     match output {
-                        Output::Send(to, message) => self.messages.push((to, message)),
+                        Output::Send(to, message) => self.messages.send(from, to, message),
                         Output::Answer(caller, answer) => {
                             (self.requests[caller].answers).push((self.now.monotonic, answer));
                         }
@@ -104,9 +103,9 @@ impl Network {
         }
         self.advance(millis);
         let now = self.now;
-        for (to, message) in mem::take(&mut self.messages) {
-            if filter(to, &message) {
-                self.leader(to).receive(now, message);
+        for packet in self.messages.arrivals(now.monotonic) {
+            if filter(packet.to, &packet.message) {
+                self.leader(packet.to).receive(now, packet.message);
             }
         }
     }

@@ -9,6 +9,7 @@ use ringwood_env::{CrashMode, FaultyDisk, SeededRandom};
 use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions, Options};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Role;
+use ringwood_protocol::scripted::{Network, Packet, Stepped};
 use ringwood_protocol::topology::{self, Command, Generation, GroupId, GroupMember, ShardTable};
 use ringwood_types::{
     Epoch, Incarnation, NamespaceId, NodeId, PartitionCount, PartitionId, Routing,
@@ -24,8 +25,6 @@ use crate::log::{LOG_KEYSPACE, Store};
 use crate::model::{Now, Sharding};
 use crate::shard::{RequestId, ShardRequest};
 
-const STEP: Duration = Duration::from_millis(10);
-
 pub(super) struct Cluster {
     pub(super) random: SeededRandom,
     pub(super) settings: Settings,
@@ -40,12 +39,10 @@ pub(super) struct Cluster {
     pub(super) wan_delay: Duration,
     /// The further delay of an append on the bulk link.
     pub(super) bulk_delay: Duration,
-    /// The nodes that can neither send nor receive.
-    pub(super) isolated: BTreeSet<usize>,
     pub(super) messages_sent: usize,
     pub(super) responses: BTreeMap<RequestId, Response>,
-    /// The encoded messages in flight, with their time of arrival and their sender.
-    pub(super) network: Vec<(Time, usize, Vec<u8>)>,
+    /// Carries encoded messages.
+    pub(super) network: Network<Vec<u8>>,
     /// When each node was last running and not isolated.
     seen: Vec<Time>,
     last_id: u64,
@@ -173,10 +170,9 @@ impl Cluster {
             noise: 0.0,
             wan_delay: Duration::ZERO,
             bulk_delay: Duration::ZERO,
-            isolated: BTreeSet::new(),
             messages_sent: 0,
             responses: BTreeMap::new(),
-            network: Vec::new(),
+            network: Network::default(),
             seen: vec![Time::ZERO; count],
             last_id: 0,
         };
@@ -344,7 +340,7 @@ impl Cluster {
                 "two responses"
             );
         }
-        if self.isolated.contains(&node) {
+        if self.network.isolated.contains(&node) {
             return;
         }
         out.reports
@@ -356,11 +352,14 @@ impl Cluster {
             short.chain(out.bulk_messages.into_iter().map(|one| (one, bulk_sent_at)))
         {
             self.messages_sent += 1;
+            let to = usize::try_from(message.to().get()).unwrap();
             let noisy = || self.random.chance(self.noise);
             for _ in 0..usize::from(!noisy()) + usize::from(noisy()) {
-                let is_remote = (node < 3) != (message.to().get() < 3);
-                let delay = STEP * u32::from(noisy()) * 15 + self.wan_delay * u32::from(is_remote);
-                (self.network).push((sent_at.after(delay), node, message.to_vec()));
+                let is_remote = (node < 3) != (to < 3);
+                let delay =
+                    Self::STEP * u32::from(noisy()) * 15 + self.wan_delay * u32::from(is_remote);
+                self.network
+                    .send_for(sent_at.after(delay), node, to, message.to_vec());
             }
         }
     }
@@ -397,7 +396,7 @@ impl Cluster {
     }
 
     pub(super) fn present_leader(&self) -> Option<usize> {
-        let reachable = (0..self.nodes.len()).filter(|node| !self.isolated.contains(node));
+        let reachable = (0..self.nodes.len()).filter(|node| !self.network.isolated.contains(node));
         let statuses = reachable.map(|node| (node, self.status(node)));
         let leaders = statuses.filter(|(_, status)| status.role == Some(Role::Leader));
         let best = leaders.max_by_key(|(_, status)| (status.generation, status.term));
@@ -438,48 +437,13 @@ impl Cluster {
         );
     }
 
-    #[track_caller]
-    pub(super) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) {
-        let end = self.now.after(60 * SECOND);
-        while !is_done(self) {
-            let statuses = || Vec::from_iter((0..self.nodes.len()).map(|node| self.status(node)));
-            assert!(self.now < end, "stuck: {:?}", statuses());
-            self.step();
-        }
-    }
-
-    pub(super) fn run_for(&mut self, time: Duration) {
-        let end = self.now.after(time);
-        while self.now < end {
-            self.step();
-        }
-    }
-
-    pub(super) fn step(&mut self) {
-        self.now = self.now.after(STEP);
-        let now = self.now;
-        for (_, from, bytes) in Vec::from_iter(self.network.extract_if(.., |one| one.0 <= now)) {
-            self.deliver(from, &bytes);
-        }
-        for node in 0..self.nodes.len() {
-            if self.nodes[node].process.is_some() {
-                if !self.isolated.contains(&node) {
-                    self.seen[node] = now;
-                }
-                self.notice_peers(node);
-                self.turn(node);
-            }
-        }
-    }
-
-    /// Passes an encoded message to its receiver, unless that node is isolated.
-    pub(super) fn deliver(&mut self, from: usize, bytes: &[u8]) {
-        let message = GroupMessage::decode(bytes).unwrap();
-        let from = NodeId::new(from as u64);
-        let to = usize::try_from(message.to().get()).unwrap();
-        if !self.isolated.contains(&to) {
-            self.with(to, |group, now, out| group.receive(now, from, message, out));
-        }
+    /// Passes a packet to its receiver.
+    pub(super) fn deliver(&mut self, packet: &Packet<Vec<u8>>) {
+        let message = GroupMessage::decode(&packet.message).unwrap();
+        let from = NodeId::new(packet.from as u64);
+        self.with(packet.to, |group, now, out| {
+            group.receive(now, from, message, out)
+        });
     }
 
     fn notice_peers(&mut self, node: usize) {
@@ -500,7 +464,7 @@ impl Cluster {
 
     fn turn(&mut self, node: usize) {
         let (version, is_stalled) = (self.metadata.version, self.nodes[node].is_stalled);
-        let is_informed = !is_stalled && !self.isolated.contains(&node);
+        let is_informed = !is_stalled && !self.network.isolated.contains(&node);
         if is_informed && mem::replace(&mut self.process_mut(node).version, version) != version {
             let config = Config {
                 me: self.nodes[node].member,
@@ -539,6 +503,32 @@ impl Cluster {
 
     pub(super) fn process_mut(&mut self, node: usize) -> &mut Process {
         self.nodes[node].process.as_mut().unwrap()
+    }
+}
+
+impl Stepped for Cluster {
+    const STEP: Duration = Duration::from_millis(10);
+    const STEPS_MAX: usize = 6000;
+
+    fn step(&mut self) {
+        self.now = self.now.after(Self::STEP);
+        for packet in self.network.arrivals(self.now) {
+            self.deliver(&packet);
+        }
+        for node in 0..self.nodes.len() {
+            if self.nodes[node].process.is_some() {
+                if !self.network.isolated.contains(&node) {
+                    self.seen[node] = self.now;
+                }
+                self.notice_peers(node);
+                self.turn(node);
+            }
+        }
+    }
+
+    fn describe(&self) -> String {
+        let statuses = (0..self.nodes.len()).map(|node| self.status(node));
+        format!("{:?}", Vec::from_iter(statuses))
     }
 }
 

@@ -99,7 +99,7 @@ fn inject_fault(cluster: &mut Cluster) {
     let group = cluster.metadata.group();
     match cluster.random.below(7) {
         0 => cluster.crash(node),
-        1 => drop(cluster.isolated.insert(node)),
+        1 => drop(cluster.network.isolated.insert(node)),
         2 => cluster.nodes[node].is_stalled = true,
         3 => {
             let mut nodes = Vec::from_iter(0..NODES);
@@ -113,7 +113,7 @@ fn inject_fault(cluster: &mut Cluster) {
 }
 
 fn heal(cluster: &mut Cluster) {
-    cluster.isolated.clear();
+    cluster.network.isolated.clear();
     for node in 0..NODES {
         cluster.nodes[node].is_stalled = false;
         if cluster.nodes[node].process.is_none() {

@@ -43,14 +43,14 @@ fn write_does_not_wait_for_learners_and_reaches_their_watches() {
 #[test]
 fn learner_that_is_cut_off_serves_only_stale_reads() {
     let mut cluster = two_regions();
-    cluster.isolated.extend(US);
+    cluster.network.isolated.extend(US);
     cluster.run_for(3 * SECOND);
     revision_of(cluster.call_leader(put("k", "new")));
     assert_eq!(value_of(cluster.call(3, get("k", ANY_AGE))).unwrap(), "old");
     for request in [get("k", ReadMode::Follower), put("k", "lost")] {
         assert_eq!(cluster.call(3, request), Err(Error::NotLeader));
     }
-    cluster.isolated.clear();
+    cluster.network.isolated.clear();
     cluster.converge();
     let read = cluster.call(3, get("k", ReadMode::Follower));
     assert_eq!(value_of(read).unwrap(), "new");
@@ -80,11 +80,11 @@ fn switchover_under_constant_load_loses_no_write() {
 #[test]
 fn failover_continues_from_a_learner_and_the_old_home_drops_its_tail() {
     let mut cluster = two_regions();
-    cluster.isolated.extend(US);
+    cluster.network.isolated.extend(US);
     let lost = revision_of(cluster.call_leader(put("k", "lost")));
     EU.into_iter().for_each(|node| cluster.crash(node));
-    cluster.network.clear();
-    cluster.isolated.clear();
+    cluster.network.packets.clear();
+    cluster.network.isolated.clear();
     cluster.found(Generation::new(1), &[4]);
     cluster.set_home(&US);
     cluster.converge();

@@ -117,14 +117,8 @@ fn large_entry_on_a_slow_link_is_sent_once_and_delays_no_read_or_heartbeat() {
         None
     );
     assert!(cluster.responses.is_empty());
-    assert_eq!(
-        cluster
-            .network
-            .iter()
-            .filter(|one| one.2.len() > 8000)
-            .count(),
-        2
-    );
+    let packets = cluster.network.packets.iter();
+    assert_eq!(packets.filter(|one| one.message.len() > 8000).count(), 2);
     for write in writes {
         revision_of(cluster.wait_for(write));
     }

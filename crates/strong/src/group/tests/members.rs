@@ -77,11 +77,11 @@ pub(super) fn snapshot_1_a_restart_discards_a_half_filled_slot() {
 #[test]
 pub(super) fn group_3_a_wiped_node_does_not_vote_for_a_copy_that_lacks_a_write() {
     let mut cluster = filled(4, 3, 3);
-    cluster.isolated.insert(2);
+    cluster.network.isolated.insert(2);
     revision_of(cluster.call(0, put("a", "1")));
     cluster.crash(0);
     cluster.wipe(1);
-    cluster.isolated.clear();
+    cluster.network.isolated.clear();
     cluster.run_for(4 * SECOND);
     assert_eq!(cluster.present_leader(), None);
     cluster.start(0);
@@ -121,16 +121,16 @@ fn a_forced_generation_does_not_confirm_the_old_leader() {
 pub(super) fn a_node_of_a_forced_generation_does_not_respond_to_the_old_leader() {
     let mut cluster = filled(8, 3, 3);
     cluster.nodes[0].is_stalled = true;
-    cluster.isolated.insert(0);
+    cluster.network.isolated.insert(0);
     cluster.found(Generation::new(1), &[2]);
     cluster.run_for(SECOND / 10);
-    cluster.network.clear();
-    cluster.isolated.clear();
+    cluster.network.packets.clear();
+    cluster.network.isolated.clear();
     cluster.send(0, get("a", ReadMode::Leader));
     let mut senders = BTreeSet::new();
     for _ in 0..100 {
         cluster.step();
-        senders.extend(cluster.network.iter().map(|&(_, from, _)| from));
+        senders.extend(cluster.network.packets.iter().map(|packet| packet.from));
     }
     assert_eq!(senders, BTreeSet::from([0]));
 }
@@ -218,7 +218,7 @@ fn a_copy_with_a_gap_in_its_log_is_replaced_and_counts_as_damaged_until_it_votes
 fn copy_check_waits_for_an_isolated_member_that_the_caller_does_not_know() {
     let mut cluster = filled(9, 3, 3);
     let leader = cluster.leader();
-    cluster.isolated.insert((leader + 1) % 3);
+    cluster.network.isolated.insert((leader + 1) % 3);
     let (key, time) = ("big".into(), 1);
     let revision = revision_of(cluster.call_leader(transact(Operation::Fence { key, time })));
     let is_complete = |cluster: &mut Cluster| {
@@ -232,7 +232,7 @@ fn copy_check_waits_for_an_isolated_member_that_the_caller_does_not_know() {
         check.is_complete()
     };
     assert!(!is_complete(&mut cluster));
-    cluster.isolated.clear();
+    cluster.network.isolated.clear();
     cluster.converge();
     assert!(is_complete(&mut cluster));
 }
@@ -248,19 +248,21 @@ fn sending_snapshot(protocol: u16) -> Cluster {
 
 /// Returns the positions of the chunks among the messages in flight.
 fn chunks_in_flight(cluster: &Cluster) -> Vec<usize> {
+    let packets = &cluster.network.packets;
     let is_chunk = |&at: &usize| {
-        GroupMessage::decode(&cluster.network[at].2)
+        GroupMessage::decode(&packets[at].message)
             .unwrap()
             .is_bulk()
     };
-    (0..cluster.network.len()).filter(is_chunk).collect()
+    (0..packets.len()).filter(is_chunk).collect()
 }
 
 #[test]
 pub(super) fn snapshot_1_chunks_in_flight_are_stored_in_order_despite_a_loss() {
     let mut cluster = sending_snapshot(10);
     cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 4);
-    cluster.network.remove(chunks_in_flight(&cluster)[0]);
+    let first = chunks_in_flight(&cluster)[0];
+    cluster.network.packets.remove(first);
     cluster.converge();
 }
 
@@ -276,7 +278,7 @@ fn snapshot_has_one_chunk_in_flight_until_every_member_accepts_more() {
 fn snapshot_needs_one_timeout_after_the_loss_of_all_chunks_in_flight() {
     let mut cluster = sending_snapshot(10);
     cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 4);
-    cluster.network.clear();
+    cluster.network.packets.clear();
     cluster.run_for(7 * SECOND / 2);
     assert_eq!(cluster.status(3).state, CopyState::Running);
 }
@@ -309,10 +311,8 @@ pub(super) fn snapshot_1_rows_are_compressed_and_ingested_once_every_member_supp
         let mut cluster = sending_snapshot(protocol);
         cluster.process(3).host.set_protocol(protocol);
         cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 2);
-        assert_eq!(
-            cluster.network[chunks_in_flight(&cluster)[0]].2.len() < 500,
-            is_bulk
-        );
+        let first = &cluster.network.packets[chunks_in_flight(&cluster)[0]];
+        assert_eq!(first.message.len() < 500, is_bulk);
         cluster.converge();
         assert_eq!(
             cluster.process(3).store.db.statistics().ingested_bytes > 0,
@@ -343,7 +343,7 @@ fn snapshot_waits_for_each_slow_job_of_its_receiver_and_keeps_the_leader() {
 #[test]
 fn snapshot_that_is_abandoned_during_any_job_leaves_no_row_and_no_file() {
     for (mut cluster, jobs) in (0..).map_while(loading_snapshot) {
-        cluster.isolated.insert(3);
+        cluster.network.isolated.insert(3);
         cluster.run_until(|cluster| cluster.process(3).store.copies().unwrap().is_empty());
         finish_jobs(&mut cluster, jobs);
         let store = &cluster.process(3).store;

@@ -67,11 +67,11 @@ fn group_2_a_deposed_leader_confirms_no_read_and_reports_a_lost_write() {
     let mut cluster = started(3);
     revision_of(cluster.call(0, put("a", "old")));
     cluster.run_for(SECOND / 10);
-    cluster.isolated.insert(0);
+    cluster.network.isolated.insert(0);
     let read = cluster.send(0, get("a", ReadMode::Leader));
     let write = cluster.send(0, put("b", "lost"));
     revision_of(cluster.call_leader(put("a", "new")));
-    cluster.isolated.clear();
+    cluster.network.isolated.clear();
     assert_eq!(cluster.wait_for(read), Err(Error::NotLeader));
     assert_eq!(cluster.wait_for(write), Err(Error::NotLeader));
     cluster.converge();
@@ -84,7 +84,7 @@ fn group_2_a_deposed_leader_confirms_no_read_and_reports_a_lost_write() {
 #[test]
 fn a_write_whose_fate_stays_hidden_has_an_unknown_outcome() {
     let mut cluster = started(4);
-    cluster.isolated.insert(0);
+    cluster.network.isolated.insert(0);
     assert_eq!(cluster.call(0, put("a", "1")), Err(Error::OutcomeUnknown));
 }
 
@@ -112,7 +112,7 @@ fn a_follower_serves_reads_only_as_stale_as_they_allow() {
     let future = read(&mut cluster, stale(None, Revision::new(first.get() + 100)));
     assert!(matches!(future, Err(Error::FutureRevision { .. })));
 
-    cluster.isolated.insert(1);
+    cluster.network.isolated.insert(1);
     let second = revision_of(cluster.call(0, put("a", "2")));
     let recent = stale(Some(500), first);
     assert_eq!(value_of(read(&mut cluster, recent)).unwrap(), "1");
@@ -138,16 +138,14 @@ pub(super) fn a_late_read_index_does_not_make_a_follower_fresh() {
     cluster.run_for(SECOND / 20);
     let read = cluster.send(1, get("a", ReadMode::Follower));
     // The request, the heartbeats and their responses take one step each.
-    (0..4).for_each(|_| cluster.step());
-    let late = std::mem::take(&mut cluster.network);
-    cluster.isolated.insert(1);
+    cluster.run_steps(4);
+    let late = std::mem::take(&mut cluster.network.packets);
+    cluster.network.isolated.insert(1);
     revision_of(cluster.call(0, put("a", "new")));
     cluster.run_for(SECOND / 4);
-    cluster.isolated.clear();
-    for (_, from, bytes) in late {
-        cluster.deliver(from, &bytes);
-    }
-    cluster.isolated.insert(1);
+    cluster.network.isolated.clear();
+    late.iter().for_each(|packet| cluster.deliver(packet));
+    cluster.network.isolated.insert(1);
     assert_eq!(value_of(cluster.wait_for(read)).unwrap(), "old");
     let recent = get("a", stale(Some(200), Revision::NONE));
     assert_eq!(cluster.call(1, recent), Err(Error::NotLeader));
@@ -158,7 +156,7 @@ fn a_follower_repeats_a_lost_request_for_the_read_index() {
     let mut cluster = started(11);
     let read = cluster.send(1, get("a", ReadMode::Follower));
     cluster.step();
-    cluster.network.clear();
+    cluster.network.packets.clear();
     assert_eq!(value_of(cluster.wait_for(read)), None);
 }
 
@@ -241,7 +239,7 @@ fn group_6_a_poll_waits_for_events_and_pages_through_a_backlog() {
     );
 
     let poll = cluster.send(2, events_after(cursor, 9000));
-    cluster.isolated.insert(2);
+    cluster.network.isolated.insert(2);
     assert_eq!(cluster.wait_for(poll), Err(Error::NotLeader));
 }
 
@@ -275,11 +273,11 @@ fn a_follower_that_has_the_dropped_entries_catches_up_without_a_snapshot() {
     cluster.start(2);
     // The follower stores the entry, but loses its acknowledgement and its commit index.
     cluster.run_until(|cluster| cluster.status(2).last == revision);
-    cluster.isolated.insert(2);
+    cluster.network.isolated.insert(2);
     cluster.step();
     cluster.crash(2);
     cluster.run_until(|cluster| cluster.status(0).floor == revision);
-    cluster.isolated.clear();
+    cluster.network.isolated.clear();
     cluster.start(2);
     let before = cluster.process(2).store.copies().unwrap().remove(0);
     assert!(before.applied.position.index < before.last.index);

@@ -42,7 +42,7 @@ impl Pair {
     }
 
     pub(super) fn exchange(&mut self) {
-        while !self.home.messages.is_empty() || !self.other.messages.is_empty() {
+        while !self.home.network.packets.is_empty() || !self.other.network.packets.is_empty() {
             deliver(&mut self.home, &mut self.other);
             deliver(&mut self.other, &mut self.home);
         }
@@ -51,10 +51,10 @@ impl Pair {
 
 fn deliver(from: &mut Replicas, to: &mut Replicas) {
     from.commit();
-    for (shard, message) in std::mem::take(&mut from.messages) {
-        assert_eq!(shard, to.id);
+    for packet in from.network.arrivals(from.context.now.monotonic) {
+        assert_eq!(packet.to, to.id);
         to.call(true, |shard, context, out| {
-            shard.deliver(context, message, out)
+            shard.deliver(context, packet.message, out)
         });
     }
 }
@@ -109,7 +109,7 @@ fn new_leaders_finish_a_decided_transaction() {
     let mut pair = Pair::new();
     pair.prepare();
     deliver(&mut pair.other, &mut pair.home);
-    pair.home.messages.clear();
+    pair.home.network.packets.clear();
     assert!(pair.home.stored_tables().contains(&Table::Decisions));
     for shard in [&mut pair.home, &mut pair.other] {
         shard.restart();

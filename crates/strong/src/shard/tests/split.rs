@@ -37,7 +37,7 @@ fn split_1_children_get_exactly_the_rows_of_a_changing_parent() {
         let keys = Vec::from_iter((0..16).map(|n| family.key(PARENT, n)));
         (0..40).for_each(|_| write_randomly(&mut family.shards[PARENT], &keys, &random));
         for _ in 0..100 {
-            family.tick();
+            family.step();
             if family.is_sealed() {
                 break;
             }
@@ -49,7 +49,7 @@ fn split_1_children_get_exactly_the_rows_of_a_changing_parent() {
                 1 => one.restart(),
                 _ => continue,
             }
-            one.messages.clear();
+            one.network.packets.clear();
             family.review(shard);
         }
         family.finish();
@@ -85,7 +85,7 @@ fn child_stores_the_deletion_of_elements_before_their_collection_returns() {
     family.confirms = false;
     let (lower, upper) = (family.key(LOWER, 0), family.key(UPPER, 0));
     family.shards[PARENT].script(&[&format!("put {lower} 1 h,set {lower} 0 a,set {lower} 1 b")]);
-    family.run_for(400);
+    family.run_millis(400);
     assert!(
         family.shards[LOWER]
             .stored_tables()
@@ -108,7 +108,7 @@ fn children_inherit_the_fence_and_all_idempotency_records() {
     let mut family = Family::new();
     let key = family.key(UPPER, 0);
     let keyed = |name| all([increment(&key, 1)]).with_idempotency_key(bytes(name));
-    family.tick();
+    family.step();
     family.shards[PARENT]
         .run(Operation::Fence {
             key: bytes(&key),
@@ -174,7 +174,7 @@ fn split_3_seal_waits_for_a_prepared_transaction() {
     let mut family = Family::new();
     family.unreachable = Some(NEIGHBOUR);
     family.transfer(NEIGHBOUR, PARENT);
-    family.run_for(400);
+    family.run_millis(400);
     assert!(!family.is_sealed());
     family.unreachable = None;
     family.finish();
@@ -189,7 +189,7 @@ fn split_3_sealed_parent_decides_and_serves_nothing() {
     let id = family.transfer(PARENT, NEIGHBOUR);
     family.fill();
     family.unreachable = None;
-    family.run_for(400);
+    family.run_millis(400);
     let parent = &mut family.shards[PARENT];
     assert_eq!(parent.response(id).unwrap().0, Err(Error::NotLeader));
     assert_eq!(parent.refusals(&get("k", ANY_AGE)), CLOSED);
@@ -222,7 +222,7 @@ fn seal_waits_for_remote_replicas_and_for_the_metadata_group() {
     for (confirms, replicated) in [(true, 0), (false, u64::MAX)] {
         let mut family = Family::new();
         (family.confirms, family.replicated) = (confirms, Revision::new(replicated));
-        family.run_for(1000);
+        family.run_millis(1000);
         assert!(!family.is_sealed());
         (family.confirms, family.replicated) = (true, Revision::new(u64::MAX));
         family.finish();
@@ -235,7 +235,7 @@ fn split_4_new_leader_unseals_only_on_seeing_the_abort() {
     family.run_until(Family::is_sealed);
     family.shards[PARENT].restart();
     family.show(PARENT, ShardTable::hashed(2));
-    family.run_for(400);
+    family.run_millis(400);
     assert!(family.is_sealed());
     family.publish();
     assert_eq!(family.abort(), AbortReason::LeaderChanged);
@@ -254,12 +254,12 @@ fn split_5_child_serves_and_expires_nothing_before_the_finish() {
         .run(put_with(&key, Expiry::Never, Some(lease)))
         .unwrap();
     family.fill();
-    family.run_for(2000);
+    family.run_millis(2000);
     assert_eq!(family.shards[LOWER].refusals(&get(&key, ANY_AGE)), CLOSED);
     family.publish();
-    family.run_for(900);
+    family.run_millis(900);
     assert!(family.shards[LOWER].get(&key).is_some());
-    family.run_for(200);
+    family.run_millis(200);
     let child = &mut family.shards[LOWER];
     assert_eq!(child.get(&key), None);
 
@@ -280,10 +280,10 @@ fn split_5_child_serves_and_expires_nothing_before_the_finish() {
 fn split_6_retired_parent_stays_until_its_decisions_are_known() {
     let mut family = Family::new();
     family.transfer(PARENT, NEIGHBOUR);
-    family.tick();
+    family.step();
     family.unreachable = Some(NEIGHBOUR);
     family.finish();
-    family.run_for(2000);
+    family.run_millis(2000);
     assert_ne!(family.outcome, Some(Report::Remove));
     family.unreachable = None;
     family.run_until(|family| family.outcome == Some(Report::Remove));
@@ -313,17 +313,16 @@ fn participant_aborts_for_a_removed_home_but_not_for_an_unknown_one() {
             retry: 0,
         };
         let part = all([put(&family.key(NEIGHBOUR, 0), "1")]);
-        family.shards[home].messages.push((
-            ShardId::new(1),
-            Message::Prepare {
-                attempt,
-                part,
-                timeout_ms: 500,
-            },
-        ));
-        family.run_for(100);
+        let prepare = Message::Prepare {
+            attempt,
+            part,
+            timeout_ms: 500,
+        };
+        let Replicas { network, id, .. } = &mut family.shards[home];
+        network.send(*id, ShardId::new(1), prepare);
+        family.run_millis(100);
         assert_eq!(family.shards[NEIGHBOUR].leader.prepared(), 1);
-        family.run_for(1200);
+        family.run_millis(1200);
         assert_eq!(family.shards[NEIGHBOUR].leader.prepared(), prepared);
     }
 }
@@ -363,7 +362,7 @@ fn parent_slows_a_fast_writer_until_the_children_catch_up() {
             written += 1;
             assert!(written < 2000, "the copy does not catch up");
         }
-        family.tick();
+        family.step();
     }
     family.finish();
     let keys = [LOWER, UPPER].map(|child| family.shards[child].leader.usage().keys);
@@ -386,14 +385,14 @@ fn copy_rests_after_a_slow_import_unless_the_parent_is_busy() {
         family.shards[PARENT].commit();
         // The next leader starts a pass in which these keys do not count as changes.
         family.shards[PARENT].elect();
-        family.run_for(200);
+        family.run_millis(200);
         family.unreachable = Some(UPPER);
-        family.run_for(400);
+        family.run_millis(400);
         family.unreachable = None;
-        family.run_for(200);
+        family.run_millis(200);
         let before = copied(&family);
         write(&mut family, if is_busy { 10 } else { 1 });
-        family.run_for(400);
+        family.run_millis(400);
         assert_eq!(copied(&family) != before, is_busy);
         family.finish();
         assert_eq!(copied(&family).iter().sum::<i64>(), 200);

@@ -91,43 +91,6 @@ impl Family {
         }
     }
 
-    /// Lets 20 ms pass on each shard, commits its entries and delivers its messages.
-    pub(super) fn tick(&mut self) {
-        for from in 0..4 {
-            self.shards[from].pass(20);
-            self.shards[from].call(true, Shard::wake);
-            self.review(from);
-            self.shards[from].commit();
-            let is_reachable =
-                |(to, _): &mut (ShardId, Message)| Some(usize::from(to.get())) != self.unreachable;
-            for (to, message) in
-                Vec::from_iter(self.shards[from].messages.extract_if(.., is_reachable))
-            {
-                self.shards[usize::from(to.get())].call(true, |one, context, out| match message {
-                    Message::Import { origin, effects } => {
-                        one.import(context, &origin, &effects, self.replicated, out)
-                    }
-                    message => one.deliver(context, message, out),
-                });
-            }
-        }
-    }
-
-    pub(super) fn run_for(&mut self, millis: u64) {
-        (0..millis / 20).for_each(|_| self.tick());
-    }
-
-    #[track_caller]
-    pub(super) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) {
-        for _ in 0..4000 {
-            if is_done(self) {
-                return;
-            }
-            self.tick();
-        }
-        panic!("no progress; the outcome is {:?}", self.outcome);
-    }
-
     pub(super) fn is_sealed(&self) -> bool {
         !self.shards[PARENT].leader.is_open()
     }
@@ -165,6 +128,35 @@ impl Family {
     pub(super) fn transfer(&mut self, home: usize, other: usize) -> RequestId {
         let transaction = all([home, other].map(|shard| increment(&self.key(shard, 0), 1)));
         self.shards[home].submit(true, ShardRequest::Transact { transaction })
+    }
+}
+
+impl Stepped for Family {
+    const STEP: Duration = Duration::from_millis(20);
+    const STEPS_MAX: usize = 4000;
+
+    /// Lets 20 ms pass on each shard, commits its entries and delivers its messages.
+    fn step(&mut self) {
+        for from in 0..4 {
+            self.shards[from].pass(20);
+            self.shards[from].call(true, Shard::wake);
+            self.review(from);
+            self.shards[from].commit();
+            let network = &mut self.shards[from].network;
+            for packet in network.take_if(|one| Some(one.to.index()) != self.unreachable) {
+                let receiver = &mut self.shards[packet.to.index()];
+                receiver.call(true, |one, context, out| match packet.message {
+                    Message::Import { origin, effects } => {
+                        one.import(context, &origin, &effects, self.replicated, out)
+                    }
+                    message => one.deliver(context, message, out),
+                });
+            }
+        }
+    }
+
+    fn describe(&self) -> String {
+        format!("The outcome is {:?}", self.outcome)
     }
 }
 

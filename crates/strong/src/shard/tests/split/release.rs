@@ -42,12 +42,12 @@ fn elements(family: &mut Family) -> Vec<Kind> {
 #[test]
 fn split_8_retired_parent_releases_its_rows_once_and_keeps_its_events() {
     let mut family = retired(&[Kind(1); 3], Some(DELAY_MILLIS));
-    family.run_for(DELAY_MILLIS / 2);
+    family.run_millis(DELAY_MILLIS / 2);
     let parent = &mut family.shards[PARENT];
     assert!(parent.stored_tables().contains(&Table::Keys));
     let events = parent.events(Revision::NONE);
 
-    family.run_for(DELAY_MILLIS);
+    family.run_millis(DELAY_MILLIS);
     let parent = &mut family.shards[PARENT];
     assert_eq!(parent.stored_tables(), [Table::Usage, Table::Split]);
     assert_eq!((events.len(), parent.events(Revision::NONE)), (3, events));
@@ -59,14 +59,14 @@ fn split_8_retired_parent_releases_its_rows_once_and_keeps_its_events() {
         assert_eq!(replica.usage(), Usage::default());
     }
     let last = parent.last();
-    family.run_for(1000);
+    family.run_millis(1000);
     assert_eq!(family.shards[PARENT].last(), last);
 }
 
 #[test]
 fn rows_stay_while_a_member_does_not_support_their_release() {
     let mut family = retired(&[Kind(1)], None);
-    family.run_for(DELAY_MILLIS);
+    family.run_millis(DELAY_MILLIS);
     assert_eq!(family.shards[PARENT].leader.usage().keys, 1);
 }
 
