@@ -8,6 +8,10 @@ use ringwood_node::{
 };
 use ringwood_types::{Dot, Hlc, Incarnation, Version};
 
+pub(crate) fn get_request(namespace: Arc<Namespace>, key: Bytes) -> Request {
+    Request::Get { namespace, key }
+}
+
 pub(crate) fn put_request(namespace: Arc<Namespace>, put: Put) -> Request {
     Request::Put {
         namespace,

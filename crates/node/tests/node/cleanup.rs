@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use ringwood_env::faulty::{Class, CrashMode, Delay, FaultPlan};
 use ringwood_node::{
-    ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply,
-    PeerReply, PeerRequest, PullResponse, ReplicaExecution, ReplicaRequest, Reply, reset_clock,
+    ConflictPolicy, Consistency, DEFAULT_NAMESPACE, KeyReply, PeerReply, PeerRequest, PullResponse,
+    ReplicaExecution, ReplicaRequest, Reply, reset_clock,
 };
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::streaming;
 use ringwood_protocol::topology::View;
-use ringwood_protocol::{Time, streaming};
 use ringwood_types::PartitionId;
 
-use crate::builders::{delete_request, increment_request, policy_with, put_request};
+use crate::builders::{delete_request, increment_request, put_request};
 use crate::hints::{delete, run, set};
 use crate::ranges::everything;
 use crate::replicated::Cluster;
@@ -206,9 +206,7 @@ fn purge_1_statuses_from_before_a_join_allow_no_purge() {
 
 pub(crate) fn with_namespace(name: &str, conflicts: ConflictPolicy) -> Cluster {
     let cluster = Cluster::replicas(3, 1);
-    for world in &cluster.nodes {
-        world.create(name, policy_with(conflicts));
-    }
+    cluster.create(name, conflicts);
     cluster
 }
 
@@ -230,15 +228,8 @@ fn purge_does_not_remove_a_pending_write() {
         assert_eq!(cluster.purge_by(1, partition, &stable), 1);
         let node = cluster.nodes[0].node();
         let request = put_request(node.namespace(name).unwrap(), put("key", "value"));
-        let Execution::ReplicatedKey(write) =
-            node.execute(node.now(), Consistency::default(), request)
-        else {
-            panic!("it has replicas")
-        };
-        let mut write = write.begin(Time::ZERO, Time::ZERO.after(Duration::from_secs(9)));
-        let Some(Effect::Send { request, .. }) = write.poll_effect() else {
-            panic!("it has to be minted")
-        };
+        let mut call = cluster.call(0, &[], Consistency::default(), request);
+        let (_, request) = call.next_request_before_reply().unwrap().message;
         let ReplicaExecution::Pending(ticket, _) = node.replica().serve(node.now(), request) else {
             panic!("nothing is in the way")
         };

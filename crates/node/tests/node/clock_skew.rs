@@ -4,43 +4,32 @@ use std::time::Duration;
 
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{
-    ClusterInput, ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution,
-    KeyReply, Payload, PeerReply, Reply, Request, StableClocks, StatusRequest,
+    ClusterInput, ConflictPolicy, Consistency, DEFAULT_NAMESPACE, KeyReply, Payload, PeerReply,
+    Request, StableClocks, StatusRequest,
 };
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Hlc, Routing};
 
-use crate::builders::{increment_request, policy_with, put_payload, put_request};
+use crate::builders::{get_request, increment_request, policy_with, put_payload, put_request};
 use crate::cluster_world::World;
-use crate::world::{START, expiring_put};
+use crate::replicated::Call;
+use crate::world::{START, expiring_put, key_reply};
 
 const HOUR_MS: u64 = 3_600_000;
 
 impl World {
     /// Returns the reply that a client gets from the node at `at`.
     fn request(&self, at: usize, request: Request) -> KeyReply {
-        let node = self.node(at);
-        let Execution::ReplicatedKey(step) =
-            node.execute(node.now(), Consistency::default(), request)
-        else {
-            panic!("it has replicas")
-        };
-        let mut coordinator = step.begin(self.now, self.now.after(Duration::from_secs(9)));
-        let mut outcome = None;
-        while let Some(effect) = coordinator.poll_effect() {
-            match effect {
-                Effect::Send { to, tag, request } => {
-                    let reply = match self.node_of(to) {
-                        Some(_) => self.exchange(at, self.machine(to), request),
-                        None => PeerReply::Failed(Failure::Unreachable),
-                    };
-                    coordinator.on_reply(self.now, tag, reply);
-                }
-                Effect::Reply(Ok(Reply::Key(reply))) => outcome = Some(reply),
-                other => panic!("{other:?}"),
-            }
+        let call = Call::start(self.node(at), Consistency::default(), request, self.now, 9);
+        let mut call = call.unwrap();
+        while let Some(sent) = call.next_request() {
+            let to = sent.to;
+            call.deliver_with(sent, |request| match self.node_of(to) {
+                Some(_) => self.exchange(at, self.machine(to), request),
+                None => PeerReply::Failed(Failure::Unreachable),
+            });
         }
-        outcome.unwrap()
+        key_reply(call.outcome.unwrap()).unwrap()
     }
 }
 
@@ -61,13 +50,7 @@ fn clocks_2_ttl_uses_the_time_of_the_majority() {
             panic!("{stored:?}")
         };
         assert_eq!(deadline, Some(others + 60_000));
-        let found = world.request(
-            1,
-            Request::Get {
-                namespace: namespace(),
-                key: "key".into(),
-            },
-        );
+        let found = world.request(1, get_request(namespace(), "key".into()));
         assert!(matches!(found, KeyReply::Entry(_)), "{found:?}");
     }
 }

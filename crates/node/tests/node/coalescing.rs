@@ -10,15 +10,15 @@ use std::task::{Wake, Waker};
 use std::time::Duration;
 
 use ringwood_node::{
-    Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, NodeError, PeerReply,
-    Policy, Reply, RoundCoordinator, Tag, Turn, WaitingRead,
+    Consistency, DEFAULT_NAMESPACE, Execution, KeyReply, NodeError, PeerReply, Policy, Reply, Tag,
+    Turn, WaitingRead,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Failure, Level};
 
 use crate::builders::put_request;
 use crate::hints::{delete, run, set};
-use crate::replicated::Cluster;
+use crate::replicated::{Call, Cluster};
 use crate::world::expiring_put;
 
 /// The node that coordinates the reads. It is not a replica.
@@ -87,7 +87,7 @@ impl Get {
 
 /// A quorum read whose replicas have responded, but whose responses are still on their way.
 struct InFlight {
-    coordinator: RoundCoordinator,
+    call: Call,
     responses: Vec<(usize, Tag, PeerReply)>,
 }
 
@@ -98,7 +98,11 @@ impl InFlight {
             panic!("the read does not start: {turn:?}");
         };
         let mut read = Self {
-            coordinator: op.begin(now, now.after(TIMEOUT)),
+            call: Call::new(
+                cluster.nodes[COORDINATOR].node(),
+                op.begin(now, now.after(TIMEOUT)),
+                now,
+            ),
             responses: Vec::new(),
         };
         assert!(read.send(cluster).is_none());
@@ -107,16 +111,13 @@ impl InFlight {
 
     /// Sends the coordinator's requests, and returns its reply if it has one.
     fn send(&mut self, cluster: &Cluster) -> Option<Result<Reply, NodeError>> {
-        loop {
-            match self.coordinator.poll_effect()? {
-                Effect::Send { to, tag, request } => {
-                    let to = cluster.at(to);
-                    self.responses.push((to, tag, cluster.answer(to, request)));
-                }
-                Effect::Reply(reply) => return Some(reply),
-                Effect::Renew { .. } => panic!("no partition moves"),
-            }
+        self.call.poll_until_reply();
+        for sent in self.call.network.arrivals(self.call.now) {
+            let to = cluster.at(sent.to);
+            let (tag, request) = sent.message;
+            self.responses.push((to, tag, cluster.answer(to, request)));
         }
+        self.call.outcome.take()
     }
 
     /// Delivers the responses, or `failure` in their place, until the coordinator replies.
@@ -124,7 +125,7 @@ impl InFlight {
         loop {
             let (_, tag, response) = self.responses.remove(0);
             let response = failure.map_or(response, PeerReply::Failed);
-            self.coordinator.on_reply(Time::ZERO, tag, response);
+            self.call.coordinator.on_reply(Time::ZERO, tag, response);
             if let Some(reply) = self.send(cluster) {
                 return reply;
             }
@@ -246,7 +247,7 @@ fn rounds_3_followers_read_alone_if_their_leader_fails_or_disconnects() {
         },
         |cluster, leader| {
             let mut leader = leader.start(cluster);
-            leader.coordinator.on_abandoned(Time::ZERO);
+            leader.call.coordinator.on_abandoned(Time::ZERO);
             Some(leader)
         },
         |cluster, leader| {

@@ -129,11 +129,7 @@ impl Trial {
     fn crash(&mut self) {
         let at = self.below(REPLICAS);
         let mode = CrashMode::ALL[self.below(3)];
-        self.cluster.nodes[at].crash(mode);
-        // The node's clock restarts from its stored expiry mark, which is ahead of the other
-        // clocks.
-        self.cluster.nodes.iter().for_each(|node| node.pass(6));
-        self.cluster.tell_all();
+        self.cluster.crash(at, mode);
     }
 
     fn step(&mut self) {

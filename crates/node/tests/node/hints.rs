@@ -2,16 +2,11 @@
 
 mod sole_replica;
 
-use std::collections::VecDeque;
-use std::time::Duration;
-
 use ringwood_env::faulty::{self as disk, Class, Fault, FaultPlan};
 use ringwood_node::{
-    BatchItem, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution,
-    HintDeliveryResponse, KeyReply, NodeError, PeerReply, PeerRequest, Reply, Request,
-    StatusRequest, StoreHint,
+    BatchItem, Consistency, DEFAULT_NAMESPACE, HintDeliveryResponse, KeyReply, NodeError,
+    PeerReply, PeerRequest, Reply, Request, StoreHint,
 };
-use ringwood_protocol::Time;
 use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::Command;
@@ -21,8 +16,8 @@ use crate::builders::{batch_request, delete_request, put_request};
 use crate::replicated::Cluster;
 use crate::world::put;
 
-/// Runs a request to completion with the first node as coordinator. The nodes in `down` do not
-/// respond.
+/// Runs a request to completion with the first node as coordinator. The nodes in `down` refuse
+/// connections.
 pub(crate) fn run(cluster: &Cluster, down: &[usize], request: Request) -> Result<Reply, NodeError> {
     run_as(cluster, down, Consistency::default(), request)
 }
@@ -33,34 +28,11 @@ fn run_as(
     consistency: Consistency,
     request: Request,
 ) -> Result<Reply, NodeError> {
-    let node = cluster.nodes[0].node();
-    let (now, deadline) = (Time::ZERO, Time::ZERO.after(Duration::from_secs(9)));
-    match node.execute(node.now(), consistency, request) {
-        Execution::ReplicatedKey(one) => carry_out(cluster, down, one.begin(now, deadline)),
-        Execution::ReplicatedBatch(batch) => carry_out(cluster, down, batch.begin(now, deadline)),
-        other => panic!("{other:?}"),
+    let mut call = cluster.call(0, down, consistency, request);
+    while let Some(sent) = call.poll_all().next_request() {
+        call.deliver(cluster, sent);
     }
-}
-
-fn carry_out<C: Coordinator>(cluster: &Cluster, down: &[usize], mut coordinator: C) -> C::Outcome {
-    let (mut questions, mut outcome) = (VecDeque::new(), None);
-    loop {
-        while let Some(effect) = coordinator.poll_effect() {
-            match effect {
-                Effect::Send { to, tag, request } => questions.push_back((to, tag, request)),
-                Effect::Reply(reply) => outcome = Some(reply),
-                Effect::Renew { .. } => panic!("nothing moves"),
-            }
-        }
-        let Some((to, tag, request)) = questions.pop_front() else {
-            return outcome.expect("it has ended");
-        };
-        let reply = match down.contains(&cluster.at(to)) {
-            true => PeerReply::Failed(Failure::Unreachable),
-            false => cluster.answer(cluster.at(to), request),
-        };
-        coordinator.on_reply(Time::ZERO, tag, reply);
-    }
+    call.outcome.expect("the coordinator needs no timer")
 }
 
 pub(crate) fn set(cluster: &Cluster, down: &[usize], key: &str, value: &'static str) {
@@ -364,18 +336,7 @@ fn unprocessed_hints_of_a_page_are_delivered_again() {
 #[test]
 fn hint_holder_does_not_report_itself_free_of_hints() {
     let cluster = Cluster::replicas(3, 0);
-    let asked = StatusRequest {
-        partitions: Vec::new(),
-        disk: 0,
-    };
-    let clear = || {
-        cluster.nodes[0]
-            .node()
-            .streaming()
-            .status(&asked)
-            .unwrap()
-            .hint_free_epoch
-    };
+    let clear = || cluster.status(0, &[]).hint_free_epoch;
     set(&cluster, &[2], "key", "value");
     assert_eq!(clear().get(), 0);
     hand_over(&cluster, 0, 2);

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use ringwood_node::{
-    ConflictPolicy, Consistency, Coordinator, Effect, Execution, KeyReply, KeyRequest, Payload,
-    PeerReply, PeerRequest, ReplicaRecord, ReplicaRequest, ReplicaStatus, Reply, StatusRequest,
+    ConflictPolicy, Consistency, KeyReply, KeyRequest, Payload, PeerReply, PeerRequest,
+    ReplicaRecord, ReplicaRequest, ReplicaStatus, Reply,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
@@ -13,23 +13,16 @@ use ringwood_protocol::streaming::Task;
 use ringwood_protocol::topology::{Attestation, Command};
 use ringwood_types::{Incarnation, PartitionId, Routing};
 
-use crate::builders::{delete_request, policy_with, put_payload, put_request};
+use crate::builders::{delete_request, put_payload, put_request};
 use crate::cleanup::with_namespace;
 use crate::hints::run;
-use crate::replicated::Cluster;
+use crate::replicated::{Call, Cluster};
 use crate::world::put;
 
 fn words(cluster: &Cluster, partition: PartitionId) -> Vec<ReplicaStatus> {
     let members = cluster.topology.partition(partition).unwrap().members();
-    let word = |node| {
-        let asked = StatusRequest {
-            partitions: vec![partition],
-            disk: 0,
-        };
-        let node = cluster.nodes[cluster.at(node)].node();
-        node.streaming().status(&asked).unwrap().statuses.remove(0)
-    };
-    members.map(|one| word(one.node)).collect()
+    let responses = members.map(|one| cluster.status(cluster.at(one.node), &[partition]));
+    responses.map(|mut one| one.statuses.remove(0)).collect()
 }
 
 /// Closes the retired incarnation of a partition, and installs the view on all nodes.
@@ -70,44 +63,23 @@ pub(crate) fn settle(cluster: &mut Cluster, partition: PartitionId) -> Incarnati
 #[test]
 fn write_of_a_settled_incarnation_is_not_acknowledged() {
     let mut cluster = Cluster::replicas(3, 2);
-    for world in &cluster.nodes {
-        let policy = policy_with(ConflictPolicy::Siblings);
-        world.create("all", policy);
-    }
+    cluster.create("all", ConflictPolicy::Siblings);
     // Node 3 replaces node 0 and has all of its data.
     let mut done = Vec::new();
     for partition in cluster.partitions() {
         cluster.begin_join(partition, &[1, 2, 3]);
         cluster.tell_all();
-        let task = Task::of(&cluster.topology, partition, cluster.id(3)).unwrap();
-        done.push(cluster.transfer(3, partition, task, |_, _| {}).0);
+        done.push(cluster.stream(3, partition).0);
     }
     // Node 4 coordinates a put. Node 0 assigns the version, and the messages to the others are
     // delayed.
     let world = &cluster.nodes[4];
     let request = put_request(world.namespace("all"), put("key", "value"));
-    let node = world.node().clone();
-    let Execution::ReplicatedKey(step) = node.execute(node.now(), Consistency::default(), request)
-    else {
-        panic!("it has replicas");
-    };
-    let until = Time::ZERO.after(Duration::from_secs(10));
-    let mut coordinator = step.begin(Time::ZERO, until);
-    let mut late: Vec<(ringwood_node::Tag, usize, PeerRequest)> = Vec::new();
-    while let Some(effect) = coordinator.poll_effect() {
-        let Effect::Send { to, tag, request } = effect else {
-            panic!("too early");
-        };
-        let to = cluster.at(to);
-        if request.is_mint() {
-            assert_eq!(to, 0);
-            let reply = cluster.answer(to, request);
-            coordinator.on_reply(Time::ZERO, tag, reply);
-        } else {
-            late.push((tag, to, request));
-        }
-    }
-    assert_eq!(late.len(), 3);
+    let consistency = Consistency::default();
+    let mut call = Call::start(world.node(), consistency, request, Time::ZERO, 10).unwrap();
+    assert_eq!(call.deliver_mints(&cluster), [0]);
+    assert!(call.outcome.is_none(), "the coordinator replied too early");
+    assert_eq!(call.network.packets.len(), 3);
     // The move ends, and the leader settles the retired incarnation in three passes.
     for (partition, done) in cluster.partitions().into_iter().zip(done) {
         cluster.end_join(partition, done);
@@ -115,25 +87,9 @@ fn write_of_a_settled_incarnation_is_not_acknowledged() {
         settle(&mut cluster, partition);
     }
     // The delayed messages arrive.
-    let now = Time::ZERO.after(Duration::from_secs(6));
-    for (tag, to, request) in late {
-        let reply = cluster.answer(to, request);
-        coordinator.on_reply(now, tag, reply);
-    }
-    let answer = loop {
-        match coordinator.poll_effect().expect("it goes on") {
-            Effect::Reply(answer) => break answer,
-            Effect::Renew { partition, .. } => {
-                let standing = node.placement().targets(partition).unwrap();
-                coordinator.on_renewed(now, partition, standing);
-            }
-            Effect::Send { to, tag, request } => {
-                let to = cluster.at(to);
-                let reply = cluster.answer(to, request);
-                coordinator.on_reply(now, tag, reply);
-            }
-        }
-    };
+    call.now = Time::ZERO.after(Duration::from_secs(6));
+    call.may_renew = true;
+    let answer = call.finish(&cluster);
     let is_acknowledged = matches!(answer, Ok(Reply::Key(KeyReply::Stored { .. })));
     let held: Vec<usize> = (0..5).map(|at| cluster.content(at).len()).collect();
     assert!(!is_acknowledged || held.iter().sum::<usize>() > 0);
@@ -155,8 +111,7 @@ fn write(cluster: &Cluster, minter: usize, others: &[usize], keys: usize) {
 fn moves(cluster: &mut Cluster, partition: PartitionId, to: &[usize], joins: usize) {
     cluster.begin_join(partition, to);
     cluster.tell_all();
-    let task = Task::of(&cluster.topology, partition, cluster.id(joins)).unwrap();
-    let (done, _) = cluster.transfer(joins, partition, task, |_, _| {});
+    let (done, _) = cluster.stream(joins, partition);
     cluster.end_join(partition, done);
     cluster.tell_all();
 }
@@ -244,8 +199,7 @@ fn returning_replica_receives_all_keys_during_incarnation_gc() {
 }
 
 fn rebuild(cluster: &mut Cluster, partition: PartitionId, at: usize) {
-    let task = Task::of(&cluster.topology, partition, cluster.id(at)).unwrap();
-    let (compared, _) = cluster.transfer(at, partition, task, |_, _| {});
+    let (compared, _) = cluster.stream(at, partition);
     let incarnation = cluster.source(partition, at).incarnation;
     let fence = words_of(cluster, partition);
     cluster.must(Command::Rebuilt {
@@ -291,8 +245,7 @@ fn die_while_another_joins(cluster: &mut Cluster, partition: PartitionId) {
         by_operator: true,
     });
     cluster.tell_all();
-    let task = Task::of(&cluster.topology, partition, cluster.id(3)).unwrap();
-    let (done, _) = cluster.transfer(3, partition, task, |_, _| {});
+    let (done, _) = cluster.stream(3, partition);
     cluster.end_join(partition, done);
     cluster.tell_all();
 }
@@ -338,42 +291,19 @@ fn incarnation_of_a_stale_disk_can_be_settled() {
 #[test]
 fn two_large_siblings_do_not_block_repairs() {
     let cluster = Cluster::replicas(3, 0);
-    for world in &cluster.nodes {
-        let policy = policy_with(ConflictPolicy::Siblings);
-        world.create("all", policy);
-    }
-    let until = Time::ZERO.after(Duration::from_secs(10));
+    cluster.create("all", ConflictPolicy::Siblings);
     for at in 0..2 {
         let world = &cluster.nodes[at];
-        let node = world.node().clone();
         let request = |len| put_request(world.namespace("all"), put("key", vec![7; len]));
         let refused = world.ask(request(8 << 20));
         let Err(ringwood_node::NodeError::ValueTooLarge { limit, .. }) = refused else {
             panic!("no replica is asked for what none takes: {refused:?}");
         };
-        let Execution::ReplicatedKey(step) =
-            node.execute(node.now(), Consistency::default(), request(limit))
-        else {
-            panic!("it has replicas");
-        };
-        let mut coordinator = step.begin(Time::ZERO, until);
-        let mut stores = Vec::new();
-        while let Some(effect) = coordinator.poll_effect() {
-            if let Effect::Send { to, tag, request } = effect {
-                let to = cluster.at(to);
-                if request.is_mint() {
-                    let reply = cluster.answer(to, request);
-                    coordinator.on_reply(Time::ZERO, tag, reply);
-                } else {
-                    stores.push((to, request));
-                }
-            }
-        }
+        let mut call = cluster.call(at, &[], Consistency::default(), request(limit));
+        call.deliver_mints(&cluster);
         // Only the third replica receives the write in time.
-        for (to, request) in stores {
-            if to == 2 {
-                cluster.answer(to, request);
-            }
+        for sent in call.network.take_if(|sent| sent.to == cluster.id(2)) {
+            cluster.answer(2, sent.message.1);
         }
     }
     for partition in cluster.partitions() {

@@ -16,7 +16,7 @@ use ringwood_strong::client::Request::Transact;
 use ringwood_strong::model::{Operation, Transaction};
 use ringwood_types::NamespaceId;
 
-use crate::builders::{batch_request, delete_request, put_request, scan_all};
+use crate::builders::{batch_request, delete_request, get_request, put_request, scan_all};
 use crate::cluster_world::site;
 use crate::world::{World, bytes, put};
 
@@ -159,10 +159,7 @@ fn drop_removes_the_keys_and_retires_the_namespace_id() {
     assert_eq!(stored_keys(world.node()), 0);
     let key = || bytes("1");
     for request in [
-        Request::Get {
-            namespace: old.clone(),
-            key: key(),
-        },
+        get_request(old.clone(), key()),
         put_request(old.clone(), put("1", "")),
         delete_request(old.clone(), key(), None),
         Request::Scan {

@@ -11,11 +11,10 @@ use std::time::Duration;
 use ringwood_env::faulty::CrashMode;
 use ringwood_node::{
     BatchItem, ConflictPolicy, Consistency, DEFAULT_NAMESPACE, GroupRequest, KeyReply, NodeError,
-    Outcome, PeerReply, PeerRequest, Policy, Reply, StatusRequest, StatusResponse, WriteGroup,
+    Outcome, PeerReply, PeerRequest, Policy, Reply, StatusResponse, WriteGroup,
 };
 use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::{Failure, Level};
-use ringwood_protocol::streaming::Task;
 use ringwood_protocol::topology::Command;
 use ringwood_types::Epoch;
 use ringwood_wire::Encoded;
@@ -134,8 +133,7 @@ fn rebuilt_replica_takes_the_floor_from_its_source() {
     let floor = |at| outage.node(at).intents().backlog().floor;
     assert!(floor(2) < floor(0));
     let (cluster, partition) = (&outage.cluster, outage.cluster.partition_of(b"key"));
-    let task = Task::of(&cluster.topology, partition, cluster.id(2)).unwrap();
-    cluster.transfer(2, partition, task, |_, _| {});
+    cluster.stream(2, partition);
     assert_eq!(floor(2), floor(0));
 }
 
@@ -240,9 +238,7 @@ fn leaving_node_accepts_no_intents_and_is_not_released_before_their_delivery() {
     let reply = outage.cluster.answer(4, PeerRequest::Group(hold));
     assert_eq!(reply, PeerReply::Failed(Failure::Refused));
     let status = |outage: &Outage| {
-        let (partitions, disk) = (Vec::new(), 0);
-        let status = (outage.node(4).streaming()).status(&StatusRequest { partitions, disk });
-        let status = StatusResponse::decode(&status.unwrap().to_vec()).unwrap();
+        let status = StatusResponse::decode(&outage.cluster.status(4, &[]).to_vec()).unwrap();
         (status.hint_free_epoch, status.must_deliver_intents)
     };
     // The delivery may wait for incarnation GC, so the intent must not count as a hint.
@@ -264,10 +260,7 @@ fn leaving_node_reports_its_intents_as_hints_to_an_earlier_release() {
     let (node, fewer) = (outage.cluster.id(4), false);
     outage.cluster.must(Command::Leave { node, fewer });
     outage.cluster.tell_all();
-    let (partitions, disk) = (Vec::new(), 0);
-    let status = (outage.node(4).streaming())
-        .status(&StatusRequest { partitions, disk })
-        .unwrap();
+    let status = outage.cluster.status(4, &[]);
     assert_eq!(
         (status.hint_free_epoch, status.must_deliver_intents),
         (Epoch::default(), false)

@@ -6,10 +6,10 @@ use ringwood_env::{Random, SeededRandom};
 use ringwood_node::large::{LargeIo, Upload, UploadOptions};
 use ringwood_node::{
     BatchItem, DEFAULT_NAMESPACE as NS, Execution, Node, NodeError, Policy, PolicyChange, Put,
-    Reply, Request, Routing,
+    Reply, Routing,
 };
 
-use crate::builders::{put_payload, put_request};
+use crate::builders::{get_request, put_payload, put_request};
 use crate::replicated::{Cluster, store};
 use crate::world::{World, bytes, flush_with_live_data, put, run};
 
@@ -43,10 +43,7 @@ fn rate_limit_affects_only_its_namespace() {
     for n in 0..100 {
         world.set(NS, format!("{n}"), "others go on");
     }
-    let read = world.ask(Request::Get {
-        namespace: world.namespace("limited"),
-        key: bytes("k"),
-    });
+    let read = world.ask(get_request(world.namespace("limited"), bytes("k")));
     assert!(
         matches!(read, Err(NodeError::RateLimited { .. })),
         "reads count too"

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use ringwood_node::{
-    ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply,
-    KeyRequest, NodeError, Outcome, PeerReply, PeerRequest, ReplicaRequest, Reply, Request,
+    ConflictPolicy, Consistency, DEFAULT_NAMESPACE, KeyReply, KeyRequest, NodeError, Outcome,
+    PeerReply, PeerRequest, ReplicaRequest, Reply, Request,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Health, Level};
 
-use crate::builders::{policy_with, put_request, scan_all};
-use crate::replicated::Cluster;
+use crate::builders::{get_request, put_request, scan_all};
+use crate::replicated::{Call, Cluster};
 use crate::world::{bytes, put};
 
 const REGIONS: [&str; 6] = ["eu", "eu", "eu", "us", "us", "us"];
@@ -31,29 +31,20 @@ pub(crate) fn run(
         write: level,
         sloppy: None,
     };
-    let (mut now, deadline) = (Time::ZERO, Time::ZERO.after(Duration::from_secs(2)));
-    let mut coordinator: Box<dyn Coordinator<Outcome = _>> =
-        match node.execute(node.now(), consistency, request) {
-            Execution::ReplicatedKey(op) => Box::new(op.begin(now, deadline)),
-            Execution::ReplicatedScan(scan) => Box::new(scan.begin(now, deadline)),
-            other => panic!("{other:?}"),
-        };
+    let mut call = Call::start(node, consistency, request, Time::ZERO, 2).unwrap();
     loop {
-        match coordinator.poll_effect() {
-            Some(Effect::Reply(outcome)) => return outcome,
-            Some(Effect::Send { to, tag, request }) => {
-                observe(cluster.at(to), &request);
-                coordinator.on_reply(now, tag, cluster.answer(cluster.at(to), request));
-            }
-            Some(Effect::Renew { .. }) => panic!("all nodes have the same epoch"),
-            None => {
-                now = coordinator.next_deadline().unwrap();
-                // Only the timer for confirmations is this short. It must not mark replicas as slow.
-                let is_early = now < Time::ZERO.after(Duration::from_millis(250));
-                assert!(!is_early || !coordinator.are_requests_overdue(now));
-                coordinator.wake(now);
-            }
+        while let Some(sent) = call.next_request_before_reply() {
+            observe(cluster.at(sent.to), &sent.message.1);
+            call.deliver(cluster, sent);
         }
+        if let Some(outcome) = call.outcome {
+            return outcome;
+        }
+        call.now = call.coordinator.next_deadline().unwrap();
+        // Only the timer for confirmations is this short. It must not mark replicas as slow.
+        let is_early = call.now < Time::ZERO.after(Duration::from_millis(250));
+        assert!(!is_early || !call.coordinator.are_requests_overdue(call.now));
+        call.coordinator.wake(call.now);
     }
 }
 
@@ -66,10 +57,7 @@ fn sized_put(cluster: &Cluster, at: usize, key: &str, len: usize) -> Request {
 
 /// Creates the namespace `counters` on every node.
 pub(crate) fn create_counters(cluster: &Cluster) {
-    for world in &cluster.nodes {
-        let policy = policy_with(ConflictPolicy::PnCounter);
-        world.create("counters", policy);
-    }
+    cluster.create("counters", ConflictPolicy::PnCounter);
 }
 
 /// Returns an increment by 1. With an `id`, it names the actor on which all regions agree.
@@ -98,10 +86,7 @@ fn scanned_keys(cluster: &Cluster, at: usize, level: Level) -> usize {
 }
 
 fn is_found(cluster: &Cluster, at: usize, level: Level) -> bool {
-    let request = Request::Get {
-        namespace: cluster.nodes[at].namespace(DEFAULT_NAMESPACE),
-        key: bytes("key"),
-    };
+    let request = get_request(cluster.nodes[at].namespace(DEFAULT_NAMESPACE), bytes("key"));
     let reply = run(cluster, (at, level), request, |_, _| {});
     matches!(reply.unwrap(), Reply::Key(KeyReply::Entry(_)))
 }
@@ -167,10 +152,7 @@ fn an_increment_with_the_actor_of_all_regions_counts_once() {
         let request = increment(&cluster, at, "hits", Some("restore"));
         run(&cluster, (at, Level::EachQuorum), request, |_, _| {}).unwrap();
     }
-    let request = Request::Get {
-        namespace: cluster.nodes[US].namespace("counters"),
-        key: bytes("hits"),
-    };
+    let request = get_request(cluster.nodes[US].namespace("counters"), bytes("hits"));
     match run(&cluster, (US, Level::All), request, |_, _| {}) {
         Ok(Reply::Key(KeyReply::Entry(entry))) => assert_eq!(entry.value(), b"1"),
         other => panic!("{other:?}"),

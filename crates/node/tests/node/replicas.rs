@@ -10,44 +10,20 @@ use ringwood_node::{
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::quorum::write::Answer;
-use ringwood_protocol::topology::{
-    self, Command, CommandId, NewNode, NodeChange, Origin, Topology, View,
-};
-use ringwood_types::{
-    ClusterId, Dot, Hlc, Incarnation, NamespaceId, Record, RecordHead, Routing, Version,
-};
+use ringwood_protocol::topology::{self, Command, CommandId, NodeChange, Topology, View};
+use ringwood_types::{Dot, Hlc, Incarnation, NamespaceId, Record, RecordHead, Routing, Version};
 
-use crate::builders::{mint_request, put_payload, scan_all, store_request, version_at};
-use crate::replicated::about_in;
+use crate::builders::{
+    get_request, mint_request, put_payload, scan_all, store_request, version_at,
+};
+use crate::replicated::{about_in, origin};
 use crate::world::{START, World};
 
 const OTHERS: Incarnation = Incarnation::new(77);
 pub(crate) const FIRST: NamespaceId = NamespaceId::new(1);
 
-fn node_of(world: &World) -> NewNode {
-    NewNode {
-        id: world.node().identity().node,
-        name: "n0".into(),
-        peer_address: "n0:7410".into(),
-        client_address: "n0:7400".into(),
-        zone: String::new(),
-        region: String::new(),
-        weight: 100,
-        start: 1,
-    }
-}
-
 pub(crate) fn topology(world: &World) -> Topology {
-    let identity = world.node().identity();
-    Topology::bootstrap(Origin {
-        cluster: ClusterId::new(1),
-        node: node_of(world),
-        incarnation: identity.incarnation,
-        ring: identity.ring,
-        cursor_secret: *identity.cursor_secret(),
-        namespaces: Vec::new(),
-        next_namespace: NamespaceId::new(2),
-    })
+    Topology::bootstrap(origin(world))
 }
 
 /// Returns a node that is a replica of every partition.
@@ -204,10 +180,10 @@ fn member_without_a_view_serves_nothing() {
     };
     let refused = world.put(DEFAULT_NAMESPACE, put.clone());
     assert!(matches!(refused, Err(NodeError::NoView)), "{refused:?}");
-    let refused = world.ask(Request::Get {
-        namespace: world.namespace(DEFAULT_NAMESPACE),
-        key: "key".into(),
-    });
+    let refused = world.ask(get_request(
+        world.namespace(DEFAULT_NAMESPACE),
+        "key".into(),
+    ));
     assert!(matches!(refused, Err(NodeError::NoView)), "{refused:?}");
     let refused = world.ask(Request::Scan {
         namespace: world.namespace(DEFAULT_NAMESPACE),

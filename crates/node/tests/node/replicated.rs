@@ -1,14 +1,16 @@
 //! A test fixture: several nodes in one topology, whose messages the test delivers explicitly.
 
+mod call;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_env::SeededRandom;
-use ringwood_env::faulty::FaultyDisk;
+use ringwood_env::faulty::{CrashMode, FaultyDisk};
 use ringwood_lsm::{ReadOptions, Ticket};
 use ringwood_node::{
-    ClusterParams, KeyRequest, Payload, PeerReply, PeerRequest, PullRequest, PullResponse,
-    ReplicaExecution, ReplicaRequest, StableClocks, StatusRequest,
+    ClusterParams, ConflictPolicy, KeyRequest, Payload, PeerReply, PeerRequest, PullRequest,
+    PullResponse, ReplicaExecution, ReplicaRequest, StableClocks, StatusRequest, StatusResponse,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::{Path, PeerClocks};
@@ -22,8 +24,10 @@ use ringwood_types::{
     Version,
 };
 
-use crate::builders::mint_request;
+use crate::builders::{mint_request, policy_with};
 use crate::world::{START, World};
+
+pub(crate) use call::Call;
 
 pub(crate) const FIRST: NamespaceId = NamespaceId::new(1);
 /// The size of a streamed chunk in bytes, enough for a few keys.
@@ -106,17 +110,8 @@ impl Cluster {
             })
         };
         let first = world(1, None);
-        let identity = *first.node().identity();
-        let fixed = ClusterParams::new(identity.ring, *identity.cursor_secret());
-        let origin = Origin {
-            cluster: ClusterId::new(1),
-            node: member(&first, 0),
-            incarnation: identity.incarnation,
-            ring: identity.ring,
-            cursor_secret: *identity.cursor_secret(),
-            namespaces: Vec::new(),
-            next_namespace: NamespaceId::new(2),
-        };
+        let origin = origin(&first);
+        let fixed = ClusterParams::new(origin.ring, origin.cursor_secret);
         let others = (2..=nodes as u64).map(|seed| world(seed, Some(fixed.clone())));
         (std::iter::once(first).chain(others).collect(), origin)
     }
@@ -247,6 +242,21 @@ impl Cluster {
         let node = self.id(at);
         let incarnation = view.incarnation(partition, node).unwrap();
         Source { node, incarnation }
+    }
+
+    /// Creates a namespace on every node.
+    pub(crate) fn create(&self, name: &str, conflicts: ConflictPolicy) {
+        for world in &self.nodes {
+            world.create(name, policy_with(conflicts));
+        }
+    }
+
+    /// Crashes and reopens a node. Its clock restarts from its stored expiry mark, which is ahead
+    /// of the other clocks, so six seconds pass on all nodes.
+    pub(crate) fn crash(&mut self, at: usize, mode: CrashMode) {
+        self.nodes[at].crash(mode);
+        self.nodes.iter().for_each(|node| node.pass(6));
+        self.tell_all();
     }
 
     /// Rolls a node's disk back to an older image and readmits it with new incarnations.
@@ -394,6 +404,12 @@ impl Cluster {
         self.nodes[at].node().identity().node
     }
 
+    /// Streams a partition to a joining or rebuilding replica. Returns what [`Self::transfer`] does.
+    pub(crate) fn stream(&self, to: usize, partition: PartitionId) -> (Vec<Attestation>, u64) {
+        let task = Task::of(&self.topology, partition, self.id(to)).unwrap();
+        self.transfer(to, partition, task, |_, _| {})
+    }
+
     /// Repairs a node from all other replicas and returns the number of keys received.
     pub(crate) fn repair(&self, to: usize, partition: PartitionId) -> u64 {
         let task = Task::repair(&self.topology, partition, self.id(to), &[]).unwrap();
@@ -405,21 +421,26 @@ impl Cluster {
         self.purge_by(at, partition, &self.stable(partition))
     }
 
+    /// Returns a node's response to a status request for these partitions.
+    pub(crate) fn status(&self, at: usize, partitions: &[PartitionId]) -> StatusResponse {
+        let partitions = partitions.to_vec();
+        let request = StatusRequest {
+            partitions,
+            disk: 0,
+        };
+        self.nodes[at].node().streaming().status(&request).unwrap()
+    }
+
     /// Returns the versions that every replica has seen.
     pub(crate) fn stable(&self, partition: PartitionId) -> StableClocks {
         let members = self.topology.partition(partition).unwrap().members();
         let mut views = PeerClocks::default();
         let (mut present, mut epoch) = (Vec::new(), Epoch::default());
         for member in members {
-            let asked = StatusRequest {
-                partitions: vec![partition],
-                disk: 0,
-            };
-            let words = self.nodes[self.at(member.node)]
-                .node()
-                .streaming()
-                .status(&asked);
-            let word = words.unwrap().statuses.remove(0);
+            let word = self
+                .status(self.at(member.node), &[partition])
+                .statuses
+                .remove(0);
             let incarnation = word.attestation.incarnation;
             views.record(
                 incarnation,
@@ -507,6 +528,20 @@ pub(crate) fn store(payload: &Payload, version: Version) -> ReplicaRequest {
     ReplicaRequest::Store {
         record: record.into(),
         deadline,
+    }
+}
+
+/// Returns the origin of a cluster that this node founds.
+pub(crate) fn origin(world: &World) -> Origin {
+    let identity = world.node().identity();
+    Origin {
+        cluster: ClusterId::new(1),
+        node: member(world, 0),
+        incarnation: identity.incarnation,
+        ring: identity.ring,
+        cursor_secret: *identity.cursor_secret(),
+        namespaces: Vec::new(),
+        next_namespace: NamespaceId::new(2),
     }
 }
 

@@ -1,16 +1,10 @@
 //! Batches whose keys have replicas on several nodes.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use ringwood_node::{
-    BatchItem, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, NodeError,
-    PeerReply, Put, Reply,
-};
-use ringwood_protocol::Time;
-use ringwood_protocol::quorum::Failure;
+use ringwood_node::{BatchItem, Consistency, DEFAULT_NAMESPACE, KeyReply, NodeError, Put, Reply};
 
 use crate::builders::batch_request;
 use crate::replicated::Cluster;
@@ -26,31 +20,18 @@ pub(crate) fn run(
     down: Option<usize>,
     choices: &mut impl Iterator<Item = usize>,
 ) -> Results {
-    let node = cluster.nodes[at].node();
-    let request = batch_request(node.namespace(DEFAULT_NAMESPACE).unwrap(), items);
-    let Execution::ReplicatedBatch(batch) =
-        node.execute(node.now(), Consistency::default(), request)
-    else {
-        panic!("it has replicas")
-    };
-    let mut batch = batch.begin(Time::ZERO, Time::ZERO.after(Duration::from_secs(9)));
-    let mut questions = Vec::new();
+    let request = batch_request(cluster.nodes[at].namespace(DEFAULT_NAMESPACE), items);
+    let mut call = cluster.call(at, down.as_slice(), Consistency::default(), request);
     loop {
-        while let Some(effect) = batch.poll_effect() {
-            match effect {
-                Effect::Send { to, tag, request } => questions.push((to, tag, request)),
-                Effect::Reply(Ok(Reply::Batch(results))) => return results,
-                other => panic!("{other:?}"),
-            }
+        call.poll_until_reply();
+        match call.outcome.take() {
+            Some(Ok(Reply::Batch(results))) => return results,
+            Some(other) => panic!("{other:?}"),
+            None => {}
         }
-        let next = choices.next().unwrap() % questions.len();
-        let (to, tag, request) = questions.swap_remove(next);
-        let to = (0..3).find(|&at| cluster.id(at) == to).unwrap();
-        let reply = match down == Some(to) {
-            true => PeerReply::Failed(Failure::Unreachable),
-            false => cluster.answer(to, request),
-        };
-        batch.on_reply(Time::ZERO, tag, reply);
+        let next = choices.next().unwrap() % call.network.packets.len();
+        let sent = call.network.packets.swap_remove(next);
+        call.deliver(cluster, sent);
     }
 }
 

@@ -11,7 +11,7 @@ use ringwood_node::{
     Outcome, Policy, Put, Reply, Request, Ttl, reset_clock,
 };
 
-use crate::builders::delete_request;
+use crate::builders::{delete_request, get_request};
 use crate::world::{START, World, bytes, expiring_put, put};
 
 #[test]
@@ -330,10 +330,7 @@ fn context_is_valid_only_for_its_key() {
 fn cached_read_replies_immediately_and_disk_read_blocks() {
     let mut world = World::new();
     world.set(NS, "key", vec![5; 5000]);
-    let get = |world: &World| Request::Get {
-        namespace: world.namespace(NS),
-        key: bytes("key"),
-    };
+    let get = |world: &World| get_request(world.namespace(NS), bytes("key"));
     assert!(matches!(world.step(get(&world)), Execution::Reply(Ok(_))));
     world.node().engine().flush().unwrap();
     world.restart();

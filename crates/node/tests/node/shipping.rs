@@ -8,12 +8,11 @@ use ringwood_env::faulty::CrashMode;
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::{
     GroupRequest, Payload, PeerReply, PeerRequest, RegionShipping, Served, Shipper, ShippingReport,
-    ShippingRequest, ShippingResponse, StatusRequest, WriteGroup,
+    ShippingRequest, ShippingResponse, WriteGroup,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::quorum::{Failure, Health, Level};
-use ringwood_protocol::streaming::Task;
 use ringwood_protocol::topology::{Command, RegionId, View};
 use ringwood_types::{Epoch, Hlc};
 use ringwood_wire::Encoded;
@@ -117,23 +116,14 @@ impl Link {
     }
 
     fn hint_free_epoch(&self) -> Epoch {
-        let request = StatusRequest {
-            partitions: Vec::new(),
-            disk: 0,
-        };
-        let status = self.cluster.nodes[MINTER]
-            .node()
-            .streaming()
-            .status(&request);
-        status.unwrap().hint_free_epoch
+        self.cluster.status(MINTER, &[]).hint_free_epoch
     }
 
     /// Rebuilds the minter's replicas from its region.
     fn rebuild(&mut self) {
         let cluster = &mut self.cluster;
         for partition in cluster.partitions() {
-            let task = Task::of(&cluster.topology, partition, cluster.id(MINTER)).unwrap();
-            let (compared, _) = cluster.transfer(MINTER, partition, task, |_, _| {});
+            let (compared, _) = cluster.stream(MINTER, partition);
             cluster.must(Command::Rebuilt {
                 partition,
                 incarnation: cluster.source(partition, MINTER).incarnation,

@@ -4,23 +4,21 @@
 //! a replica is replaced. Every quorum read must return exactly the model's result.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::faulty::CrashMode;
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::{
-    ConflictPolicy, Consistency, Coordinator, Effect, Execution, KeyReply, NodeError, PeerReply,
-    PeerRequest, Put, Reply, Request, Scan, reset_clock,
+    ConflictPolicy, Consistency, Execution, KeyReply, NodeError, PeerRequest, Put, Reply, Request,
+    Scan, reset_clock,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::quorum::{Failure, Level};
-use ringwood_protocol::streaming::Task;
+use ringwood_protocol::quorum::Level;
 use ringwood_types::PartitionId;
 
-use crate::builders::{delete_request, increment_request, policy_with, put_request};
-use crate::replicated::Cluster;
-use crate::world::{START, World, put};
+use crate::builders::{delete_request, get_request, increment_request, policy_with, put_request};
+use crate::replicated::{Call, Cluster};
+use crate::world::{START, World, key_reply, put};
 
 const KEYS: usize = 3;
 
@@ -36,10 +34,7 @@ struct Trial {
 impl Trial {
     fn new(seed: u64, conflicts: ConflictPolicy) -> Self {
         let cluster = Cluster::replicas(3, 1);
-        for world in &cluster.nodes {
-            let policy = policy_with(conflicts);
-            world.create("all", policy);
-        }
+        cluster.create("all", conflicts);
         Self {
             cluster,
             random: SeededRandom::new(seed),
@@ -57,55 +52,33 @@ impl Trial {
         let at = self.below(self.cluster.nodes.len());
         let deaf = self.replicas[self.below(3)];
         let world = &self.cluster.nodes[at];
-        let node = world.node();
-        let step = node.execute(node.now(), Consistency::default(), request(world));
-        let until = Time::ZERO.after(Duration::from_secs(9));
-        match step {
-            Execution::ReplicatedKey(one) => self.drive(one.begin(Time::ZERO, until), deaf),
-            Execution::ReplicatedScan(page) => self.drive(page.begin(Time::ZERO, until), deaf),
-            Execution::ReplicatedBatch(batch) => self.drive(batch.begin(Time::ZERO, until), deaf),
-            Execution::Reply(reply) => reply,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    fn drive<C>(&mut self, mut coordinator: C, deaf: usize) -> Result<Reply, NodeError>
-    where
-        C: Coordinator<Outcome = Result<Reply, NodeError>>,
-    {
-        let mut answer = None;
+        let consistency = Consistency::default();
+        let mut call = match Call::start(world.node(), consistency, request(world), Time::ZERO, 9) {
+            Ok(call) => call,
+            Err(local) => match *local {
+                Execution::Reply(reply) => return reply,
+                other => panic!("{other:?}"),
+            },
+        };
+        call.cut_off(&self.cluster, &[deaf]);
         loop {
-            match coordinator.poll_effect() {
-                Some(Effect::Reply(outcome)) => answer = Some(outcome),
-                Some(Effect::Send { to, tag, request }) => {
-                    let nodes = 0..self.cluster.nodes.len();
-                    let to = nodes.into_iter().find(|&at| self.cluster.id(at) == to);
-                    let to = to.unwrap();
-                    let reply = match to == deaf {
-                        true => {
-                            if !request.is_mint() && self.below(2) == 0 {
-                                self.late.push((to, request));
-                            }
-                            PeerReply::Failed(Failure::Unreachable)
-                        }
-                        false => self.cluster.answer(to, request),
-                    };
-                    coordinator.on_reply(Time::ZERO, tag, reply);
+            while let Some(sent) = call.next_request() {
+                let (_, request) = &sent.message;
+                if call.network.loses(&sent) && !request.is_mint() && self.below(2) == 0 {
+                    self.late.push((deaf, request.clone()));
                 }
-                Some(Effect::Renew { .. }) => panic!("everybody knows the same"),
-                None => match answer {
-                    Some(answer) => return answer,
-                    None => coordinator.wake(coordinator.next_deadline().unwrap()),
-                },
+                call.deliver(&self.cluster, sent);
             }
+            if let Some(outcome) = call.outcome {
+                return outcome;
+            }
+            let deadline = call.coordinator.next_deadline().unwrap();
+            call.coordinator.wake(deadline);
         }
     }
 
     fn key_reply(&mut self, request: impl FnOnce(&World) -> Request) -> KeyReply {
-        match self.ask(request).unwrap() {
-            Reply::Key(reply) => reply,
-            other => panic!("{other:?}"),
-        }
+        key_reply(self.ask(request)).unwrap()
     }
 
     /// Injects faults and runs background work between two requests.
@@ -118,9 +91,7 @@ impl Trial {
             5 => {
                 let at = self.replicas[self.below(3)];
                 let mode = CrashMode::ALL[self.below(3)];
-                self.cluster.nodes[at].crash(mode);
-                self.cluster.nodes.iter().for_each(|node| node.pass(6));
-                self.cluster.tell_all();
+                self.cluster.crash(at, mode);
             }
             6 | 7 => self.repair(self.replicas[self.below(3)]),
             8 | 9 => {
@@ -147,8 +118,7 @@ impl Trial {
         for partition in self.cluster.partitions() {
             self.cluster.begin_join(partition, &[0, 1, 3]);
             self.cluster.tell_all();
-            let task = Task::of(&self.cluster.topology, partition, self.cluster.id(3)).unwrap();
-            let (done, _) = self.cluster.transfer(3, partition, task, |_, _| {});
+            let (done, _) = self.cluster.stream(3, partition);
             self.cluster.end_join(partition, done);
         }
         self.replicas = [0, 1, 3];
@@ -249,10 +219,7 @@ fn siblings(seed: u64) {
         let known = known.unwrap_or_default();
         let what = trial.below(10);
         if what < 4 {
-            let reply = trial.key_reply(|world| Request::Get {
-                namespace: world.namespace("all"),
-                key: key(at),
-            });
+            let reply = trial.key_reply(|world| get_request(world.namespace("all"), key(at)));
             let (values, context) = found(reply);
             assert_eq!(values, model.values(at), "seed {seed}, step {step}");
             let writes = model.known(at);
@@ -329,10 +296,7 @@ fn counters(seed: u64) {
                 model.insert(at, by);
             }
             _ => {
-                let reply = trial.key_reply(|world| Request::Get {
-                    namespace: world.namespace("all"),
-                    key: key(at),
-                });
+                let reply = trial.key_reply(|world| get_request(world.namespace("all"), key(at)));
                 let expected = model.get(&at).map(ToString::to_string);
                 assert_eq!(
                     found(reply).0,
@@ -416,10 +380,7 @@ fn standalone_node_handles_multi_value_keys_like_a_cluster() {
     world.create("siblings", of(ConflictPolicy::Siblings));
     world.create("counters", of(ConflictPolicy::PnCounter));
     let values = |world: &World| {
-        let reply = world.ask(Request::Get {
-            namespace: world.namespace("siblings"),
-            key: key(0),
-        });
+        let reply = world.ask(get_request(world.namespace("siblings"), key(0)));
         match reply.unwrap() {
             Reply::Key(reply) => found(reply),
             other => panic!("{other:?}"),
@@ -471,10 +432,7 @@ fn sibling_count_is_limited() {
     );
     assert_eq!(world.node().statistics().siblings_refused, 1);
     assert_eq!(world.node().statistics().siblings_crowded, 256 - 64);
-    let read = world.ask(Request::Get {
-        namespace: world.namespace("all"),
-        key: key(0),
-    });
+    let read = world.ask(get_request(world.namespace("all"), key(0)));
     let Ok(Reply::Key(reply)) = read else {
         panic!("{read:?}")
     };
@@ -499,31 +457,13 @@ fn writes_on_partitioned_nodes_all_survive() {
     };
     for at in 0..3 {
         let world = &trial.cluster.nodes[at];
-        let node = world.node();
         let request = put_request(world.namespace("all"), put(key(0), at.to_string()));
-        let Execution::ReplicatedKey(write) = node.execute(node.now(), one, request) else {
-            panic!("it has replicas")
-        };
-        let mut write = write.begin(Time::ZERO, Time::ZERO.after(Duration::from_secs(9)));
-        loop {
-            match write.poll_effect() {
-                Some(Effect::Reply(outcome)) => break drop(outcome.unwrap()),
-                Some(Effect::Send { to, tag, request }) => {
-                    let reply = match to == trial.cluster.id(at) {
-                        true => trial.cluster.answer(at, request),
-                        false => PeerReply::Failed(Failure::Unreachable),
-                    };
-                    write.on_reply(Time::ZERO, tag, reply);
-                }
-                other => panic!("{other:?}"),
-            }
-        }
+        let others = Vec::from_iter((0..4).filter(|&other| other != at));
+        let call = trial.cluster.call(at, &others, one, request);
+        call.finish(&trial.cluster).unwrap();
     }
     (0..3).for_each(|at| trial.repair(at));
-    let reply = trial.key_reply(|world| Request::Get {
-        namespace: world.namespace("all"),
-        key: key(0),
-    });
+    let reply = trial.key_reply(|world| get_request(world.namespace("all"), key(0)));
     let expected = (0..3).map(|at: usize| at.to_string());
     assert_eq!(found(reply).0, expected.collect());
 }

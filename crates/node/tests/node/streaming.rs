@@ -196,13 +196,10 @@ fn session_resumes_after_its_last_chunk_when_either_side_restarts() {
         }
         let (before, _) = cluster.ask(1, partition, source);
         cluster.nodes[1].node().engine().sync().unwrap();
-        cluster.nodes[crashed].crash(CrashMode::LoseAll);
-        cluster.nodes.iter().for_each(|node| node.pass(6));
-        cluster.tell_all();
+        cluster.crash(crashed, CrashMode::LoseAll);
         let (pull, _) = cluster.ask(1, partition, source);
         assert!(pull.after.is_some() && pull.after == before.after);
-        let task = Task::of(&cluster.topology, partition, cluster.id(1)).unwrap();
-        let (done, keys) = cluster.transfer(1, partition, task, |_, _| {});
+        let (done, keys) = cluster.stream(1, partition);
         assert!(keys < 90, "{keys} of about 100 came again");
         cluster.end_join(partition, done);
         let held = |at: usize| {
@@ -238,8 +235,7 @@ fn replica_with_a_stale_disk_is_rebuilt() {
     assert!(cluster.content(0) != cluster.content(2));
     let mut came = 0;
     for partition in cluster.partitions() {
-        let task = Task::of(&cluster.topology, partition, cluster.id(2)).unwrap();
-        let (done, keys) = cluster.transfer(2, partition, task, |_, _| {});
+        let (done, keys) = cluster.stream(2, partition);
         came += keys;
         assert_eq!(done.len(), 2);
         assert_eq!(

@@ -14,7 +14,7 @@ use ringwood_node::{
 };
 use ringwood_types::{PartitionCount, Routing, Version};
 
-use crate::builders::{batch_request, delete_request, put_request};
+use crate::builders::{batch_request, delete_request, get_request, put_request};
 
 pub(crate) const START: u64 = 1_750_000_000_000;
 
@@ -172,10 +172,7 @@ impl World {
     }
 
     pub(crate) fn entry(&self, namespace: &str, key: impl AsRef<[u8]>) -> Option<Entry> {
-        let reply = self.ask(Request::Get {
-            namespace: self.namespace(namespace),
-            key: bytes(key),
-        });
+        let reply = self.ask(get_request(self.namespace(namespace), bytes(key)));
         match key_reply(reply).unwrap() {
             KeyReply::Entry(entry) => Some(entry),
             KeyReply::Missing { .. } => None,
@@ -276,7 +273,7 @@ pub(crate) fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Put {
     }
 }
 
-fn key_reply(reply: Result<Reply, NodeError>) -> Result<KeyReply, NodeError> {
+pub(crate) fn key_reply(reply: Result<Reply, NodeError>) -> Result<KeyReply, NodeError> {
     match reply? {
         Reply::Key(reply) => Ok(reply),
         other => panic!("{other:?}"),

@@ -2,19 +2,18 @@
 //! down. Requests travel in their wire encoding.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringwood_node::{
-    ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, Node,
-    NodeError, PeerReply, PeerRequest, Reply, Request,
+    ConflictPolicy, Consistency, DEFAULT_NAMESPACE, KeyReply, Node, NodeError, PeerReply,
+    PeerRequest, Reply, Request,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::quorum::{Failure, Level};
+use ringwood_protocol::quorum::Level;
 use ringwood_wire::Encoded;
 
-use crate::builders::{delete_request, policy_with, put_request};
-use crate::replicated::Cluster;
+use crate::builders::{delete_request, get_request, put_request};
+use crate::replicated::{Call, Cluster};
 use crate::world::{bytes, put};
 
 pub(super) const REPLICAS: &[usize] = &[0, 1, 2];
@@ -51,9 +50,7 @@ impl Outage {
     /// Like [`Outage::new`], with a namespace `carts` that has this conflict policy.
     pub(super) fn with_carts(conflicts: ConflictPolicy) -> Self {
         let outage = Self::new();
-        for world in &outage.cluster.nodes {
-            world.create("carts", policy_with(conflicts));
-        }
+        outage.cluster.create("carts", conflicts);
         outage
     }
 
@@ -92,7 +89,7 @@ impl Outage {
             self.pass(Duration::from_secs(1));
             for at in (0..self.cluster.nodes.len()).filter(|at| !self.down.contains(at)) {
                 while let Some(task) = self.node(at).intents().next_task(self.now.get()) {
-                    self.drive(task);
+                    self.drive(Call::new(self.node(at), task, self.now.get()));
                 }
             }
         }
@@ -134,13 +131,9 @@ impl Outage {
         request: Request,
     ) -> Result<Reply, NodeError> {
         self.pass(Duration::from_millis(1));
-        let (node, now) = (self.node(at), self.now.get());
-        let deadline = now.after(Duration::from_secs(5));
-        match node.execute(node.now(), consistency, request) {
-            Execution::ReplicatedKey(one) => self.drive(one.begin(now, deadline)),
-            Execution::ReplicatedBatch(batch) => self.drive(batch.begin(now, deadline)),
-            Execution::ReplicatedScan(scan) => self.drive(scan.begin(now, deadline)),
-            other => other.wait(),
+        match Call::start(self.node(at), consistency, request, self.now.get(), 5) {
+            Ok(call) => self.drive(call),
+            Err(local) => local.wait(),
         }
     }
 
@@ -166,10 +159,10 @@ impl Outage {
 
     /// Reads a key at a quorum.
     pub(super) fn get(&self, key: &str) -> Option<String> {
-        let request = Request::Get {
-            namespace: self.node(0).namespace(DEFAULT_NAMESPACE).unwrap(),
-            key: bytes(key),
-        };
+        let request = get_request(
+            self.node(0).namespace(DEFAULT_NAMESPACE).unwrap(),
+            bytes(key),
+        );
         match self.run(0, Level::Quorum, request).unwrap() {
             Reply::Key(KeyReply::Entry(entry)) => String::from_utf8(entry.value().into()).ok(),
             Reply::Key(KeyReply::Missing { .. }) => None,
@@ -177,33 +170,26 @@ impl Outage {
         }
     }
 
-    fn drive<C: Coordinator>(&self, mut coordinator: C) -> C::Outcome {
-        let (mut requests, mut outcome) = (VecDeque::new(), None);
+    /// Runs a coordinator until it has no requests and no timers left.
+    fn drive<T>(&self, mut call: Call<T>) -> T {
+        call.cut_off(&self.cluster, self.down);
         loop {
-            while let Some(effect) = coordinator.poll_effect() {
-                match effect {
-                    Effect::Send { to, tag, request } => requests.push_back((to, tag, request)),
-                    Effect::Reply(reply) => outcome = Some(reply),
-                    Effect::Renew { .. } => panic!("all nodes have the same epoch"),
+            while let Some(sent) = call.poll_all().next_request() {
+                let at = self.cluster.at(sent.to);
+                let request = PeerRequest::decode(&sent.message.1.to_vec()).unwrap();
+                self.sent.borrow_mut().push((at, request.clone()));
+                if self.down.contains(&at) || !self.silent.contains(&at) {
+                    call.deliver_with(sent, |_| {
+                        PeerReply::decode(&self.cluster.answer(at, request).to_vec()).unwrap()
+                    });
                 }
             }
-            let Some((to, tag, request)) = requests.pop_front() else {
-                let Some(deadline) = coordinator.next_deadline() else {
-                    return outcome.expect("a coordinator replies before it ends");
-                };
-                self.pass(deadline.since(self.now.get()));
-                coordinator.wake(self.now.get());
-                continue;
+            let Some(deadline) = call.coordinator.next_deadline() else {
+                return call.outcome.expect("a coordinator replies before it ends");
             };
-            let at = self.cluster.at(to);
-            let request = PeerRequest::decode(&request.to_vec()).unwrap();
-            self.sent.borrow_mut().push((at, request.clone()));
-            if self.down.contains(&at) {
-                coordinator.on_failure(self.now.get(), tag, Failure::Unreachable);
-            } else if !self.silent.contains(&at) {
-                let reply = self.cluster.answer(at, request).to_vec();
-                coordinator.on_reply(self.now.get(), tag, PeerReply::decode(&reply).unwrap());
-            }
+            self.pass(deadline.since(call.now));
+            call.now = self.now.get();
+            call.coordinator.wake(call.now);
         }
     }
 }

@@ -7,7 +7,7 @@ use ringwood_protocol::quorum::Level;
 use ringwood_protocol::topology::Command;
 
 use super::outage::{Outage, REPLICAS, strict};
-use crate::builders::{delete_request, policy_with, put_request, scan_all};
+use crate::builders::{delete_request, get_request, put_request, scan_all};
 use crate::incarnation_gc::settle;
 use crate::replicated::{Cluster, content};
 use crate::world::{bytes, expiring_put, put};
@@ -36,10 +36,7 @@ fn read(outage: &Outage, at: usize, level: Level) -> Option<String> {
                 ..scan_all(9)
             },
         },
-        false => Request::Get {
-            namespace,
-            key: bytes(KEY),
-        },
+        false => get_request(namespace, bytes(KEY)),
     };
     let context = match outage.run_as(at, strict(level), request).unwrap() {
         Reply::Page(page) if page.entries.is_empty() => return None,
@@ -169,9 +166,7 @@ fn sloppy_delete_that_names_an_intent_stays_in_its_region() {
         let cluster = Cluster::in_regions_with_spares(&["eu", "us", "us", "us"], &["us"]);
         let mut outage = Outage::of(cluster);
         outage.settle();
-        for world in &outage.cluster.nodes {
-            world.create("carts", policy_with(conflicts));
-        }
+        outage.cluster.create("carts", conflicts);
         let carts = outage.cluster.nodes[4].namespace("carts");
         outage.down = &[1, 2, 3];
         let first = outage.run(4, Level::One, put_request(carts.clone(), put(KEY, "")));
