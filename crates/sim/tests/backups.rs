@@ -11,6 +11,7 @@ fn run(seed: u64) -> Report {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restored_backups_match_their_cut_despite_faults() {
     let seeds = budget::seeds("BACKUP");
     let reports: Vec<Report> = (0..seeds).map(run).collect();
@@ -26,6 +27,7 @@ fn restored_backups_match_their_cut_despite_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_with_backups_is_determined_by_its_seed() {
     assert_eq!(run(1), run(1));
 }

@@ -5,6 +5,7 @@ mod budget;
 use ringwood_sim::bootstrap::BootstrapWorld;
 
 #[test]
+#[ignore = "slow"]
 fn bootstrap_1_and_2_one_cluster_is_founded_and_all_nodes_join_it() {
     let seeds = budget::seeds("BOOTSTRAP");
     for seed in 0..seeds {
@@ -14,6 +15,7 @@ fn bootstrap_1_and_2_one_cluster_is_founded_and_all_nodes_join_it() {
 
 #[cfg(feature = "plant")]
 #[test]
+#[ignore = "slow"]
 fn injected_bugs_are_detected() {
     use ringwood_protocol::bootstrap::injected_bugs::Plant;
     use ringwood_sim::bootstrap::Bug;

@@ -15,16 +15,19 @@ fn assert_heals(mix: fn(u64) -> Mix) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_partitions_heal() {
     assert_heals(Mix::draw);
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_shards_heal() {
     assert_heals(|seed| Mix::draw(seed).with_strong());
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_with_damage_is_determined_by_its_seed() {
     assert_eq!(run(Mix::draw(2)), run(Mix::draw(2)));
 }

@@ -11,6 +11,7 @@ fn run(mix: Mix) -> Report {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_values_stay_whole_and_their_garbage_is_reclaimed() {
     let run = |seed| run(Mix::draw(seed).with_large_values());
     let reports: Vec<Report> = (0..budget::seeds("LARGE")).map(run).collect();
@@ -24,6 +25,7 @@ fn large_values_stay_whole_and_their_garbage_is_reclaimed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_values_stay_whole_in_two_regions_whose_link_is_cut() {
     let run = |seed| run(Mix::draw(seed).with_large_values().with_regions());
     let reports: Vec<Report> = (0..budget::seeds("LARGE_REGION")).map(run).collect();

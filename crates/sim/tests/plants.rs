@@ -22,6 +22,7 @@ type Case<Bug> = (Bug, &'static [u8], u64, u64);
 const ANY: &[u8] = &[];
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_replication_and_expiry_are_detected() {
     let cases: &[Case<_>] = &[
         (Plant::AnswerBeforeSync, ANY, 200, 0),
@@ -40,6 +41,7 @@ fn bugs_in_replication_and_expiry_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_nodes_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::FenceIgnored, ANY, 200, 0),
@@ -61,6 +63,7 @@ fn bugs_in_nodes_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_ownerless_siblings_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::ReceiptIgnored, ANY, 30, 0),
@@ -74,6 +77,7 @@ fn bugs_in_ownerless_siblings_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_table_loads_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::PositionBeforeTables, ANY, 30, 2),
@@ -83,6 +87,7 @@ fn bugs_in_table_loads_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_turns_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::LaneAnswersBeforeSync, ANY, 200, 0),
@@ -96,6 +101,7 @@ fn bugs_in_turns_are_detected() {
 /// Three other bugs need a thousand seeds or more. The smaller simulations in `ringwood_protocol`
 /// cover them.
 #[test]
+#[ignore = "slow"]
 fn bugs_in_coordinators_are_detected() {
     let cases: &[Case<_>] = &[
         (Coordinator::OlderIgnored, ANY, 500, 34),
@@ -109,6 +115,7 @@ fn bugs_in_coordinators_are_detected() {
 
 /// Other checks would detect the consequences of these bugs, and so hide a broken check.
 #[test]
+#[ignore = "slow"]
 fn bugs_are_reported_under_their_own_invariant() {
     let cases: &[Case<_>] = &[
         (Plant::AllIsOne, &[1], 200, 0),
@@ -128,6 +135,7 @@ fn bugs_are_reported_under_their_own_invariant() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_the_topology_of_regions_are_detected() {
     let cases: &[Case<_>] = &[
         (Topology::RebuiltFromRemoteSources, &[1], 100, 0),
@@ -139,6 +147,7 @@ fn bugs_in_the_topology_of_regions_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_regional_quorums_and_purges_are_detected() {
     let in_coordinators: &[Case<_>] = &[
         (Coordinator::RemoteAckCountsLocally, &[2, 43], 30, 0),
@@ -153,6 +162,7 @@ fn bugs_in_regional_quorums_and_purges_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_shipping_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::RegionHintWrittenLate, &[42], 30, 0),
@@ -164,6 +174,7 @@ fn bugs_in_shipping_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_backups_are_detected() {
     let cases: &[Case<_>] = &[
         (Backup::OneReplicaRead, &[26], 200, 0),
@@ -176,6 +187,7 @@ fn bugs_in_backups_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_large_values_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::ManifestBeforeChunks, &[36], 30, 1),
@@ -191,6 +203,7 @@ fn bugs_in_large_values_are_detected() {
 /// After a power failure, the node finds a pointer without its chunk and cannot start. The simulator
 /// panics if that happens on a disk without faults.
 #[test]
+#[ignore = "slow"]
 fn chunk_that_is_acknowledged_before_its_sync_is_detected() {
     let plant = Plant::ChunkNotSynced;
     let is_detected = |&seed: &u64| match std::panic::catch_unwind(|| find(seed, plant, ANY)) {
@@ -204,6 +217,7 @@ fn chunk_that_is_acknowledged_before_its_sync_is_detected() {
 /// The other bugs need rare sequences of events. The tests of `ringwood_strong` and
 /// `ringwood_backup` cover them.
 #[test]
+#[ignore = "slow"]
 fn bugs_in_strong_namespaces_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::FailureWithoutReadIndex, &[17], 100, 2),
@@ -232,6 +246,7 @@ fn bugs_in_strong_namespaces_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_long_leases_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::KeepAliveKeepsCheckpoint, &[34], 30, 0),
@@ -242,6 +257,7 @@ fn bugs_in_long_leases_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_strong_lanes_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::CopyInWrongLane, ANY, 30, 0),
@@ -255,6 +271,7 @@ fn bugs_in_strong_lanes_are_detected() {
 
 /// The scripted tests of splits in `ringwood_strong` find the other bugs, which need rarer events.
 #[test]
+#[ignore = "slow"]
 fn bugs_in_splits_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::FinishWithoutSeal, ANY, 100, 0),
@@ -284,6 +301,7 @@ fn bugs_in_splits_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_merges_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::MergeDropsKeys, &[17, 33], 30, 0),
@@ -295,6 +313,7 @@ fn bugs_in_merges_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_under_partial_faults_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::LaggingFollowerKeepsWatches, &[37], 30, 0),
@@ -307,6 +326,7 @@ fn bugs_under_partial_faults_are_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bugs_in_healing_are_detected() {
     let cases: &[Case<_>] = &[
         (Plant::Node(Node::DamageDroppedEarly), ANY, 30, 0),

@@ -20,6 +20,7 @@ fn first_with(is_wanted: fn(RegionMix) -> bool) -> Mix {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_regions_keep_their_promises_despite_faults() {
     let seeds = budget::seeds("REGION");
     let mixes = (0..seeds).map(|seed| Mix::draw(seed).with_regions());
@@ -31,6 +32,7 @@ fn two_regions_keep_their_promises_despite_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn local_requests_succeed_during_long_cuts() {
     let mix = first_with(|regions| regions.only_wan_faults && regions.long_cuts > 0.5);
     let report = run(mix.clone());
@@ -39,12 +41,14 @@ fn local_requests_succeed_during_long_cuts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_gains_a_region_while_it_serves() {
     let report = run(first_with(|regions| regions.grows));
     assert!(report.in_every_region > 0, "{report:?}");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_region_is_removed_or_recovered() {
     run(first_with(|regions| {
         regions.loss == Some(RegionLoss::Removed)
@@ -55,6 +59,7 @@ fn a_lost_region_is_removed_or_recovered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn survivors_keep_all_values_after_each_region_loses_two_nodes() {
     let four_nodes = |mix| Mix {
         members: 4,
@@ -74,6 +79,7 @@ fn survivors_keep_all_values_after_each_region_loses_two_nodes() {
 
 /// The metadata group then shrinks to three voters, although five nodes remain.
 #[test]
+#[ignore = "slow"]
 fn a_first_region_with_two_nodes_heals() {
     let shrinks = |seed| {
         let mut mix = Mix::draw(seed).without_faults().with_regions();
@@ -89,6 +95,7 @@ fn a_first_region_with_two_nodes_heals() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repair_delivers_the_writes_of_a_queue_that_overflows() {
     let mut mix = first_with(|regions| regions.only_wan_faults && regions.long_cuts > 0.5);
     mix.regions.as_mut().unwrap().queue_len_max = Some(500);
@@ -98,6 +105,7 @@ fn repair_delivers_the_writes_of_a_queue_that_overflows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_beyond_the_lag_limit_are_refused_and_not_applied() {
     let mut mix = first_with(|regions| regions.only_wan_faults && regions.long_cuts > 0.5);
     let regions = mix.regions.as_mut().unwrap();

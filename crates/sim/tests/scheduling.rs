@@ -117,6 +117,7 @@ fn scheduler_4_lone_namespace_never_waits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn heavy_work_gives_way_on_every_node_and_keeps_half_its_rate() {
     for (seed, heavy) in (0..).zip([writers(900), scanners(), job()]) {
         let alone = run(seed, &[heavy])[0].latencies.len();

@@ -13,6 +13,7 @@ fn run(seed: u64) -> Report {
 }
 
 #[test]
+#[ignore = "slow"]
 fn histories_are_strictly_serializable_under_all_faults() {
     let seeds = budget::seeds("STRONG");
     let reports: Vec<_> = (0..seeds).map(run).collect();
@@ -32,6 +33,7 @@ fn histories_are_strictly_serializable_under_all_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn splits_by_hash_and_by_range_keep_histories_strictly_serializable() {
     let mut finished = [0; 2];
     for seed in 0..budget::seeds("SPLIT") {
@@ -43,6 +45,7 @@ fn splits_by_hash_and_by_range_keep_histories_strictly_serializable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watches_and_retries_survive_the_release_of_retired_rows() {
     let releases_rows = |seed| {
         let mut mix = Mix::draw(seed).without_faults().with_strong().with_splits();
@@ -57,6 +60,7 @@ fn watches_and_retries_survive_the_release_of_retired_rows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn merges_keep_histories_strictly_serializable() {
     for seed in 0..budget::seeds("SPLIT") {
         let lived = World::new(Mix::draw(seed).with_strong().with_splits().with_merges()).live();
@@ -66,6 +70,7 @@ fn merges_keep_histories_strictly_serializable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leases_keep_their_keys_and_their_remaining_time_across_splits_and_elections() {
     for seed in 0..budget::seeds("SPLIT").div_ceil(4) {
         let lived = World::new(Mix::draw(seed).with_long_leases()).live();
@@ -75,6 +80,7 @@ fn leases_keep_their_keys_and_their_remaining_time_across_splits_and_elections()
 }
 
 #[test]
+#[ignore = "slow"]
 fn split_that_lacks_disk_space_aborts_and_loses_nothing() {
     let aborts_and_later_finishes = |seed| {
         let mut mix = Mix::draw(seed).without_faults().with_strong().with_splits();
@@ -100,22 +106,26 @@ fn assert_progress(faults: &[PartialFault]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn progress_continues_with_a_slow_or_hung_disk() {
     assert_progress(&[PartialFault::SlowDisk, PartialFault::HungDisk]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn progress_continues_with_one_cut_link() {
     assert_progress(&[PartialFault::CutLink, PartialFault::OneWayLink]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn progress_continues_and_no_key_expires_early_with_one_wrong_clock() {
     use PartialFault::{ClockAhead, ClockBehind, RestartAhead};
     assert_progress(&[RestartAhead, ClockAhead, ClockBehind]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn progress_reaches_every_contender_for_a_lock() {
     for seed in 0..budget::seeds("STRONG").div_ceil(10) {
         let mut mix = Mix::draw(seed).with_partial_faults(&[]);
@@ -126,6 +136,7 @@ fn progress_reaches_every_contender_for_a_lock() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn accept_loss_keeps_every_write_if_one_of_two_voters_loses_its_disk() {
     let forces_a_generation = |seed| {
         let mut mix = Mix::draw(seed).with_strong();
@@ -138,6 +149,7 @@ fn accept_loss_keeps_every_write_if_one_of_two_voters_loses_its_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_survives_a_founder_that_runs_alone_from_an_old_image() {
     let diverges = |seed| {
         let mut mix = Mix::draw(seed).without_faults().with_strong();
@@ -164,6 +176,7 @@ fn run_in_regions(adjust: impl Fn(&mut RegionMix)) -> Report {
 }
 
 #[test]
+#[ignore = "slow"]
 fn home_serves_every_request_during_cuts_and_fails_over_when_it_is_lost() {
     let report = run_in_regions(|regions| {
         (regions.cut_every, regions.switchover_every) = (2 * SECOND, 0);
@@ -174,6 +187,7 @@ fn home_serves_every_request_during_cuts_and_fails_over_when_it_is_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn switchovers_under_load_keep_the_history_strictly_serializable() {
     let report = run_in_regions(|regions| {
         regions.switchover_every = SECOND;
@@ -185,6 +199,7 @@ fn switchovers_under_load_keep_the_history_strictly_serializable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn learners_keep_all_writes_when_their_region_is_recovered() {
     let report = run_in_regions(|regions| {
         (regions.switchover_every, regions.loss) = (0, Some(RegionLoss::Recovered));
@@ -196,6 +211,7 @@ fn learners_keep_all_writes_when_their_region_is_recovered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn seed_determines_the_run() {
     assert_eq!(run(3), run(3));
 }

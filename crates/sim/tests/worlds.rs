@@ -10,7 +10,20 @@ use ringwood_sim::{Aim, Mix, Report, SECOND, World, run};
 /// of every seed, so this is many times the number that it usually takes.
 const SEEDS_MAX: u64 = 100;
 
+/// This test stays in the quick tier despite its cost, so that the tier includes a simulation.
 #[test]
+fn short_run_with_crashes_has_no_violation() {
+    let aim = |mix: &mut Mix| {
+        *mix = mix.clone().plain();
+        mix.members = 3;
+        mix.faults_for = 5 * SECOND;
+        mix.crash_every = SECOND;
+    };
+    assert_reached(aim, |report| report.applied.min(report.crashes));
+}
+
+#[test]
+#[ignore = "slow"]
 fn clients_of_any_world_are_told_the_truth() {
     let run = |seed| run(seed).unwrap_or_else(|violation| panic!("{violation}"));
     let reports: Vec<_> = (0..budget::seeds("SIM")).map(run).collect();
@@ -24,6 +37,7 @@ fn clients_of_any_world_are_told_the_truth() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hot_key_refuses_no_write_and_coalesces_reads() {
     let mut again = 0;
     for seed in 0..budget::seeds("SIM").div_ceil(40) {
@@ -42,6 +56,7 @@ fn hot_key_refuses_no_write_and_coalesces_reads() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn token_changes_spread_in_time_and_no_revoked_token_returns() {
     let (mut revoked, mut spread) = (0, 0);
     for seed in 0..budget::seeds("SIM").div_ceil(12) {
@@ -56,6 +71,7 @@ fn token_changes_spread_in_time_and_no_revoked_token_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_is_a_world() {
     for seed in 0..3 {
         assert_eq!(run(seed).unwrap(), run(seed).unwrap());
@@ -63,12 +79,14 @@ fn a_seed_is_a_world() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_failed_disk() {
     let aim = |mix: &mut Mix| mix.fail_every = 2 * SECOND;
     assert_reached(aim, |report| report.disk_failed);
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_return_of_a_permanently_failed_node() {
     let aim = |mix: &mut Mix| {
         (mix.given_up_after, mix.long) = (6 * SECOND, 1.0);
@@ -78,6 +96,7 @@ fn reaches_return_of_a_permanently_failed_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_automatic_rebalance() {
     let aim =
         |mix: &mut Mix| (mix.auto_rebalance, mix.spares, mix.change_every) = (true, 2, 4 * SECOND);
@@ -85,33 +104,39 @@ fn reaches_automatic_rebalance() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_request_from_an_earlier_epoch() {
     assert_probe(with_moves, CoverageProbe::Fenced);
 }
 
 #[test]
+#[ignore = "slow"]
 fn dot_journals_are_folded() {
     assert_probe(with_moves, CoverageProbe::JournalFolded);
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_request_from_a_later_epoch() {
     assert_probe(with_moves, CoverageProbe::AskedEarly);
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_write_that_a_newer_one_overtakes() {
     let aim = |mix: &mut Mix| (mix.keys, mix.clients, mix.faults_for) = (1, 12, SECOND);
     assert_probe(aim, CoverageProbe::Overtaken);
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_write_above_a_future_timestamp() {
     let aim = |mix: &mut Mix| (mix.leap_every, mix.brief_max) = (SECOND / 2, 2 * SECOND);
     assert_probe(aim, CoverageProbe::MintedAhead);
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_retried_increment() {
     let aim = |mix: &mut Mix| {
         (mix.kept, mix.aim) = (ConflictPolicy::PnCounter, Some(Aim::CountsRepeated))
@@ -120,6 +145,7 @@ fn reaches_retried_increment() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_purge_after_a_change_of_replicas() {
     let aim = |mix: &mut Mix| {
         with_moves(mix);
@@ -129,29 +155,34 @@ fn reaches_purge_after_a_change_of_replicas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_stale_disk() {
     let aim = |mix: &mut Mix| mix.restore_every = SECOND / 2;
     assert_probe(aim, CoverageProbe::OlderDisk);
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_stored_intent() {
     assert_probe(with_outages, CoverageProbe::IntentStored);
 }
 
 #[test]
+#[ignore = "slow"]
 fn reaches_delivered_intent() {
     assert_probe(with_outages, CoverageProbe::IntentDelivered);
 }
 
 /// The cleanup must not count as a record that the scrub has lost.
 #[test]
+#[ignore = "slow"]
 fn reaches_cleanup_of_a_leftover_during_the_final_scrubs() {
     let aim = |mix: &mut Mix| (mix.aim, mix.faults_for) = (Some(Aim::LeftoverCleanedUp), SECOND);
     assert_reached(aim, |report| report.leftovers);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_repair_that_comes_too_early_meets_the_purge_fence() {
     let meets = |seed| {
         let mut mix = Mix::draw(seed).plain();
@@ -164,6 +195,7 @@ fn a_repair_that_comes_too_early_meets_the_purge_fence() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn multi_value_intents_are_delivered_repeatedly() {
     assert_probe(
         |mix| *mix = mix.clone().with_ownerless_siblings(),

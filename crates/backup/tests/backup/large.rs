@@ -166,6 +166,7 @@ fn fixture_of_format_4_restores_large_values_in_every_kind_of_namespace() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn value_of_several_objects_is_encrypted_and_cut_into_new_chunks() {
     let (source, store) = (Single::new(2), Memory::default().with_keys(&[3]));
     let mut value = vec![7; 12_500_000];

@@ -158,6 +158,7 @@ fn survives_faults(seed: u64) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_4_tasks_store_one_cut_despite_faults() {
     for seed in 0..SEEDS {
         assert!(survives_faults(seed), "seed {seed}");
@@ -190,6 +191,7 @@ fn shards_spread_over_partitions_and_stay_incremental_after_a_backup_by_one_task
 
 #[cfg(feature = "plant")]
 #[test]
+#[ignore = "slow"]
 fn injected_bugs_of_shared_cuts_are_found() {
     use ringwood_backup::plant::{InjectedBug, inject};
 

@@ -126,6 +126,7 @@ fn prune_deletes_no_data_while_a_kept_backup_is_unreadable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_3_backups_survive_any_interleaving_with_prunes_that_remove_their_bases() {
     let (source, before) = (Single::new(2), Memory::default());
     source.fill();

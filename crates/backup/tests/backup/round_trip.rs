@@ -83,6 +83,7 @@ fn each_backup_of_a_long_random_series_restores_its_own_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn overwriting_one_percent_of_several_segments_uploads_under_two_percent() {
     let (source, store, random) = (Single::new(1), Memory::default(), SeededRandom::new(1));
     for key in 0..2500 {

@@ -95,6 +95,7 @@ fn incremental_backup_keeps_deletes_content_types_and_expiry_times() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_shard_is_ingested_if_the_restore_has_it_alone_and_empty() {
     let (source, store) = (node_with_shards(1), Memory::default());
     for (has_expiry, keys) in [(false, 0..50), (true, 20..22)] {

@@ -83,6 +83,7 @@ fn has_store(data_dir: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_are_killed_during_the_bootstrap_end_as_one_cluster() {
     let trio = Trio::new();
     let (third, first) = (trio.start(2), trio.start(0));
@@ -121,6 +122,7 @@ fn nodes_that_are_killed_during_the_bootstrap_end_as_one_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_3_wiped_node_takes_its_place_at_a_new_address_once_it_is_down() {
     let trio = Trio::new();
     let named = |peer: &str, at| trio.start_at(at, peer, &["--name=n2"]);

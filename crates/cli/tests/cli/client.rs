@@ -68,6 +68,7 @@ fn redirects_are_reported_and_never_followed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_command_accepts_a_foreign_response_to_a_write() {
     let directory = tempfile::tempdir().unwrap();
     let (directory, data) = (directory.path(), directory.path().join("data"));
@@ -201,6 +202,7 @@ fn sloppy_writes_do_not_change_a_namespace_policy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn consistency_one_works_with_two_of_three_nodes_down() {
     let directory = tempfile::tempdir().unwrap();
     // A stored cluster starts much faster than a new one forms.

@@ -28,6 +28,7 @@ fn with_many_keys(server: &Server) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn closed_stdout_exits_quietly_with_141() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");

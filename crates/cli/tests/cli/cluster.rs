@@ -96,6 +96,7 @@ fn those(node: &Server, field: &str) -> Vec<String> {
         .collect()
 }
 
+/// This test stays in the quick tier despite its cost, so that the tier includes a real cluster.
 #[test]
 fn three_node_cluster_survives_a_crash_and_a_decommission() {
     let directory = tempfile::tempdir().unwrap();
@@ -176,6 +177,7 @@ fn three_node_cluster_survives_a_crash_and_a_decommission() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn moves_can_be_planned_watched_and_cancelled() {
     let directory = tempfile::tempdir().unwrap();
     let (first, peers) = start(directory.path(), "n1", None);
@@ -241,6 +243,7 @@ fn moves_can_be_planned_watched_and_cancelled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn accept_loss_resumes_partitions_after_two_lost_disks() {
     let directory = tempfile::tempdir().unwrap();
     let start = |name, join| start(directory.path(), name, join);
@@ -297,6 +300,7 @@ fn accept_loss_resumes_partitions_after_two_lost_disks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recover_creates_a_cluster_from_the_last_disk() {
     let directory = tempfile::tempdir().unwrap();
     let start = |name, join| start(directory.path(), name, join);
@@ -351,6 +355,7 @@ fn recover_creates_a_cluster_from_the_last_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn isolated_member_serves_only_after_reaching_a_peer() {
     let directory = tempfile::tempdir().unwrap();
     let (mut first, peers) = start(directory.path(), "n1", None);
@@ -377,6 +382,7 @@ fn isolated_member_serves_only_after_reaching_a_peer() {
 /// older-1: a stale copy waits for the only member that can detect its staleness. Also, a node that
 /// cannot bind its HTTP port does not join.
 #[test]
+#[ignore = "slow"]
 fn copied_directory_serves_only_after_the_rollback_check() {
     let directory = tempfile::tempdir().unwrap();
     let (mut first, peers) = start(directory.path(), "n1", None);
@@ -452,6 +458,7 @@ fn copied_directory_serves_only_after_the_rollback_check() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn relocated_nodes_find_each_other_through_join_addresses() {
     let directory = tempfile::tempdir().unwrap();
     let (old, new) = (directory.path().join("old"), directory.path().join("new"));
@@ -490,6 +497,7 @@ fn relocated_nodes_find_each_other_through_join_addresses() {
 
 /// recover-1
 #[test]
+#[ignore = "slow"]
 fn member_refuses_a_repaired_directory_with_lost_entries() {
     let directory = tempfile::tempdir().unwrap();
     let (first, peers) = start(directory.path(), "n1", None);
@@ -554,6 +562,7 @@ fn holders(node: &Server, key: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scrub_quotas_and_failures_are_visible_across_nodes() {
     let directory = tempfile::tempdir().unwrap();
     let start = |name, join| start(directory.path(), name, join);

@@ -69,6 +69,7 @@ fn scans_are_ordered_and_respect_bounds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_and_bench_print_json() {
     let (_directory, server) = Server::temporary();
     let bench = must(
@@ -131,6 +132,7 @@ fn status_and_bench_print_json() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bench_deletes_only_its_own_records() {
     let (_directory, server) = Server::temporary();
     let keys = || server.run(&["scan", "--keys-only"]).out.lines().count();
@@ -170,6 +172,7 @@ fn bench_deletes_only_its_own_records() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn interrupted_bench_deletes_its_records() {
     let (_directory, server) = Server::temporary();
     for (arguments, wait) in [

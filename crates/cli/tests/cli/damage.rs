@@ -204,6 +204,7 @@ fn single_corrupt_log_byte_is_corrected_and_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damage_in_the_middle_of_the_log_is_named_and_the_rest_saved() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
@@ -246,6 +247,7 @@ fn damage_in_the_middle_of_the_log_is_named_and_the_rest_saved() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_table_is_named_the_rest_is_read_and_keys_are_lost_by_name() {
     let directory = tempfile::tempdir().unwrap();
     let (data, table) = flushed(directory.path());

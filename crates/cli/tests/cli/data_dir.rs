@@ -53,6 +53,7 @@ fn take_away(how: impl FnOnce(&Path)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_whose_directory_is_gone_takes_no_writes() {
     take_away(|data| fs::remove_dir_all(data).unwrap());
     take_away(|data| fs::rename(data, data.with_extension("old")).unwrap());
@@ -64,6 +65,7 @@ fn a_server_whose_directory_is_gone_takes_no_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shutdown_does_not_wait_for_throttled_background_work() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");

@@ -35,6 +35,7 @@ const BENCH: [&str; 5] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn bench_cleans_up_on_every_shutdown_signal() {
     let (_directory, server) = Server::temporary();
     for signal in ["HUP", "TERM", "INT"] {
@@ -75,6 +76,7 @@ fn ignored_sighup_stays_ignored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_watch_restores_the_screen_on_a_signal() {
     let (_directory, server) = Server::temporary();
     for signal in ["HUP", "TERM", "INT"] {

@@ -239,26 +239,31 @@ fn every_kind_of_file_heals(is_encrypted: bool, leads: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_file_heals_on_a_leader() {
     every_kind_of_file_heals(false, true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_file_heals_on_a_follower() {
     every_kind_of_file_heals(false, false);
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_file_heals_on_an_encrypted_leader() {
     every_kind_of_file_heals(true, true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_file_heals_on_an_encrypted_follower() {
     every_kind_of_file_heals(true, false);
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_and_export_succeed_when_they_find_the_damage() {
     let target = tempfile::tempdir().unwrap();
     let target = target.path().display();
@@ -276,6 +281,7 @@ fn backup_and_export_succeed_when_they_find_the_damage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn healing_waits_for_an_absent_node_and_is_reported_everywhere() {
     let mut site = Site::start(false, "storage.check_interval=4s");
     let (at, absent) = (site.victim(true), site.victim(false));
@@ -302,6 +308,7 @@ fn healing_waits_for_an_absent_node_and_is_reported_everywhere() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copy_with_a_wrong_value_and_right_checksums_is_replaced() {
     let mut site = Site::start(false, "storage.check_interval=4s");
     let (at, value) = (site.victim(false), site.values["k9"].clone());
@@ -340,6 +347,7 @@ fn copy_with_a_wrong_value_and_right_checksums_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_write_survives_damage_in_the_last_log_record() {
     let mut site = Site::start(false, "storage.check_interval=0");
     let (holder, damaged) = (site.victim(true), site.victim(false));
@@ -363,6 +371,7 @@ fn acknowledged_write_survives_damage_in_the_last_log_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn power_cut_that_leaves_garbage_in_unsynced_files_needs_no_operator() {
     let mut site = Site::start(false, "cluster.auto_rebuild=false");
     site.nodes.iter_mut().for_each(Server::kill);

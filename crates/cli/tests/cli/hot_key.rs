@@ -77,6 +77,7 @@ impl Client<'_> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_puts_of_one_key_are_all_accepted_and_keep_their_order() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = start_cluster(directory.path());

@@ -49,6 +49,7 @@ fn read_tree(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tree_comes_back_as_it_went_in() {
     let directory = tempfile::tempdir().unwrap();
     let (tree, copy) = (directory.path().join("tree"), directory.path().join("copy"));
@@ -129,6 +130,7 @@ fn run_under_kills(server: &mut Server, arguments: &[&str], paths: &[&Path]) -> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn transfers_survive_server_crashes() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
@@ -269,6 +271,7 @@ fn lines_keep_their_deadlines_and_types() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn largest_values_round_trip() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
@@ -356,6 +359,7 @@ fn items_longer_than_a_batch_are_put_by_themselves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_that_fails_leaves_the_file_of_the_last_one() {
     let directory = tempfile::tempdir().unwrap();
     let few = ["--set", "limits.page_items=10"];

@@ -37,6 +37,7 @@ pub(crate) fn values(server: &Server, namespace: &str, key: &str) -> Vec<Vec<u8>
 }
 
 #[test]
+#[ignore = "slow"]
 fn put_and_get_stream_files_pipes_and_ranges() {
     let (directory, server) = Server::temporary();
     let here = directory.path();
@@ -96,6 +97,7 @@ fn put_and_get_stream_files_pipes_and_ranges() {
 
 /// A restart ends an open request at once, as a timeout does after a long pause.
 #[test]
+#[ignore = "slow"]
 fn put_and_get_outlast_their_connection_while_a_pipe_pauses() {
     let directory = tempfile::tempdir().unwrap();
     let (mut server, value) = (Server::start(directory.path()), value(1).repeat(10));
@@ -161,6 +163,7 @@ fn sdk_loads_large_values_in_gets_updates_and_transactions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ndjson_carries_large_values_and_csv_lists_them_as_skipped() {
     let (directory, server) = Server::temporary();
     let here = directory.path();

@@ -8,6 +8,7 @@ use std::net::TcpStream;
 use crate::support::Server;
 
 #[test]
+#[ignore = "slow"]
 fn commands_keep_to_the_limits_of_the_server() {
     let directory = tempfile::tempdir().unwrap();
     let few = [
@@ -57,6 +58,7 @@ fn commands_keep_to_the_limits_of_the_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_follow_the_cursor_of_an_empty_page() {
     let (directory, server) = Server::temporary();
     let delete = |n| format!("{{\"op\":\"delete\",\"key\":\"bench/{n:05}\"}}\n");
@@ -75,6 +77,7 @@ fn commands_follow_the_cursor_of_an_empty_page() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_and_repl_handle_thousands_of_namespaces() {
     const COUNT: usize = 3000;
     let directory = tempfile::tempdir().unwrap();

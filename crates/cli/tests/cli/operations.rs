@@ -27,6 +27,7 @@ fn send(node: &Server, method: &str, path: &str, body: &str) -> (u16, String) {
 
 /// One cluster serves all steps, because starting it takes most of the time.
 #[test]
+#[ignore = "slow"]
 fn cluster_serves_new_namespaces_and_replaces_a_node_that_has_just_died() {
     let directory = tempfile::tempdir().unwrap();
     let seed = free_address();

@@ -15,6 +15,7 @@ fn metric(node: &Server, name: &str) -> Option<f64> {
 
 /// Three of four nodes are killed, so the metadata group has no quorum either.
 #[test]
+#[ignore = "slow"]
 fn last_node_accepts_writes_across_a_restart_and_delivers_them() {
     let directory = tempfile::tempdir().unwrap();
     let mut nodes = start_nodes::<4>(directory.path(), "8", &[]);
@@ -93,6 +94,7 @@ fn last_node_accepts_writes_across_a_restart_and_delivers_them() {
 
 /// The addition is stored, but the read of the resulting set has no quorum.
 #[test]
+#[ignore = "slow"]
 fn sloppy_set_addition_succeeds_with_one_live_replica() {
     let directory = tempfile::tempdir().unwrap();
     let [survivor, others @ ..] = &mut start_nodes::<3>(directory.path(), "8", &[]);
@@ -111,6 +113,7 @@ fn sloppy_set_addition_succeeds_with_one_live_replica() {
 /// An increment becomes an intent if its read has no quorum. It then waits for the senior replica,
 /// which is the founder.
 #[test]
+#[ignore = "slow"]
 fn one_namespace_cannot_take_all_room_for_intents() {
     let directory = tempfile::tempdir().unwrap();
     let [others @ .., survivor] = &mut start_nodes::<3>(directory.path(), "8", &[]);

@@ -57,6 +57,7 @@ fn sum(namespace: &Namespace) -> i128 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn killed_node_fails_no_read_and_doubles_no_write() {
     let directory = tempfile::tempdir().unwrap();
     let mut nodes = start_cluster(directory.path());

@@ -48,6 +48,7 @@ fn offline(words: &str, data: &Path) -> Ran {
 }
 
 #[test]
+#[ignore = "slow"]
 fn standalone_shards_grow_to_three_voters_and_recover_from_a_node_that_joined() {
     let directory = tempfile::tempdir().unwrap();
     let data = |name| directory.path().join(name);

@@ -181,6 +181,7 @@ fn usage_errors_escape_control_characters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repl_runs_typed_ahead_and_pasted_lines() {
     let (directory, server) = Server::temporary();
     let typed: String = (0..30).map(|n| format!("put typed{n} {n}\r")).collect();

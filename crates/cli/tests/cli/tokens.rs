@@ -319,6 +319,7 @@ fn token_create_warns_of_an_open_node_and_of_a_lifetime_without_a_unit() {
 
 /// Libraries reconnect after a closed connection, but an error reply ends a Celery worker.
 #[test]
+#[ignore = "slow"]
 fn decommissioned_node_closes_redis_connections_without_an_error() {
     let directory = tempfile::tempdir().unwrap();
     let tokens = secret(directory.path(), "tokens", TOKEN);

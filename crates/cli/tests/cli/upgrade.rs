@@ -59,6 +59,7 @@ const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const DOWNTIME: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_release_0_2_0_keeps_all_its_data() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = start_fixture("cluster-0.2.0.tar.gz", directory.path());
@@ -82,6 +83,7 @@ fn a_cluster_of_release_0_2_0_keeps_all_its_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_release_0_5_0_keeps_its_default_levels_and_delivers_its_intents() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = start_fixture("intents-0.5.0.tar.gz", directory.path());
@@ -98,12 +100,14 @@ fn a_cluster_of_release_0_5_0_keeps_its_default_levels_and_delivers_its_intents(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_release_0_6_0_keeps_the_keys_leases_and_history_of_its_shards() {
     check_strong_fixture("strong-0.6.0.tar.gz");
 }
 
 /// The same script wrote this fixture, which has node format 7 and metadata format 8.
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_release_0_10_0_keeps_the_keys_leases_and_history_of_its_shards() {
     check_strong_fixture("strong-0.10.0.tar.gz");
 }
@@ -151,6 +155,7 @@ fn check_strong_fixture(name: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_release_0_7_0_keeps_its_collections() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = start_fixture("collections-0.7.0.tar.gz", directory.path());
@@ -219,6 +224,7 @@ fn a_node_of_release_0_8_0_keeps_its_tokens_and_takes_them_into_a_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_release_0_9_0_keeps_its_large_values_and_ships_its_queues() {
     let directory = tempfile::tempdir().unwrap();
     unpack("regions-0.9.0.tar.gz", directory.path());
@@ -249,6 +255,7 @@ fn a_cluster_of_release_0_9_0_keeps_its_large_values_and_ships_its_queues() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_release_0_11_0_keeps_its_journaled_dots_and_its_unflushed_shards() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = start_fixture("journal-0.11.0.tar.gz", directory.path());
@@ -289,6 +296,7 @@ fn a_cluster_of_release_0_11_0_keeps_its_journaled_dots_and_its_unflushed_shards
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_release_0_14_0_keeps_its_streams_long_strings_scripts_and_policies() {
     let directory = tempfile::tempdir().unwrap();
     unpack("streams-0.14.0.tar.gz", directory.path());
@@ -342,6 +350,7 @@ fn a_cluster_of_release_0_14_0_keeps_its_streams_long_strings_scripts_and_polici
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_release_0_15_0_keeps_its_split_shards_and_splits_them_again() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = start_fixture("splits-0.15.0.tar.gz", directory.path());
@@ -395,6 +404,7 @@ fn a_cluster_of_release_0_15_0_keeps_its_split_shards_and_splits_them_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_release_0_16_0_keeps_its_merged_shards() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = start_fixture("merges-0.16.0.tar.gz", directory.path());

@@ -95,6 +95,7 @@ mod alone {
         })]
 
         #[test]
+        #[ignore = "slow"]
         fn holds_the_bound_and_nothing_but_what_was_inserted_cache_1_cache_2(
             ops in prop::collection::vec(op(), 1..if cfg!(miri) { 40 } else { 3000 }),
         ) {

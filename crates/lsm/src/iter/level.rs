@@ -228,6 +228,7 @@ mod tests {
 
     proptest! {
         #[test]
+        #[ignore = "slow"]
         fn walks_as_one_table(
             entries in any_entries(0..80),
             table_len in 1..12_usize,

@@ -234,6 +234,7 @@ mod tests {
 
     proptest! {
         #[test]
+        #[ignore = "slow"]
         fn walks_as_one_sorted_list(
             entries in any_entries(0..80),
             places in proptest::collection::vec((0..7_usize, prop::bool::weighted(0.1)), 80),

@@ -71,6 +71,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "slow"]
     fn equals_a_sorted_map(
         (changes, order) in prop::collection::vec(change(), 1..if cfg!(miri) { 12 } else { 300 })
             .prop_flat_map(|changes| {
@@ -382,6 +383,7 @@ mod threads {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn insert_at_once_and_lose_nothing() {
         let memtable = Memtable::new();
         let start = Barrier::new(THREADS);

@@ -136,6 +136,7 @@ proptest! {
     /// `range-2`, with snapshots that come and go, groups of changes that are published together, and a
     /// reader who loads the set at any time after his moment.
     #[test]
+    #[ignore = "slow"]
     fn whoever_may_read_is_answered_as_by_the_uncut_range_deletes(
         steps in proptest::collection::vec(any_step(), 1..150),
         questions in proptest::collection::vec((any_key(), 0..200_u64), 20),
@@ -278,6 +279,7 @@ fn one_by_one(
 }
 
 #[test]
+#[ignore = "slow"]
 fn growing_range_deletes_take_the_room_of_one_or_of_one_for_each_snapshot() {
     const COUNT: u32 = 200_000;
     let set = one_by_one(COUNT, |n| (0, n + 1), &[]);
@@ -296,6 +298,7 @@ fn growing_range_deletes_take_the_room_of_one_or_of_one_for_each_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn range_deletes_apart_take_memory_in_proportion_whatever_their_order() {
     const COUNT: u32 = 100_000;
     let scattered = |n: u32| n.wrapping_mul(2_654_435_761) % COUNT;

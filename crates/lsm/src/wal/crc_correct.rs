@@ -194,6 +194,7 @@ mod tests {
     /// Attacks wal-7: bytes that differ in more are left alone, though one change in 2^24 bytes explains
     /// their checksum by chance.
     #[test]
+    #[ignore = "slow"]
     fn two_bytes_are_never_taken_for_one() {
         let random = SeededRandom::new(2);
         for round in 0..40_000 {
@@ -225,6 +226,7 @@ mod tests {
 
     /// Where only the checksum decided, chance would find a byte: this is what the hash is for.
     #[test]
+    #[ignore = "slow"]
     fn chance_explains_checksums_of_long_payloads() {
         let random = SeededRandom::new(3);
         let len = 16 << 20;

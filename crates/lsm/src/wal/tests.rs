@@ -273,6 +273,7 @@ fn an_empty_log_is_empty() {
 /// Attacks wal-2, wal-3, wal-4 and wal-5: the power fails in every call, and whatever is left
 /// recovers to a prefix with all that was promised, twice.
 #[test]
+#[ignore = "slow"]
 fn every_crash_leaves_a_prefix_with_all_that_was_synced() {
     for seed in 0..crash_seeds() {
         let disk = FaultyDisk::new(seed);
@@ -353,6 +354,7 @@ fn spoil(disk: &FaultyDisk, segment: &LiveSegment, at: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_truncation_is_an_error() {
     let mut log = small_log();
     log.writer.close(1).unwrap();

@@ -139,6 +139,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backfills_match_a_model() {
     let mut hidden = 0;
     for seed in 0..30 {

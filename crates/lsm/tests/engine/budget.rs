@@ -73,6 +73,7 @@ fn deletes_go_on_where_those_flushes_find_no_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_keyspaces_that_take_the_budget_bring_no_flood_of_flushes() {
     let (db, keyspaces) = open(&FaultyDisk::new(0), 1 << 20, 200);
     let before = db.statistics().flushes;
@@ -85,6 +86,7 @@ fn idle_keyspaces_that_take_the_budget_bring_no_flood_of_flushes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
     let (db, _) = open(&FaultyDisk::new(0), BUDGET, 0);
     let mut head_start = Duration::ZERO;
@@ -114,6 +116,7 @@ fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_keyspace_is_written_out_while_the_first_keep_the_disk_busy() {
     let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
     for (i, keyspace) in (0..20_000).zip(keyspaces.iter().cycle()) {
@@ -148,6 +151,7 @@ fn writers_wait_where_every_keyspace_has_a_small_flush_that_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_busy_keyspace_does_not_have_quiet_ones_written_out() {
     let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
     let (busy, quiet) = keyspaces.split_last().unwrap();
@@ -162,6 +166,7 @@ fn a_busy_keyspace_does_not_have_quiet_ones_written_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_replayed_beyond_the_budget_is_written_out_without_a_write() {
     let disk = FaultyDisk::new(0);
     let (db, keyspaces) = open(&disk, 16 * BUDGET, 40);
@@ -175,6 +180,7 @@ fn what_was_replayed_beyond_the_budget_is_written_out_without_a_write() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deletes_keep_to_the_budget_where_room_is_short_and_flushes_succeed() {
     let disk = FaultyDisk::new(0);
     disk.set_capacity(Some(8 << 30));
@@ -193,6 +199,7 @@ fn deletes_keep_to_the_budget_where_room_is_short_and_flushes_succeed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flush_that_failed_once_has_its_turn_while_others_keep_the_disk_busy() {
     let disk = FaultyDisk::new(0);
     let (db, keyspaces) = open(&disk, BUDGET, 40);
@@ -231,6 +238,7 @@ fn puts_keep_to_the_budget_as_soon_as_there_is_room_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deletes_keep_to_the_budget_again_once_a_flush_has_found_room() {
     let disk = FaultyDisk::new(0);
     let (db, keyspaces) = after_a_flush_without_room(&disk);

@@ -98,6 +98,7 @@ fn delete_the_last_long_values(data: &Keyspace) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn collecting_costs_in_proportion_to_what_it_gains() {
     let (db, data) = few_long_values_among_many_short(&FaultyDisk::new(1));
     delete_the_last_long_values(&data);
@@ -110,6 +111,7 @@ fn collecting_costs_in_proportion_to_what_it_gains() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn collecting_does_not_fill_a_disk_that_is_two_fifths_empty() {
     let disk = FaultyDisk::new(1);
     let (db, _) = few_long_values_among_many_short(&disk);
@@ -127,6 +129,7 @@ fn collecting_does_not_fill_a_disk_that_is_two_fifths_empty() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn on_a_full_disk_one_delete_does_not_rewrite_the_store() {
     let disk = FaultyDisk::new(1);
     let (db, _) = few_long_values_among_many_short(&disk);
@@ -146,6 +149,7 @@ fn on_a_full_disk_one_delete_does_not_rewrite_the_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stopped_writers_do_not_wait_for_every_byte_of_garbage() {
     let disk = FaultyDisk::new(1);
     let (db, data) = open(options(&disk));

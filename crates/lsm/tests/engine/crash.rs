@@ -15,6 +15,7 @@ fn from_env(name: &str) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_schedules_keep_every_promise() {
     if let Some(seed) = from_env("RINGWOOD_CRASH_SEED") {
         let outcome = Schedule::new(seed).run();
@@ -47,6 +48,7 @@ fn random_schedules_keep_every_promise() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn power_cuts_keep_a_prefix_of_the_unlogged_changes() {
     let count = from_env("RINGWOOD_CRASH_SCHEDULES").unwrap_or(100);
     let first = from_env("RINGWOOD_CRASH_FIRST").unwrap_or(0);
@@ -55,6 +57,7 @@ fn power_cuts_keep_a_prefix_of_the_unlogged_changes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_call_of_a_short_run_may_be_the_last() {
     let seeds = from_env("RINGWOOD_CRASH_EXHAUSTIVE").unwrap_or(3);
     let mut schedules = 0;

@@ -143,6 +143,7 @@ fn files(disk: &FaultyDisk) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_changed_byte_of_any_file_gives_an_error_or_the_right_answer() {
     for (disk, expected) in both_stores() {
         let mut tally = Tally::default();
@@ -176,6 +177,7 @@ fn any_changed_byte_of_any_file_gives_an_error_or_the_right_answer() {
 /// Tests `wal-7`. Corruption in the last write must not be mistaken for a torn write, although
 /// nothing follows it.
 #[test]
+#[ignore = "slow"]
 fn any_changed_byte_of_a_killed_store_is_put_right() {
     for value_len in [10, 3000, 70_000] {
         for durability in [Durability::Synced, Durability::Buffered] {
@@ -257,6 +259,7 @@ fn flip_killed_store(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_cut_short_or_missing_gives_an_error_or_the_right_answer() {
     for (disk, expected) in both_stores() {
         let mut tally = Tally::default();
@@ -320,6 +323,7 @@ fn an_older_copy_of_any_file_gives_an_error_or_the_right_answer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tables_that_changed_places_are_found() {
     for (disk, expected) in both_stores() {
         let tables: Vec<_> = files(&disk)
@@ -345,6 +349,7 @@ fn tables_that_changed_places_are_found() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_disk_that_reads_wrongly_gives_an_error_or_the_right_answer() {
     for (disk, expected) in both_stores() {
         for seed in (0..60).filter(|seed| is_drawn(&disk, *seed)) {

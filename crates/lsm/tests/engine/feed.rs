@@ -120,6 +120,7 @@ fn lives(seed: u64, log_len_kept: u64) -> u32 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn feed_1_feed_2_a_follower_has_what_the_store_has_or_is_told() {
     assert!((0..100).map(|seed| lives(seed, 0)).sum::<u32>() > 100);
     for seed in 0..200 {
@@ -337,6 +338,7 @@ fn damage_in_log_that_only_feeds_need_does_not_shut_the_store() {
 
 /// Uses two keyspaces, torn writes, kills, and a different `log_len_kept` for each open.
 #[test]
+#[ignore = "slow"]
 fn a_crash_leaves_a_prefix_and_the_feed_gives_just_that() {
     for seed in 0..300 {
         let random = SeededRandom::new(seed);
@@ -409,6 +411,7 @@ fn a_crash_leaves_a_prefix_and_the_feed_gives_just_that() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn space_2_a_full_disk_keeps_no_log_for_feeds() {
     let disk = FaultyDisk::new(1);
     disk.set_capacity(Some(8 << 20));

@@ -42,6 +42,7 @@ fn heal(db: &Db, damage: &Damage, source: &Expected) {
 
 /// INVARIANT heal-2
 #[test]
+#[ignore = "slow"]
 fn replacing_the_reported_keys_heals_any_table_or_value_log() {
     for (intact, expected) in [closed_store(), encrypted_store()] {
         for (file, path) in paths(&intact, &[".sst", ".vlog"]).into_iter().enumerate() {

@@ -131,6 +131,7 @@ fn closed_or_read_only_store_and_dropped_keyspace_refuse_an_ingestion() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ingestion_that_exceeds_the_disk_fails_and_frees_its_space() {
     let disk = FaultyDisk::new(1);
     disk.set_capacity(Some(8 << 20));

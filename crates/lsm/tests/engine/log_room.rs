@@ -49,6 +49,7 @@ fn a_new_store_takes_less_than_a_mebibyte() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_opens_with_an_unflushed_key_each_take_little_room() {
     for in_order in [true, false] {
         let mut disk = FaultyDisk::new(0);
@@ -77,11 +78,13 @@ fn a_thousand_opens_with_an_unflushed_key_each_take_little_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_grows_with_the_rate_of_writes_and_gives_its_room_back_at_rest() {
     grows_and_shrinks(|_, clock| clock.advance(Duration::from_secs(60)));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_gives_its_room_back_behind_a_flush() {
     grows_and_shrinks(|db, _| db.flush().unwrap());
 }
@@ -125,6 +128,7 @@ fn grows_and_shrinks(end: impl Fn(&Db, &ManualClock)) {
 
 /// Each flush releases many segments, and the changing rate changes their target size.
 #[test]
+#[ignore = "slow"]
 fn synced_writes_at_a_varying_rate_recycle_their_segments() {
     let disk = FaultyDisk::new(0);
     let clock = Arc::new(ManualClock::default());

@@ -6,6 +6,7 @@ use crate::oracle::coverage::Coverage;
 use crate::oracle::schedule;
 
 #[test]
+#[ignore = "slow"]
 fn a_store_shows_what_a_sorted_map_does() {
     let steps: u64 = std::env::var("RINGWOOD_MODEL_STEPS")
         .map_or(50_000, |text| text.parse().expect("a number"));

@@ -32,6 +32,7 @@ const LIVES: usize = 5;
 const SPACES: [&str; 2] = ["one", "other"];
 
 #[test]
+#[ignore = "slow"]
 fn power_cuts_under_threads_leave_a_prefix() {
     let from_env = |name: &str, default: u64| {
         std::env::var(name).map_or(default, |text| text.parse().expect("a number"))

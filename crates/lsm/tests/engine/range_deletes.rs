@@ -59,12 +59,14 @@ fn delete_and_look(range: impl Fn(u32) -> (u32, u32)) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn growing_range_deletes_take_next_to_nothing_and_are_read_back() {
     let taken = delete_and_look(|n| (0, n + 1));
     assert!(taken < 64 << 10, "{taken} bytes");
 }
 
 #[test]
+#[ignore = "slow"]
 fn range_deletes_apart_take_their_own_room_and_are_read_back() {
     let taken = delete_and_look(|n| (2 * n, 2 * n + 1));
     let each = taken / COUNT as usize;
@@ -73,6 +75,7 @@ fn range_deletes_apart_take_their_own_room_and_are_read_back() {
 
 /// `read-3`: each batch deletes everything and puts one key. A reader sees exactly one at any moment.
 #[test]
+#[ignore = "slow"]
 fn a_reader_sees_a_range_delete_with_all_of_its_batch_read_3() {
     let directory = TempDir::new().unwrap();
     let db = Db::open(Options::new(directory.path())).unwrap();

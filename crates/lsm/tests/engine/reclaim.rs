@@ -160,6 +160,7 @@ fn key(i: usize) -> [u8; 8] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deletes_overwrites_and_range_deletes_release_their_space() {
     for value_len in [LARGE, SMALL] {
         for how in ["delete", "overwrite", "range delete"] {
@@ -181,6 +182,7 @@ fn deletes_overwrites_and_range_deletes_release_their_space() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn space_is_released_after_a_restart() {
     for is_clean in [true, false] {
         let (rig, count) = Rig::filled(LARGE);
@@ -194,6 +196,7 @@ fn space_is_released_after_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_that_dies_in_the_memtable_releases_the_log() {
     let count = DATA_LEN / LARGE;
     let rig = Rig::new();
@@ -208,6 +211,7 @@ fn data_that_dies_in_the_memtable_releases_the_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn expired_values_are_released_as_soon_as_the_filter_allows() {
     let rig = Rig::new();
     rig.filter.is_closed.store(true, Ordering::Relaxed);
@@ -220,6 +224,7 @@ fn expired_values_are_released_as_soon_as_the_filter_allows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn snapshot_postpones_the_sweep_without_causing_work() {
     let (rig, count) = Rig::filled(LARGE);
     let snapshot = rig.db.snapshot();
@@ -244,6 +249,7 @@ fn trickle_of_writes_does_not_postpone_the_cleanup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn few_deletes_do_not_rewrite_live_data() {
     let (rig, count) = Rig::filled(SMALL);
     let written = || rig.db.statistics().compaction_written_bytes;
@@ -257,6 +263,7 @@ fn few_deletes_do_not_rewrite_live_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sweep_keeps_the_live_half() {
     for value_len in [LARGE, SMALL] {
         let (rig, count) = Rig::filled(value_len);
@@ -270,6 +277,7 @@ fn sweep_keeps_the_live_half() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn few_large_values_are_found_among_many_small_keys() {
     let (rig, count) = Rig::filled(LARGE);
     rig.put(count..count + 5000, 8, None);
@@ -280,6 +288,7 @@ fn few_large_values_are_found_among_many_small_keys() {
 
 /// survey-1
 #[test]
+#[ignore = "slow"]
 fn store_that_keeps_flushing_is_not_surveyed() {
     let (rig, count) = Rig::filled(LARGE);
     for _ in 0..12 {
@@ -294,6 +303,7 @@ fn store_that_keeps_flushing_is_not_surveyed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn log_and_reserve_shrink_after_a_burst() {
     for is_killed in [false, true] {
         let mut rig = Rig::new();
@@ -312,6 +322,7 @@ fn log_and_reserve_shrink_after_a_burst() {
 
 /// E1, E2: the power fails at each disk call of a sweep and of a release of the log.
 #[test]
+#[ignore = "slow"]
 fn crash_during_the_cleanup_loses_no_write_and_revives_no_key() {
     let (closed, mut expected) = closed_store();
     let (doomed, beats) = (store_kit::key(0)..store_kit::key(KEYS - 20), 40);

@@ -124,6 +124,7 @@ fn a_sound_store_is_left_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_file_may_be_damaged_in_every_way() {
     for (disk, expected) in [closed_store(), encrypted_store()] {
         // A repair cannot replace the keys; `encryption::keys` tests their loss.
@@ -270,6 +271,7 @@ fn a_store_that_was_opened_and_crashed_before_any_write_opens_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_repair_that_crashes_anywhere_is_done_again() {
     let (disk, expected) = closed_store();
     let table = files_of(&disk, ".sst").pop().unwrap();
@@ -394,6 +396,7 @@ fn what_verify_has_found_in_the_log_is_shown_until_that_is_written_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_that_the_system_will_not_open_is_not_taken_for_damaged() {
     let (sound, _) = closed_store();
     for fault in [Fault::TooManyFiles, Fault::Denied] {

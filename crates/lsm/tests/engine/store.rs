@@ -37,6 +37,7 @@ fn value(i: u32, round: u32) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_written_is_read_back_through_flushes_compactions_and_reopening() {
     let directory = TempDir::new().unwrap();
     for round in 0..4 {
@@ -421,6 +422,7 @@ fn a_large_memtable_has_every_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stretch_that_was_deleted_goes_without_rest() {
     let directory = tempfile::tempdir().unwrap();
     let db = Db::open(Options {

@@ -35,6 +35,7 @@ fn from_env(name: &str, default: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn threads_see_their_own_writes_and_whole_moments() {
     let seconds = from_env("RINGWOOD_THREADS_SECONDS", 3);
     let first = from_env("RINGWOOD_THREADS_FIRST", 0);

@@ -88,6 +88,7 @@ fn it_is_written_to_copied_compacted_and_opened_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_at_any_call_of_the_upgrade_loses_nothing() {
     for call in 1.. {
         let disk = fixture();

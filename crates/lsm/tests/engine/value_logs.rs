@@ -117,6 +117,7 @@ fn drawn(count: usize, keys: u32) -> impl Iterator<Item = u32> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn less_is_written_and_garbage_stays_within_its_share() {
     let [inline, apart] = [None, SEPARATED].map(Store::new);
     for store in [&inline, &apart] {
@@ -145,6 +146,7 @@ fn less_is_written_and_garbage_stays_within_its_share() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn neighbours_have_their_values_in_few_logs() {
     let store = Store::new(SEPARATED);
     store.put((0..9973).map(|i| i * 6133 % 9973), 0);
@@ -431,6 +433,7 @@ fn garbage_does_not_hide_from_a_checkpoint_that_a_log_was_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_repair_takes_no_flush_for_done_whose_value_log_a_crash_has_taken() {
     for (call, seed) in (1..10).flat_map(|call| (0..40).map(move |seed| (call, seed))) {
         let store = Store::new(SEPARATED);

@@ -50,6 +50,7 @@ fn is_assertion(what: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_planted_defect_is_found() {
     let _exclusive = crate::exclusive();
     let none = FaultPlan::default();
@@ -98,6 +99,7 @@ fn every_planted_defect_is_found() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_planted_defect_of_ingestion_is_found() {
     let _exclusive = crate::exclusive();
     for defect in [

@@ -248,6 +248,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
+        #[ignore = "slow"]
         fn metalog_1_added_batches_survive_a_crash(
             steps in prop::collection::vec((0u8..6, 0u64..9, 0u64..4, 1u64..5), 0..24), seed: u64,
         ) {

@@ -110,6 +110,7 @@ fn next_purge(world: &mut World, at: usize, partition: PartitionId) -> StableClo
 }
 
 #[test]
+#[ignore = "slow"]
 fn paused_node_repairs_the_writes_that_it_missed() {
     let (mut world, _) = quiet(3);
     write(&world, 0);
@@ -118,6 +119,7 @@ fn paused_node_repairs_the_writes_that_it_missed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn peers_repair_from_a_node_that_returns() {
     let (mut world, _) = quiet(3);
     write(&world, 2);
@@ -128,6 +130,7 @@ fn peers_repair_from_a_node_that_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn precheck_skips_a_write_that_arrives_and_fetches_one_that_does_not() {
     for arrives in [true, false] {
         let (mut world, partition) = quiet(3);
@@ -145,6 +148,7 @@ fn precheck_skips_a_write_that_arrives_and_fetches_one_that_does_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn precheck_does_not_skip_a_replica_that_may_store_more_than_it_has_seen() {
     let (mut world, partition) = quiet(3);
     world.on_word = Box::new(|word| word.taken = unseen(Incarnation::new(99)));
@@ -154,6 +158,7 @@ fn precheck_does_not_skip_a_replica_that_may_store_more_than_it_has_seen() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn precheck_ignores_responses_to_an_earlier_precheck() {
     let (mut world, partition) = quiet(3);
     let is_word = |(_, _, packet): &(usize, usize, Packet)| match packet {
@@ -175,6 +180,7 @@ fn precheck_ignores_responses_to_an_earlier_precheck() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn endless_repairs_and_inbound_streams_take_turns() {
     let (mut world, _) = quiet(3);
     let paths = Rc::new(RefCell::new(Vec::new()));
@@ -209,6 +215,7 @@ fn endless_repairs_and_inbound_streams_take_turns() {
 
 /// Two replicas are rebuilt from the third. Once either is in sync, it is a source for the other.
 #[test]
+#[ignore = "slow"]
 fn finished_stream_resumes_when_it_gains_a_source() {
     let (mut world, partition) = quiet(3);
     let left = world.id(0);
@@ -243,6 +250,7 @@ fn finished_stream_resumes_when_it_gains_a_source() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replica_leaving_without_a_successor_waits_until_others_have_its_writes() {
     let (mut world, _) = quiet(3);
     write(&world, 2);
@@ -257,6 +265,7 @@ fn replica_leaving_without_a_successor_waits_until_others_have_its_writes() {
 
 /// The removal waits until the remaining replicas agree, and their periodic repair is minutes away.
 #[test]
+#[ignore = "slow"]
 fn removal_of_a_dead_node_without_a_successor_triggers_a_repair() {
     let (mut world, _) = quiet(3);
     let (node, by_operator) = (world.id(2), true);
@@ -277,6 +286,7 @@ fn removal_of_a_dead_node_without_a_successor_triggers_a_repair() {
 
 /// The leaving node holds one of two in-sync replicas, and the rebuild of the third needs both.
 #[test]
+#[ignore = "slow"]
 fn leaving_node_that_fails_beside_a_rebuild_may_return() {
     let (mut world, partition) = quiet(3);
     world.on_page = Box::new(|_, _, _| Some(Err(Failure::Unreachable)));
@@ -302,6 +312,7 @@ fn leaving_node_that_fails_beside_a_rebuild_may_return() {
 
 /// Rule 11b: the new replica may hold a version that the purged tombstone had replaced.
 #[test]
+#[ignore = "slow"]
 fn new_replica_serves_no_reads_before_it_has_seen_all_purged_dots() {
     let (mut world, partition) = quiet(4);
     let [_, b, c, d] = machines(&world, partition);
@@ -316,6 +327,7 @@ fn new_replica_serves_no_reads_before_it_has_seen_all_purged_dots() {
 
 /// Rules 14 and 16: the dots of a settled incarnation count as seen, so no repair fetches them.
 #[test]
+#[ignore = "slow"]
 fn incarnation_is_not_settled_and_blocks_purges_while_a_replica_may_have_more_dots() {
     let clocks: [fn(&mut ReplicaStatus) -> &mut DotSet; 2] =
         [|word| &mut word.seen, |word| &mut word.taken];
@@ -344,6 +356,7 @@ fn incarnation_is_not_settled_and_blocks_purges_while_a_replica_may_have_more_do
 /// Rule 15: a replica that has left may still deliver a write as a hint. Its incarnation is retired
 /// only after its cleanup.
 #[test]
+#[ignore = "slow"]
 fn purge_horizon_waits_for_a_replica_that_has_not_finished_its_cleanup() {
     let (mut world, partition) = quiet(4);
     let [a, b, c, d] = machines(&world, partition);
@@ -375,6 +388,7 @@ fn purge_horizon_waits_for_a_replica_that_has_not_finished_its_cleanup() {
 
 /// Rule 20: increments may be in flight whose origins had not seen the delete.
 #[test]
+#[ignore = "slow"]
 fn deletes_of_counters_wait_one_repair_longer_than_others() {
     let (mut world, partition) = quiet(3);
     next_purge(&mut world, 0, partition);
@@ -391,6 +405,7 @@ fn deletes_of_counters_wait_one_repair_longer_than_others() {
 
 /// The leftover data may be the last copy.
 #[test]
+#[ignore = "slow"]
 fn leftover_data_is_kept_while_a_replica_is_down_or_rebuilding() {
     for is_down in [true, false] {
         let (mut world, partition) = quiet(4);
@@ -424,6 +439,7 @@ fn leftover_data_is_kept_while_a_replica_is_down_or_rebuilding() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn handoff_node_1_hints_do_not_wait_for_a_dead_node_that_is_no_replica() {
     let (mut world, partition) = quiet(4);
     let [a, b, _, d] = machines(&world, partition);

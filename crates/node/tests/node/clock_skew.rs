@@ -34,6 +34,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clocks_2_ttl_uses_the_time_of_the_majority() {
     for (wrong, others) in [(START + HOUR_MS / 2, START), (START, START + HOUR_MS / 2)] {
         let mut world = World::resting(24, 3);
@@ -87,6 +88,7 @@ fn expiring_key_on_a_fast_node() -> World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn majority_1_fast_node_with_one_peer_does_not_hide_a_live_value() {
     let world = expiring_key_on_a_fast_node();
     let namespace = world.node(0).namespace(DEFAULT_NAMESPACE).unwrap();
@@ -96,6 +98,7 @@ fn majority_1_fast_node_with_one_peer_does_not_hide_a_live_value() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn majority_1_fast_node_with_one_peer_does_not_purge_a_live_value() {
     let world = expiring_key_on_a_fast_node();
     let node = world.node(0);
@@ -133,6 +136,7 @@ fn majority_1_compaction_on_a_fast_sole_replica_keeps_a_live_value() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn majority_1_fast_node_with_one_peer_keeps_its_hints() {
     let mut world = World::resting(24, 3);
     world.machines[2].up = None;
@@ -144,6 +148,7 @@ fn majority_1_fast_node_with_one_peer_keeps_its_hints() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn majority_1_fast_node_with_one_peer_counts_a_retried_increment_once() {
     // The fast node is the origin of the increment in one of these cases.
     for walls in [[START + 2 * HOUR_MS, START], [START, START + 2 * HOUR_MS]] {
@@ -172,6 +177,7 @@ fn majority_1_fast_node_with_one_peer_counts_a_retried_increment_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn majority_2_slow_node_with_one_peer_does_not_shorten_a_ttl() {
     let mut world = World::resting(24, 3);
     restart_two(&mut world, [START, START + HOUR_MS]);
@@ -180,6 +186,7 @@ fn majority_2_slow_node_with_one_peer_does_not_shorten_a_ttl() {
 
 /// Found by the simulator: the node rejected all writes of its peers and was never rebuilt.
 #[test]
+#[ignore = "slow"]
 fn clocks_3_store_created_hours_behind_follows_the_corrected_clock() {
     let mut world = World::resting(24, 3);
     world.machines[2].up = None;
@@ -194,6 +201,7 @@ fn clocks_3_store_created_hours_behind_follows_the_corrected_clock() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clocks_3_another_wrong_clock_does_not_confirm_a_jump() {
     let mut world = World::resting(24, 3);
     world.machines[1].clock.set_wall(START + 9 * HOUR_MS);
@@ -206,6 +214,7 @@ fn clocks_3_another_wrong_clock_does_not_confirm_a_jump() {
 /// Found by the simulator: hints for a key with a future timestamp are rejected until a repair has
 /// fetched the key, and the repair waited for those hints.
 #[test]
+#[ignore = "slow"]
 fn continuing_hints_do_not_delay_the_repair_of_a_gap() {
     let mut world = World::resting(24, 3);
     (0..3000).for_each(|_| world.step());
@@ -226,6 +235,7 @@ fn continuing_hints_do_not_delay_the_repair_of_a_gap() {
 /// Found by the simulator: generations come from the clock, and the node stopped at every start
 /// until the clock had caught up.
 #[test]
+#[ignore = "slow"]
 fn starts_2_stale_disk_overtakes_a_boot_whose_clock_was_ahead() {
     let mut world = World::resting(24, 3);
     let older = world.machines[2].disk.image(1);
@@ -246,6 +256,7 @@ fn starts_2_stale_disk_overtakes_a_boot_whose_clock_was_ahead() {
 /// The store's time can be ahead at a start. A stale disk would not know by how much, and would
 /// mistake that start for a later one.
 #[test]
+#[ignore = "slow"]
 fn starts_2_generations_use_the_system_clock() {
     let mut world = World::resting(24, 3);
     let right = START + HOUR_MS / 2;

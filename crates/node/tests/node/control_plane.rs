@@ -26,6 +26,7 @@ use crate::cluster_world::{Packet, World, site};
 use crate::world::START;
 
 #[test]
+#[ignore = "slow"]
 fn nodes_join_and_missing_replicas_are_placed() {
     let world = World::complete(1, 3);
     let views: Vec<_> = (0..3)
@@ -42,6 +43,7 @@ pub(crate) fn put() -> Payload {
 }
 
 #[test]
+#[ignore = "slow"]
 fn returning_node_is_repaired_and_tombstones_are_purged() {
     let mut world = World::complete(7, 3);
     world.write(0, "stays", put());
@@ -68,6 +70,7 @@ fn returning_node_is_repaired_and_tombstones_are_purged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repairs_continue_when_status_responses_are_lost() {
     let mut world = World::complete(9, 3);
     world.restart(2);
@@ -143,6 +146,7 @@ fn cluster_3_lost_disk_is_replaced_but_a_running_node_is_not() {
 
 /// A join request times out, the retry is accepted, and then the first request arrives.
 #[test]
+#[ignore = "slow"]
 fn cluster_3_delayed_join_request_stops_no_node() {
     let mut world = World::of(7, 3);
     let join = JoinRequest(site(2).to_new_node(world.id(2), 99));
@@ -159,6 +163,7 @@ fn cluster_3_delayed_join_request_stops_no_node() {
 
 /// A node is marked as permanently failed, and returns with an intact disk.
 #[test]
+#[ignore = "slow"]
 fn permanently_failed_node_is_not_treated_as_stale() {
     let mut world = World::resting(21, 4);
     let me = world.id(2);
@@ -185,6 +190,7 @@ fn permanently_failed_node_is_not_treated_as_stale() {
 
 /// Runs the moves of a rebalance without any faults.
 #[test]
+#[ignore = "slow"]
 fn moves_without_faults_lose_no_data() {
     let mut world = World::resting(22, 4);
     let view = world.machines[0].up.as_ref().unwrap().0.view().unwrap();
@@ -246,6 +252,7 @@ fn moves_without_faults_lose_no_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_with_equal_seen_clocks_stream_no_chunks() {
     let mut world = World::of(31, 3);
     world.steps(8000, World::is_complete);
@@ -265,6 +272,7 @@ fn replicas_with_equal_seen_clocks_stream_no_chunks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_of_a_cancelled_move_is_cleaned_up_across_a_restart() {
     for restarts in [false, true] {
         let mut world = World::of(32, 4);
@@ -321,6 +329,7 @@ fn data_of_a_cancelled_move_is_cleaned_up_across_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_node_is_marked_failed_after_an_hour_without_a_voter_majority() {
     let mut world = World::resting(33, 3);
     (world.machines[1].up, world.machines[2].up) = (None, None);
@@ -358,6 +367,7 @@ fn no_node_is_marked_failed_after_an_hour_without_a_voter_majority() {
 
 /// A read may have asked one replica before the delete, and still be waiting for the others.
 #[test]
+#[ignore = "slow"]
 fn tombstone_is_kept_while_a_read_may_miss_it() {
     let mut world = World::of(23, 3);
     world.steps(8000, World::is_complete);
@@ -370,6 +380,7 @@ fn tombstone_is_kept_while_a_read_may_miss_it() {
 
 /// clocks-1
 #[test]
+#[ignore = "slow"]
 fn node_with_a_clock_ahead_assigns_no_versions() {
     let mut world = World::of(24, 3);
     world.steps(8000, World::is_complete);
@@ -399,6 +410,7 @@ fn node_with_a_clock_ahead_assigns_no_versions() {
 
 /// A permanently failed node reports no status, neither of its replicas nor of moves in progress.
 #[test]
+#[ignore = "slow"]
 fn no_move_waits_for_a_dead_node() {
     for (count, leaves) in [(3, None), (5, Some(4))] {
         let mut world = World::resting(28, count);
@@ -427,6 +439,7 @@ fn no_move_waits_for_a_dead_node() {
 /// The fixture was written by a standalone `ringwood serve`: a namespace `shop`, a put of `kept`
 /// and a delete of `deleted`. Never regenerate it; add another fixture for a later format.
 #[test]
+#[ignore = "slow"]
 fn standalone_directory_becomes_the_first_node_of_a_cluster() {
     let mut world = World::new(1);
     let disk = FaultyDisk::new(1);

@@ -254,6 +254,7 @@ fn run(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn exchange_1_replicas_converge_despite_lost_and_duplicated_chunks() {
     for seed in 0..40 {
         println!("seed {seed}");

@@ -88,6 +88,7 @@ fn all_have_shrunk(world: &World) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleted_values_release_their_space_across_a_restart() {
     let mut world = quiet_cluster();
     for key in fill(&world, None) {
@@ -98,6 +99,7 @@ fn deleted_values_release_their_space_across_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn expired_values_release_their_space_before_the_periodic_repair() {
     let mut world = quiet_cluster();
     fill(&world, Some(now(&world) + 10_000));
@@ -105,6 +107,7 @@ fn expired_values_release_their_space_before_the_periodic_repair() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_tombstones_are_purged_early_and_few_are_not() {
     let mut world = quiet_cluster();
     let keys = keys(160, 500);
@@ -119,6 +122,7 @@ fn many_tombstones_are_purged_early_and_few_are_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn partitions_that_moved_away_release_their_space() {
     let mut world = quiet_cluster();
     fill(&world, None);

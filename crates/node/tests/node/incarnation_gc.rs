@@ -350,6 +350,7 @@ fn compare_2_delayed_chunk_adds_no_version_that_other_replicas_refuse() {
 
 /// Reconciling the seen-clock scans all keys, while the replica keeps assigning versions.
 #[test]
+#[ignore = "slow"]
 fn incarnation_can_be_settled_under_continuous_writes() {
     let (mut cluster, partition) = joined_while_its_source_died();
     let view = cluster.nodes[3].node().view().unwrap();

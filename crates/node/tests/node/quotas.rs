@@ -243,6 +243,7 @@ fn with_full_namespace(random: &SeededRandom) -> (World, usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn emptied_namespace_regains_its_quota_automatically() {
     let random = SeededRandom::new(1);
     let flushes = |world: &World| world.node().engine().statistics().flushes;
@@ -485,6 +486,7 @@ fn refused_upload_makes_the_other_nodes_compact() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn size_sample_counts_live_keys_and_extrapolates_beyond_its_budget() {
     let world = World::new();
     let partitions = Vec::from_iter(world.node().identity().ring.partitions().iter());

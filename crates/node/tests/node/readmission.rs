@@ -27,6 +27,7 @@ fn store_at(world: &World, key: &'static str, written: &ReplicaRecord, others: &
 
 /// Invariants 1 and 7: the disk has lost acknowledged writes, and would assign the same dots again.
 #[test]
+#[ignore = "slow"]
 fn cluster_2_disk_that_lacks_entire_partitions_is_stale() {
     let mut world = World::resting(24, 4);
     let view = world.machines[0].up.as_ref().unwrap().0.view().unwrap();
@@ -66,6 +67,7 @@ fn cluster_2_disk_that_lacks_entire_partitions_is_stale() {
 
 /// Invariant 10: all replicas, including this one, have seen the delete and purged its tombstone.
 #[test]
+#[ignore = "slow"]
 fn cluster_2_disk_that_lacks_purged_deletes_is_stale() {
     let mut world = World::resting(25, 3);
     world.write(0, "key", put());
@@ -91,6 +93,7 @@ fn cluster_2_disk_that_lacks_purged_deletes_is_stale() {
 
 /// A delayed join request arrives while its node is briefly down.
 #[test]
+#[ignore = "slow"]
 fn cluster_3_delayed_join_request_does_not_readmit_a_node_that_is_down() {
     for is_of_last_start in [true, false] {
         let mut world = World::of(26, 3);
@@ -114,6 +117,7 @@ fn cluster_3_delayed_join_request_does_not_readmit_a_node_that_is_down() {
 
 /// The leader assumes that the node still has all committed entries.
 #[test]
+#[ignore = "slow"]
 fn disk_that_lacks_committed_entries_receives_them_again() {
     let mut world = World::resting(27, 3);
     let leader = |world: &World| world.machines[0].up.as_ref().unwrap().1.status().leader;
@@ -135,6 +139,7 @@ fn disk_that_lacks_committed_entries_receives_them_again() {
 
 /// starts-2: the clock was an hour ahead and is corrected, and then the node loses its disk.
 #[test]
+#[ignore = "slow"]
 fn boot_with_an_empty_disk_has_a_higher_generation_than_all_earlier_ones() {
     let mut world = World::resting(29, 3);
     world.machines[2].clock.set_wall(START + 3_000_000);

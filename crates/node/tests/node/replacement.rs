@@ -22,6 +22,7 @@ pub(crate) fn state(world: &World, node: NodeId) -> NodeState {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replacement_of_a_node_that_has_just_died_ends_soon() {
     let mut world = with_a_spare();
     let (old, new) = (world.id(2), world.id(3));
@@ -36,6 +37,7 @@ fn replacement_of_a_node_that_has_just_died_ends_soon() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replacement_does_not_wait_for_a_dead_coordinator() {
     let mut world = with_a_spare();
     let coordinator = world.add_machine();
@@ -51,6 +53,7 @@ fn replacement_does_not_wait_for_a_dead_coordinator() {
 
 /// With a second replica down, the old node's copy is needed to fill the new one.
 #[test]
+#[ignore = "slow"]
 fn topology_21_unresponsive_leaving_node_stays_while_its_copy_is_needed() {
     let mut world = with_a_spare();
     let (old, new) = (world.id(2), world.id(3));

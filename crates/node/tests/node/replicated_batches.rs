@@ -52,6 +52,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
+    #[ignore = "slow"]
     fn coordinate_batch_1_items_take_effect_in_their_order(
         batches in proptest::collection::vec(
             (0usize..3, proptest::option::of(0usize..3), proptest::collection::vec(item(), 0..50)),

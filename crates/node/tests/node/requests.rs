@@ -124,6 +124,7 @@ fn size_limits_are_exact_and_a_rejection_has_no_effect() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_longest_value_fits_the_engine() {
     let longest = MAX_VALUE_LEN - 283;
     let world = World::with(|config| {

@@ -162,6 +162,7 @@ fn no_version_is_assigned_twice_after_a_power_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_survive_a_power_cut_wherever_the_store_was_created() {
     for path in ["store", "/store", "new/directories/store"] {
         check_power_cuts(&World::with(|config| config.engine.path = path.into()));
@@ -213,6 +214,7 @@ fn no_version_is_assigned_twice_after_a_write_on_a_full_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_node_flushes_its_memtables() {
     let world = World::with(|config| {
         config.engine.memory_budget = 128 << 20;

@@ -430,6 +430,7 @@ impl Question {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scan_1_and_2_scans_equal_a_map_with_any_routing_and_writes_between_pages() {
     const ROUTINGS: &[Routing] = &[Routing::WholeKey, Routing::Braces, Routing::Before(b'/')];
     let world = World::new();

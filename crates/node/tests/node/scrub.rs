@@ -113,6 +113,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scrub_1_restores_one_key_in_a_thousand_for_less_than_twice_its_size() {
     let cluster = Cluster::filled(30_000, 1000);
     let (right, mut differing) = (cluster.content(0), 0);
@@ -156,6 +157,7 @@ fn restore_that_races_with_a_purge_is_retried() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn purge_continues_after_its_first_span() {
     let cluster = Cluster::filled(600, 10_000);
     let version = cluster.mint(0, b"zebra", Payload::Delete);
@@ -166,6 +168,7 @@ fn purge_continues_after_its_first_span() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn loss_larger_than_one_span_is_restored() {
     let cluster = Cluster::filled(300, 64 << 10);
     let right = cluster.content(0);

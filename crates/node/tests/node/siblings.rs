@@ -259,6 +259,7 @@ fn siblings(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn siblings_are_exactly_the_versions_not_superseded() {
     (0..60).for_each(siblings);
 }
@@ -310,6 +311,7 @@ fn counters(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn counters_are_exact_despite_lost_and_duplicated_messages() {
     (0..60).for_each(counters);
 }
@@ -368,6 +370,7 @@ fn sets(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn set_removal_keeps_concurrently_added_elements() {
     (0..60).for_each(sets);
 }

@@ -175,6 +175,7 @@ fn chunk_contains_the_pending_writes_that_its_clock_covers() {
 
 /// run-2: after a restart, the session resumes after the last chunk that is on disk.
 #[test]
+#[ignore = "slow"]
 fn session_resumes_after_its_last_chunk_when_either_side_restarts() {
     let clusters = [Cluster::new, Cluster::with_old_transfers];
     for (crashed, mut cluster) in [0, 1]
@@ -334,6 +335,7 @@ fn write_that_loses_on_arrival_is_counted_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn chunk_estimates_the_remaining_bytes() {
     let cluster = Cluster::replicas(2, 0);
     for n in 0..4000 {

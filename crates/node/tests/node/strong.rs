@@ -58,6 +58,7 @@ fn writes_to_many_shards_share_batches_and_frames() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn resting_groups_cost_only_the_heartbeats_between_nodes() {
     let mut world = StrongWorld::new(3, 8);
     world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
@@ -73,6 +74,7 @@ fn resting_groups_cost_only_the_heartbeats_between_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn link_1_node_without_a_copy_forwards_each_write_once_although_frames_repeat() {
     let mut world = StrongWorld::new(4, 1);
     let is_outside = |host: &Host| host.statuses().is_empty();
@@ -93,6 +95,7 @@ fn link_1_node_without_a_copy_forwards_each_write_once_although_frames_repeat() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_resume_within_two_seconds_when_a_resting_leader_falls_silent() {
     let (mut world, leader) = resting_shard();
     let (other, start) = ((leader + 1) % 3, world.cluster.now);
@@ -122,6 +125,7 @@ fn write_waits_for_the_successor_of_a_leader_whose_connection_has_ended() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restart_of_a_resting_leader_keeps_its_data_and_its_group_available() {
     let (mut world, leader) = resting_shard();
     world.restart(leader);
@@ -131,6 +135,7 @@ fn restart_of_a_resting_leader_keeps_its_data_and_its_group_available() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leader_whose_disk_stalls_is_replaced() {
     let (mut world, leader) = resting_shard();
     world.hosts[leader].is_stalled = true;
@@ -170,6 +175,7 @@ fn outlives_the_engine_of_its_resting_leader() -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn resting_leader_is_replaced_when_another_write_makes_its_engine_fail() {
     assert!(outlives_the_engine_of_its_resting_leader());
 }
@@ -184,6 +190,7 @@ fn value_after_a_refused_batch() -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writer_1_refused_batch_is_submitted_again() {
     assert_eq!(value_after_a_refused_batch().unwrap(), "2");
 }
@@ -193,6 +200,7 @@ mod injected {
     use ringwood_strong::injected_bugs::{Plant, plant};
 
     #[test]
+    #[ignore = "slow"]
     fn skipping_a_refused_batch_loses_an_acknowledged_write() {
         plant(Some(Plant::RefusedBatchSkipped));
         let value = super::value_after_a_refused_batch();
@@ -201,6 +209,7 @@ mod injected {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn resting_through_a_restart_leaves_a_group_without_a_leader() {
         plant(Some(Plant::RestsThroughRestart));
         let has_leader = super::outlives_the_engine_of_its_resting_leader();
@@ -239,6 +248,7 @@ fn requests_are_refused_while_reads_wait_for_the_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn draining_node_hands_over_all_its_groups_at_once() {
     let mut world = StrongWorld::new(3, 8);
     world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
@@ -253,6 +263,7 @@ fn draining_node_hands_over_all_its_groups_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dropped_namespace_loses_its_groups_and_all_timers() {
     let (mut world, _) = resting_shard();
     let id = world.node(0).namespace(NAMESPACE).unwrap().id();

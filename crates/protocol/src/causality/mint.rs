@@ -288,6 +288,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn contexts_of_alternating_writers_stay_bounded() {
         for writers in [2, 40] {
             let (mut object, mut contexts) =

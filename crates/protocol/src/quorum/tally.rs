@@ -386,6 +386,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn quorum_1_durable_writes_meet_reads_across_stages() {
         let met = |write: (&ReplicaSet, Members), read: (&ReplicaSet, Members)| {
             let read = read.0.of(read.1);

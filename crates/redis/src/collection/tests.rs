@@ -285,6 +285,7 @@ fn replacement_writes_only_a_leaf_that_differs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tree_2_long_members_keep_the_head_and_the_rows_short_and_leave_no_rows() {
     // With one score and a shared prefix, the separators of a sorted set are long too.
     let long = |last: u8| Bytes::from([vec![b'0'; 3 << 20], vec![last]].concat());

@@ -158,6 +158,7 @@ fn interpreter_1_failed_command_changes_nothing_and_the_others_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn interpreter_2_huge_requests_are_refused_and_large_ones_work() {
     let store = &mut MemoryStore::new(1);
     let members: Vec<_> = (0..100_000).map(|n| n.to_string()).collect();

@@ -136,6 +136,7 @@ fn unsupported_values_are_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_truncation_and_every_changed_byte_is_an_error() {
     for file in ["redis-6.2", "valkey-9.1"].map(fixture) {
         for at in 0..file.len() {

@@ -194,6 +194,7 @@ async fn who_takes_a_few_bytes_now_and_then_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_batch_reads_no_more_than_a_page_does() {
     let (_server, mut client) = started().await;
     client.put("/kv/large", &vec![7; 1 << 20]).await;

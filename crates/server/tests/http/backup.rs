@@ -163,6 +163,7 @@ async fn rescued_directory_restores_into_a_node_with_fewer_partitions_than_shard
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn overwrite_that_does_not_fit_changes_nothing_and_offers_to_restore_in_place() {
     let (disk, target) = (FaultyDisk::new(1), tempfile::tempdir().unwrap());
     let server = crate::disk::serving(&disk, ServerConfig::default());

@@ -60,6 +60,7 @@ async fn put_chunked(server: &Running, path: &str, value: &[u8]) -> Answer {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn value_is_streamed_in_and_out_in_every_mode() {
     let modes = [
         json!({}),

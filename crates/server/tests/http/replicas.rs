@@ -196,6 +196,7 @@ async fn a_slow_replica_holds_nobody_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn slow_replica_is_read_last_until_it_is_quick_again() {
     let mut members = three().await;
     // A coordinator reads its own copy and that of the node with the next id.

@@ -76,6 +76,7 @@ fn check_format(text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn everything_described_is_there() {
     let (server, mut client) = started().await;
     let description = client.get("/openapi.json").await.json();

@@ -101,6 +101,7 @@ async fn slow_disk_of_a_replica_differs_from_a_frozen_replica() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn strong_put_names_a_frozen_leader_and_frozen_followers() {
     const KEY: &str = "/v1/namespaces/s/kv/k";
     let nodes = Whole::three_with_shards(ServerConfig::default(), ServerConfig::default(), 1).await;

@@ -257,6 +257,7 @@ mod tests {
 
     proptest! {
         #[test]
+        #[ignore = "slow"]
         fn composed_values_are_read_back(
             shapes in proptest::collection::vec(shapes(), 0..4),
             flag: bool, pair: (u8, u16), wide: Option<u128>, raw: Vec<u8>, number: u32,

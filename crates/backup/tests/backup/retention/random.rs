@@ -17,12 +17,14 @@ const SEEDS: u64 = 40;
 const STEPS: usize = 200;
 
 #[test]
+#[ignore = "slow"]
 fn backup_7_no_random_sequence_removes_the_last_restorable_backup_or_a_needed_one() {
     assert_eq!(run_seeds(), Ok(()));
 }
 
 #[cfg(feature = "plant")]
 #[test]
+#[ignore = "slow"]
 fn random_sequences_detect_each_injected_bug() {
     use ringwood_backup::plant::{InjectedBug, inject};
     for bug in [

@@ -9,6 +9,7 @@ use crate::support::flip;
 const NEWER_FORMAT: &str = "708205276285f7198a578a6e10a4dc8a ringwood-backup 99\n";
 
 #[test]
+#[ignore = "slow"]
 fn damaged_object_is_named_and_no_data_is_overwritten() {
     let site = Site::new();
     let node = site.node("node");

@@ -83,6 +83,7 @@ fn values(node: &Server) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_1_holds_when_the_leader_of_five_nodes_dies_under_writes() {
     let site = Site::new();
     let mut nodes = start_cluster(&site, "n", 5);
@@ -142,6 +143,7 @@ fn backup_1_holds_when_the_leader_of_five_nodes_dies_under_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn checkpoints_of_five_nodes_give_back_all_keys() {
     let site = Site::new();
     let nodes = start_cluster(&site, "n", 5);

@@ -42,6 +42,7 @@ pub(super) fn export(site: &Site, node: &Server, namespace: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn export_has_every_element_or_lists_the_collection_as_skipped() {
     let site = Site::new();
     let node = site.node("data");
@@ -77,6 +78,7 @@ fn export_has_every_element_or_lists_the_collection_as_skipped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stream_keeps_every_record_through_import_backup_restore_and_export() {
     let site = Site::new();
     let node = site.node("data");
@@ -103,6 +105,7 @@ fn stream_keeps_every_record_through_import_backup_restore_and_export() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_string_passes_through_export_backup_and_verify() {
     let site = Site::new();
     let mut node = site.node("data");
@@ -131,6 +134,7 @@ fn long_string_passes_through_export_backup_and_verify() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn incremental_backup_and_rescue_restore_every_element() {
     let site = Site::new();
     let mut node = site.node("data");

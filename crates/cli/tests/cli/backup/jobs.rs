@@ -27,6 +27,7 @@ fn wait_for_progress(node: &Server) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn job_outlives_its_command_and_excludes_other_jobs() {
     let site = Site::new();
     let node = node_with_data(&site);
@@ -57,6 +58,7 @@ fn job_outlives_its_command_and_excludes_other_jobs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore_survives_a_restart_and_resumes_after_a_cancel() {
     let site = Site::new();
     let (old, mut new) = (node_with_data(&site), site.node("new"));
@@ -90,6 +92,7 @@ fn restore_survives_a_restart_and_resumes_after_a_cancel() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn schedule_survives_a_restart_and_status_warns_when_it_fails() {
     let site = Site::new();
     let mut node = site.node("node");

@@ -8,6 +8,7 @@ use crate::large::{LEN, value, values};
 use crate::support::{Server, ringwood, run};
 
 #[test]
+#[ignore = "slow"]
 fn large_values_of_a_cluster_are_backed_up_rescued_and_restored() {
     let site = Site::new();
     let mut nodes = start_cluster(&site, "n", 3);

@@ -64,6 +64,7 @@ fn shared_keys(site: &Site, node: &Server, namespace: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_survivors_of_four_keep_all_keys_and_all_deletes() {
     let site = Site::new();
     let mut nodes = start_cluster_with(&site, "n", 4, |_| " --partitions=16".to_owned());
@@ -109,6 +110,7 @@ fn two_survivors_of_four_keep_all_keys_and_all_deletes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recovery_of_one_node_reports_the_data_that_it_leaves_out() {
     let site = Site::new();
     drop(start_cluster(&site, "n", 4));

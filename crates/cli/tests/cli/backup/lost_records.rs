@@ -70,6 +70,7 @@ fn repair_names_the_keyspace_of_a_loss() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_identity_fails_the_repair_and_a_rescue_saves_the_keys() {
     let site = Site::new();
     let node = site.node("data");
@@ -108,6 +109,7 @@ fn lost_identity_fails_the_repair_and_a_rescue_saves_the_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shard_without_its_record_is_unavailable_until_it_is_restored() {
     let site = Site::new();
     let node = site.node("data");

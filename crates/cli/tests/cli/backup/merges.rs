@@ -46,6 +46,7 @@ fn operations(node: &Server, cursor: &str, count: usize) -> BTreeMap<String, Vec
 }
 
 #[test]
+#[ignore = "slow"]
 fn moving_window_splits_beyond_its_limit_of_shards_and_loses_no_key_or_event() {
     let site = Site::new();
     let mut nodes = start_nodes::<3>(&site.path(""), "8", &["--set", "cluster.merge_after=1s"]);
@@ -119,6 +120,7 @@ fn moving_window_splits_beyond_its_limit_of_shards_and_loses_no_key_or_event() {
 
 /// A replicated shard writes its rows to the engine some time after it has acknowledged them.
 #[test]
+#[ignore = "slow"]
 fn range_shard_splits_right_after_its_first_writes() {
     let site = Site::new();
     let nodes = start_nodes::<3>(&site.path(""), "4", &[]);

@@ -86,6 +86,7 @@ fn assert_clients_follow_the_restore(site: &Site, node: &Server, address: &str) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_of_a_standalone_node_see_the_old_data_and_then_the_new() {
     let (site, address) = (Site::new(), free_address());
     let mut node = Server::start_with(
@@ -109,6 +110,7 @@ fn clients_of_a_standalone_node_see_the_old_data_and_then_the_new() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_of_a_cluster_see_the_old_data_and_then_the_new() {
     let (site, addresses) = (Site::new(), [(); 3].map(|()| free_address()));
     let mut nodes = start_cluster_with(&site, "n", 3, |at| {
@@ -129,6 +131,7 @@ fn clients_of_a_cluster_see_the_old_data_and_then_the_new() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn crash_cancellation_and_protection_leave_the_current_data() {
     let site = Site::new();
     let mut node = Server::start_with(&site.path("node"), &[FEW_PARTITIONS]);
@@ -175,6 +178,7 @@ fn crash_cancellation_and_protection_leave_the_current_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn staging_4_recovery_fails_the_restore_and_keeps_the_current_data() {
     let site = Site::new();
     let mut node = start_cluster_with(&site, "n", 1, |_| format!(" {FEW_PARTITIONS}")).remove(0);
@@ -298,6 +302,7 @@ fn tokens_and_their_functions_survive_only_with_keep_tokens() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cycles_of_backup_and_restore_use_few_generations_of_a_range_namespace() {
     let site = Site::new();
     let node = start_cluster_with(&site, "n", 1, |_| format!(" {FEW_PARTITIONS}")).remove(0);

@@ -6,6 +6,7 @@ use super::{Site, batch, contents, delete_keys, entries, files, put_keys};
 use crate::support::{at_terminal, run};
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_data_survives_a_round_trip() {
     let site = Site::new();
     let (old, new) = (site.node("old"), site.node("new"));
@@ -58,6 +59,7 @@ fn every_kind_of_data_survives_a_round_trip() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn incremental_backup_survives_the_prune_of_its_base() {
     let site = Site::new();
     let (old, new) = (site.node("old"), site.node("new"));
@@ -95,6 +97,7 @@ fn incremental_backup_survives_the_prune_of_its_base() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore_replaces_data_only_when_told_to() {
     let site = Site::new();
     let node = site.node("node");

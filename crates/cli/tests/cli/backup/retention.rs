@@ -30,6 +30,7 @@ fn intact_and_damaged_backup(site: &Site, node: &Server) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cancelled_restore_can_be_resumed_after_the_schedule_has_run() {
     let site = Site::new();
     let node = node_with_data(&site);
@@ -46,6 +47,7 @@ fn cancelled_restore_can_be_resumed_after_the_schedule_has_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore_in_another_cluster_keeps_its_backup_until_it_is_abandoned() {
     let site = Site::new();
     let (node, other) = (node_with_data(&site), site.node("other"));
@@ -62,6 +64,7 @@ fn restore_in_another_cluster_keeps_its_backup_until_it_is_abandoned() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dropped_copy_of_a_cancelled_restore_does_not_affect_later_backups() {
     let site = Site::new();
     let node = node_with_data(&site);
@@ -82,6 +85,7 @@ fn dropped_copy_of_a_cancelled_restore_does_not_affect_later_backups() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_after_a_failed_verification_uploads_the_damaged_data_again() {
     let site = Site::new();
     let node = site.node("node");
@@ -95,6 +99,7 @@ fn backup_after_a_failed_verification_uploads_the_damaged_data_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn schedule_that_inherits_unknown_damage_prunes_nothing() {
     let site = Site::new();
     let node = site.node("node");
@@ -104,6 +109,7 @@ fn schedule_that_inherits_unknown_damage_prunes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn manual_prune_keeps_the_only_intact_backup() {
     let site = Site::new();
     let node = site.node("node");

@@ -21,6 +21,7 @@ fn assert_values(node: &Server, namespace: &str, len: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_4_cut_survives_a_split_and_a_lost_leader_and_the_disks_stay_usable() {
     let site = Site::new();
     let mut nodes = start_cluster(&site, "n", 3);
@@ -76,6 +77,7 @@ fn keys_by_shard(node: &Server, namespace: &str) -> Vec<Option<u64>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore_of_a_backup_or_a_rescue_keeps_the_shards() {
     let site = Site::new();
     let mut old = start_cluster(&site, "old", 1).remove(0);

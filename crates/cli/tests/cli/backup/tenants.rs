@@ -98,6 +98,7 @@ fn next_tenant_of_a_name_inherits_no_functions_or_scripts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn functions_follow_their_tenant_through_restores() {
     let site = Site::new();
     let node = Secured::start(&site, "data");
@@ -147,6 +148,7 @@ fn namespace_of_another_cluster_inherits_no_functions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn key_in_the_error_of_a_job_reaches_neither_a_monitor_nor_a_bundle() {
     let site = Site::new();
     let (source, node) = (site.node("source"), Secured::start(&site, "data"));

@@ -75,6 +75,7 @@ fn flag_changes_neither_an_existing_store_nor_the_cluster_that_a_node_joins() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn founders_replicate_a_strong_default() {
     let trio = Trio::new();
     let mut nodes =

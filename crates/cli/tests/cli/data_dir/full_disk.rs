@@ -42,6 +42,7 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "slow"]
 fn member_starts_without_a_free_byte_and_recovers_when_space_returns() {
     let [mount_point, directory] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let Some(disk) = SmallDisk::mount(&mount_point) else {

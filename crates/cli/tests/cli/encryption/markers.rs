@@ -141,6 +141,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_encrypted_in_place_has_no_marker_in_any_file_checkpoint_or_backup() {
     let mut cluster = Cluster::start();
     cluster.write("plain");

@@ -33,6 +33,7 @@ fn count_elements(file: &str) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn list_of_1000_elements_of_10_kb_is_copied() {
     let part = |offset: usize| {
         let elements = (offset..offset + 50).map(|at| json!({"value": format!("{at:010000}")}));
@@ -46,6 +47,7 @@ fn list_of_1000_elements_of_10_kb_is_copied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn parts_and_elements_above_the_size_of_a_batch_are_copied() {
     let text = |at: usize| (at % 5).to_string().repeat(100_000);
     let of_type = |kind: &str, element: &dyn Fn(usize) -> Value| {
@@ -68,6 +70,7 @@ fn parts_and_elements_above_the_size_of_a_batch_are_copied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn element_above_the_results_of_a_transaction_is_copied() {
     let items = json!({"key": "k", "type": "list", "elements": [{"value": "x".repeat(8 << 20)}]});
     let settings = [
@@ -81,6 +84,7 @@ fn element_above_the_results_of_a_transaction_is_copied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn longest_keys_are_copied_with_values_of_every_kind() {
     let key = |byte: u8| URL_SAFE_NO_PAD.encode(vec![byte; 64 << 10]);
     let items = [
@@ -118,6 +122,7 @@ fn csv_has_no_formula_after_a_line_break_or_in_a_content_type() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn expiry_beyond_the_longest_ttl_is_copied() {
     let (year_9999, latest) = (253_402_300_799_000_u64, i64::MAX);
     let long = "v".repeat(70_000);
@@ -153,6 +158,7 @@ fn expiry_beyond_the_longest_ttl_is_copied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn export_reads_one_replica_only_on_request() {
     let directory = tempfile::tempdir().unwrap();
     let [first, mut second, mut third] = start_nodes(directory.path(), "8", &[]);

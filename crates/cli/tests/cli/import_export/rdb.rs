@@ -43,6 +43,7 @@ fn databases_of_redis_survive_an_import_and_an_export() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_string_and_long_list_return_unchanged() {
     let (directory, node) = Server::temporary();
     let (mut list, mut string, mut file) = (Encoder::default(), Encoder::default(), Vec::new());

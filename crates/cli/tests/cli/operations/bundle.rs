@@ -22,6 +22,7 @@ pub(crate) fn unpack(path: &Path) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bundle_has_the_running_nodes_and_no_secrets() {
     let directory = tempfile::tempdir().unwrap();
     let [secret, file] = ["secret", "bundle.tar.zst"].map(|name| directory.path().join(name));

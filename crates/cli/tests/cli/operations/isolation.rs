@@ -123,6 +123,7 @@ fn namespace_gets_a_share_of_the_memory_for_bodies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_outage_refuses_http_requests_early_while_redis_commands_wait() {
     let [redis, peer, other_peer] = [(); 3].map(|()| free_address());
     let (directory, node) = start(&[

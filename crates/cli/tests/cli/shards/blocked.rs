@@ -37,6 +37,7 @@ fn await_nothing_blocked(node: &Server) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn oversized_shard_names_its_lease_its_key_or_its_routing_group() {
     let directory = tempfile::tempdir().unwrap();
     let [node] = start_nodes(directory.path(), "8", &[]);
@@ -86,6 +87,7 @@ fn standalone_node_says_that_it_does_not_split() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn split_move_and_election_name_the_node_that_they_wait_for() {
     let directory = tempfile::tempdir().unwrap();
     let [n0, mut n1, mut n2] = start_nodes(directory.path(), "8", &[]);
@@ -121,6 +123,7 @@ fn split_move_and_election_name_the_node_that_they_wait_for() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn change_of_home_names_the_missing_voter_and_ends_when_it_returns() {
     let (directory, seed) = (tempfile::tempdir().unwrap(), free_address());
     let start = |region: &str, flags: String| {

@@ -12,6 +12,7 @@ pub(super) fn grant(node: &Server, ttl: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leases_from_before_the_conversion_follow_their_keys_through_splits() {
     let directory = tempfile::tempdir().unwrap();
     let [node] = start_nodes(directory.path(), "8", &[]);
@@ -44,6 +45,7 @@ fn leases_from_before_the_conversion_follow_their_keys_through_splits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn abandoned_lease_ends_although_its_node_keeps_restarting() {
     let (_directory, mut node) = Server::temporary();
     must(&node, "namespace create s --mode strong");

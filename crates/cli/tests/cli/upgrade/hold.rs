@@ -8,6 +8,7 @@ const PROTECT: [&str; 5] = ["namespace", "set", "default", "--protected", "true"
 const REMEDY: &str = "ringwood cluster upgrade finish";
 
 #[test]
+#[ignore = "slow"]
 fn flag_on_one_member_holds_a_cluster_of_release_0_16_0_until_all_can_finish() {
     let directory = tempfile::tempdir().unwrap();
     unpack("merges-0.16.0.tar.gz", directory.path());

@@ -15,6 +15,7 @@ use crate::cluster::{free_address, get_when_available, wait_until};
 use crate::support::{Server, must};
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_of_release_0_17_0_keeps_its_restores_tenants_leases_and_hold() {
     let directory = tempfile::tempdir().unwrap();
     unpack("restores-0.17.0.tar.gz", directory.path());

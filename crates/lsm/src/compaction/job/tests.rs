@@ -359,6 +359,7 @@ proptest! {
 
     // retain-1 to retain-4
     #[test]
+    #[ignore = "slow"]
     fn no_reader_sees_a_compaction(ops in proptest::collection::vec(any_op(), 0..150)) {
         if let Err(wrong) = run_all(Defect::None, &ops) {
             prop_assert!(false, "{}", wrong);

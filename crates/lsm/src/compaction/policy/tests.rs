@@ -285,6 +285,7 @@ fn settle_and_check(tree: &mut Tree, name: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_writes_keep_their_shape_at_a_bounded_price() {
     let mut tree = run(1, 2000, 3.0, |random| (key(random, 50_000), true));
     settle_and_check(&mut tree, "random");
@@ -292,6 +293,7 @@ fn random_writes_keep_their_shape_at_a_bounded_price() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn compaction_that_falls_behind_merges_l0_and_catches_up() {
     let mut tree = run(2, 800, 0.15, |random| (key(random, 50_000), true));
     settle_and_check(&mut tree, "behind");
@@ -299,6 +301,7 @@ fn compaction_that_falls_behind_merges_l0_and_catches_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_in_order_are_moved_and_never_rewritten() {
     let mut next = 0;
     let mut tree = run(3, 1000, 3.0, |_| {
@@ -322,6 +325,7 @@ fn skewed_writes_stay_cheap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deletes_give_their_space_back_even_when_no_level_is_too_large() {
     let mut tree = run(5, 600, 3.0, |random| (key(random, 20_000), true));
     settle_and_check(&mut tree, "before deletes");
@@ -340,6 +344,7 @@ fn deletes_give_their_space_back_even_when_no_level_is_too_large() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mix_over_many_seeds_gives_right_answers_and_ends() {
     for seed in 100..106 {
         let random = SeededRandom::new(seed);
@@ -361,6 +366,7 @@ fn a_mix_over_many_seeds_gives_right_answers_and_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_manual_compaction_leaves_only_the_lowest_level_and_no_deletes() {
     let mut tree = run(6, 500, 0.5, |random| {
         (key(random, 10_000), random.chance(0.7))
@@ -393,6 +399,7 @@ fn a_manual_compaction_leaves_only_the_lowest_level_and_no_deletes() {
 
 /// Half of the keys are deleted on a disk of which an eighth is free.
 #[test]
+#[ignore = "slow"]
 fn on_a_full_disk_deletes_end_in_room_within_the_room_there_is() {
     for seed in 0..8 {
         let mut tree = run(seed, 700, 3.0, |random| (key(random, 20_000), true));

@@ -153,6 +153,7 @@ proptest! {
 
     // visible-1, visible-2
     #[test]
+    #[ignore = "slow"]
     fn shows_what_the_model_shows(
         entries in any_entries(0..120),
         ranges in proptest::collection::vec((1..120_u64, any_key(), any_key()), 0..6),

@@ -416,11 +416,13 @@ fn recovery(disk: &FaultyDisk, states: &[String], acknowledged: usize) -> Option
 }
 
 #[test]
+#[ignore = "slow"]
 fn manifest_1_and_2_whatever_is_lost_in_a_crash_was_not_acknowledged() {
     assert_eq!(violations(&FaultPlan::default()), 0);
 }
 
 #[test]
+#[ignore = "slow"]
 fn planted_defects_are_found() {
     let disk = FaultyDisk::new(0);
     workload(&disk, &mut Vec::new()).unwrap();

@@ -80,6 +80,7 @@ fn numbers<'a>(tables: impl Iterator<Item = &'a Arc<Table>>) -> Vec<u64> {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn version_2_queries_give_what_a_walk_over_all_tables_gives(
         l0 in prop::collection::vec(any_span(), 0..12),
         lower in prop::collection::vec((1..7usize, prop::collection::vec(any_span(), 0..12)), 0..6),

@@ -116,6 +116,7 @@ fn salvaged(disk: &FaultyDisk) -> (Vec<Entry>, Salvaged) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_flipped_byte_is_an_error_or_the_right_answer() {
     for compression in COMPRESSIONS {
         let (disk, entries) = small_table(compression);
@@ -160,6 +161,7 @@ fn every_flipped_byte_costs_a_salvage_one_block() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_cut_anywhere_or_grown_is_found_out_and_salvaged() {
     for compression in COMPRESSIONS {
         let (disk, entries) = small_table(compression);

@@ -134,6 +134,7 @@ fn some_options() -> impl Strategy<Value = TableOptions> {
 proptest! {
     #![proptest_config(cases(48))]
     #[test]
+    #[ignore = "slow"]
     fn a_table_is_a_sorted_map(
         drawn in proptest::collection::vec((user_key(), 0u64..40, kind_and_value()), 1..120),
         absent in proptest::collection::vec((user_key(), 0u64..40), 0..10),

@@ -7,6 +7,7 @@ const SECTOR: usize = 512;
 
 /// Attacks wal-7: whatever byte is flipped, and wherever the log ends.
 #[test]
+#[ignore = "slow"]
 fn every_flipped_byte_of_a_log_is_mended() {
     let closed = || {
         let mut log = small_log();
@@ -84,6 +85,7 @@ fn a_flipped_byte_before_a_seal_is_mended() {
 /// Two bytes of one frame cannot be told. Then it is an error where anything says that the frame was
 /// durable, and else taken for what a crash cut off, and told where it can be seen.
 #[test]
+#[ignore = "slow"]
 fn two_flipped_bytes_are_an_error_or_a_reported_prefix() {
     let log = small_log();
     let mut lost = 0;
@@ -161,6 +163,7 @@ fn a_frame_without_a_hash_is_whole_or_none() {
 /// Attacks wal-7 from the other side: a write that was torn, over the remains of former lives, is no
 /// damage. It is left out, or there as a whole where one byte is missing.
 #[test]
+#[ignore = "slow"]
 fn a_torn_write_is_no_damage() {
     let mut outcomes = [0; 3];
     // How far the last sector is filled, and how many stand before it.

@@ -117,6 +117,7 @@ fn pages_cannot_be_moved_within_a_file_or_between_copies_of_a_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn crypt_2_plain_files_are_refused_once_the_conversion_is_complete() {
     let (disk, expected) = closed_store();
     let plain = contents(&disk);

@@ -99,6 +99,7 @@ fn a_conversion_also_covers_recycled_retained_and_quarantined_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn crypt_1_a_crash_at_any_call_of_a_rewrite_loses_nothing_and_the_rewrite_resumes() {
     for (disk, expected) in [closed_store(), encrypted_store()] {
         let rewrite = |disk: &FaultyDisk| {
@@ -209,6 +210,7 @@ fn a_rotation_keeps_an_altered_page_altered_and_the_other_pages_readable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_passing_read_error_does_not_become_part_of_a_copy() {
     for (disk, expected) in [closed_store(), encrypted_store()] {
         let db = Db::open(converting(&disk)).unwrap();

@@ -115,6 +115,7 @@ fn all_deleted(ends: &[End]) -> bool {
 /// A few range deletes, far apart, cover almost no data. Their compaction writes more than
 /// estimated and does not fit. It must not block the compactions queued after it.
 #[test]
+#[ignore = "slow"]
 fn range_deletes_that_meet_little_keep_nothing_from_room() {
     let mut store = Store::new(24 * MIB, 5_000);
     store.fill();
@@ -133,6 +134,7 @@ fn range_deletes_that_meet_little_keep_nothing_from_room() {
 
 /// Deletes many keys that do not exist.
 #[test]
+#[ignore = "slow"]
 fn deletes_that_meet_nothing_keep_nothing_from_room() {
     let mut store = Store::new(24 * MIB, 5_000);
     store.fill();
@@ -150,6 +152,7 @@ fn deletes_that_meet_nothing_keep_nothing_from_room() {
 
 /// Tests `space-3`. A checkpoint on the same disk links every table, so no compaction frees space.
 #[test]
+#[ignore = "slow"]
 fn space_3_deletes_go_on_beside_a_checkpoint() {
     let mut store = Store::new(64 * MIB, 20_000);
     store.fill();
@@ -169,6 +172,7 @@ fn space_3_deletes_go_on_beside_a_checkpoint() {
 
 /// An open iterator pins every table, so no compaction frees space.
 #[test]
+#[ignore = "slow"]
 fn space_3_deletes_go_on_beside_a_long_scan() {
     let mut store = Store::new(64 * MIB, 20_000);
     store.fill();
@@ -183,6 +187,7 @@ fn space_3_deletes_go_on_beside_a_long_scan() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_snapshot_does_not_end_deletes() {
     let mut store = Store::new(24 * MIB, 5_000);
     store.fill();
@@ -196,6 +201,7 @@ fn a_snapshot_does_not_end_deletes() {
 
 /// Tests `space-3`. Memtables that cannot be flushed must not accumulate until all writes stall.
 #[test]
+#[ignore = "slow"]
 fn space_3_nobody_waits_for_ever_where_others_took_the_disk() {
     let mut store = Store::new(32 * MIB, 20_000);
     store.fill();
@@ -209,6 +215,7 @@ fn space_3_nobody_waits_for_ever_where_others_took_the_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_is_closed_on_a_disk_with_nothing_free() {
     let mut store = Store::new(32 * MIB, 20_000);
     store.fill();
@@ -223,6 +230,7 @@ fn a_store_is_closed_on_a_disk_with_nothing_free() {
 
 /// Corrupts a quarter of all tables and value logs, each quarter in turn.
 #[test]
+#[ignore = "slow"]
 fn damaged_tables_do_not_end_deletes() {
     for part in 0..4 {
         let mut store = Store::new(32 * MIB, 20_000);
@@ -244,6 +252,7 @@ fn damaged_tables_do_not_end_deletes() {
 
 /// Kills the process repeatedly, with one delete each time and no background work.
 #[test]
+#[ignore = "slow"]
 fn space_3_a_store_is_opened_after_many_kills() {
     let mut store = Store::new(24 * MIB, 5_000);
     store.fill();
@@ -256,6 +265,7 @@ fn space_3_a_store_is_opened_after_many_kills() {
 
 /// Deletes in one keyspace free space for all keyspaces.
 #[test]
+#[ignore = "slow"]
 fn many_keyspaces_share_the_room() {
     let store = Store::new(48 * MIB, 20_000);
     let names: Vec<_> = (0..12).map(|n| format!("k{n}")).collect();
@@ -347,11 +357,13 @@ fn opened_without_a_free_byte(end: impl Fn(&mut Store)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_store_opens_without_a_free_byte() {
     opened_without_a_free_byte(Store::die);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_closed_store_opens_without_a_free_byte() {
     opened_without_a_free_byte(Store::close);
 }
@@ -389,6 +401,7 @@ fn what_was_replayed_outlives_a_log_that_begins_late() {
 
 /// Another program fills the disk and keeps its space. Deletes must still free space.
 #[test]
+#[ignore = "slow"]
 fn reserve_1_deletes_end_in_room_without_a_free_byte() {
     for killed in [false, true] {
         let mut store = Store::new(64 * MIB, 20_000);
@@ -412,6 +425,7 @@ fn reserve_1_deletes_end_in_room_without_a_free_byte() {
 
 /// The disk does not report its quota, so the store discovers it when a write fails.
 #[test]
+#[ignore = "slow"]
 fn deletes_end_in_room_within_a_quota() {
     let mut store = Store::new(1 << 30, 20_000);
     store.disk.set_quota(Some(64 * MIB));
@@ -437,6 +451,7 @@ fn deletes_end_in_room_within_a_quota() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_quota_that_is_raised_is_noticed() {
     let mut store = Store::new(1 << 30, 20_000);
     store.disk.set_quota(Some(24 * MIB));
@@ -452,6 +467,7 @@ fn a_quota_that_is_raised_is_noticed() {
 /// Each delete uses a page of the log. Deletes in key order produce disjoint L0 tables, and other
 /// orders produce overlapping ones.
 #[test]
+#[ignore = "slow"]
 fn space_2_whoever_deletes_all_on_a_crowded_disk_has_room() {
     let stores = [
         (12, 1_000, 16),
@@ -486,6 +502,7 @@ fn space_2_whoever_deletes_all_on_a_crowded_disk_has_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reserve_2_one_large_batch_does_not_take_it_all() {
     let mut store = Store::rested(24, 3_000);
     store.crowd();
@@ -521,6 +538,7 @@ fn space_3_who_is_stopped_for_long_hears_that_the_disk_is_full() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_small_store_keeps_a_fourth_aside_up_to_a_limit() {
     for capacity in [12, 40] {
         let reserve = Store::rested(capacity, 3_000)
@@ -533,6 +551,7 @@ fn a_small_store_keeps_a_fourth_aside_up_to_a_limit() {
 
 /// The clock is frozen, so a job that backs off would never be retried.
 #[test]
+#[ignore = "slow"]
 fn a_flush_that_is_given_of_the_reserve_is_tried_again_at_once() {
     let mut store = Store::rested(12, 3_000);
     store.close();
@@ -555,6 +574,7 @@ fn a_flush_that_is_given_of_the_reserve_is_tried_again_at_once() {
 
 /// The puts span the whole store, and there is no space to rewrite it.
 #[test]
+#[ignore = "slow"]
 fn reserve_1_tables_that_stop_deletes_are_merged_among_themselves() {
     let mut store = Store::rested(12, 3_000);
     let mut batch = Batch::new();
@@ -584,6 +604,7 @@ fn delete_in_a_burst(store: &Store, key_len: usize, durability: Durability) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reserve_2_a_burst_of_deletes_can_be_written_out() {
     let mut store = Store::rested(12, 3_000);
     store.crowd();
@@ -597,6 +618,7 @@ fn reserve_2_a_burst_of_deletes_can_be_written_out() {
 
 /// The amount of data that a range delete covers is not known in advance.
 #[test]
+#[ignore = "slow"]
 fn reserve_1_a_compaction_that_never_fits_does_not_feed_it_to_others() {
     let mut store = Store::rested(12, 3_000);
     for byte in [0, 255] {

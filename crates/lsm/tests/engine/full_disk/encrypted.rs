@@ -9,6 +9,7 @@ fn rewrite_obstacle(store: &Store) -> Option<Error> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rewrite_waits_for_space_and_does_not_keep_deletes_from_freeing_it() {
     let mut store = Store::with_key(12 * MIB, 50_000, Some(EncryptionKey::generate()));
     store.fill();

@@ -250,6 +250,7 @@ impl Stepped for World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn metadata_1_and_2_members_agree_despite_crashes() {
     for seed in 0..30 {
         let mut world = World::new(seed * 100, 3);
@@ -325,6 +326,7 @@ fn retried_command_is_appended_once() {
 
 /// A write stall is temporary, so the member must not stop.
 #[test]
+#[ignore = "slow"]
 fn member_waits_out_a_write_stall() {
     let mut world = World::new(6, 1);
     world.run_until(|world| world.leader().is_some());

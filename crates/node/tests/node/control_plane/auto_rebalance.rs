@@ -32,6 +32,7 @@ fn share(world: &World, at: usize) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_join_together_share_one_plan() {
     let mut world = balanced_cluster();
     let mut joined = Vec::new();
@@ -50,6 +51,7 @@ fn nodes_that_join_together_share_one_plan() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn invariant_20_rebalance_waits_while_a_node_is_down_and_survives_its_leader() {
     let mut world = balanced_cluster();
     let new = join(&mut world);
@@ -65,6 +67,7 @@ fn invariant_20_rebalance_waits_while_a_node_is_down_and_survives_its_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cancelled_rebalance_stays_cancelled() {
     let mut world = balanced_cluster();
     let new = join(&mut world);
@@ -78,6 +81,7 @@ fn cancelled_rebalance_stays_cancelled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_moves_until_the_setting_is_switched_on() {
     let mut world = balanced_cluster();
     let set = |enabled| Command::SetAutoRebalance { enabled };

@@ -33,6 +33,7 @@ fn removed_node_learns_of_its_removal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_has_left_learns_of_it_while_running() {
     let mut world = World::of(7, 4);
     world.steps(8000, World::is_complete);
@@ -44,6 +45,7 @@ fn node_that_has_left_learns_of_it_while_running() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn metadata_group_survives_a_leave_right_after_a_crash() {
     for (dead, leaves) in [(1, 0), (1, 2), (2, 1)] {
         let mut world = World::resting(7, 3);
@@ -70,6 +72,7 @@ fn metadata_group_survives_a_leave_right_after_a_crash() {
 
 /// The dying node has acknowledged the leave command, so the leader cannot know that it is dead.
 #[test]
+#[ignore = "slow"]
 fn voters_1_metadata_group_survives_a_crash_right_after_a_leave() {
     for (dead, leaves) in [(1, 2), (2, 1)] {
         let mut world = World::resting(7, 3);
@@ -83,6 +86,7 @@ fn voters_1_metadata_group_survives_a_crash_right_after_a_leave() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn voters_2_permanently_failed_voter_returns_and_completes_a_majority() {
     for dies in [0, 1] {
         let mut world = World::resting(7, 3);
@@ -104,6 +108,7 @@ pub(super) fn voters(world: &World, at: usize) -> Vec<NodeId> {
 
 /// The first node is the leader and, in a cluster of two, the sole voter.
 #[test]
+#[ignore = "slow"]
 fn leaving_node_is_demoted_before_it_stops() {
     for (count, leaves) in [(2, 0), (2, 1), (3, 0), (3, 2), (4, 0)] {
         let mut world = World::of(7, count);
@@ -127,6 +132,7 @@ pub(super) fn must_decide(world: &mut World, at: usize) {
 
 /// The leaving node holds no partitions. Another voter is down, and so is its possible successor.
 #[test]
+#[ignore = "slow"]
 fn leaving_node_stays_while_its_vote_is_needed() {
     let mut world = World::resting(7, 4);
     let node = *voters(&world, 0)

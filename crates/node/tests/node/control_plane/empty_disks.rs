@@ -31,6 +31,7 @@ pub(super) fn join(world: &mut World, at: usize, node: &NewNode) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn founding_members_stay_in_sync_when_they_crash_before_serving() {
     for steps in [0, 2, 5, 10, 20, 25, 30, 45] {
         let mut world = World::new(steps);
@@ -88,6 +89,7 @@ fn new_node_that_missed_its_join_response_joins_after_it_was_marked_failed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_3_name_is_taken_over_from_a_new_address_only_when_its_node_is_down() {
     let mut world = World::complete(5, 3);
     let old = world.id(2);

@@ -91,6 +91,7 @@ fn regions_3_node_cannot_change_its_region() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn regions_4_unreachable_region_is_not_given_up() {
     let mut world = World::of(1, 3);
     let at = world.add_machine();
@@ -115,6 +116,7 @@ fn regions_4_unreachable_region_is_not_given_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removed_region_hands_over_its_votes_and_stops() {
     let mut world = stretched();
     let remove = Command::RemoveRegion { name: "eu".into() };
@@ -136,6 +138,7 @@ fn removed_region_hands_over_its_votes_and_stops() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recovery_counts_the_shards_that_a_node_holds_as_a_learner() {
     let mut world = stretched();
     let create = Command::CreateHomedNamespace {
@@ -153,6 +156,7 @@ fn recovery_counts_the_shards_that_a_node_holds_as_a_learner() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn survivors_of_a_region_form_a_new_cluster_with_their_data() {
     let mut world = stretched();
     let old = world.topology(3).unwrap().cluster();

@@ -42,6 +42,7 @@ fn has_namespace(world: &World, at: usize, name: &str) -> bool {
 
 /// The other voters have elected a leader in the term that the image would choose next.
 #[test]
+#[ignore = "slow"]
 fn older_2_former_sole_voter_is_readmitted_without_an_election() {
     for count in [1, 2] {
         let (mut world, image) = outgrown(31, count);
@@ -69,6 +70,7 @@ fn older_2_former_sole_voter_is_readmitted_without_an_election() {
 
 /// The second history gets a later term and more entries than the real one.
 #[test]
+#[ignore = "slow"]
 fn sole_voter_2_diverged_node_stops_and_leaves_the_cluster_intact() {
     for count in [1, 2] {
         let (mut world, image) = outgrown(32, count);

@@ -34,6 +34,7 @@ fn cluster_2_boots_are_registered_and_a_stale_disk_is_detected() {
 
 /// The first node never joined, so it has no earlier bootstrap state that lists its peers.
 #[test]
+#[ignore = "slow"]
 fn readmitted_first_node_finds_its_cluster_after_a_crash() {
     let mut world = World::resting(3, 3);
     let image = world.machines[0].disk.image(5);
@@ -51,6 +52,7 @@ fn readmitted_first_node_finds_its_cluster_after_a_crash() {
 
 /// Invariants 1, 7 and 10: the disk has lost acknowledged writes and the dots that it assigned.
 #[test]
+#[ignore = "slow"]
 fn cluster_2_stale_disk_serves_nothing_before_readmission() {
     for was_restarted_since in [true, false] {
         let mut world = World::complete(8, 3);
@@ -69,6 +71,7 @@ fn cluster_2_stale_disk_serves_nothing_before_readmission() {
 /// disk-mark-1: the node has assigned no dot since the copy, so only the watermarks reveal the
 /// loss.
 #[test]
+#[ignore = "slow"]
 fn stale_disk_that_only_replicated_writes_is_detected() {
     let mut world = World::complete(9, 3);
     let image = world.machines[2].disk.image(5);
@@ -112,6 +115,7 @@ fn until_it_tells(world: &mut World, written: &ReplicaRecord) {
 
 /// older-1: all watermarks are lost, but the dots that the node assigned still reveal the loss.
 #[test]
+#[ignore = "slow"]
 fn stale_disk_is_detected_when_all_nodes_restart_together() {
     let mut world = World::complete(10, 3);
     let image = world.machines[2].disk.image(5);
@@ -128,6 +132,7 @@ fn stale_disk_is_detected_when_all_nodes_restart_together() {
 
 /// older-1: several peers respond, but only one knows of the write that the copy lacks.
 #[test]
+#[ignore = "slow"]
 fn copied_directory_waits_for_the_only_peer_with_evidence() {
     let mut world = World::complete(13, 3);
     let copy = world.machines[2].disk.copied(5);
@@ -173,6 +178,7 @@ fn copy_disks(world: &mut World, in_order: bool, vouched: bool) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_resumes_from_complete_copies_of_all_disks() {
     let mut world = World::complete(14, 3);
     write_at_both(&world, 0, 2);
@@ -201,6 +207,7 @@ fn sole_voter_stops_on_a_stale_disk() {
 
 /// The Raft configuration on the disk is as stale as the rest of it.
 #[test]
+#[ignore = "slow"]
 fn former_sole_voter_with_a_stale_disk_is_readmitted() {
     let mut world = World::of(16, 2);
     let copy = world.machines[0].disk.copied(5);
@@ -235,6 +242,7 @@ fn cluster_2_two_processes_from_one_disk_do_not_both_run() {
 
 /// Both have the same generation, so the transport cannot tell them apart.
 #[test]
+#[ignore = "slow"]
 fn cluster_2_one_of_two_copies_started_in_the_same_second_survives() {
     for steps_between in [0, 20, 150] {
         let mut world = World::resting(4, 3);

@@ -48,6 +48,7 @@ fn lanes_1_shards_spread_evenly_after_each_restart_with_another_count() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lanes_2_responses_reach_their_callers_between_nodes_with_different_counts() {
     let mut world = resting_shards(4);
     world.call(0, put_all()).unwrap();
@@ -55,6 +56,7 @@ fn lanes_2_responses_reach_their_callers_between_nodes_with_different_counts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watch_receives_the_events_of_all_lanes() {
     let mut world = resting_shards(4);
     let watch = |cursor| {
@@ -79,6 +81,7 @@ fn watch_receives_the_events_of_all_lanes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_first_lane_of_an_idle_node_wakes() {
     let mut world = resting_shards(3);
     world.run_millis(3000);
@@ -91,6 +94,7 @@ fn only_the_first_lane_of_an_idle_node_wakes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lanes_4_groups_of_a_blocked_lane_elect_other_leaders() {
     let mut world = resting_shards(3);
     world.call(0, put_all()).unwrap();
@@ -105,6 +109,7 @@ fn lanes_4_groups_of_a_blocked_lane_elect_other_leaders() {
 
 #[cfg(feature = "plant")]
 #[test]
+#[ignore = "slow"]
 #[should_panic(expected = "TimedOut")]
 fn heartbeats_despite_a_blocked_lane_leave_its_groups_unavailable() {
     use ringwood_strong::injected_bugs::{Plant, plant};

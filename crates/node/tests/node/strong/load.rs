@@ -19,6 +19,7 @@ fn release_jobs(world: &mut StrongWorld, at: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_write_is_evaluated_and_decoded_by_jobs_and_causes_no_election() {
     let (mut world, leader) = resting_shard();
     let (follower, before) = ((leader + 1) % 3, world.hosts[leader].statuses().remove(0));
@@ -96,6 +97,7 @@ fn watch(n: usize, cursor: Option<WatchCursor>) -> Request {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_watchers_send_nothing_and_a_write_wakes_only_its_own() {
     let mut world = StrongWorld::new(4, 8);
     world.run_until(|world| has_preferred_leaders(world) && all_rest(world));

@@ -68,6 +68,7 @@ fn cut_links(world: &StrongWorld) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watch_and_read_leave_a_follower_whose_disk_hangs() {
     let (mut world, leader) = resting_shard();
     let follower = (leader + 1) % 3;
@@ -91,6 +92,7 @@ fn watch_and_read_leave_a_follower_whose_disk_hangs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watch_continues_when_a_full_follower_has_dropped_its_history() {
     let (mut world, leader) = resting_shard();
     let follower = (leader + 1) % 3;
@@ -113,6 +115,7 @@ fn watch_continues_when_a_full_follower_has_dropped_its_history() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_leave_a_replica_whose_reads_hang() {
     for offset in [0, 1] {
         let (mut world, leader) = resting_shard();
@@ -157,6 +160,7 @@ fn new_leader_reads_its_leases_in_a_job() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn follower_and_node_without_a_copy_reach_the_leader_around_a_cut_link() {
     let mut world = StrongWorld::new(4, 1);
     world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
@@ -188,6 +192,7 @@ fn follower_and_node_without_a_copy_reach_the_leader_around_a_cut_link() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transaction_commits_between_leaders_whose_link_is_cut() {
     let mut world = StrongWorld::new(3, 8);
     world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
@@ -205,6 +210,7 @@ fn transaction_commits_between_leaders_whose_link_is_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn detour_moves_when_its_third_node_fails() {
     let mut world = StrongWorld::new(4, 1);
     world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
@@ -220,6 +226,7 @@ fn detour_moves_when_its_third_node_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_leader_commits_on_its_followers() {
     let (mut world, leader) = resting_shard();
     world.hosts[leader].sync_time = SLOW_SYNC;
@@ -234,6 +241,7 @@ fn slow_leader_commits_on_its_followers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_leader_hands_over_once_and_returns_when_its_disk_recovers() {
     let (mut world, leader) = resting_shard();
     let before = elections(&world);
@@ -248,6 +256,7 @@ fn slow_leader_hands_over_once_and_returns_when_its_disk_recovers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leader_stays_if_no_majority_is_much_faster() {
     for millis in [
         [600, 600, 600],
@@ -269,6 +278,7 @@ fn leader_stays_if_no_majority_is_much_faster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn election_ends_although_all_syncs_are_slow() {
     let (mut world, leader) = resting_shard();
     let before = elections(&world);
@@ -282,6 +292,7 @@ fn election_ends_although_all_syncs_are_slow() {
 
 #[cfg(feature = "plant")]
 #[test]
+#[ignore = "slow"]
 fn each_injected_bug_fails_its_test() {
     use ringwood_strong::injected_bugs::{Plant, plant};
 

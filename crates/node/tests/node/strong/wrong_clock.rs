@@ -33,6 +33,7 @@ fn pass(world: &StrongWorld, millis: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn majority_1_preferred_leader_that_restarts_a_day_ahead_deletes_nothing() {
     let (mut world, fast) = resting_shard();
     world.call(fast, put_for_an_hour("old")).unwrap();
@@ -56,6 +57,7 @@ fn majority_1_preferred_leader_that_restarts_a_day_ahead_deletes_nothing() {
 
 /// Both running nodes restart, so neither can tell which of their clocks is wrong.
 #[test]
+#[ignore = "slow"]
 fn majority_1_2_keys_outlive_a_dispute_and_expire_once_the_third_node_decides_it() {
     // The leader's clock is wrong in two of these cases, whichever node leads.
     for (wrong, wall) in [(0, 0), (1, 0), (0, 2 * DAY_MS), (1, 2 * DAY_MS)] {

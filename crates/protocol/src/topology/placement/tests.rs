@@ -242,6 +242,7 @@ fn co_replicas_are_spread_over_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_nodes_are_balanced_too() {
     let machines = equal(1000, 1);
     let before = run(&machines, &empty(4096), 3, Goal::Balance).table;

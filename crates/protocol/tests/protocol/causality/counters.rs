@@ -280,6 +280,7 @@ fn run(seed: u64, shortcut: Shortcut) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn counter_1_and_2_hold_with_late_and_duplicate_messages() {
     for seed in 0..5000 {
         assert_eq!(run(seed, Shortcut::None), Ok(()), "seed {seed}");

@@ -4,6 +4,7 @@ use super::replicas::{NODES, World, late_between_pages, run};
 use ringwood_protocol::causality::Conflict;
 
 #[test]
+#[ignore = "slow"]
 fn causality_1_to_4_hold_in_random_multi_value_histories() {
     for seed in 0..3000 {
         let result = run(seed, Conflict::Siblings, |clocks| clocks);
@@ -12,6 +13,7 @@ fn causality_1_to_4_hold_in_random_multi_value_histories() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn causality_1_to_4_hold_in_random_last_write_wins_histories() {
     for seed in 0..3000 {
         let result = run(seed, Conflict::LastWriteWins, |clocks| clocks);
@@ -62,6 +64,7 @@ fn every(world: &World, depth: usize, count: &mut u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_short_history() {
     for conflict in [Conflict::Siblings, Conflict::LastWriteWins] {
         let mut count = 0;

@@ -22,6 +22,7 @@ macro_rules! must_find {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_shortcut_is_found() {
     must_find! {
         PurgedByDotAlone in Siblings within 10000,

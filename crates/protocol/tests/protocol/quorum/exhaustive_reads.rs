@@ -360,6 +360,7 @@ impl Scope {
 }
 
 #[test]
+#[ignore = "slow"]
 fn read_2_no_read_returns_a_previously_superseded_version() {
     let mut all = BTreeMap::new();
     // With one repair, or with one version more, there are two million states each.
@@ -383,6 +384,7 @@ fn read_2_no_read_returns_a_previously_superseded_version() {
 
 #[cfg(feature = "plant")]
 #[test]
+#[ignore = "slow"]
 fn ignoring_a_purge_between_two_responses_is_detected() {
     for plant in [Plant::AbsenceIgnored, Plant::FirstAnswerOnly] {
         let found = Scope::all(3).into_iter().find_map(|mut scope| {

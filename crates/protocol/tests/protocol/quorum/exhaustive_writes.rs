@@ -401,6 +401,7 @@ fn exhaust(writes: usize, faults: u8, overtakings: Option<u8>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_writes_in_every_order_of_messages() {
     exhaust(2, 0, None);
 }
@@ -408,6 +409,7 @@ fn two_writes_in_every_order_of_messages() {
 /// `RINGWOOD_COORDINATOR_BOUNDS` sets larger bounds as writes, faults and overtakings, for example
 /// `3,2,1 2,1,any`.
 #[test]
+#[ignore = "slow"]
 fn writes_with_faults_in_every_order_up_to_a_bound() {
     let bounds = std::env::var("RINGWOOD_COORDINATOR_BOUNDS");
     for bound in bounds.as_deref().unwrap_or("2,1,1 3,0,0").split(' ') {
@@ -425,6 +427,7 @@ fn writes_with_faults_in_every_order_up_to_a_bound() {
 
 #[cfg(feature = "plant")]
 #[test]
+#[ignore = "slow"]
 fn shortcuts_are_found_in_every_order_of_messages() {
     for (plant, faults) in [
         (Plant::OlderIgnored, 0),

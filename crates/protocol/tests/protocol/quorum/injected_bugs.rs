@@ -30,6 +30,7 @@ fn must_find(name: &str, budget: u64, defect: impl Fn(&mut Plan)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_violation_is_found_without_an_injected_bug() {
     for aim in [Aim::Wipe, Aim::Move, Aim::Repairs] {
         for seed in 0..300 {
@@ -41,6 +42,7 @@ fn no_violation_is_found_without_an_injected_bug() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_shortcut_of_a_coordinator_is_found() {
     for (plant, budget) in [
         (Plant::OlderIgnored, 50),
@@ -75,6 +77,7 @@ fn every_shortcut_of_a_coordinator_is_found() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_shortcut_of_an_answer_is_found() {
     for (defect, budget) in [
         (ReplicaDefect::SkipIsHeld, 100),

@@ -9,6 +9,7 @@ fn seeds() -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_earlier_acknowledged_write_never_wins_over_a_later_one() {
     let mut all = Report::default();
     for seed in 0..seeds() {

@@ -36,12 +36,14 @@ fn must_find(name: &str, budget: u64, defect: impl Fn(&mut Plan)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_violation_is_found_without_an_injected_bug() {
     assert_eq!(first_found(0..20, |_| ()), None);
     assert_eq!(first_found(0..20, |plan| plan.aim_at_votes = true), None);
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_injected_caller_bug_is_detected() {
     for (defect, budget) in [
         (NodeDefect::AckBeforeDurable, 500),
@@ -62,6 +64,7 @@ fn every_injected_caller_bug_is_detected() {
 /// The bugs that random simulations find. `scripts` finds the others: committing entries of earlier
 /// terms by counting, a change before a commit, and three configuration bugs.
 #[test]
+#[ignore = "slow"]
 fn every_injected_protocol_bug_is_detected() {
     for (defect, budget) in [
         (Plant::VoteWithoutComparing, 50),

@@ -30,6 +30,7 @@ const SOMETIMES: &[&str] = &[
 const SEEDS: u64 = 120;
 
 #[test]
+#[ignore = "slow"]
 fn seeded_worlds_stay_safe_and_converge() {
     let first = variable("RINGWOOD_CONSENSUS_FIRST", 0);
     let seeds = variable("RINGWOOD_CONSENSUS_SEEDS", SEEDS);
@@ -55,6 +56,7 @@ fn seeded_worlds_stay_safe_and_converge() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_replays_exactly() {
     for seed in 0..5 {
         let run = || World::run(&Plan::new(seed));

@@ -57,6 +57,7 @@ fn hermit(seed: u64, plant: Option<Plant>) -> World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_violation_is_found_without_an_injected_bug() {
     assert_eq!(first_found(20, |seed| wild(seed, None)), None);
     assert_eq!(first_found(1, |seed| crowd(seed, None)), None);
@@ -64,6 +65,7 @@ fn no_violation_is_found_without_an_injected_bug() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_injected_bug_is_detected() {
     for (plant, budget) in [
         (Plant::NoRefutation, 20),

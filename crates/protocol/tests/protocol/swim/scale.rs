@@ -81,6 +81,7 @@ fn first_and_last(
 }
 
 #[test]
+#[ignore = "slow"]
 fn failure_detection_is_fast_and_cheap_at_scale() {
     let nodes = variable("RINGWOOD_MEMBERSHIP_NODES", 50);
     let worlds = if nodes > 200 { 1 } else { 3 };

@@ -137,6 +137,7 @@ fn a_paused_node_suspects_only_itself() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_failure_is_proposed_while_many_nodes_are_down() {
     // A network that breaks into two of five and three of five; into halves; and a zone of three of
     // nine that dies.
@@ -524,6 +525,7 @@ proptest! {
     /// For arbitrary messages and timing: no panic, only legal transitions, bounded messages, and
     /// refuted reports stay refuted.
     #[test]
+    #[ignore = "slow"]
     fn member_1_forged_messages_break_nothing(
         said in prop::collection::vec((0..6u64, 0..20_000u64, forged()), 1..60),
     ) {

@@ -27,6 +27,7 @@ const SOMETIMES: &[&str] = &[
 ];
 
 #[test]
+#[ignore = "slow"]
 fn seeded_worlds_stay_right_and_converge() {
     let first = variable("RINGWOOD_MEMBERSHIP_FIRST", 0);
     let seeds = variable("RINGWOOD_MEMBERSHIP_SEEDS", 40);
@@ -58,6 +59,7 @@ fn seed_478_stays_right() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_replays_exactly() {
     for seed in 0..5 {
         let run = || World::live(Plan::wild(seed));

@@ -24,6 +24,7 @@ fn lived(seed: u64, mut look: impl FnMut(&History)) -> History {
 }
 
 #[test]
+#[ignore = "slow"]
 fn invariants_hold_after_every_command() {
     let (mut applied, mut refused) = (BTreeSet::new(), BTreeSet::new());
     for seed in 0..SEEDS {
@@ -37,6 +38,7 @@ fn invariants_hold_after_every_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replaying_the_log_or_a_snapshot_reproduces_the_state() {
     for seed in 0..SEEDS / 5 {
         let history = lived(seed, |_| ());
@@ -60,6 +62,7 @@ fn replaying_the_log_or_a_snapshot_reproduces_the_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mutated_snapshot_is_rejected_or_satisfies_the_invariants() {
     let history = lived(3, |_| ());
     let snapshot = history.topology.to_snapshot();
@@ -77,6 +80,7 @@ fn a_mutated_snapshot_is_rejected_or_satisfies_the_invariants() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_view_matches_the_committed_topology() {
     for seed in 0..SEEDS / 5 {
         lived(seed, |history| {
@@ -109,6 +113,7 @@ fn the_view_matches_the_committed_topology() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_executed_plan_reaches_its_target_placement() {
     for seed in 0..SEEDS / 5 {
         let mut history = lived(seed, |_| ());

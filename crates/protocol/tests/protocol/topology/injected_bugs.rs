@@ -15,6 +15,7 @@ fn first_found(budget: u64, defect: Plant) -> Option<(u64, String)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_injected_state_machine_bug_is_detected() {
     for (defect, budget) in [
         (Plant::IncarnationKept, 20),

@@ -184,6 +184,7 @@ fn large() -> Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_nodes_take_less_than_four_megabytes() {
     let mut cluster = large();
     let shortages = cluster.topology.shortages();

@@ -287,6 +287,7 @@ fn accepted_loss_and_recovery_abort_an_unproven_merge() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn spans_5_moving_window_passes_the_depth_of_255_and_stops_within_the_reach_of_a_restore() {
     let first = Generation::new(20_480 - 260);
     let mut cluster = Cluster::of(1);

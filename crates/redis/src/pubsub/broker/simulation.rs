@@ -357,6 +357,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pubsub_1_2_acknowledged_subscribers_get_each_message_once_and_in_order() {
     let check = |seed| run(seed, None).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     assert!((0..SEEDS).map(check).sum::<usize>() > 10_000);

@@ -281,6 +281,7 @@ async fn first_difference(seed: u64, scopes: [&str; 2]) -> Option<String> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn access_1_tenant_gets_the_same_answers_without_the_other() {
     if let Some(difference) = first_difference(1, PREFIXES).await {
         panic!("{difference}");

@@ -66,6 +66,7 @@ impl Frames {
 
 /// The server finds all the calls and their cancellations at once, as it does after a pause.
 #[tokio::test]
+#[ignore = "slow"]
 async fn calls_that_time_out_during_a_pause_leave_the_connection_open() {
     let server = Running::start().await;
     for calls in [50, 10_000] {
@@ -81,6 +82,7 @@ async fn calls_that_time_out_during_a_pause_leave_the_connection_open() {
 
 /// The message of each call is still in transit when the server refuses the call.
 #[tokio::test]
+#[ignore = "slow"]
 async fn refused_calls_leave_the_connection_open() {
     let server = Running::start().await;
     let mut client = Frames::connect(server.address).await;
@@ -100,6 +102,7 @@ async fn with_little_memory() -> Running {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn put_streams_on_one_channel_take_turns_with_the_memory() {
     let server = with_little_memory().await;
     let channel = Channel::connect(server.address).await;

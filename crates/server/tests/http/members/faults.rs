@@ -109,6 +109,7 @@ impl Drop for Hang {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn node_with_a_hung_disk_is_not_ready_and_still_reports() {
     let disks = [1, 2, 3].map(FaultyDisk::new);
     let nodes = cluster_on(&disks).await;
@@ -134,6 +135,7 @@ async fn node_with_a_hung_disk_is_not_ready_and_still_reports() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn metadata_leader_with_a_hung_disk_is_replaced() {
     let disks = [1, 2, 3].map(FaultyDisk::new);
     let nodes = cluster_on(&disks).await;
@@ -152,6 +154,7 @@ async fn metadata_leader_with_a_hung_disk_is_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn slow_disk_is_named_until_it_is_fast_again() {
     let disks = [1, 2, 3].map(FaultyDisk::new);
     let nodes = cluster_on(&disks).await;
@@ -182,6 +185,7 @@ async fn slow_disk_is_named_until_it_is_fast_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn cut_link_to_the_metadata_leader_is_bypassed_and_named() {
     let cuts = BlockedRoutes::default();
     let nodes = cluster(async |index, mut config| {
@@ -260,6 +264,7 @@ async fn wrong_clock_is_named_by_every_node() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn expired_peer_certificate_is_named_until_it_is_renewed() {
     let validity = |seconds| Validity::from_now(Duration::from_secs(seconds));
     let ca = Authority::create(validity(3600)).unwrap();

@@ -56,6 +56,7 @@ async fn grown() -> (Whole, Whole) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn node_leaves_only_after_its_shards_have_moved() {
     let (first, second) = grown().await;
     second

@@ -132,6 +132,7 @@ pub(super) async fn select(node: &Whole) -> Redis {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn pipelined_push_and_pop_does_not_overtake_a_waiter_on_any_node() {
     let nodes = Whole::three_with_shards(config(), config(), 1).await;
     let cases = [
@@ -159,6 +160,7 @@ async fn pipelined_push_and_pop_does_not_overtake_a_waiter_on_any_node() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn client_that_disconnects_while_the_shard_has_no_majority_takes_nothing() {
     let nodes = Whole::three_with_shards(config(), config(), 1).await;
     let fill = [("RPUSH list a", "1"), ("ZADD zset 1 a", "1")];

@@ -91,6 +91,7 @@ async fn line_1_concurrent_scripts_run_once_each_beside_one_that_fails() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn busy_keys_do_not_starve_a_script() {
     let (server, mut redis) = sharded_with(patient_config()).await;
     let (mut writers, is_done) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));

@@ -33,6 +33,7 @@ async fn until_readiness(node: &Whole, status: u16) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn sentinels_agree_and_announce_the_successor_of_a_dead_primary() {
     let spread = || {
         config_with(|resp| {

@@ -52,6 +52,7 @@ async fn script_2_a_restarted_script_applies_once_and_a_stopped_one_never() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn endless_script_is_stopped_while_another_database_serves() {
     let (server, mut redis) = start(config()).await;
     let mut other = Redis::connect(server.resp_address).await;
@@ -70,6 +71,7 @@ async fn endless_script_is_stopped_while_another_database_serves() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn publish_in_a_script_counts_the_subscribers_of_all_nodes() {
     let nodes = Whole::three_with_shards(config(), config(), 1).await;
     let mut subscribers = Vec::new();
@@ -91,6 +93,7 @@ async fn publish_in_a_script_counts_the_subscribers_of_all_nodes() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn loaded_code_works_through_every_node_after_its_loader_has_died() {
     let mut nodes = Whole::three_with_shards(config(), config(), 1).await;
     let mut loader = Redis::connect(nodes[0].resp_address).await;

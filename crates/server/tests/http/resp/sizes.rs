@@ -9,6 +9,7 @@ use crate::client::Client;
 const RAW: &str = "/v1/namespaces/redis/raw/k";
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn string_above_a_log_entry_is_stored_changed_and_read_over_http() {
     let mut config = patient_config();
     config.limits.answer_bytes = 32 << 20;

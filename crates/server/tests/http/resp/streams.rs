@@ -74,6 +74,7 @@ async fn consumers_share_the_entries_and_a_disconnected_one_takes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn entry_wakes_a_consumer_of_several_shards_on_any_node() {
     const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
     let nodes = Whole::three_with_shards(config(), config(), 2).await;

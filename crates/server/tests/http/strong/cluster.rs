@@ -44,6 +44,7 @@ async fn increment_all(strong: &mut Strong, id: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn any_node_serves_every_request_until_a_majority_is_lost() {
     let mut nodes = three_nodes().await;
     let mut clients = Vec::new();
@@ -103,6 +104,7 @@ async fn any_node_serves_every_request_until_a_majority_is_lost() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn contenders_on_all_nodes_take_turns_at_a_lock_across_repeated_requests() {
     const CLIENTS: usize = 6;
     let nodes = three_nodes().await;

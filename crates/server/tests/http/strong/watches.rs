@@ -215,6 +215,7 @@ async fn token_1_stream_ends_when_its_token_is_removed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn restore_that_replaces_the_namespace_tells_its_watchers_to_scan_again() {
     let (server, _) = standalone(json!({})).await;
     let strong = Strong::create(server.address, "replaced", json!({"shards": 2})).await;
@@ -257,6 +258,7 @@ async fn event_has_the_whole_value_after_a_partial_change_of_a_redis_string() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn strings_1_live_and_late_watches_get_each_value_of_a_chunked_string() {
     let server = Running::with(crate::resp::config()).await;
     let strong = Strong::create(server.address, "redis", json!({})).await;

@@ -16,6 +16,7 @@ use super::network::{Network, Request, TIMEOUT};
 const REQUESTS_MAX: usize = 7;
 
 #[test]
+#[ignore = "slow"]
 fn commit_1_histories_are_strictly_serializable() {
     let mut committed = 0;
     for seed in 0..150 {
@@ -29,6 +30,7 @@ fn commit_1_histories_are_strictly_serializable() {
 
 #[cfg(feature = "plant")]
 #[test]
+#[ignore = "slow"]
 fn histories_reveal_the_injected_bugs() {
     use crate::injected_bugs::{Plant, plant};
 

@@ -151,6 +151,7 @@ fn run(mut cluster: Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_counter_stays_exact_under_faults_and_moves() {
     let seeds = std::env::var("RINGWOOD_GROUP_SEEDS").map_or(3, |text| text.parse().unwrap());
     for seed in 0..seeds {

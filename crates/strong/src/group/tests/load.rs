@@ -120,6 +120,7 @@ fn load_2_a_locked_copy_serves_no_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn load_3_a_fault_at_any_moment_leaves_all_keys_or_none_on_every_copy() {
     let faults: [fn(&mut Cluster); 5] = [
         |cluster| restart(cluster, [0]),

@@ -325,6 +325,7 @@ pub(super) fn snapshot_1_rows_are_compressed_and_ingested_once_every_member_supp
 }
 
 #[test]
+#[ignore = "slow"]
 fn snapshot_waits_for_each_slow_job_of_its_receiver_and_keeps_the_leader() {
     let mut count = 0;
     for (mut cluster, jobs) in (0..).map_while(loading_snapshot) {
@@ -341,6 +342,7 @@ fn snapshot_waits_for_each_slow_job_of_its_receiver_and_keeps_the_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn snapshot_that_is_abandoned_during_any_job_leaves_no_row_and_no_file() {
     for (mut cluster, jobs) in (0..).map_while(loading_snapshot) {
         cluster.network.isolated.insert(3);

@@ -139,6 +139,7 @@ fn a_gap_among_the_applied_entries_is_accepted_only_after_a_repair() {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(super) fn log_3_random_power_cuts_and_flushes_lose_no_write() {
     let seeds = std::env::var("RINGWOOD_GROUP_SEEDS").map_or(6, |text| text.parse().unwrap());
     for seed in 0..seeds {

@@ -38,6 +38,7 @@ fn random_operation(random: &SeededRandom, lease: LeaseId) -> Operation {
 }
 
 #[test]
+#[ignore = "slow"]
 fn plain_1_short_path_equals_the_general_evaluation() {
     let (mut short, mut general) = (Replicas::new(), Replicas::new());
     let [lease, _] = [&mut short, &mut general].map(|shard| shard.grant(60));

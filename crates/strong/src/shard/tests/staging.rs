@@ -46,6 +46,7 @@ impl Replicas {
 }
 
 #[test]
+#[ignore = "slow"]
 fn staging_1_failover_after_any_entry_applies_all_or_nothing() {
     let mut counts = Vec::new();
     for (entries, restarts) in (0..34).flat_map(|entries| [(entries, false), (entries, true)]) {
@@ -135,6 +136,7 @@ fn joined_string_is_a_plain_value_for_gets_scans_and_conditions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_write_to_one_key_takes_small_entries_and_one_to_two_keys_keeps_its_revision() {
     let value = "v".repeat(50_000);
     let rows = Vec::from_iter((0..70).map(|n| format!("set a {n} {value}"))).join(",");

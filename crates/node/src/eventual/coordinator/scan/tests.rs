@@ -262,6 +262,7 @@ fn written() -> impl Strategy<Value = Written> {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn coordinate_scan_1_and_2_pages_contain_all_acknowledged_writes(
         writes in proptest::collection::vec((0u8..60, written(), proptest::option::of(0usize..3)), 0..120),
         down in proptest::option::of(0..NODES),

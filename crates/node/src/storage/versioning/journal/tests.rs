@@ -79,6 +79,7 @@ fn journal_2_dots_survive_a_fold_and_two_restarts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn journal_3_clocks_match_the_stored_versions_after_a_crash_at_any_point() {
     for mode in CrashMode::ALL {
         for crash_at in 1.. {

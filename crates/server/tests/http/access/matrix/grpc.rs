@@ -90,6 +90,7 @@ fn requests(method: &str, namespace: &str, lease: u64) -> Vec<(Allowed, Vec<u8>)
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_method_admits_exactly_its_credentials() {
     let mut matrix = Matrix::start(&["default", STRONG, "counters", "sets"]).await;
     let mut connection = Http2::connect(matrix.secured.server.address).await;

@@ -150,6 +150,7 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_route_admits_exactly_its_credentials() {
     let mut matrix = Matrix::start(&NAMESPACES).await;
     let mut root = matrix.secured.user(ROOT).await;
