@@ -646,7 +646,7 @@ impl Keyspace {
         change: impl FnOnce(Option<&ValueEntry>) -> Update,
     ) -> Result<Option<SeqNo>> {
         let commit = &self.inner.store.commit;
-        // INVARIANT commit-5: another writer's callback may update this same key, so callbacks must
+        // INVARIANT group-commit-5: another writer's callback may update this same key, so callbacks must
         // not run while the key is locked.
         let updated = {
             let _deferred = commit.defer_notifications();

@@ -5,15 +5,15 @@
 //! at the first one that has an entry or a range tombstone for the key.
 //!
 //! # Invariants
-//! - read-1: the view is loaded before the read point. In a view loaded later, a compaction could
+//! - lookup-1: the view is loaded before the read point. In a view loaded later, a compaction could
 //!   have dropped the version that the read point needs. A view loaded earlier contains everything
 //!   published by then, and a newer read point still sees a prefix of the writes in it.
-//! - read-2: for any key, a newer source holds only newer changes. The first change found therefore
+//! - lookup-2: for any key, a newer source holds only newer changes. The first change found therefore
 //!   decides, and a range tombstone hides the key in all older sources.
-//! - read-3: the range tombstones of the active memtable are loaded after the read point, because
+//! - lookup-3: the range tombstones of the active memtable are loaded after the read point, because
 //!   they must include all range deletes up to it. If later range deletes may have replaced those
 //!   that the read point needs (`memtable-3`), both are loaded again.
-//! - read-4: a read of several keys starts again if the tables change before it has its read point. It
+//! - lookup-4: a read of several keys starts again if the tables change before it has its read point. It
 //!   could otherwise miss an ingestion, and see a write that followed its commit.
 
 use std::iter::{once, repeat};
@@ -273,7 +273,7 @@ impl Store {
         }
     }
 
-    /// INVARIANT read-4
+    /// INVARIANT lookup-4
     fn view_for_several_keys(
         &self,
         keyspace: &OpenKeyspace,
@@ -287,7 +287,7 @@ impl Store {
         }
     }
 
-    /// Loads the view and then the read point. INVARIANT read-1: the order matters.
+    /// Loads the view and then the read point. INVARIANT lookup-1: the order matters.
     #[inline]
     fn view_at<V: AsView>(
         &self,
@@ -311,7 +311,7 @@ impl Store {
         match options.snapshot {
             None => loop {
                 let at = self.commit.published();
-                // INVARIANT read-3. The loop repeats only after a concurrent range delete.
+                // INVARIANT lookup-3. The loop repeats only after a concurrent range delete.
                 let ranges = active.ranges();
                 if ranges.as_ref().is_none_or(|ranges| ranges.answers(at)) {
                     return Ok(ReadPoint { at, ranges });
@@ -477,7 +477,7 @@ impl Deadlines for Store {
     }
 }
 
-/// INVARIANT read-2: both arguments come from the newest source that covers the key.
+/// INVARIANT lookup-2: both arguments come from the newest source that covers the key.
 fn unless_hidden(change: Option<Change>, hidden: Option<SeqNo>) -> Option<Change> {
     change.filter(|(seq, ..)| hidden.is_none_or(|hidden| hidden < *seq))
 }

@@ -293,7 +293,7 @@ impl Store {
         keyspace.sealed()
     }
 
-    /// Gives the keyspace a new active memtable. INVARIANT commit-3: only the leader may do this.
+    /// Gives the keyspace a new active memtable. INVARIANT group-commit-3: only the leader may do this.
     fn seal_memtable(&self, keyspace: &OpenKeyspace, _leader: &LeaderGuard<'_>) {
         keyspace.seal(&self.new_memtable());
         self.update_pressure();
@@ -433,7 +433,7 @@ impl CommitTarget for Store {
     fn apply(&self, frame: &Frame, first_seq: SeqNo) {
         debug_assert!(
             self.commit.published() < first_seq || is_planted(Plant::PublishBeforeApply),
-            "commit-2: a group is published after it is logged and applied"
+            "group-commit-2: a group is published after it is logged and applied"
         );
         let read_points = OnceCell::new();
         let readers = || Readers::At(read_points.get_or_init(|| self.read_points()));

@@ -14,7 +14,6 @@ const SEEDS_MAX: u64 = 100;
 #[test]
 fn short_run_with_crashes_has_no_violation() {
     let aim = |mix: &mut Mix| {
-        *mix = mix.clone().plain();
         mix.members = 3;
         mix.faults_for = 5 * SECOND;
         mix.crash_every = SECOND;

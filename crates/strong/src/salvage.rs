@@ -224,7 +224,7 @@ impl Replay {
                 replay.apply(decode("log entry", effects)?, revision(entry.index))?;
             }
         }
-        // INVARIANT staging-1
+        // INVARIANT staged-write-1
         let progress = replay.staged.remove(&Bytes::new());
         let progress = progress
             .map(|row| decode("staged write", &row))

@@ -5,7 +5,7 @@
 //! wait for the server, and not the whole transfer.
 //!
 //! # Invariants
-//! - `upload-1`: a server stores only a complete body. A failure before the last piece was handed to
+//! - `upload-body-1`: a server stores only a complete body. A failure before the last piece was handed to
 //!   the connection therefore has the outcome `not_applied`.
 
 use std::pin::pin;
@@ -169,7 +169,7 @@ impl Attempt<'_, '_> {
                 break;
             };
             let piece = self.source.next().await?;
-            // INVARIANT upload-1
+            // INVARIANT upload-body-1
             self.progress.may_be_sent = piece.is_last;
             room.send(piece);
         }

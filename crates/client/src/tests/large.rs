@@ -136,7 +136,7 @@ async fn upload_that_is_rejected_before_its_transfer_is_retried() {
 }
 
 #[tokio::test]
-async fn upload_1_failed_or_misdeclared_reader_completes_no_request() {
+async fn upload_body_1_failed_or_misdeclared_reader_completes_no_request() {
     struct Broken;
     impl Read for Broken {
         fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {

@@ -46,7 +46,7 @@ impl Store {
         };
         let keys = first.smallest().user.to_vec()..=last.largest().user.to_vec();
         let committed = {
-            // INVARIANT commit-5
+            // INVARIANT group-commit-5
             let _deferred = self.commit.defer_notifications();
             let _running = self.jobs.enter()?;
             let _only = lock(&keyspace.ingesting);

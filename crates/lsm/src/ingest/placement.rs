@@ -52,7 +52,7 @@ pub(super) fn level_for(
             } else if level > target {
                 !within.newer || IngestionPlant::HidesNewerChange.is_planted()
             } else {
-                // INVARIANT version-2: the sequence numbers of L0 tables decide their order.
+                // INVARIANT levels-2: the sequence numbers of L0 tables decide their order.
                 level == 0 && !(table.first_seq..=table.last_seq).contains(&new.last_seq)
             }
         })

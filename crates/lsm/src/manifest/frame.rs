@@ -13,8 +13,8 @@
 //! for the first record. The checksum covers the rest of the record.
 //!
 //! # Invariants
-//! - `frame-1`: a single corrupt byte never loses a record.
-//! - `frame-2`: a record without an intact copy is treated as an unacknowledged tail only if no
+//! - `manifest-frame-1`: a single corrupt byte never loses a record.
+//! - `manifest-frame-2`: a record without an intact copy is treated as an unacknowledged tail only if no
 //!   intact record follows. Otherwise the file is corrupt.
 
 use crate::error::CorruptionKind;
@@ -256,7 +256,7 @@ impl<'a> Records<'a> {
         second
     }
 
-    /// INVARIANT frame-2: there is no record here. Decides between a torn tail and corruption.
+    /// INVARIANT manifest-frame-2: there is no record here. Decides between a torn tail and corruption.
     fn tail(&self) -> Result<Option<Record<'a>>, Damage> {
         if Copy::read(self.bytes, self.at).is_some() {
             return Err((self.at, CorruptionKind::MissingRecord));

@@ -2,9 +2,9 @@
 //! for the duration of its read.
 //!
 //! # Invariants
-//! - `version-1`: the tables of a level below L0, and of an L0 sublevel, are in key order and share
+//! - `levels-1`: the tables of a level below L0, and of an L0 sublevel, are in key order and share
 //!   no user key.
-//! - `version-2`: of two overlapping L0 tables, the one with the newer changes is in the higher
+//! - `levels-2`: of two overlapping L0 tables, the one with the newer changes is in the higher
 //!   sublevel. The newest change to a key is therefore in the first table of
 //!   [`Version::tables_for`] that contains the key.
 
@@ -64,7 +64,7 @@ impl Version {
         removed: &[(usize, FileNumber)],
     ) -> Self {
         self.try_with(added, removed)
-            .expect("version-1, version-2: a change keeps levels in order")
+            .expect("levels-1, levels-2: a change keeps levels in order")
     }
 
     /// The same tables, with the value logs that they point into.
@@ -196,7 +196,7 @@ fn at_level<T>(items: &[(usize, T)], level: usize) -> impl Iterator<Item = &T> {
         .map(|(_, item)| item)
 }
 
-/// INVARIANT version-2: places each table just above the highest older table that it overlaps.
+/// INVARIANT levels-2: places each table just above the highest older table that it overlaps.
 fn sublevels(mut tables: Vec<Arc<Table>>) -> Result<Vec<Arc<SortedRun>>, Overlap> {
     tables.sort_unstable_by_key(|table| (table.last_seq, table.number));
     let mut runs: Vec<Vec<Arc<Table>>> = Vec::new();

@@ -54,7 +54,7 @@ const _: () = assert!(align_of::<Link>() <= ALIGN && align_of::<Node>() <= ALIGN
 const _: () = assert!(size_of::<Link>().is_multiple_of(ALIGN));
 
 pub(super) struct SkipList {
-    /// Never contended (`commit-3`). The lock makes the single writer a guarantee instead of a
+    /// Never contended (`group-commit-3`). The lock makes the single writer a guarantee instead of a
     /// caller's promise.
     writer: Mutex<Writer>,
     /// The list's sizes, readable without the lock.

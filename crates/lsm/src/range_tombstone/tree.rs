@@ -4,7 +4,7 @@
 //! and the writer copies little.
 //!
 //! # Invariants
-//! - `tree-1`: all leaves have the same depth and are non-empty, and an inner node stores the first
+//! - `fragments-1`: all leaves have the same depth and are non-empty, and an inner node stores the first
 //!   start key of each child.
 
 use std::ops::Range;
@@ -148,7 +148,7 @@ impl Inner {
     fn of(children: Vec<Arc<Node>>) -> Self {
         debug_assert!(
             children.is_sorted_by(|left, right| left.first_start() < right.first_start()),
-            "tree-1: the first keys of the children ascend"
+            "fragments-1: the first keys of the children ascend"
         );
         let len = children.iter().map(|child| child.first_start().len()).sum();
         let mut keys = Vec::with_capacity(len);
@@ -366,7 +366,7 @@ fn concat(left: &Node, right: &Node) -> Node {
             let children = left.children.iter().chain(&right.children);
             Node::Inner(Inner::of(children.cloned().collect()))
         }
-        _ => unreachable!("tree-1: neighbours are equally deep"),
+        _ => unreachable!("fragments-1: neighbours are equally deep"),
     }
 }
 
@@ -446,18 +446,21 @@ impl<'a> Iterator for Fragments<'a> {
 
 #[cfg(test)]
 impl Node {
-    /// Asserts `tree-1` and returns the depth.
+    /// Asserts `fragments-1` and returns the depth.
     pub(super) fn check(&self) -> usize {
         match self {
             Self::Leaf(run) => {
-                assert!(run.len() > 0, "tree-1");
+                assert!(run.len() > 0, "fragments-1");
                 0
             }
             Self::Inner(inner) => {
                 let depths: Vec<_> = inner.children.iter().map(|child| child.check()).collect();
-                assert!(depths.iter().all(|depth| *depth == depths[0]), "tree-1");
+                assert!(
+                    depths.iter().all(|depth| *depth == depths[0]),
+                    "fragments-1"
+                );
                 for (at, child) in inner.children.iter().enumerate() {
-                    assert_eq!(inner.key(at), child.first_start(), "tree-1");
+                    assert_eq!(inner.key(at), child.first_start(), "fragments-1");
                 }
                 depths[0] + 1
             }

@@ -169,7 +169,7 @@ impl Store {
         });
         debug_assert!(
             last_seq.is_none_or(|upto| keyspace.view().is_flushed(upto)),
-            "read-2: a flush leaves no older change in a memtable"
+            "lookup-2: a flush leaves no older change in a memtable"
         );
         self.free_logs(manifest, logs_before);
         self.limits.space.note_flush(true);

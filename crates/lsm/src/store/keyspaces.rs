@@ -94,12 +94,12 @@ impl OpenKeyspace {
         self.view.rcu(|view| change(view));
     }
 
-    /// Seals the active memtable and replaces it with `active`. INVARIANT commit-3: only the leader
+    /// Seals the active memtable and replaces it with `active`. INVARIANT group-commit-3: only the leader
     /// may do this.
     pub(crate) fn seal(&self, active: &Arc<LoggedMemtable>) {
         debug_assert!(
             self.view().is_active_newest(),
-            "read-2: a newer memtable holds only newer changes"
+            "lookup-2: a newer memtable holds only newer changes"
         );
         self.change_view(|view| View {
             active: Arc::clone(active),

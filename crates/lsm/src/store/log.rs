@@ -1,8 +1,8 @@
 //! The write-ahead log of an open store: writing, syncing, closing, and releasing flushed segments.
 //!
 //! # Invariants
-//! - log-1: a segment is listed in the manifest from before its first write until it is obsolete.
-//! - log-2: as far as possible, a writer waits only for the I/O of its own write. Segments are
+//! - segments-1: a segment is listed in the manifest from before its first write until it is obsolete.
+//! - segments-2: as far as possible, a writer waits only for the I/O of its own write. Segments are
 //!   prepared in advance, and the sync that a flush needs runs concurrently with writes.
 
 mod rest;
@@ -284,7 +284,7 @@ impl Store {
         let (min_log, for_feeds) = (manifest.state().min_log, &manifest.state().kept_logs);
         debug_assert!(
             min_log <= self.current_log() || self.commit.is_closed(),
-            "log-1: the current segment stays in the manifest"
+            "segments-1: the current segment stays in the manifest"
         );
         debug_assert!(
             self.first_log_in_memtables(&[])

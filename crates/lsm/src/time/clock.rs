@@ -11,8 +11,8 @@
 //! time only after booting. The first reading that is not so far behind is trusted instead.
 //!
 //! # Invariants
-//! - clock-1: no reading is less than an earlier one.
-//! - clock-2: a reading is at most the first trusted (or last confirmed) reading, plus twice the
+//! - store-clock-1: no reading is less than an earlier one.
+//! - store-clock-2: a reading is at most the first trusted (or last confirmed) reading, plus twice the
 //!   time elapsed since, plus `leap_max`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -131,7 +131,7 @@ impl ForwardClock {
         self.followed_until.store(until, Ordering::Relaxed);
     }
 
-    /// INVARIANT clock-2.
+    /// INVARIANT store-clock-2.
     fn hold(&self, wall: UnixMillis, expected: UnixMillis) {
         // Send every reading through the slow path, to notice when the clock is corrected.
         self.followed_until.store(0, Ordering::Relaxed);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_2_a_leap_is_not_followed_until_it_is_taken_back() {
+    fn store_clock_2_a_leap_is_not_followed_until_it_is_taken_back() {
         let (inner, clock) = clocks(0);
         assert_eq!(clock.wall(), NOW);
         inner.set_wall(NOW + TEN_YEARS_MS);
@@ -269,7 +269,7 @@ mod tests {
                 clock.wall();
             }
             inner.set_wall(NOW - TEN_YEARS_MS);
-            assert_eq!(clock.wall(), NOW, "clock-1");
+            assert_eq!(clock.wall(), NOW, "store-clock-1");
             inner.advance(5 * HOUR);
             assert_eq!(clock.wall(), NOW);
             assert_eq!(clock.behind_ms(), TEN_YEARS_MS - 5 * HOUR_MS);
@@ -300,7 +300,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn clock_1_and_2_hold_whatever_the_wall_clock_does(
+        fn store_clock_1_and_2_hold_whatever_the_wall_clock_does(
             steps: Vec<(u16, Option<u64>)>, high in 0..2 * NOW,
         ) {
             let (inner, clock) = clocks(high);

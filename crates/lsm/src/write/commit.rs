@@ -15,14 +15,14 @@
 //! thread that holds no lock of the store [delivers them](CommitQueue::deliver_notifications).
 //!
 //! # Invariants
-//! - commit-1: sequence numbers are assigned only here, when a group is written, and without gaps
+//! - group-commit-1: sequence numbers are assigned only here, when a group is written, and without gaps
 //!   in the log.
-//! - commit-2: a change becomes visible only after its frame is as durable as its group requested.
-//! - commit-3: only the leader writes to memtables or replaces them.
-//! - commit-4: after a failed log write nothing more is written, and no write is acknowledged.
-//! - commit-5: user code runs only on a thread that is not the leader and holds no lock of the
+//! - group-commit-2: a change becomes visible only after its frame is as durable as its group requested.
+//! - group-commit-3: only the leader writes to memtables or replaces them.
+//! - group-commit-4: after a failed log write nothing more is written, and no write is acknowledged.
+//! - group-commit-5: user code runs only on a thread that is not the leader and holds no lock of the
 //!   store, including key locks. Writes continue while it runs.
-//! - commit-6: the batches that change a keyspace take effect in the order in which they were queued.
+//! - group-commit-6: the batches that change a keyspace take effect in the order in which they were queued.
 //!   A group applies its unlogged changes last, so a logged change that follows one starts a new group.
 
 mod hold;
@@ -381,7 +381,7 @@ impl CommitQueue {
         DeferGuard { queue: self }
     }
 
-    /// Delivers the pending notifications. INVARIANT commit-5: the caller holds no lock of the
+    /// Delivers the pending notifications. INVARIANT group-commit-5: the caller holds no lock of the
     /// store.
     pub(crate) fn deliver_notifications(&self) {
         self.deliver_with(|_| {});
@@ -484,7 +484,7 @@ impl CommitQueue {
         let mut frame = Frame::new();
         frame.push(&[], 1);
         match self.commit(&mut frame, Durability::Buffered, target) {
-            // INVARIANT commit-4
+            // INVARIANT group-commit-4
             Err(Error::OutcomeUnknown { cause }) => {
                 self.fail(Error::clone(&cause));
                 Err(Error::Failed { cause })
@@ -597,7 +597,7 @@ impl CommitQueue {
         let next_seq = first_seq.plus(u64::from(frame.count()));
         debug_assert!(
             first_seq == self.published().plus(1),
-            "commit-1: a group directly follows the last published change"
+            "group-commit-1: a group directly follows the last published change"
         );
 
         // ORDER: append, then sync. A failure leaves the outcome unknown and stops all writes.
@@ -667,7 +667,7 @@ impl Queue {
             });
         }
         let full = self.groups.back().is_none_or(|group| {
-            // INVARIANT commit-6
+            // INVARIANT group-commit-6
             batch.logs_any_of(group.unlogged_bits)
                 || group.frame.payload_len() + group.unlogged_len + batch.encoded_len()
                     > self.group_len_max
@@ -731,7 +731,10 @@ impl Drop for CompletionGuard<'_> {
 impl Drop for LeaderGuard<'_> {
     fn drop(&mut self) {
         let mut queue = self.queue.lock();
-        debug_assert!(queue.has_leader, "commit-3: there is one leader at a time");
+        debug_assert!(
+            queue.has_leader,
+            "group-commit-3: there is one leader at a time"
+        );
         queue.has_leader = false;
         let has_notifications = self.queue.has_notifications.load(Ordering::Acquire);
         let wanted = queue.leader_waiters > 0

@@ -148,7 +148,7 @@ fn a_waker_may_write() {
 }
 
 #[test]
-fn commit_5_a_callback_that_comes_up_behind_a_waker_may_wait_for_a_ticket() {
+fn group_commit_5_a_callback_that_comes_up_behind_a_waker_may_wait_for_a_ticket() {
     struct Submits(Arc<Site>, std::sync::mpsc::Sender<()>);
     impl Wake for Submits {
         fn wake(self: Arc<Self>) {
@@ -222,7 +222,7 @@ fn key_lock_1_an_update_inside_an_update_is_refused_whatever_the_keys() {
 }
 
 #[test]
-fn commit_5_a_callback_may_update_the_key_that_is_being_updated() {
+fn group_commit_5_a_callback_may_update_the_key_that_is_being_updated() {
     let site = site(1);
     let (told, hear) = channel();
     // An update's commit group includes other writers' changes and runs their callbacks.

@@ -73,10 +73,10 @@ fn range_deletes_apart_take_their_own_room_and_are_read_back() {
     assert!((40..160).contains(&each), "{each} bytes each");
 }
 
-/// `read-3`: each batch deletes everything and puts one key. A reader sees exactly one at any moment.
+/// `lookup-3`: each batch deletes everything and puts one key. A reader sees exactly one at any moment.
 #[test]
 #[ignore = "slow"]
-fn a_reader_sees_a_range_delete_with_all_of_its_batch_read_3() {
+fn a_reader_sees_a_range_delete_with_all_of_its_batch_lookup_3() {
     let directory = TempDir::new().unwrap();
     let db = Db::open(Options::new(directory.path())).unwrap();
     let keyspace = new_keyspace(&db, "data");

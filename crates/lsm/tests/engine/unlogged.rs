@@ -171,7 +171,7 @@ fn rows_of(keyspace: &Keyspace) -> Rows {
 }
 
 #[test]
-fn commit_6_queued_batches_keep_their_order() {
+fn group_commit_6_queued_batches_keep_their_order() {
     let store = Store::open(plain_options(&FaultyDisk::new(1)));
     let mut delete = Batch::new();
     delete.delete_range(store.state.id(), b"a", b"z").unwrap();

@@ -62,7 +62,7 @@ fn every_rule_of_order_is_needed_and_tested() {
         let found = scenario().unwrap_or_else(|| panic!("{defect:?}: not found"));
         println!("{defect:?}: {found}");
     }
-    // Check `read-1` separately for each way of reading.
+    // Check `lookup-1` separately for each way of reading.
     plant(Some(Plant::MomentBeforeView));
     for (name, look) in LOOKS {
         assert!(overwritten_in_a_read(name, look).is_some(), "{name}");
@@ -101,7 +101,7 @@ fn put_much(space: &Keyspace) {
     put(space, b"much", &[7; 40 << 10]);
 }
 
-/// read-1: a key is overwritten, and its older version compacted away, in the middle of a read.
+/// lookup-1: a key is overwritten, and its older version compacted away, in the middle of a read.
 fn overwritten_in_a_read(name: &str, look: Look) -> Found {
     let db = open(&FaultyDisk::new(1));
     let space = create(&db, "data");
@@ -200,7 +200,7 @@ fn the_flush(db: &Db) -> Job {
 }
 
 #[test]
-fn read_4_scan_that_sees_a_write_also_sees_an_earlier_ingestion() {
+fn lookup_4_scan_that_sees_a_write_also_sees_an_earlier_ingestion() {
     let _exclusive = crate::exclusive();
     let directory = tempfile::tempdir().unwrap();
     let db = Db::open(Options::new(directory.path())).unwrap();

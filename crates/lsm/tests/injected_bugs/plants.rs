@@ -45,8 +45,8 @@ fn must_find(name: &str, defects: &FaultPlan, budget: u64) {
 fn is_assertion(what: &str) -> bool {
     let message = what.strip_prefix("panic: ").unwrap_or_default();
     let id = message.split(':').next().unwrap_or_default();
-    id.split_once('-')
-        .is_some_and(|(_, number)| number.parse::<u32>().is_ok())
+    id.rsplit_once('-')
+        .is_some_and(|(name, number)| !name.contains(' ') && number.parse::<u32>().is_ok())
 }
 
 #[test]

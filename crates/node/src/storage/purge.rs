@@ -160,7 +160,7 @@ impl PartitionStore {
             return Ok(false);
         }
         self.garbage.reset(partition);
-        // INVARIANT load-4.
+        // INVARIANT table-load-4.
         let mut is_empty = guard.seen(partition).load().is_none();
         // If the partition cannot be read, delete it all the same.
         let read = self.walk(namespaces, partition, None, &self.db.snapshot(), |_, _| {

@@ -31,7 +31,7 @@ impl PartitionStore {
         let replica = guard.replica_state(partition);
         let seen = guard.seen(partition);
         let (unreconciled, unrecorded) = (seen.known().unreconciled(), seen.unrecorded());
-        // INVARIANT load-4.
+        // INVARIANT table-load-4.
         if seen.load().is_some() {
             return Ok(());
         }

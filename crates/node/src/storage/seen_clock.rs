@@ -213,7 +213,7 @@ impl SeenClock {
         Some(self.in_flight.iter().find(wins)?.ticket.clone())
     }
 
-    /// INVARIANT load-5: returns the ticket of an in-flight write that may hide the later version `stored`.
+    /// INVARIANT table-load-5: returns the ticket of an in-flight write that may hide the later version `stored`.
     pub(super) fn hiding_write(
         &self,
         stored_key: &[u8],

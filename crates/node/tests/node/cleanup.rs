@@ -137,7 +137,7 @@ fn read_racing_with_cleanup_does_not_report_a_missing_key() {
 }
 
 #[test]
-fn range_1_range_read_racing_with_cleanup_is_refused() {
+fn range_read_1_read_racing_with_cleanup_is_refused() {
     let (cluster, partition) = with_a_key();
     let range = PeerRequest::Range(everything(&cluster.nodes[0]));
     let reply = while_it_lets_go(cluster, partition, |cluster| cluster.answer(0, range));

@@ -98,7 +98,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn range_1_response_contains_every_stored_key(
+    fn range_read_1_response_contains_every_stored_key(
         writes in proptest::collection::vec((0u8..40, payload()), 0..60),
         (lower, upper) in (0u8..40, proptest::option::of(0u8..40)),
         (reverse, keys_only) in (any::<bool>(), any::<bool>()),

@@ -66,7 +66,7 @@ fn stream_uses_the_old_transfer_until_all_members_are_upgraded() {
 }
 
 #[test]
-fn load_1_the_later_of_a_staged_row_and_a_concurrent_write_wins() {
+fn table_load_1_the_later_of_a_staged_row_and_a_concurrent_write_wins() {
     let cluster = joining(Cluster::new(2));
     let keys = keys(&cluster);
     let (first, second) = (keys[0].as_bytes(), keys[1].as_bytes());
@@ -85,7 +85,7 @@ fn load_1_the_later_of_a_staged_row_and_a_concurrent_write_wins() {
 }
 
 #[test]
-fn load_1_stream_repeats_the_staged_pages_after_a_crash() {
+fn table_load_1_stream_repeats_the_staged_pages_after_a_crash() {
     let mut cluster = joining(Cluster::new(2));
     next_page(&cluster);
     cluster.nodes[1].node().engine().sync().unwrap();
@@ -135,7 +135,7 @@ fn staged(cluster: &Cluster, delivered: [bool; 2]) -> Pusher {
 }
 
 #[test]
-fn load_3_origin_is_no_source_until_its_commit_and_then_has_nothing_to_repair() {
+fn table_load_3_origin_is_no_source_until_its_commit_and_then_has_nothing_to_repair() {
     let cluster = Cluster::replicas(2, 0);
     let pusher = staged(&cluster, [true; 2]);
     let (_, response) = cluster.ask(1, PARTITION, (cluster.source(PARTITION, 0), Path::Fast));

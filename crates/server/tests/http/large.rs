@@ -109,7 +109,7 @@ async fn value_is_streamed_in_and_out_in_every_mode() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stream_1_json_reports_the_size_instead_of_the_manifest() {
+async fn large_value_1_json_reports_the_size_instead_of_the_manifest() {
     for policy in [json!({}), json!({"mode": "strong"})] {
         let (server, mut client, path) = start(ServerConfig::default(), policy).await;
         stored(client.call("PUT", path, &VIDEO, &value(1)).await);
@@ -224,7 +224,7 @@ async fn transactions_and_watches_report_the_size() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stream_2_failed_upload_leaves_the_old_value() {
+async fn large_value_2_failed_upload_leaves_the_old_value() {
     let policy = json!({"value_len_max": LEN - 1});
     let (server, mut client, path) = start(ServerConfig::default(), policy).await;
     stored(client.put(path, b"old").await);

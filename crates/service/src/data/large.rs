@@ -7,9 +7,9 @@
 //! transfer may last as long as it makes progress.
 //!
 //! # Invariants
-//! - `stream-1`: no client sees a manifest. An adapter asks [`LargeValue`](super::LargeValue)
+//! - `large-value-1`: no client sees a manifest. An adapter asks [`LargeValue`](super::LargeValue)
 //!   before it encodes a value.
-//! - `stream-2`: an upload that fails before it writes its manifest reports `not_applied`.
+//! - `large-value-2`: an upload that fails before it writes its manifest reports `not_applied`.
 
 mod download;
 mod string;

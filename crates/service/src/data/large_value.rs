@@ -61,7 +61,7 @@ impl LargeValue {
     #[inline]
     #[must_use]
     pub fn of(content_type: Option<&str>, value: &[u8]) -> Option<Self> {
-        // INVARIANT stream-1: the content type alone decides, so a damaged manifest is hidden too.
+        // INVARIANT large-value-1: the content type alone decides, so a damaged manifest is hidden too.
         is_manifest(content_type).then(|| Self {
             source: Manifest::of(content_type, value)
                 .ok()

@@ -10,7 +10,7 @@
 //! above, a detour is only a network that may lose or reorder messages.
 //!
 //! # Invariants
-//! - `relay-1`: a node forwards only an envelope that comes from its origin, so a message passes at
+//! - `detour-1`: a node forwards only an envelope that comes from its origin, so a message passes at
 //!   most one other node, and that node has authenticated the origin.
 
 use std::sync::Arc;
@@ -73,7 +73,7 @@ impl<H: RpcHandler> Relay<H> {
         response.await.map(Vec::into_boxed_slice)
     }
 
-    /// INVARIANT relay-1
+    /// INVARIANT detour-1
     fn open(&self, from: NodeId, bytes: &[u8]) -> Option<(Envelope, Kind)> {
         let envelope = Envelope::decode(bytes).ok()?;
         let kind = envelope.kind()?;

@@ -11,9 +11,9 @@
 //! because the pieces are part of the state.
 //!
 //! # Invariants
-//! - `staging-1`: a new leader publishes the rest of a committed write, and discards any other, before
+//! - `staged-write-1`: a new leader publishes the rest of a committed write, and discards any other, before
 //!   it evaluates a write.
-//! - `staging-2`: no fresh read sees a part of a write. The committed row locks the whole shard on
+//! - `staged-write-2`: no fresh read sees a part of a write. The committed row locks the whole shard on
 //!   followers and for direct reads, and the leader applies that row before it publishes a piece.
 
 use std::collections::VecDeque;
@@ -104,7 +104,7 @@ impl Staging {
         Ok(Self::at(Step::Store(Box::new(unstored)), reply))
     }
 
-    /// INVARIANT staging-1: takes over the write of an earlier leader.
+    /// INVARIANT staged-write-1: takes over the write of an earlier leader.
     pub(super) fn resume(progress: Progress) -> Self {
         match progress {
             Progress::Storing => Self::at(Step::Discard, None),

@@ -495,7 +495,7 @@ fn cached_change(effect: &Effect) -> Option<Result<CachedChange, Error>> {
     })
 }
 
-/// INVARIANT staging-2
+/// INVARIANT staged-write-2
 fn locks_of_staged(progress: Progress) -> Option<LockSet> {
     let mut locks = LockSet::default();
     locks.lock_shard();

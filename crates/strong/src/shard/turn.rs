@@ -53,7 +53,7 @@ impl Tenure {
     pub(super) fn begin_staging(&mut self, now: Time, mut staging: Staging) {
         invariant!(
             self.staging.is_none(),
-            "staging-1: a staged write ends before the next one begins"
+            "staged-write-1: a staged write ends before the next one begins"
         );
         staging.due = Some(now);
         self.pacing.begin(staging::TICKET, true);

@@ -1,8 +1,8 @@
-//! Checks that every cited invariant id is defined, and defined only once per crate.
+//! Checks that every cited invariant id is defined, and defined only once.
 //!
 //! A definition is a list item in a module header: ``//! - `wal-1`: …`` or ``//! 1. `wal-1` …``. A
-//! citation is the same word in any other comment. The definitions determine which prefixes denote
-//! invariants, so `utf-8` is not a citation.
+//! citation is the same word in any other comment, or at the start of an assertion's message. The
+//! definitions determine which prefixes denote invariants, so `utf-8` is not a citation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
         }
     }
     for (id, places) in &defined {
-        if same_crate_twice(places) {
+        if places.len() > 1 {
             let all = places.join(", ");
             findings.push(Finding::error(
                 &places[0],
@@ -63,16 +63,21 @@ fn definition(line: &str) -> Option<String> {
     is_id(word).then(|| word.to_owned())
 }
 
-/// Returns the words of a comment that have the form of an invariant id.
+/// Returns the words that have the form of an invariant id, in a comment or before the colon of a
+/// message.
 fn citations(line: &str) -> impl Iterator<Item = String> {
     let comment = line.find("//").map_or("", |at| &line[at..]);
-    let words = comment.split(|one: char| !one.is_ascii_alphanumeric() && one != '-' && one != '_');
+    let is_separator = |one: char| !one.is_ascii_alphanumeric() && one != '-' && one != '_';
+    let strings = line.split('"').skip(1).step_by(2);
+    let labels = strings.filter_map(|text| Some(text.split_once(": ")?.0));
+    let labels = labels.flat_map(|label| label.split(", "));
+    let words = comment.split(is_separator).chain(labels);
     words.filter(|word| is_id(word)).map(str::to_owned)
 }
 
 fn is_id(word: &str) -> bool {
-    word.split_once('-').is_some_and(|(name, number)| {
-        let letter = |byte: u8| byte.is_ascii_lowercase() || byte == b'_';
+    word.rsplit_once('-').is_some_and(|(name, number)| {
+        let letter = |byte: u8| byte.is_ascii_lowercase() || byte == b'_' || byte == b'-';
         !name.is_empty()
             && name.bytes().all(letter)
             && !number.is_empty()
@@ -81,7 +86,7 @@ fn is_id(word: &str) -> bool {
 }
 
 fn family(id: &str) -> Option<&str> {
-    id.split_once('-').map(|(family, _)| family)
+    id.rsplit_once('-').map(|(family, _)| family)
 }
 
 fn place_says_invariant(tree: &Tree, place: &str) -> bool {
@@ -92,15 +97,6 @@ fn place_says_invariant(tree: &Tree, place: &str) -> bool {
             .nth(number.parse::<usize>().ok()? - 1)
     });
     line.is_some_and(|line| line.contains("INVARIANT"))
-}
-
-/// Whether two of the definitions are in the same crate. Different crates may use the same id.
-fn same_crate_twice(places: &[String]) -> bool {
-    let crates: Vec<_> = places
-        .iter()
-        .map(|place| place.split("/src/").next())
-        .collect();
-    crates.iter().collect::<BTreeSet<_>>().len() < crates.len()
 }
 
 #[cfg(test)]
@@ -150,5 +146,25 @@ mod tests {
             found[0].contains("wal-1 is defined more than once"),
             "{found:?}"
         );
+    }
+
+    #[test]
+    fn two_crates_cannot_share_an_id() {
+        let header = "//! - `key-index-1`: A rule.\n";
+        let files = [
+            ("crates/lsm/src/a.rs", header),
+            ("crates/node/src/b.rs", header),
+        ];
+        let found = check(&tree(&files));
+        assert_eq!(found.len(), 1);
+        assert!(found[0].what.contains("key-index-1 is defined more"));
+    }
+
+    #[test]
+    fn an_assertion_must_name_a_defined_rule() {
+        assert!(findings(r#"debug_assert!(is_synced, "wal-1: a rule");"#).is_empty());
+        let found = findings(r#"debug_assert!(is_synced, "wal-1, wal-4: a rule");"#);
+        assert_eq!(found.len(), 1);
+        assert!(found[0].contains("cites wal-4"), "{found:?}");
     }
 }

@@ -85,7 +85,7 @@ fn what_was_appended_is_there_after_opening() {
 }
 
 #[test]
-fn frame_1_any_one_changed_byte_changes_nothing() {
+fn manifest_frame_1_any_one_changed_byte_changes_nothing() {
     let (bytes, states) = four_records();
     let path = Path::new("MANIFEST-000001");
     for at in 0..bytes.len() {
@@ -120,7 +120,7 @@ fn a_file_cut_anywhere_says_what_it_said_at_some_time() {
 }
 
 #[test]
-fn frame_2_damage_in_the_middle_is_named_and_never_skipped() {
+fn manifest_frame_2_damage_in_the_middle_is_named_and_never_skipped() {
     let (bytes, states) = four_records();
     let path = Path::new("m");
     let (_, mut records) = Records::begin(&bytes).unwrap();

@@ -81,7 +81,7 @@ fn numbers<'a>(tables: impl Iterator<Item = &'a Arc<Table>>) -> Vec<u64> {
 proptest! {
     #[test]
     #[ignore = "slow"]
-    fn version_2_queries_give_what_a_walk_over_all_tables_gives(
+    fn levels_2_queries_give_what_a_walk_over_all_tables_gives(
         l0 in prop::collection::vec(any_span(), 0..12),
         lower in prop::collection::vec((1..7usize, prop::collection::vec(any_span(), 0..12)), 0..6),
     ) {
@@ -177,7 +177,7 @@ proptest! {
 }
 
 #[test]
-fn version_1_tables_that_share_a_key_are_refused_and_touching_ends_are_not() {
+fn levels_1_tables_that_share_a_key_are_refused_and_touching_ends_are_not() {
     let bounds =
         |number, from: &[u8], to: &[u8]| meta(number, [from, to], [number * 2, number * 2]);
     let load = |level: usize, metas: [TableMeta; 2]| {

@@ -31,7 +31,7 @@ impl Target {
         }
     }
 
-    /// Checks that groups went one after another through all stations (commit-1), and says how many
+    /// Checks that groups went one after another through all stations (group-commit-1), and says how many
     /// changes there were.
     fn check_order(&self) -> u64 {
         let steps = self.steps.lock().unwrap();
@@ -157,7 +157,7 @@ mod threads {
     }
 
     #[test]
-    fn commit_4_members_hear_that_the_outcome_is_unknown_when_the_writer_panics() {
+    fn group_commit_4_members_hear_that_the_outcome_is_unknown_when_the_writer_panics() {
         let places: [fn(Step) -> bool; 2] = [
             |step| matches!(step, Step::Append(..)),
             |step| matches!(step, Step::Apply(..)),
@@ -232,11 +232,11 @@ mod shuttle_schedules {
     /// Writes, and sees its own write published.
     fn write(queue: &CommitQueue, target: &Target, durability: Durability) -> u64 {
         let seq = queue.write(&batch(), durability, target).unwrap();
-        assert!(queue.published() >= seq, "commit-2");
+        assert!(queue.published() >= seq, "group-commit-2");
         seq.get()
     }
 
-    /// What is published was applied before (commit-2).
+    /// What is published was applied before (group-commit-2).
     fn look(queue: &CommitQueue, target: &Target) {
         let published = queue.published().get();
         let applied = target.count(|step| matches!(step, Step::Apply(..)));

@@ -116,7 +116,7 @@ impl Streaming<'_> {
             status,
             has_news,
         } = source;
-        // INVARIANT load-3.
+        // INVARIANT table-load-3.
         if status.has_staged_dots {
             return Err(ReadError::Refused(Failure::Behind));
         }

@@ -6,7 +6,7 @@
 //! loses against every version. Coordinators of all releases merge it like a tombstone.
 //!
 //! # Invariants
-//! - `range-1` (23): the response contains every key up to its last key that is stored in the
+//! - `range-read-1` (23): the response contains every key up to its last key that is stored in the
 //!   partitions it covers, as of one snapshot taken after the request arrived.
 
 use bytes::Bytes;

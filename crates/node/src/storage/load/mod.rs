@@ -8,12 +8,12 @@
 //! rows of a restore, and gives up at the first conflict. `slots` holds the open loads between two pages.
 //!
 //! # Invariants
-//! - `load-1` (9): a position or a clock covers a row only after the row is durable and has been compared
-//!   with all writes that hide it. The origin of a restore is the exception, and `load-3` covers it.
-//! - `load-2` (9): the time marks and the `maybe_stored` clock cover a row before it is visible.
-//! - `load-3` (9): a replica is no source of anti-entropy while it has staged rows with its own dots.
-//! - `load-4`: a partition with an open load is never taken for empty, or for completely scanned.
-//! - `load-5` (9): a write that missed a row can still be in flight when the row appears, and then hides
+//! - `table-load-1` (9): a position or a clock covers a row only after the row is durable and has been compared
+//!   with all writes that hide it. The origin of a restore is the exception, and `table-load-3` covers it.
+//! - `table-load-2` (9): the time marks and the `maybe_stored` clock cover a row before it is visible.
+//! - `table-load-3` (9): a replica is no source of anti-entropy while it has staged rows with its own dots.
+//! - `table-load-4`: a partition with an open load is never taken for empty, or for completely scanned.
+//! - `table-load-5` (9): a write that missed a row can still be in flight when the row appears, and then hides
 //!   it. No version is compared with that row until the write has completed.
 
 mod push;
@@ -104,7 +104,7 @@ impl PartitionStore {
         now: UnixMillis,
     ) -> Result<(Backfilled, ChangedKeys), Rejection> {
         let mut guard = self.lock_in_epoch(load.partition, load.epoch)?;
-        // INVARIANT load-2, ceiling-1 and ahead-1. The commit syncs this record first.
+        // INVARIANT table-load-2, ceiling-1 and ahead-1. The commit syncs this record first.
         guard.observe_stored(load.latest, now);
         guard.persist_time();
         let ticket = guard.submit(&self.db, &mut self.barrier()?, Durability::Buffered)?;
@@ -115,7 +115,7 @@ impl PartitionStore {
         let mut guard = self.allocator.lock(&[load.partition]);
         let changed = std::mem::take(&mut *load.watch.changed());
         if !changed.is_empty() {
-            // INVARIANT load-5.
+            // INVARIANT table-load-5.
             let ticket = guard.submit(&self.db, &mut self.barrier()?, Durability::Buffered)?;
             drop(guard);
             self.db.wait_for(ticket)?;

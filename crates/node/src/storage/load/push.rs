@@ -153,12 +153,12 @@ impl PartitionStore {
             {
                 return Err(Rejection::Stale);
             }
-            // INVARIANT load-2.
+            // INVARIANT table-load-2.
             let known = known.expecting(&dots);
             self.store_clocks(guard, partition, known)?;
         }
         let (_, changed) = self.commit_load(load, now)?;
-        // INVARIANT load-1: an older write may hide a row. No other replica commits if this is the origin.
+        // INVARIANT table-load-1: an older write may hide a row. No other replica commits if this is the origin.
         if !changed.is_empty() {
             return Err(Rejection::Stale);
         }

@@ -110,7 +110,7 @@ impl<'a> StreamLoader<'a> {
             return Ok(true);
         };
         self.slot.open = Some(Box::new((load, Purpose::Stream(position.clone(), began))));
-        // INVARIANT load-1.
+        // INVARIANT table-load-1.
         Ok(is_planted(Plant::PositionBeforeTables))
     }
 
@@ -149,7 +149,7 @@ impl<'a> StreamLoader<'a> {
         };
         let page = (Included(first.key), Included(last.key));
         let changed = Vec::from_iter(load.watch.changed().range::<[u8], _>(page).cloned());
-        // INVARIANT load-2. Any other new dot must enter the seen-clock together with its version.
+        // INVARIANT table-load-2. Any other new dot must enter the seen-clock together with its version.
         let expected = self.stream.seen.intersection(known.maybe_stored());
         let is_new = |dot: Dot| expected.covers(dot) && !known.clocks().seen().covers(dot);
         let keeps_siblings = load.namespace.policy().conflicts.keeps_siblings();
@@ -189,7 +189,7 @@ impl<'a> StreamLoader<'a> {
             path: Path::Fast,
             ..self.session.clone()
         };
-        // INVARIANT load-1.
+        // INVARIANT table-load-1.
         for key in changed
             .iter()
             .filter(|_| !is_planted(Plant::HiddenRowNotMerged))

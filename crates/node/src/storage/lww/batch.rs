@@ -119,7 +119,7 @@ impl<'a> VersionBatch<'a> {
         if !self.guard.may_change(arrival.partition, arrival.key) {
             return false;
         }
-        // INVARIANT load-5: during a load, an earlier version counts too.
+        // INVARIANT table-load-5: during a load, an earlier version counts too.
         let is_loading = self
             .guard
             .seen_unrefreshed(arrival.partition)

@@ -91,7 +91,7 @@ impl Large<'_> {
             let sealed = chunks.seal(&steps).await?;
             authorize().map(|()| sealed)
         };
-        // INVARIANT stream-2: a chunk's own outcome says nothing about the key.
+        // INVARIANT large-value-2: a chunk's own outcome says nothing about the key.
         let sealed = stored.await;
         let sealed = sealed.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
         let context = RequestContext {

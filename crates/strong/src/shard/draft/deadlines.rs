@@ -5,7 +5,7 @@
 //! moves such a row to the expiry time, but does not rewrite the record. The row thus has one of two times.
 //!
 //! # Invariant
-//! - `expiry-1`: a key that expires has one index row, whose time is not later than its own. Only a
+//! - `deadlines-1`: a key that expires has one index row, whose time is not later than its own. Only a
 //!   majority's clock that runs backwards can break this, and reads then still delete the key on time.
 
 use bytes::Bytes;
@@ -51,7 +51,7 @@ impl Indexed {
     }
 }
 
-/// INVARIANT expiry-1: updates the index for a write or a delete of `key`, and sets the lead of `new`.
+/// INVARIANT deadlines-1: updates the index for a write or a delete of `key`, and sets the lead of `new`.
 /// `keep_after` is the latest time that a sweep may have reached, or `None` if some member cannot read a lead.
 #[inline]
 pub(in crate::shard) fn move_deadline(

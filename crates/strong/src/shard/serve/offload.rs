@@ -22,7 +22,7 @@ impl Server<'_> {
         match work {
             _ if self.turn.may_write() => false,
             Work::Lease { .. } | Work::Publish { .. } => false,
-            // INVARIANT staging-2
+            // INVARIANT staged-write-2
             _ if self.turn.tenure.is_publishing() => true,
             Work::Transact(transaction) => self.turn.is_spent() || !transaction.is_read_only(),
             other => matches!(other, Work::Part { .. } | Work::EndLease(_) | Work::Sweep),

@@ -54,7 +54,7 @@ impl Server<'_> {
                             with_progress(Effects::default(), Progress::Committed { next, count });
                         let commit = self.turn.append(entry, false);
                         self.turn.state.deletions.add(unstored.take_deleted(commit));
-                        // INVARIANT staging-2
+                        // INVARIANT staged-write-2
                         (staging.awaited, staging.due) = (commit, Some(now));
                         staging.step = Step::Publish { next, count };
                     }
@@ -80,7 +80,7 @@ impl Server<'_> {
     pub(super) fn publish(&mut self, run: Run, number: u64, count: u64) -> Result<(), Wait> {
         invariant!(
             self.turn.state.locks().len() > 0,
-            "staging-2: the shard is locked before a piece is published"
+            "staged-write-2: the shard is locked before a piece is published"
         );
         let key = piece_key(number);
         let read = self.evaluate(run, |draft| draft.view.row::<Effects>(Table::Staged, &key))?;

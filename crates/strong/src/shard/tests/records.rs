@@ -71,7 +71,7 @@ fn records_are_indexed_once_disagreeing_clocks_have_opened_many_periods() {
 }
 
 #[test]
-fn expiry_1_key_has_one_index_row_and_expires_on_time_after_any_changes_of_its_ttl() {
+fn deadlines_1_key_has_one_index_row_and_expires_on_time_after_any_changes_of_its_ttl() {
     let random = ringwood_env::SeededRandom::new(1);
     let (mut shard, mut expires_at) = (Replicas::new(), 0);
     for _ in 0..500 {

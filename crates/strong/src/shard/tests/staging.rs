@@ -47,7 +47,7 @@ impl Replicas {
 
 #[test]
 #[ignore = "slow"]
-fn staging_1_failover_after_any_entry_applies_all_or_nothing() {
+fn staged_write_1_failover_after_any_entry_applies_all_or_nothing() {
     let mut counts = Vec::new();
     for (entries, restarts) in (0..34).flat_map(|entries| [(entries, false), (entries, true)]) {
         let (mut shard, id) = begin();
@@ -81,7 +81,7 @@ fn staging_1_failover_after_any_entry_applies_all_or_nothing() {
 }
 
 #[test]
-fn staging_2_no_read_sees_a_part_and_other_writes_follow() {
+fn staged_write_2_no_read_sees_a_part_and_other_writes_follow() {
     let (mut shard, _) = begin();
     let transaction = Transaction::of(put("k9", "later"));
     shard.submit(true, ShardRequest::Transact { transaction });

@@ -25,7 +25,7 @@ fn headers_that_are_short_foreign_or_of_two_files_are_told_apart() {
 }
 
 #[test]
-fn frame_2_a_record_counts_only_in_its_file_and_its_place() {
+fn manifest_frame_2_a_record_counts_only_in_its_file_and_its_place() {
     let (bytes, chain) = checkpoint(1);
     let with_record = |gap: &[u8], index, chain| {
         let mut bytes = [&bytes, gap].concat();

@@ -78,7 +78,7 @@ fn only_synced_writers_who_come_together_wait_for_the_log_thread() {
 }
 
 #[test]
-fn commit_3_a_writer_waits_for_whoever_has_the_token() {
+fn group_commit_3_a_writer_waits_for_whoever_has_the_token() {
     let (queue, target) = (queue(false), Target::default());
     let leader = queue.become_leader().unwrap();
     let write = || queue.write(&batch(), Buffered, &target).unwrap();
@@ -86,7 +86,7 @@ fn commit_3_a_writer_waits_for_whoever_has_the_token() {
 }
 
 #[test]
-fn commit_5_nobody_waits_for_a_log_thread_that_may_be_in_a_call() {
+fn group_commit_5_nobody_waits_for_a_log_thread_that_may_be_in_a_call() {
     let (queue, target) = (queue(true), Target::default());
     let ticket = queue.submit(&batch(), Synced).unwrap();
     assert!(!queue.needs_writer());
@@ -101,7 +101,7 @@ fn commit_5_nobody_waits_for_a_log_thread_that_may_be_in_a_call() {
 }
 
 #[test]
-fn commit_5_who_holds_the_calls_of_one_queue_makes_those_of_another() {
+fn group_commit_5_who_holds_the_calls_of_one_queue_makes_those_of_another() {
     let queues = [queue(false), queue(false)];
     let hears = queues.each_ref().map(submit_with_call);
     let _held = queues[0].defer_notifications();
@@ -112,7 +112,7 @@ fn commit_5_who_holds_the_calls_of_one_queue_makes_those_of_another() {
 }
 
 #[test]
-fn commit_5_stand_ins_are_called_once_and_not_for_wakers() {
+fn group_commit_5_stand_ins_are_called_once_and_not_for_wakers() {
     let (queue, target) = (queue(true), Target::default());
     let times = Cell::new(0);
     let write_and_call = || {
@@ -180,7 +180,7 @@ fn a_token_that_is_put_back_wakes_only_who_wants_it() {
 }
 
 #[test]
-fn commit_4_nothing_is_written_behind_an_append_that_failed() {
+fn group_commit_4_nothing_is_written_behind_an_append_that_failed() {
     let target = Target {
         fails_with: Some(Error::WouldBlock),
         ..Target::default()
