@@ -11,6 +11,7 @@ use ringwood_node::{
     ReplicaStatus, StableClocks, StoreHint,
 };
 use ringwood_protocol::causality::Path;
+use ringwood_protocol::scripted;
 use ringwood_protocol::streaming::{Failure, Page};
 use ringwood_protocol::topology::{
     Command, NodeState, Partition, RetirementStage, Stage, TargetPlacement,
@@ -19,7 +20,7 @@ use ringwood_types::{Dot, DotSet, Hlc, Incarnation, PartitionId, RecordHead, Rou
 use ringwood_wire::Encoded;
 
 use crate::builders::store_request;
-use crate::cluster_world::{Packet, World};
+use crate::cluster_world::{Packet, Stepped, World};
 use crate::control_plane::put;
 use crate::replacement::state;
 use crate::replicated::FIRST;
@@ -27,15 +28,11 @@ use crate::replicated::FIRST;
 /// Measured in simulation steps.
 const SECOND: usize = 200;
 
-fn pass(world: &mut World, steps: usize) {
-    (0..steps).for_each(|_| world.step());
-}
-
 /// Returns a cluster whose next repairs are minutes away, and the partition of "key".
 fn quiet(count: usize) -> (World, PartitionId) {
     let mut world = World::of(40, count);
-    world.steps(40 * SECOND, World::at_rest);
-    pass(&mut world, 10 * SECOND);
+    world.run_within(40 * SECOND, World::at_rest);
+    world.run_steps(10 * SECOND);
     let ring = world.topology(0).unwrap().ring();
     (world, ring.partition(b"key", Routing::WholeKey))
 }
@@ -105,7 +102,7 @@ fn next_purge(world: &mut World, at: usize, partition: PartitionId) -> StableClo
         purges.find_map(|(by, of, stable)| ((*by, *of) == (at, partition)).then(|| stable.clone()))
     };
     world.purges.clear();
-    world.steps(60 * SECOND, |world| next(world).is_some());
+    world.run_within(60 * SECOND, |world| next(world).is_some());
     next(world).unwrap()
 }
 
@@ -115,7 +112,7 @@ fn paused_node_repairs_the_writes_that_it_missed() {
     let (mut world, _) = quiet(3);
     write(&world, 0);
     world.now = world.now.after(Duration::from_secs(2));
-    world.steps(10 * SECOND, |world| world.found(2, "key").is_some());
+    world.run_within(10 * SECOND, |world| world.found(2, "key").is_some());
 }
 
 #[test]
@@ -124,9 +121,9 @@ fn peers_repair_from_a_node_that_returns() {
     let (mut world, _) = quiet(3);
     write(&world, 2);
     world.machines[2].up = None;
-    pass(&mut world, 15 * SECOND);
+    world.run_steps(15 * SECOND);
     world.restart(2);
-    world.steps(15 * SECOND, |world| world.found(0, "key").is_some());
+    world.run_within(15 * SECOND, |world| world.found(0, "key").is_some());
 }
 
 #[test]
@@ -137,11 +134,11 @@ fn precheck_skips_a_write_that_arrives_and_fetches_one_that_does_not() {
         let store = write(&world, 0);
         world.pages = 0;
         repair_now(&mut world, 2, partition);
-        pass(&mut world, SECOND / 4);
+        world.run_steps(SECOND / 4);
         if arrives {
             world.serve(2, "key", store);
         }
-        pass(&mut world, SECOND);
+        world.run_steps(SECOND);
         assert!(world.found(2, "key").is_some());
         assert_eq!(world.pages, u32::from(!arrives));
     }
@@ -154,29 +151,28 @@ fn precheck_does_not_skip_a_replica_that_may_store_more_than_it_has_seen() {
     world.on_word = Box::new(|word| word.taken = unseen(Incarnation::new(99)));
     world.pages = 0;
     repair_now(&mut world, 2, partition);
-    world.steps(SECOND, |world| world.pages == 2);
+    world.run_within(SECOND, |world| world.pages == 2);
 }
 
 #[test]
 #[ignore = "slow"]
 fn precheck_ignores_responses_to_an_earlier_precheck() {
     let (mut world, partition) = quiet(3);
-    let is_word = |(_, _, packet): &(usize, usize, Packet)| match packet {
+    let is_word = |packet: &scripted::Packet<Packet>| match &packet.message {
         Packet::Came(Input::StatusReplied { response, .. }) => {
             response.iter().any(|said| !said.statuses.is_empty())
         }
         _ => false,
     };
     repair_now(&mut world, 2, partition);
-    world.steps(SECOND, |world| world.packets.iter().any(is_word));
-    let late: Vec<_>;
-    (late, world.packets) = world.packets.drain(..).partition(is_word);
-    pass(&mut world, SECOND);
+    world.run_within(SECOND, |world| world.network.packets.iter().any(is_word));
+    let late = world.network.take_if(is_word);
+    world.run_steps(SECOND);
     write(&world, 0);
     repair_now(&mut world, 2, partition);
-    pass(&mut world, SECOND / 4);
-    world.packets.extend(late);
-    world.steps(SECOND, |world| world.found(2, "key").is_some());
+    world.run_steps(SECOND / 4);
+    world.network.packets.extend(late);
+    world.run_within(SECOND, |world| world.found(2, "key").is_some());
 }
 
 #[test]
@@ -199,9 +195,9 @@ fn endless_repairs_and_inbound_streams_take_turns() {
     world.words_lost = u32::MAX; // so nobody is spared
     rebuild(&mut world, 2, (0..8).map(PartitionId::new).collect());
     (8..16).for_each(|one| repair_now(&mut world, 2, PartitionId::new(one)));
-    pass(&mut world, 3 * SECOND);
+    world.run_steps(3 * SECOND);
     paths.take();
-    pass(&mut world, 2 * SECOND);
+    world.run_steps(2 * SECOND);
     let paths = paths.take();
     for path in [Path::Fast, Path::Full] {
         let turns = paths.iter().filter(|&&one| one == path).count();
@@ -236,13 +232,13 @@ fn finished_stream_resumes_when_it_gains_a_source() {
         let fills_on = fills_on.filter(|report| !report.streams.is_empty());
         fills_on.map(|report| report.stream_totals.partitions).sum()
     };
-    pass(&mut world, 5 * SECOND);
+    world.run_steps(5 * SECOND);
     assert_eq!(fills(&world), 0);
     world.words_lost = 0;
-    world.steps(5 * SECOND, |world| fills(world) == 1);
+    world.run_within(5 * SECOND, |world| fills(world) == 1);
     assert_eq!(complete(&world), 0, "it would be counted twice");
     world.on_page = Box::new(|_, _, _| None);
-    world.steps(10 * SECOND, |world| {
+    world.run_within(10 * SECOND, |world| {
         decided(world, partition)
             .members()
             .all(|one| !one.rebuilding)
@@ -257,9 +253,9 @@ fn replica_leaving_without_a_successor_waits_until_others_have_its_writes() {
     world.on_page = Box::new(|_, _, _| Some(Err(Failure::Unreachable)));
     let node = world.id(2);
     must(&mut world, 0, Command::Leave { node, fewer: true });
-    pass(&mut world, 5 * SECOND);
+    world.run_steps(5 * SECOND);
     world.on_page = Box::new(|_, _, _| None);
-    world.steps(60 * SECOND, |world| world.machines[2].stopped.is_some());
+    world.run_within(60 * SECOND, |world| world.machines[2].stopped.is_some());
     assert!((0..2).all(|at| world.found(at, "key").is_some()));
 }
 
@@ -275,10 +271,10 @@ fn removal_of_a_dead_node_without_a_successor_triggers_a_repair() {
         0,
         Command::MarkPermanentlyFailed { node, by_operator },
     );
-    pass(&mut world, 10 * SECOND);
+    world.run_steps(10 * SECOND);
     write(&world, 0);
     must(&mut world, 0, Command::Remove { node, fewer: true });
-    world.steps(30 * SECOND, |world| {
+    world.run_within(30 * SECOND, |world| {
         state(world, node) == NodeState::Removed
     });
     assert!(world.found(1, "key").is_some());
@@ -303,7 +299,7 @@ fn leaving_node_that_fails_beside_a_rebuild_may_return() {
     assert_eq!(state(&world, node), NodeState::PermanentlyFailed);
     world.on_page = Box::new(|_, _, _| None);
     world.start(2, None);
-    world.steps(60 * SECOND, |world| {
+    world.run_within(60 * SECOND, |world| {
         decided(world, partition)
             .members()
             .all(|one| !one.rebuilding)
@@ -318,11 +314,11 @@ fn new_replica_serves_no_reads_before_it_has_seen_all_purged_dots() {
     let [_, b, c, d] = machines(&world, partition);
     world.on_word = Box::new(|word| word.purged = unseen(Incarnation::new(99)));
     plan(&mut world, partition, [b, c, d]);
-    pass(&mut world, 5 * SECOND);
+    world.run_steps(5 * SECOND);
     let moves = decided(&world, partition).transition.as_ref();
     assert_eq!(moves.map(|moves| moves.stage), Some(Stage::Streamed));
     world.on_word = Box::new(|_| {});
-    world.steps(5 * SECOND, World::is_complete);
+    world.run_within(5 * SECOND, World::is_complete);
 }
 
 /// Rules 14 and 16: the dots of a settled incarnation count as seen, so no repair fetches them.
@@ -349,7 +345,7 @@ fn incarnation_is_not_settled_and_blocks_purges_while_a_replica_may_have_more_do
         let gone = decided(&world, partition).gone.first();
         assert_eq!(gone.map(|gone| &gone.stage), Some(&RetirementStage::Closed));
         world.on_word = Box::new(|_| {});
-        world.steps(20 * SECOND, World::at_rest);
+        world.run_within(20 * SECOND, World::at_rest);
     }
 }
 
@@ -362,15 +358,18 @@ fn purge_horizon_waits_for_a_replica_that_has_not_finished_its_cleanup() {
     let [a, b, c, d] = machines(&world, partition);
     let stage = |world: &World| Some(decided(world, partition).transition.as_ref()?.stage);
     plan(&mut world, partition, [b, c, d]);
-    world.steps(20 * SECOND, |world| stage(world) == Some(Stage::ReadNew));
+    world.run_within(20 * SECOND, |world| stage(world) == Some(Stage::ReadNew));
     world.write(a, "key", put());
     let record = world.found(a, "key").unwrap().record;
     let written = RecordHead::decode(&record).unwrap().version;
     // Drop the result of the cleanup, so that the move stays in its last stage.
-    let is_cleanup =
-        |one: &(usize, usize, Packet)| matches!(one.2, Packet::Came(Input::CleanedUp { .. }));
-    world.steps(20 * SECOND, |world| world.packets.iter().any(is_cleanup));
-    world.packets.retain(|packet| !is_cleanup(packet));
+    let is_cleanup = |one: &scripted::Packet<Packet>| {
+        matches!(one.message, Packet::Came(Input::CleanedUp { .. }))
+    };
+    world.run_within(20 * SECOND, |world| {
+        world.network.packets.iter().any(is_cleanup)
+    });
+    world.network.take_if(is_cleanup);
     for machine in &world.machines {
         machine.clock.advance(Duration::from_millis(100));
     }
@@ -378,7 +377,7 @@ fn purge_horizon_waits_for_a_replica_that_has_not_finished_its_cleanup() {
     for at in [c, d] {
         world.serve(at, "key", later.clone());
     }
-    pass(&mut world, 25 * SECOND);
+    world.run_steps(25 * SECOND);
     repair_now(&mut world, b, partition);
     let stable = next_purge(&mut world, b, partition);
     assert_eq!(stage(&world), Some(Stage::Cleanup));
@@ -418,23 +417,23 @@ fn leftover_data_is_kept_while_a_replica_is_down_or_rebuilding() {
         write(&world, a);
         world.words_lost = u32::MAX; // so nothing passes its fence
         plan(&mut world, partition, [b, c, d]);
-        world.steps(5 * SECOND, holds);
+        world.run_within(5 * SECOND, holds);
         match is_down {
             true => world.machines[b].up = None,
             false => rebuild(&mut world, b, vec![partition]),
         }
-        pass(&mut world, 15 * SECOND);
+        world.run_steps(15 * SECOND);
         let began = decided(&world, partition)
             .transition
             .as_ref()
             .unwrap()
             .began;
         must(&mut world, d, Command::Abort { partition, began });
-        pass(&mut world, 5 * SECOND);
+        world.run_steps(5 * SECOND);
         assert!(holds(&world), "is down: {is_down}");
         world.words_lost = 0;
         world.restart(b);
-        world.steps(20 * SECOND, |world| !holds(world));
+        world.run_within(20 * SECOND, |world| !holds(world));
     }
 }
 
@@ -457,7 +456,7 @@ fn handoff_node_1_hints_do_not_wait_for_a_dead_node_that_is_no_replica() {
         request: PeerRequest::Key(store).to_vec().into(),
     };
     world.machines[d].up = None;
-    pass(&mut world, 15 * SECOND);
+    world.run_steps(15 * SECOND);
     let holder = world.node(a);
     let ReplicaExecution::Pending(ticket, _) = holder
         .replica()
@@ -466,5 +465,5 @@ fn handoff_node_1_hints_do_not_wait_for_a_dead_node_that_is_no_replica() {
         panic!("it is kept")
     };
     holder.engine().wait_for(ticket).unwrap();
-    world.steps(5 * SECOND, |world| world.found(b, "key").is_some());
+    world.run_within(5 * SECOND, |world| world.found(b, "key").is_some());
 }

@@ -11,7 +11,7 @@ use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Hlc, Routing};
 
 use crate::builders::{get_request, increment_request, policy_with, put_payload, put_request};
-use crate::cluster_world::World;
+use crate::cluster_world::{Stepped, World};
 use crate::replicated::Call;
 use crate::world::{START, expiring_put, key_reply};
 
@@ -41,9 +41,9 @@ fn clocks_2_ttl_uses_the_time_of_the_majority() {
         for (machine, wall) in world.machines.iter().zip([others, wrong, others]) {
             machine.clock.set_wall(wall);
         }
-        (0..3000).for_each(|_| world.step());
+        world.run_steps(3000);
         world.restart(1);
-        world.steps(2000, |world| world.serves(1));
+        world.run_within(2000, |world| world.serves(1));
         let namespace = || world.node(1).namespace(DEFAULT_NAMESPACE).unwrap();
         let put = expiring_put("key", "value", 60);
         let stored = world.request(1, put_request(namespace(), put));
@@ -63,7 +63,7 @@ fn restart_two(world: &mut World, walls: [u64; 2]) {
         world.machines[at].clock.set_wall(wall);
         world.start(at, None);
     }
-    world.steps(4000, |world| world.serves(0) && world.serves(1));
+    world.run_until(|world| world.serves(0) && world.serves(1));
 }
 
 /// Writes a key with a TTL of one minute through the first node, and returns its expiry time.
@@ -123,7 +123,7 @@ fn majority_1_compaction_on_a_fast_sole_replica_keeps_a_live_value() {
     let mut world = World::of(24, 1);
     world.coordinators.insert(1);
     world.grow(2);
-    world.run_for(2);
+    world.run_seconds(2);
     let payload = put_payload("value".into(), Some(START + 60_000));
     world.write(0, "key", payload);
     let (clock, engine) = (&world.machines[0].clock, world.node(0).engine());
@@ -157,7 +157,7 @@ fn majority_1_fast_node_with_one_peer_counts_a_retried_increment_once() {
         let (_, first) = world.machines[0].up.as_ref().unwrap();
         let create = first.create_namespace("counts", &policy).unwrap();
         world.propose(0, create).unwrap().unwrap();
-        world.run_for(20);
+        world.run_seconds(20);
         let count = |world: &World| {
             let increment = increment_request(
                 world.node(0).namespace("counts").unwrap(),
@@ -195,7 +195,7 @@ fn clocks_3_store_created_hours_behind_follows_the_corrected_clock() {
     world.join(2, 0).unwrap();
     for wall in [START, START + 3 * HOUR_MS] {
         world.machines[2].clock.set_wall(wall);
-        (0..2000).for_each(|_| world.step());
+        world.run_steps(2000);
         assert_eq!(world.node(2).engine().now(), START, "as far as the others");
     }
 }
@@ -207,7 +207,7 @@ fn clocks_3_another_wrong_clock_does_not_confirm_a_jump() {
     world.machines[1].clock.set_wall(START + 9 * HOUR_MS);
     world.restart(1);
     world.machines[2].clock.set_wall(START + 3 * HOUR_MS);
-    (0..3000).for_each(|_| world.step());
+    world.run_steps(3000);
     assert_eq!(world.node(2).engine().now(), START);
 }
 
@@ -217,7 +217,7 @@ fn clocks_3_another_wrong_clock_does_not_confirm_a_jump() {
 #[ignore = "slow"]
 fn continuing_hints_do_not_delay_the_repair_of_a_gap() {
     let mut world = World::resting(24, 3);
-    (0..3000).for_each(|_| world.step());
+    world.run_steps(3000);
     world.write(0, "key", Payload::Delete);
     let (partition, _) = world
         .node(1)
@@ -241,13 +241,13 @@ fn starts_2_stale_disk_overtakes_a_boot_whose_clock_was_ahead() {
     let older = world.machines[2].disk.image(1);
     world.machines[2].clock.set_wall(START + HOUR_MS);
     world.restart(2);
-    (0..1000).for_each(|_| world.step());
+    world.run_steps(1000);
     world.machines[2].clock.set_wall(START);
     world.machines[2].disk = older;
     for _ in 0..2 {
         world.machines[2].stopped = None;
         world.restart(2);
-        (0..3000).for_each(|_| world.step());
+        world.run_steps(3000);
     }
     assert_eq!(world.machines[2].stopped, None);
     assert!(world.serves(2));

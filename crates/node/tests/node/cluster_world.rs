@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_env::{ManualClock, Random, SeededRandom};
@@ -18,6 +19,7 @@ use ringwood_node::{
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum;
+use ringwood_protocol::scripted::Network;
 use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_protocol::topology::{Command, Namespace, Outcome, Topology, View};
 use ringwood_types::{Hlc, NodeId, PartitionCount, PartitionId, Routing};
@@ -26,7 +28,7 @@ use crate::builders::mint_request;
 use crate::replicated::about_in;
 use crate::world::START;
 
-const STEP_MICROS: u64 = 5_000;
+pub(crate) use ringwood_protocol::scripted::Stepped;
 
 /// A process and its disk. Its index among the machines is its address.
 pub(crate) struct Machine {
@@ -55,7 +57,7 @@ pub(crate) struct World {
     pub(crate) random: SeededRandom,
     pub(crate) now: Time,
     pub(crate) machines: Vec<Machine>,
-    pub(crate) packets: Vec<(usize, usize, Packet)>,
+    pub(crate) network: Network<Packet>,
     /// The calls in flight, by number: the calling machine and its task. A joining node has no task.
     calls: BTreeMap<u64, (usize, Option<Resume>)>,
     last_call: u64,
@@ -109,7 +111,7 @@ impl World {
             random: SeededRandom::new(seed),
             now: Time::from_micros(1),
             machines: Vec::new(),
-            packets: Vec::new(),
+            network: Network::default(),
             calls: BTreeMap::new(),
             last_call: 0,
             decided: BTreeMap::new(),
@@ -198,10 +200,10 @@ impl World {
         let (id, start) = (NodeId::new(self.random.next_u64()), self.random.next_u64());
         for _ in 0..100 {
             let join = JoinRequest(site.to_new_node(id, start));
-            self.packets.push((at, through, Packet::Join(0, join)));
-            self.steps(2000, |world| world.joined.contains_key(&at));
+            self.network.send(at, through, Packet::Join(0, join));
+            self.run_within(2000, |world| world.joined.contains_key(&at));
             match self.joined.remove(&at).unwrap() {
-                JoinResponse::RetryLater => (0..50).for_each(|_| self.step()),
+                JoinResponse::RetryLater => self.run_steps(50),
                 JoinResponse::Redirect(_, address) => through = machine_at(&address),
                 JoinResponse::Accepted(welcome) => {
                     self.start(at, Some(ClusterParams::of(*welcome, start)));
@@ -238,12 +240,12 @@ impl World {
             Step::Call(to, request, resume) => match (self.address(at, to), request) {
                 (Some(to), Request::Propose(propose)) => {
                     let packet = Packet::Propose(me, self.begin_call(at, Some(resume)), propose);
-                    self.packets.push((at, to, packet));
+                    self.network.send(at, to, packet);
                     return None;
                 }
                 (Some(to), Request::Join(join)) => {
                     let packet = Packet::Join(self.begin_call(at, Some(resume)), join);
-                    self.packets.push((at, to, packet));
+                    self.network.send(at, to, packet);
                     return None;
                 }
                 (_, request) => resume(self.respond(at, to, request)),
@@ -286,7 +288,7 @@ impl World {
                 let taken = node.hints().receive(node.now(), &hints);
                 if let Some(input) = Input::after_hints(&hints, &taken) {
                     let peer = self.machine(to);
-                    self.packets.push((peer, peer, Packet::Came(input)));
+                    self.network.send(peer, peer, Packet::Came(input));
                 }
                 Some(Response::Hints(taken))
             }
@@ -307,30 +309,6 @@ impl World {
             .filter_map(|machine| machine.up.as_ref());
         up.find(|(_, cluster)| cluster.id() == id)
             .map(|(node, _)| node)
-    }
-
-    pub(crate) fn step(&mut self) {
-        self.now = Time::from_micros(self.now.micros() + STEP_MICROS);
-        for (from, to, packet) in std::mem::take(&mut self.packets) {
-            self.deliver(from, to, packet);
-        }
-        for at in 0..self.machines.len() {
-            let now = self.now;
-            let Some((node, cluster)) = &self.machines[at].up else {
-                continue;
-            };
-            while let Some(job) = node.engine().next_job() {
-                node.engine().run(job).unwrap();
-            }
-            let due = cluster.next_deadline().is_some_and(|due| due <= now);
-            for (number, ticket) in std::mem::take(&mut self.machines[at].writing) {
-                let result = ticket.wait().map(drop);
-                self.handle(at, Input::Written { number, result });
-            }
-            if due {
-                self.handle(at, Input::Wake);
-            }
-        }
     }
 
     pub(crate) fn deliver(&mut self, from: usize, to: usize, packet: Packet) {
@@ -369,22 +347,12 @@ impl World {
     fn reply(&mut self, at: usize, number: u64, response: Option<Response>) {
         let (caller, _) = self.calls[&number];
         let packet = Packet::Response(number, response);
-        self.packets.push((at, caller, packet));
-    }
-
-    pub(crate) fn steps(&mut self, most: usize, done: impl Fn(&Self) -> bool) {
-        for _ in 0..most {
-            if done(self) {
-                return;
-            }
-            self.step();
-        }
-        panic!("it never comes to be");
+        self.network.send(at, caller, packet);
     }
 
     /// Lets a number of simulated seconds pass.
-    pub(crate) fn run_for(&mut self, seconds: u64) {
-        (0..seconds * 1_000_000 / STEP_MICROS).for_each(|_| self.step());
+    pub(crate) fn run_seconds(&mut self, seconds: u64) {
+        self.run_for(Duration::from_secs(seconds));
     }
 
     pub(crate) fn topology(&self, at: usize) -> Option<&Topology> {
@@ -397,21 +365,21 @@ impl World {
 
     pub(crate) fn propose(&mut self, at: usize, command: Command) -> Option<Outcome> {
         let tag = self.random.next_u64();
-        let until = self.now.after(std::time::Duration::from_secs(5));
+        let until = self.now.after(Duration::from_secs(5));
         let propose = Input::Propose {
             tag,
             command,
             until,
         };
         self.handle(at, propose);
-        self.steps(2000, |world| world.decided.contains_key(&tag));
+        self.run_within(2000, |world| world.decided.contains_key(&tag));
         self.decided[&tag]
     }
 
     /// Creates a cluster of `count` nodes that know each other and have chosen their voters.
     pub(crate) fn of(seed: u64, count: usize) -> Self {
         let mut world = Self::new(seed);
-        world.steps(1000, |world| world.node_count(0) == 1);
+        world.run_within(1000, |world| world.node_count(0) == 1);
         world.grow(count);
         world
     }
@@ -420,7 +388,7 @@ impl World {
     #[track_caller]
     pub(crate) fn complete(seed: u64, count: usize) -> Self {
         let mut world = Self::of(seed, count);
-        world.steps(4000, Self::is_complete);
+        world.run_until(Self::is_complete);
         world
     }
 
@@ -432,7 +400,7 @@ impl World {
     #[track_caller]
     pub(crate) fn resting(seed: u64, count: usize) -> Self {
         let mut world = Self::of(seed, count);
-        world.steps(8000, Self::at_rest);
+        world.run_within(8000, Self::at_rest);
         world
     }
 
@@ -444,7 +412,7 @@ impl World {
         }
         // Wait for the number of voters that the cluster chooses: one, in a cluster of two.
         let wanted = if count < 3 { 1 } else { 3 };
-        self.steps(4000, |world| {
+        self.run_until(|world| {
             (0..count).all(|at| {
                 let (_, cluster) = world.machines[at].up.as_ref().unwrap();
                 let voters = cluster.status().members.voters().len();
@@ -539,6 +507,35 @@ impl World {
     }
 }
 
+impl Stepped for World {
+    const STEP: Duration = Duration::from_millis(5);
+    const STEPS_MAX: usize = 4000;
+
+    fn step(&mut self) {
+        self.now = self.now.after(Self::STEP);
+        for packet in self.network.arrivals(self.now) {
+            self.deliver(packet.from, packet.to, packet.message);
+        }
+        for at in 0..self.machines.len() {
+            let now = self.now;
+            let Some((node, cluster)) = &self.machines[at].up else {
+                continue;
+            };
+            while let Some(job) = node.engine().next_job() {
+                node.engine().run(job).unwrap();
+            }
+            let due = cluster.next_deadline().is_some_and(|due| due <= now);
+            for (number, ticket) in std::mem::take(&mut self.machines[at].writing) {
+                let result = ticket.wait().map(drop);
+                self.handle(at, Input::Written { number, result });
+            }
+            if due {
+                self.handle(at, Input::Wake);
+            }
+        }
+    }
+}
+
 /// The environment of the control plane on the machine `at`.
 struct MachineHost<'a> {
     world: &'a mut World,
@@ -548,7 +545,7 @@ struct MachineHost<'a> {
 impl MachineHost<'_> {
     fn report(&mut self, input: Input) {
         let packet = Packet::Came(input);
-        self.world.packets.push((self.at, self.at, packet));
+        self.world.network.send(self.at, self.at, packet);
     }
 }
 
@@ -589,7 +586,7 @@ impl Host for MachineHost<'_> {
     fn send(&mut self, to: NodeId, message: ClusterMessage) {
         if let Some(to) = self.world.address(self.at, to) {
             let packet = Packet::Tell(self.world.id(self.at), message);
-            self.world.packets.push((self.at, to, packet));
+            self.world.network.send(self.at, to, packet);
         }
     }
 

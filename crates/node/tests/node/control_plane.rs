@@ -22,7 +22,7 @@ use ringwood_types::{Hlc, NodeId, RecordHead, Routing};
 
 use self::stale_disks::write_at_both;
 use crate::builders::{mint_request, put_payload, store_request};
-use crate::cluster_world::{Packet, World, site};
+use crate::cluster_world::{Packet, Stepped, World, site};
 use crate::world::START;
 
 #[test]
@@ -52,9 +52,9 @@ fn returning_node_is_repaired_and_tombstones_are_purged() {
     world.write(1, "missed", put());
     world.write(0, "goes", Payload::Delete);
     world.restart(2);
-    world.steps(2000, |world| world.serves(2));
+    world.run_within(2000, |world| world.serves(2));
     let has = |world: &World, key, of| world.found(2, key) == world.found(of, key);
-    world.steps(4000, |world| {
+    world.run_until(|world| {
         // The tombstone may have been purged already, if all replicas have reported their status.
         let goes = world.found(2, "goes");
         let is_gone =
@@ -63,7 +63,7 @@ fn returning_node_is_repaired_and_tombstones_are_purged() {
     });
     assert!(world.found(2, "missed").is_some() && world.found(2, "stays").is_some());
     // The tombstone stays for as long as a replica may lack it.
-    world.steps(400_000, |world| {
+    world.run_within(400_000, |world| {
         (0..3).all(|at| world.found(at, "goes").is_none())
     });
     assert!(world.found(2, "missed").is_some());
@@ -74,9 +74,9 @@ fn returning_node_is_repaired_and_tombstones_are_purged() {
 fn repairs_continue_when_status_responses_are_lost() {
     let mut world = World::complete(9, 3);
     world.restart(2);
-    world.steps(2000, |world| world.serves(2));
+    world.run_within(2000, |world| world.serves(2));
     world.words_lost = 100;
-    world.steps(20_000, |world| {
+    world.run_within(20_000, |world| {
         let (_, cluster) = world.machines[2].up.as_ref().unwrap();
         cluster.repair_age(world.now).is_some()
     });
@@ -97,7 +97,7 @@ fn cluster_1_any_member_can_commit_commands() {
         let again = world.propose(at, command).unwrap();
         assert!(matches!(again, Err(Refused::NamespaceExists { .. })));
     }
-    world.steps(1000, |world| {
+    world.run_within(1000, |world| {
         world.machines.iter().all(|machine| {
             let (node, _) = machine.up.as_ref().unwrap();
             ["a", "b", "c"]
@@ -120,7 +120,7 @@ fn node_without_a_topology_does_not_report_a_namespace_as_missing() {
         node.namespace_admin().list(10, None),
         Err(NodeError::NoView)
     ));
-    world.steps(4000, |world| world.serves(2));
+    world.run_until(|world| world.serves(2));
     let (node, _) = world.machines[2].up.as_ref().unwrap();
     let found = node.namespace("made meanwhile").map(drop);
     assert!(matches!(found, Err(NodeError::NoSuchNamespace { .. })));
@@ -139,7 +139,7 @@ fn cluster_3_lost_disk_is_replaced_but_a_running_node_is_not() {
     world.machines[2].disk = FaultyDisk::new(99);
     world.join(2, 0).unwrap();
     assert_eq!(world.id(2), old);
-    world.steps(2000, |world| world.node_count(2) == 3);
+    world.run_within(2000, |world| world.node_count(2) == 3);
     let state = |world: &World| world.topology(0).unwrap().node(old).unwrap().state;
     assert_eq!(state(&world), NodeState::Joined);
 }
@@ -150,8 +150,8 @@ fn cluster_3_lost_disk_is_replaced_but_a_running_node_is_not() {
 fn cluster_3_delayed_join_request_stops_no_node() {
     let mut world = World::of(7, 3);
     let join = JoinRequest(site(2).to_new_node(world.id(2), 99));
-    world.packets.push((2, 0, Packet::Join(0, join)));
-    (0..3000).for_each(|_| world.step());
+    world.network.send(2, 0, Packet::Join(0, join));
+    world.run_steps(3000);
     assert!((0..3).all(|at| world.serves(at)));
     assert!(
         world
@@ -176,15 +176,13 @@ fn permanently_failed_node_is_not_treated_as_stale() {
         by_operator,
     };
     world.propose(0, failed).unwrap().unwrap();
-    world.steps(40_000, |world| {
+    world.run_within(40_000, |world| {
         let mut partitions = world.topology(0).unwrap().partitions().iter();
         partitions.all(|one| one.replica(me).is_none()) && world.at_rest()
     });
     let start = world.topology(0).unwrap().node(me).unwrap().start;
     world.start(2, None);
-    world.steps(4000, |world| {
-        world.topology(0).unwrap().node(me).unwrap().start != start
-    });
+    world.run_until(|world| world.topology(0).unwrap().node(me).unwrap().start != start);
     assert_eq!(guest(&world), before, "its disk has lost nothing");
 }
 
@@ -227,13 +225,13 @@ fn moves_without_faults_lose_no_data() {
             .propose(0, Command::ApplyPlan { based_on, wanted })
             .unwrap()
             .unwrap();
-        world.steps(8000, |world| {
+        world.run_within(8000, |world| {
             let one = at(world);
             one.transition.is_none() && nodes.iter().all(|&node| one.replica(node).is_some())
         });
     };
     plan(&mut world, [b, c, d]);
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         let settled = |one: &ringwood_protocol::topology::RetiredIncarnation| {
             matches!(
                 one.stage,
@@ -243,9 +241,9 @@ fn moves_without_faults_lose_no_data() {
         at(world).gone.iter().any(settled)
     });
     plan(&mut world, [a, c, d]);
-    world.steps(20_000, World::at_rest);
+    world.run_within(20_000, World::at_rest);
     plan(&mut world, [a, b, c]);
-    world.steps(20_000, World::at_rest);
+    world.run_within(20_000, World::at_rest);
     for node in [a, b, c] {
         assert!(world.found(world.machine(node), "key").is_some());
     }
@@ -255,13 +253,13 @@ fn moves_without_faults_lose_no_data() {
 #[ignore = "slow"]
 fn replicas_with_equal_seen_clocks_stream_no_chunks() {
     let mut world = World::of(31, 3);
-    world.steps(8000, World::is_complete);
+    world.run_within(8000, World::is_complete);
     let written = write_at_both(&world, 0, 1);
     world.pages = 0;
     for at in 0..3 {
         world.restart(at);
     }
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         let mut all = world.machines.iter().flat_map(|one| &one.up);
         all.all(|(_, cluster)| cluster.repair_age(world.now).is_some())
     });
@@ -276,14 +274,14 @@ fn replicas_with_equal_seen_clocks_stream_no_chunks() {
 fn data_of_a_cancelled_move_is_cleaned_up_across_a_restart() {
     for restarts in [false, true] {
         let mut world = World::of(32, 4);
-        world.steps(8000, World::is_complete);
+        world.run_within(8000, World::is_complete);
         let topology = world.topology(0).unwrap();
         let partition = topology.ring().partition(b"key", Routing::WholeKey);
         let mut nodes = topology.partition(partition).unwrap().intended();
         let (from, based_on) = (world.machine(nodes[0]), topology.layout());
         let to = (0..4).find(|&at| !nodes.contains(&world.id(at))).unwrap();
         nodes[0] = world.id(to);
-        (0..100).for_each(|_| world.step());
+        world.run_steps(100);
         world.write(from, "key", put());
         // This keeps the move from passing its fence.
         world.words_lost = u32::MAX;
@@ -307,7 +305,7 @@ fn data_of_a_cancelled_move_is_cleaned_up_across_a_restart() {
             all.seek_to_first().unwrap();
             all.valid()
         };
-        world.steps(2000, holds);
+        world.run_within(2000, holds);
         world
             .propose(to, Command::Cancel { from: None })
             .unwrap()
@@ -316,14 +314,14 @@ fn data_of_a_cancelled_move_is_cleaned_up_across_a_restart() {
         if restarts {
             world.machines[from].up = None;
             world.restart(to);
-            (0..4000).for_each(|_| world.step());
+            world.run_steps(4000);
             assert!(
                 world.serves(to) && holds(&world),
                 "it may be needed while a replica is away"
             );
             world.restart(from);
         }
-        world.steps(4000, |world| !holds(world) && world.serves(from));
+        world.run_until(|world| !holds(world) && world.serves(from));
         assert!(world.found(from, "key").is_some());
     }
 }
@@ -350,10 +348,10 @@ fn no_node_is_marked_failed_after_an_hour_without_a_voter_majority() {
     world.write(0, "key", put());
     world.restart(1);
     world.restart(2);
-    world.steps(20_000, |world| {
+    world.run_within(20_000, |world| {
         world.serves(1) && world.serves(2) && world.at_rest()
     });
-    world.steps(20_000, |world| {
+    world.run_within(20_000, |world| {
         (1..3).all(|at| world.found(at, "key").is_some())
     });
     assert!(
@@ -370,10 +368,10 @@ fn no_node_is_marked_failed_after_an_hour_without_a_voter_majority() {
 #[ignore = "slow"]
 fn tombstone_is_kept_while_a_read_may_miss_it() {
     let mut world = World::of(23, 3);
-    world.steps(8000, World::is_complete);
+    world.run_within(8000, World::is_complete);
     // From here on all three replicas respond.
     let complete = world.now;
-    world.steps(60_000, |world| !world.purges.is_empty());
+    world.run_within(60_000, |world| !world.purges.is_empty());
     let waited = world.now.since(complete);
     assert!(waited.as_secs() >= 20, "{waited:?}");
 }
@@ -383,16 +381,16 @@ fn tombstone_is_kept_while_a_read_may_miss_it() {
 #[ignore = "slow"]
 fn node_with_a_clock_ahead_assigns_no_versions() {
     let mut world = World::of(24, 3);
-    world.steps(8000, World::is_complete);
+    world.run_within(8000, World::is_complete);
     let epoch = |world: &World, at| world.topology(at).unwrap().epoch();
-    world.steps(100, |world| epoch(world, 1) == epoch(world, 0));
+    world.run_within(100, |world| epoch(world, 1) == epoch(world, 0));
     let mint = || mint_request(put(), Hlc::from_bits(u64::MAX));
     let minted = |world: &World, at| matches!(world.serve(at, "key", mint()), PeerReply::Minted(_));
     let lead = |world: &World| world.machines[1].up.as_ref().unwrap().0.clock_lead();
     assert!(minted(&world, 1) && lead(&world) == Duration::ZERO);
     world.machines[1].clock.set_wall(START + 3_000_000);
     // This is long before the node samples its peers again.
-    world.steps(30, |world| lead(world) >= Duration::from_secs(2000));
+    world.run_within(30, |world| lead(world) >= Duration::from_secs(2000));
     let refused = world.serve(1, "key", mint());
     let beyond = quorum::Failure::AboveLimit(Hlc::from_bits(u64::MAX));
     assert_eq!(refused, PeerReply::Failed(beyond));
@@ -400,12 +398,12 @@ fn node_with_a_clock_ahead_assigns_no_versions() {
 
     // The same holds right after a start, when the node may not know its skew yet.
     world.restart(1);
-    world.steps(2000, |world| world.serves(1));
+    world.run_within(2000, |world| world.serves(1));
     assert!(!minted(&world, 1));
     for at in [0, 2] {
         world.machines[at].clock.set_wall(START + 3_000_000);
     }
-    world.steps(4000, |world| minted(world, 1));
+    world.run_until(|world| minted(world, 1));
 }
 
 /// A permanently failed node reports no status, neither of its replicas nor of moves in progress.
@@ -420,14 +418,14 @@ fn no_move_waits_for_a_dead_node() {
             let (node, fewer) = (ids[at], false);
             let leave = Command::Leave { node, fewer };
             world.propose(0, leave).unwrap().unwrap();
-            (0..400).for_each(|_| world.step());
+            world.run_steps(400);
         }
         let (node, by_operator, fewer) = (ids[2], true, true);
         let failed = Command::MarkPermanentlyFailed { node, by_operator };
         world.propose(0, failed).unwrap().unwrap();
         let remove = Command::Remove { node, fewer };
         world.propose(0, remove).unwrap().unwrap();
-        world.steps(20_000, |world| {
+        world.run_within(20_000, |world| {
             let topology = world.topology(0).unwrap();
             let mut partitions = topology.partitions().iter();
             topology.node(ids[2]).unwrap().state == NodeState::Removed
@@ -461,9 +459,9 @@ fn standalone_directory_becomes_the_first_node_of_a_cluster() {
         machine.clock.set_wall(1_798_200_000_000); // the day after it was made
     }
     world.restart(0);
-    world.steps(1000, |world| world.serves(0));
+    world.run_within(1000, |world| world.serves(0));
     world.join(second, 0).unwrap();
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         let partitions = world
             .topology(second)
             .map(|known| known.partitions().iter());

@@ -9,7 +9,7 @@ use ringwood_protocol::topology::{Command, TargetPlacement};
 use ringwood_types::Hlc;
 
 use crate::builders::{mint_request, put_payload};
-use crate::cluster_world::World;
+use crate::cluster_world::{Stepped, World};
 
 const VALUE_LEN: usize = 256 << 10;
 /// The time that each step of these tests takes, and the part of it that `World::step` adds.

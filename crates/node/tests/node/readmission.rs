@@ -6,7 +6,7 @@ use ringwood_protocol::topology::{Command, TargetPlacement};
 use ringwood_types::Routing;
 
 use crate::builders::store_request;
-use crate::cluster_world::{Packet, World, site};
+use crate::cluster_world::{Packet, Stepped, World, site};
 use crate::control_plane::put;
 use crate::world::START;
 
@@ -47,7 +47,7 @@ fn cluster_2_disk_that_lacks_entire_partitions_is_stale() {
     let based_on = world.topology(0).unwrap().layout();
     let plan = Command::ApplyPlan { based_on, wanted };
     world.propose(0, plan).unwrap().unwrap();
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         let (nodes, is_over) = replicas(world);
         is_over && nodes.contains(&new)
     });
@@ -55,7 +55,7 @@ fn cluster_2_disk_that_lacks_entire_partitions_is_stale() {
     let written = world.found(new, "key").unwrap();
     store_at(&world, "key", &written, &before[1..2]);
     put_back(&mut world, new, copy);
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         match world.asked_by(before[1], new, "key", ReplicaRequest::Read) {
             PeerReply::Found(found) => assert_eq!(found.as_ref(), Some(&written)),
             PeerReply::Failed(_) => return false,
@@ -77,11 +77,11 @@ fn cluster_2_disk_that_lacks_purged_deletes_is_stale() {
     world.write(0, "key", Payload::Delete);
     let deleted = world.found(0, "key").unwrap();
     store_at(&world, "key", &deleted, &[1, 2]);
-    world.steps(400_000, |world| {
+    world.run_within(400_000, |world| {
         (0..3).all(|at| world.found(at, "key").is_none())
     });
     put_back(&mut world, 2, copy);
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         match world.asked_by(0, 2, "key", ReplicaRequest::Read) {
             PeerReply::Found(found) => assert_eq!(found, None, "it is back"),
             PeerReply::Failed(_) => return false,
@@ -106,11 +106,11 @@ fn cluster_3_delayed_join_request_does_not_readmit_a_node_that_is_down() {
         let start = if is_of_last_start { before.0 } else { 99 };
         world.machines[2].up = None;
         let join = JoinRequest(site(2).to_new_node(me, start));
-        world.packets.push((2, 0, Packet::Join(0, join)));
-        (0..1000).for_each(|_| world.step());
+        world.network.send(2, 0, Packet::Join(0, join));
+        world.run_steps(1000);
         assert_eq!(known(&world), before);
         world.start(2, None);
-        world.steps(4000, |world| world.serves(2));
+        world.run_until(|world| world.serves(2));
         assert_eq!(known(&world).1, before.1, "its disk has lost nothing");
     }
 }
@@ -128,9 +128,9 @@ fn disk_that_lacks_committed_entries_receives_them_again() {
     let name = "later".into();
     let command = Command::CreateNamespace { name, policy };
     world.propose(0, command).unwrap().unwrap();
-    (0..100).for_each(|_| world.step());
+    world.run_steps(100);
     put_back(&mut world, other, copy);
-    world.steps(2000, |world| {
+    world.run_within(2000, |world| {
         let node = &world.machines[other].up.as_ref().unwrap().0;
         world.serves(other) && node.namespace("later").is_ok()
     });
@@ -144,13 +144,13 @@ fn boot_with_an_empty_disk_has_a_higher_generation_than_all_earlier_ones() {
     let mut world = World::resting(29, 3);
     world.machines[2].clock.set_wall(START + 3_000_000);
     world.restart(2);
-    world.steps(4000, |world| world.serves(2));
-    (0..400).for_each(|_| world.step());
+    world.run_until(|world| world.serves(2));
+    world.run_steps(400);
     world.machines[2].up = None;
     world.machines[2].disk = FaultyDisk::new(3);
     world.machines[2].clock.set_wall(START);
     world.join(2, 0).unwrap();
-    world.steps(8000, |world| world.serves(2));
-    (0..400).for_each(|_| world.step());
+    world.run_within(8000, |world| world.serves(2));
+    world.run_steps(400);
     assert_eq!(world.machines[2].stopped, None);
 }

@@ -3,7 +3,7 @@
 use ringwood_protocol::topology::{Command, NodeState};
 use ringwood_types::NodeId;
 
-use crate::cluster_world::World;
+use crate::cluster_world::{Stepped, World};
 use crate::control_plane::put;
 
 /// Twenty seconds, which is less than the down threshold and the timeout of a streaming source.
@@ -29,10 +29,10 @@ fn replacement_of_a_node_that_has_just_died_ends_soon() {
     world.machines[2].up = None;
     let replace = Command::Replace { old, new };
     world.propose(0, replace).unwrap().unwrap();
-    world.steps(SOON, |world| {
+    world.run_within(SOON, |world| {
         state(world, old) == NodeState::Removed && world.is_complete()
     });
-    (0..20).for_each(|_| world.step());
+    world.run_steps(20);
     assert!(world.found(3, "key").is_some());
 }
 
@@ -43,12 +43,12 @@ fn replacement_does_not_wait_for_a_dead_coordinator() {
     let coordinator = world.add_machine();
     world.coordinators.insert(coordinator);
     world.join(coordinator, 0).unwrap();
-    world.steps(SOON, |world| world.serves(coordinator));
+    world.run_within(SOON, |world| world.serves(coordinator));
     let (old, new) = (world.id(2), world.id(3));
     (world.machines[2].up, world.machines[coordinator].up) = (None, None);
     let replace = Command::Replace { old, new };
     world.propose(0, replace).unwrap().unwrap();
-    world.steps(SOON, |world| state(world, old) == NodeState::Removed);
+    world.run_within(SOON, |world| state(world, old) == NodeState::Removed);
 }
 
 /// With a second replica down, the old node's copy is needed to fill the new one.
@@ -61,10 +61,10 @@ fn topology_21_unresponsive_leaving_node_stays_while_its_copy_is_needed() {
     let replace = Command::Replace { old, new };
     world.propose(0, replace).unwrap().unwrap();
     // The vote moves to the new node, so that the metadata group outlasts the second failure.
-    (0..200).for_each(|_| world.step());
+    world.run_steps(200);
     world.machines[1].up = None;
-    (0..SOON).for_each(|_| world.step());
+    world.run_steps(SOON);
     assert_eq!(state(&world, old), NodeState::Leaving);
     world.start(1, None);
-    world.steps(4 * SOON, |world| state(world, old) == NodeState::Removed);
+    world.run_within(4 * SOON, |world| state(world, old) == NodeState::Removed);
 }

@@ -6,7 +6,7 @@ use ringwood_node::{
 };
 use ringwood_protocol::topology::{Command, Generation, Role, Token, TokenRefusal, TokenScope};
 
-use crate::cluster_world;
+use crate::cluster_world::{self, Stepped};
 use crate::world::{START, World};
 
 /// Returns a token whose secret is its name.
@@ -98,7 +98,7 @@ fn tokens_3_tokens_follow_a_node_into_a_cluster_and_a_revoked_one_never_returns(
     }
     drop(standalone);
     world.start(0, None);
-    world.steps(1000, |world| world.serves(0));
+    world.run_within(1000, |world| world.serves(0));
     world.grow(3);
     assert!((0..3).all(|at| accepted_at(&world, at).unwrap() == "a b"));
     let (member, _) = world.machines[0].up.as_ref().unwrap();
@@ -112,7 +112,7 @@ fn tokens_3_tokens_follow_a_node_into_a_cluster_and_a_revoked_one_never_returns(
     let revoke = Command::RevokeToken { name: "a".into() };
     world.propose(1, revoke).unwrap().unwrap();
     world.restart(2);
-    world.steps(4000, |world| accepted_at(world, 2).is_some());
+    world.run_until(|world| accepted_at(world, 2).is_some());
     assert!((0..3).all(|at| accepted_at(&world, at).unwrap() == "b"));
 
     // Quorum recovery on the node that was standalone does not bring back its local records.
@@ -121,7 +121,7 @@ fn tokens_3_tokens_follow_a_node_into_a_cluster_and_a_revoked_one_never_returns(
     assert_eq!(survivor.token_count(), 1);
     survivor.force_new_cluster().unwrap();
     world.start(0, None);
-    world.steps(4000, |world| accepted_at(world, 0).is_some());
+    world.run_until(|world| accepted_at(world, 0).is_some());
     assert_eq!(accepted_at(&world, 0).unwrap(), "b");
 }
 

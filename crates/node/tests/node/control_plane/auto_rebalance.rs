@@ -3,20 +3,20 @@
 use ringwood_protocol::streaming::Failure;
 use ringwood_protocol::topology::{AutoRebalance, Command, Plan};
 
-use crate::cluster_world::World;
+use crate::cluster_world::{Stepped, World};
 
 /// Returns a balanced cluster of three nodes with eight partitions.
 fn balanced_cluster() -> World {
     let mut world = World::with_partitions(1, 8);
     world.grow(3);
-    world.steps(4000, |world| state(world, 0) == AutoRebalance::Idle);
+    world.run_until(|world| state(world, 0) == AutoRebalance::Idle);
     world
 }
 
 fn join(world: &mut World) -> usize {
     let at = world.add_machine();
     world.join(at, 0).unwrap();
-    world.steps(4000, |world| world.serves(at));
+    world.run_until(|world| world.serves(at));
     at
 }
 
@@ -38,11 +38,11 @@ fn nodes_that_join_together_share_one_plan() {
     let mut joined = Vec::new();
     for _ in 0..3 {
         joined.push(join(&mut world));
-        world.run_for(5);
+        world.run_seconds(5);
         assert!(joined.iter().all(|&at| share(&world, at) == 0));
     }
-    world.steps(4000, |world| joined.iter().all(|&at| share(world, at) == 4));
-    world.steps(4000, |world| {
+    world.run_until(|world| joined.iter().all(|&at| share(world, at) == 4));
+    world.run_until(|world| {
         let mut partitions = world.topology(0).unwrap().partitions().iter();
         partitions.all(|one| one.wanted.is_empty())
     });
@@ -59,11 +59,11 @@ fn invariant_20_rebalance_waits_while_a_node_is_down_and_survives_its_leader() {
     let first_leader = leader(&world).unwrap();
     let lost = world.machine(first_leader);
     world.machines[lost].up = None;
-    world.run_for(25);
+    world.run_seconds(25);
     assert!(leader(&world).is_some_and(|node| node != first_leader));
     assert_eq!(share(&world, new), 0);
     world.restart(lost);
-    world.steps(6000, |world| share(world, new) == 6);
+    world.run_within(6000, |world| share(world, new) == 6);
 }
 
 #[test]
@@ -73,10 +73,10 @@ fn cancelled_rebalance_stays_cancelled() {
     let new = join(&mut world);
     // No chunk arrives, so the moves can still be cancelled.
     world.on_page = Box::new(|_, _, _| Some(Err(Failure::Unreachable)));
-    world.steps(4000, |world| share(world, new) == 6);
+    world.run_until(|world| share(world, new) == 6);
     let cancel = Command::Cancel { from: None };
     world.propose(new, cancel).unwrap().unwrap();
-    world.run_for(15);
+    world.run_seconds(15);
     assert_eq!(share(&world, new), 0);
 }
 
@@ -87,8 +87,8 @@ fn nothing_moves_until_the_setting_is_switched_on() {
     let set = |enabled| Command::SetAutoRebalance { enabled };
     world.propose(0, set(false)).unwrap().unwrap();
     let new = join(&mut world);
-    world.run_for(15);
+    world.run_seconds(15);
     assert_eq!(share(&world, new), 0);
     world.propose(0, set(true)).unwrap().unwrap();
-    world.steps(4000, |world| share(world, new) == 6);
+    world.run_until(|world| share(world, new) == 6);
 }

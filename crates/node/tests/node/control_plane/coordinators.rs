@@ -4,7 +4,7 @@ use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{Cluster, JoinResponse, Node, OpenError, StopReason};
 use ringwood_protocol::topology::{AutoRebalance, Command, NodeRole, Refused};
 
-use crate::cluster_world::World;
+use crate::cluster_world::{Stepped, World};
 
 /// Returns a cluster with one data node, and coordinators on machines 1 and 2.
 fn cluster() -> World {
@@ -13,7 +13,7 @@ fn cluster() -> World {
         let at = world.add_machine();
         world.coordinators.insert(at);
         world.join(at, 0).unwrap();
-        world.steps(4000, |world| world.serves(at));
+        world.run_until(|world| world.serves(at));
     }
     world
 }
@@ -23,7 +23,7 @@ fn coordinator_gets_no_partitions_and_no_vote_and_can_leave() {
     let mut world = cluster();
     let second = world.add_machine();
     world.join(second, 1).unwrap();
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         world.topology(0).unwrap().auto_rebalance() == AutoRebalance::Idle
     });
     let (node, cluster) = world.machines[1].up.as_ref().unwrap();
@@ -35,7 +35,7 @@ fn coordinator_gets_no_partitions_and_no_vote_and_can_leave() {
     let (node, fewer) = (world.id(1), false);
     let leave = Command::Leave { node, fewer };
     world.propose(0, leave).unwrap().unwrap();
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         world.machines[1].stopped == Some(StopReason::Removed)
     });
 }
@@ -49,14 +49,14 @@ fn restart_with_another_role_stops_the_node_and_changes_nothing() {
             world.coordinators.insert(at);
         }
         world.restart(at);
-        world.steps(4000, |world| world.machines[at].stopped.is_some());
+        world.run_until(|world| world.machines[at].stopped.is_some());
         let stopped = world.machines[at].stopped.take();
         assert_eq!(stopped, Some(StopReason::RoleChanged { joined_as }));
         assert!(!world.serves(at));
 
         world.coordinators = roles;
         world.restart(at);
-        world.steps(4000, |world| world.serves(at));
+        world.run_until(|world| world.serves(at));
     }
 }
 
@@ -67,7 +67,7 @@ fn empty_disk_with_another_role_does_not_take_over_a_member() {
         let at = world.add_machine();
         world.coordinators.extend(is_coordinator.then_some(at));
         world.join(at, 0).unwrap();
-        world.steps(4000, |world| world.serves(at));
+        world.run_until(|world| world.serves(at));
         let node = world.id(at);
         let record = |world: &World| world.topology(0).unwrap().node(node).cloned();
         let before = record(&world);

@@ -4,7 +4,7 @@ use ringwood_node::StopReason;
 use ringwood_protocol::topology::{Command, NodeState, TargetPlacement};
 use ringwood_types::NodeId;
 
-use crate::cluster_world::World;
+use crate::cluster_world::{Stepped, World};
 
 #[test]
 fn removed_node_learns_of_its_removal() {
@@ -22,13 +22,13 @@ fn removed_node_learns_of_its_removal() {
         fewer: true,
     };
     world.propose(1, remove).unwrap().unwrap();
-    world.steps(4000, |world| {
+    world.run_until(|world| {
         let node = world.topology(0).unwrap().node(gone).unwrap();
         node.state == NodeState::Removed
     });
     world.start(3, None);
     // Even without contact from its peers, the node finds out when its registration is refused.
-    world.steps(4000, |world| world.machines[3].stopped.is_some());
+    world.run_until(|world| world.machines[3].stopped.is_some());
     assert_eq!(world.machines[3].stopped, Some(StopReason::Removed));
 }
 
@@ -36,11 +36,11 @@ fn removed_node_learns_of_its_removal() {
 #[ignore = "slow"]
 fn node_that_has_left_learns_of_it_while_running() {
     let mut world = World::of(7, 4);
-    world.steps(8000, World::is_complete);
+    world.run_within(8000, World::is_complete);
     let node = world.id(3);
     let leave = Command::Leave { node, fewer: false };
     world.propose(0, leave).unwrap().unwrap();
-    world.steps(20_000, |world| world.machines[3].stopped.is_some());
+    world.run_within(20_000, |world| world.machines[3].stopped.is_some());
     assert_eq!(world.machines[3].stopped, Some(StopReason::Removed));
 }
 
@@ -53,7 +53,7 @@ fn metadata_group_survives_a_leave_right_after_a_crash() {
         world.machines[dead].up = None;
         let leave = Command::Leave { node, fewer: true };
         world.propose(0, leave).unwrap().unwrap();
-        (0..3000).for_each(|_| world.step());
+        world.run_steps(3000);
         let given_up = Command::MarkPermanentlyFailed {
             node: failed,
             by_operator: true,
@@ -66,7 +66,7 @@ fn metadata_group_survives_a_leave_right_after_a_crash() {
             fewer: true,
         };
         world.propose(stays, remove).unwrap().unwrap();
-        world.steps(20_000, |world| world.machines[leaves].stopped.is_some());
+        world.run_within(20_000, |world| world.machines[leaves].stopped.is_some());
     }
 }
 
@@ -80,7 +80,7 @@ fn voters_1_metadata_group_survives_a_crash_right_after_a_leave() {
         let leave = Command::Leave { node, fewer: true };
         world.propose(0, leave).unwrap().unwrap();
         world.machines[dead].up = None;
-        (0..3000).for_each(|_| world.step());
+        world.run_steps(3000);
         must_decide(&mut world, 0);
     }
 }
@@ -94,10 +94,10 @@ fn voters_2_permanently_failed_voter_returns_and_completes_a_majority() {
         world.machines[2].up = None;
         let given_up = Command::MarkPermanentlyFailed { node, by_operator };
         world.propose(0, given_up).unwrap().unwrap();
-        (0..1000).for_each(|_| world.step());
+        world.run_steps(1000);
         world.machines[dies].up = None;
         world.start(2, None);
-        world.steps(8000, |world| world.serves(2));
+        world.run_within(8000, |world| world.serves(2));
     }
 }
 
@@ -112,11 +112,11 @@ pub(super) fn voters(world: &World, at: usize) -> Vec<NodeId> {
 fn leaving_node_is_demoted_before_it_stops() {
     for (count, leaves) in [(2, 0), (2, 1), (3, 0), (3, 2), (4, 0)] {
         let mut world = World::of(7, count);
-        (0..2000).for_each(|_| world.step());
+        world.run_steps(2000);
         let (node, stays) = (world.id(leaves), (leaves + 1) % count);
         let leave = Command::Leave { node, fewer: true };
         world.propose(stays, leave).unwrap().unwrap();
-        world.steps(20_000, |world| world.machines[leaves].stopped.is_some());
+        world.run_within(20_000, |world| world.machines[leaves].stopped.is_some());
         world.machines[leaves].up = None;
         assert!(!voters(&world, stays).contains(&node));
         must_decide(&mut world, stays);
@@ -153,14 +153,14 @@ fn leaving_node_stays_while_its_vote_is_needed() {
     let (based_on, wanted) = (topology.layout(), wanted.collect());
     let plan = Command::ApplyPlan { based_on, wanted };
     world.propose(0, plan).unwrap().unwrap();
-    world.steps(8000, |world| !world.topology(0).unwrap().holds(node));
+    world.run_within(8000, |world| !world.topology(0).unwrap().holds(node));
     for &at in &others[1..] {
         world.machines[at].up = None;
     }
     let leave = Command::Leave { node, fewer: false };
     world.propose(0, leave).unwrap().unwrap();
-    (0..3000).for_each(|_| world.step());
+    world.run_steps(3000);
     must_decide(&mut world, 0);
     others[1..].iter().for_each(|&at| world.start(at, None));
-    world.steps(8000, |world| world.machines[leaves].stopped.is_some());
+    world.run_within(8000, |world| world.machines[leaves].stopped.is_some());
 }

@@ -8,14 +8,14 @@ use ringwood_protocol::topology::{Command, NewNode, NodeState, Refused};
 use ringwood_types::{Epoch, Incarnation, NodeId};
 use ringwood_wire::Versions;
 
-use crate::cluster_world::{Packet, World, site};
+use crate::cluster_world::{Packet, Stepped, World, site};
 use crate::replacement::state;
 
 /// Sends one join request from machine `at` to machine 0, and returns the response.
 fn request_join(world: &mut World, at: usize, node: &NewNode) -> JoinResponse {
     let join = Packet::Join(0, JoinRequest(node.clone()));
-    world.packets.push((at, 0, join));
-    world.steps(2000, |world| world.joined.contains_key(&at));
+    world.network.send(at, 0, join);
+    world.run_within(2000, |world| world.joined.contains_key(&at));
     world.joined.remove(&at).unwrap()
 }
 
@@ -25,7 +25,7 @@ pub(super) fn join(world: &mut World, at: usize, node: &NewNode) {
         if let JoinResponse::Accepted(welcome) = request_join(world, at, node) {
             return world.start(at, Some(ClusterParams::of(*welcome, node.start)));
         }
-        (0..100).for_each(|_| world.step());
+        world.run_steps(100);
     }
     panic!("the node is never admitted");
 }
@@ -59,7 +59,7 @@ fn founding_members_stay_in_sync_when_they_crash_before_serving() {
         }
         (0..steps).for_each(|_| world.step());
         (0..3).for_each(|at| world.restart(at));
-        world.steps(8000, |world| (0..3).all(|at| world.serves(at)));
+        world.run_within(8000, |world| (0..3).all(|at| world.serves(at)));
         assert!(world.is_complete());
         let partitions = world.topology(0).unwrap().partitions().iter();
         let mut replicas = partitions.flat_map(|partition| &partition.replicas);
@@ -83,7 +83,7 @@ fn new_node_that_missed_its_join_response_joins_after_it_was_marked_failed() {
         panic!("the retry is not accepted");
     };
     world.start(at, Some(ClusterParams::of(*welcome, new.start)));
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         world.serves(at) && state(world, node) == NodeState::Joined
     });
 }
@@ -124,7 +124,7 @@ fn cluster_3_name_is_taken_over_from_a_new_address_only_when_its_node_is_down() 
         let address = moved.peer_address.clone();
         world.handle(peer, ClusterInput::PeerAddress { node: old, address });
     }
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         let known = world.topology(0).unwrap().node(old).unwrap();
         world.serves(at) && known.peer_address == moved.peer_address
     });

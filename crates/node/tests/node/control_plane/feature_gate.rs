@@ -6,7 +6,7 @@ use ringwood_protocol::topology::{AutoRebalance, Command, Feature, Refused};
 use ringwood_types::NodeId;
 
 use super::empty_disks::join;
-use crate::cluster_world::{World, site};
+use crate::cluster_world::{Stepped, World, site};
 
 /// Returns a cluster of three that was founded together with an earlier release, on machine 2.
 fn mixed_cluster() -> World {
@@ -57,23 +57,23 @@ fn new_cluster_has_all_features_at_once() {
 #[test]
 fn gate_1_version_is_raised_only_when_every_member_has_just_reported_it() {
     let mut world = mixed_cluster();
-    world.run_for(5);
+    world.run_seconds(5);
     assert!(!supports(&world, 0) && !has_new_format(world.node(0)));
 
     // Machine 1 has reported, but it could return with an earlier release.
     world.machines[1].up = None;
     world.outdated.clear();
-    world.run_for(5);
+    world.run_seconds(5);
     assert!(!supports(&world, 0));
 
     world.restart(1);
-    world.steps(4000, |world| (0..3).all(|at| supports(world, at)));
+    world.run_until(|world| (0..3).all(|at| supports(world, at)));
     assert!((0..3).all(|at| has_new_format(world.node(at))));
     let setting = world.topology(0).unwrap().auto_rebalance();
     assert_eq!(setting, AutoRebalance::Off);
 
     world.restart(2);
-    world.steps(4000, |world| world.serves(2));
+    world.run_until(|world| world.serves(2));
     assert!(supports(&world, 2));
 }
 
@@ -84,18 +84,18 @@ fn permanently_failed_member_holds_the_version_back_until_it_is_removed() {
     world.machines[2].up = None;
     let fail = Command::MarkPermanentlyFailed { node, by_operator };
     world.propose(0, fail).unwrap().unwrap();
-    world.run_for(5);
+    world.run_seconds(5);
     assert!(!supports(&world, 0));
     let remove = Command::Remove { node, fewer };
     world.propose(0, remove).unwrap().unwrap();
-    world.steps(8000, |world| supports(world, 0));
+    world.run_within(8000, |world| supports(world, 0));
 }
 
 #[test]
 fn gated_commands_never_reach_the_log_of_a_mixed_cluster() {
     let mut world = mixed_cluster();
     // The change of voters adds entries until it is complete.
-    world.run_for(2);
+    world.run_seconds(2);
     let log_end = |world: &World| world.machines[0].up.as_ref().unwrap().1.status().last;
     let before = log_end(&world);
 
@@ -114,7 +114,7 @@ fn gated_commands_never_reach_the_log_of_a_mixed_cluster() {
 #[test]
 fn strong_namespace_is_refused_until_the_last_member_is_upgraded() {
     let mut world = mixed_cluster();
-    world.run_for(2);
+    world.run_seconds(2);
     let policy = Policy {
         mode: Mode::Strong,
         ..Policy::default()
@@ -126,7 +126,7 @@ fn strong_namespace_is_refused_until_the_last_member_is_upgraded() {
     assert_eq!(outcome, Some(Err(Refused::NotUpgraded { feature })));
 
     world.outdated.clear();
-    world.steps(4000, |world| world.node(1).supports(feature));
+    world.run_until(|world| world.node(1).supports(feature));
     world.propose(1, create).unwrap().unwrap();
     assert_eq!(world.topology(1).unwrap().groups().len(), 1);
 }

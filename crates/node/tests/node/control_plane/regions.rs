@@ -10,7 +10,7 @@ use ringwood_node::{
 use ringwood_protocol::topology::{Command, Generation, Home, NodeState, RegionRefusal, Settings};
 
 use super::departures::voters;
-use crate::cluster_world::World;
+use crate::cluster_world::{Stepped, World};
 
 const EU: Range<usize> = 0..3;
 const US: Range<usize> = 3..6;
@@ -39,15 +39,15 @@ fn assert_damage_is_refused(plan: &[u8]) {
 /// region `us`.
 fn stretched() -> World {
     let mut world = World::with_partitions(1, 4);
-    world.steps(1000, |world| world.serves(0));
+    world.run_within(1000, |world| world.serves(0));
     world.write(0, "a", put("1"));
     world.grow(3);
-    world.steps(8000, World::is_complete);
+    world.run_within(8000, World::is_complete);
 
     world.regions.insert(1, "eu");
     world.restart(1);
     let has_eu = |world: &World| world.topology(0).unwrap().regions().named("eu").is_some();
-    world.steps(4000, has_eu);
+    world.run_until(has_eu);
     for at in US {
         world.add_machine();
         world.regions.insert(at, "us");
@@ -56,7 +56,7 @@ fn stretched() -> World {
     let replicas = vec![("us".into(), 3)];
     let command = Command::SetRegionReplicas { replicas };
     world.propose(0, command).unwrap().unwrap();
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         let serving = |at| {
             world
                 .topology(at)
@@ -64,7 +64,7 @@ fn stretched() -> World {
         };
         (0..6).all(|at| serving(at) == Some(2) && voters(world, at).len() == 5)
     });
-    world.run_for(2);
+    world.run_seconds(2);
     world
 }
 
@@ -82,7 +82,7 @@ fn regions_3_node_cannot_change_its_region() {
     let node = world.id(5);
     world.regions.insert(5, "eu");
     world.restart(5);
-    world.steps(4000, |world| world.machines[5].stopped.is_some());
+    world.run_until(|world| world.machines[5].stopped.is_some());
     assert_eq!(world.machines[5].stopped, Some(StopReason::RegionChanged));
 
     (world.machines[5].up, world.machines[5].disk) = (None, FaultyDisk::new(1));
@@ -107,10 +107,10 @@ fn regions_4_unreachable_region_is_not_given_up() {
     };
     let command = Command::SetSettings { before, after };
     world.propose(0, command).unwrap().unwrap();
-    world.run_for(2);
+    world.run_seconds(2);
     let node = world.id(at);
     world.machines[at].up = None;
-    world.run_for(12);
+    world.run_seconds(12);
     let state = world.topology(0).unwrap().node(node).unwrap().state;
     assert_eq!(state, NodeState::Joined);
 }
@@ -121,12 +121,12 @@ fn removed_region_hands_over_its_votes_and_stops() {
     let mut world = stretched();
     let remove = Command::RemoveRegion { name: "eu".into() };
     world.propose(3, remove).unwrap().unwrap();
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         let has_stopped = |at: usize| world.machines[at].stopped == Some(StopReason::Removed);
         EU.into_iter().all(has_stopped)
     });
     EU.for_each(|at| world.machines[at].up = None);
-    world.steps(16_000, |world| {
+    world.run_within(16_000, |world| {
         let topology = world.topology(3).unwrap();
         let members = topology
             .nodes()
@@ -149,7 +149,7 @@ fn recovery_counts_the_shards_that_a_node_holds_as_a_learner() {
         home: Home::named("eu", world.topology(4).unwrap().regions()).unwrap(),
     };
     world.propose(4, create).unwrap().unwrap();
-    world.run_for(1);
+    world.run_seconds(1);
     world.machines[4].up = None;
     let survivor = OfflineMember::open(&world.config(4).engine).unwrap();
     assert_eq!(survivor.shards(), (2, 2));
@@ -165,7 +165,7 @@ fn survivors_of_a_region_form_a_new_cluster_with_their_data() {
     let (name, policy) = ("late".into(), (*b"{}").into());
     let create = Command::CreateNamespace { name, policy };
     world.propose(4, create).unwrap().unwrap();
-    world.run_for(1);
+    world.run_seconds(1);
     (0..6).for_each(|at| world.machines[at].up = None);
 
     let open = |world: &World, at| OfflineMember::open(&world.config(at).engine).unwrap();
@@ -193,7 +193,7 @@ fn survivors_of_a_region_form_a_new_cluster_with_their_data() {
     );
 
     US.for_each(|at| world.start(at, None));
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         US.into_iter()
             .all(|at| world.serves(at) && voters(world, at).len() == 3)
     });

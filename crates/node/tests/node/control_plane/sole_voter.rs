@@ -6,17 +6,17 @@ use ringwood_protocol::topology::Command;
 
 use super::departures::must_decide;
 use super::stale_disks::{put_back, write_at_both};
-use crate::cluster_world::{World, site};
+use crate::cluster_world::{Stepped, World, site};
 
 /// Takes an image of the first of `count` nodes, and then grows the cluster to three voters.
 fn outgrown(seed: u64, count: usize) -> (World, FaultyDisk) {
     let mut world = World::with_partitions(seed, 4);
-    world.steps(1000, |world| world.serves(0));
+    world.run_within(1000, |world| world.serves(0));
     world.grow(count);
     let image = world.machines[0].disk.image(5);
     world.grow(3);
-    world.steps(4000, World::is_complete);
-    world.run_for(1);
+    world.run_until(World::is_complete);
+    world.run_seconds(1);
     (world, image)
 }
 
@@ -26,7 +26,7 @@ fn start_alone(world: &mut World) {
         machine.up = None;
     }
     world.start(0, None);
-    world.steps(2000, |world| world.serves(0));
+    world.run_within(2000, |world| world.serves(0));
 }
 
 fn create_namespace(world: &mut World, at: usize, name: String) {
@@ -48,7 +48,7 @@ fn older_2_former_sole_voter_is_readmitted_without_an_election() {
         let (mut world, image) = outgrown(31, count);
         let written = write_at_both(&world, 1, 2);
         put_back(&mut world, 0, image);
-        world.run_for(4);
+        world.run_seconds(4);
         world.start(0, None);
         // The handshake of each connection announces the peer's address.
         for peer in [1, 2] {
@@ -57,7 +57,7 @@ fn older_2_former_sole_voter_is_readmitted_without_an_election() {
         }
         let (_, cluster) = world.machines[0].up.as_ref().unwrap();
         let (me, term) = (cluster.id(), cluster.status().term);
-        world.steps(8000, |world| {
+        world.run_within(8000, |world| {
             let status = world.machines[0].up.as_ref().unwrap().1.status();
             assert!(status.leader != Some(me) || status.term > term.next());
             let read = || world.asked_by(1, 0, "key", ReplicaRequest::Read);
@@ -80,16 +80,16 @@ fn sole_voter_2_diverged_node_stops_and_leaves_the_cluster_intact() {
         (0..300).for_each(|n| create_namespace(&mut world, 0, format!("other-{n}")));
         world.start(1, None);
         world.start(2, None);
-        world.steps(4000, |world| world.machines[0].stopped.is_some());
+        world.run_until(|world| world.machines[0].stopped.is_some());
         assert_eq!(world.machines[0].stopped.take(), Some(StopReason::Diverged));
         world.restart(0);
         assert_eq!(world.machines[0].stopped.take(), Some(StopReason::Diverged));
 
         world.machines[0].up = None;
-        world.steps(4000, |world| world.serves(1) && world.serves(2));
+        world.run_until(|world| world.serves(1) && world.serves(2));
         world.machines[0].disk = FaultyDisk::new(7);
         world.join(0, 1).unwrap();
-        world.steps(8000, |world| world.serves(0));
+        world.run_within(8000, |world| world.serves(0));
         for at in 0..3 {
             assert!(has_namespace(&world, at, "real") && !has_namespace(&world, at, "other-0"));
             assert_eq!(world.machines[at].stopped, None);
@@ -104,10 +104,10 @@ fn sole_voter_1_peer_that_missed_several_starts_catches_up() {
     create_namespace(&mut world, 0, "missed".into());
     for _ in 0..2 {
         world.restart(1);
-        world.steps(2000, |world| world.serves(1));
+        world.run_within(2000, |world| world.serves(1));
         assert!(has_namespace(&world, 1, "missed"));
         world.restart(0);
-        world.steps(2000, |world| world.serves(0));
+        world.run_within(2000, |world| world.serves(0));
     }
     must_decide(&mut world, 1);
     assert!(world.machines.iter().all(|one| one.stopped.is_none()));

@@ -6,7 +6,7 @@ use ringwood_node::{OfflineMember, PeerReply, ReplicaRecord, ReplicaRequest, Sto
 
 use super::put;
 use crate::builders::store_request;
-use crate::cluster_world::World;
+use crate::cluster_world::{Stepped, World};
 
 #[test]
 fn cluster_2_boots_are_registered_and_a_stale_disk_is_detected() {
@@ -19,7 +19,7 @@ fn cluster_2_boots_are_registered_and_a_stale_disk_is_detected() {
     for _ in 0..3 {
         let last = start(&world);
         world.restart(2);
-        world.steps(2000, |world| start(world) != last);
+        world.run_within(2000, |world| start(world) != last);
     }
     assert_eq!(incarnation(&world), before.1, "its disk has lost nothing");
     // Restore the disk from three boots ago.
@@ -27,7 +27,7 @@ fn cluster_2_boots_are_registered_and_a_stale_disk_is_detected() {
     world.machines[2].disk = image;
     let last = start(&world);
     world.start(2, None);
-    world.steps(4000, |world| start(world) != last);
+    world.run_until(|world| start(world) != last);
     assert_ne!(incarnation(&world), before.1);
     assert_eq!(world.machines[2].stopped, None);
 }
@@ -39,15 +39,15 @@ fn readmitted_first_node_finds_its_cluster_after_a_crash() {
     let mut world = World::resting(3, 3);
     let image = world.machines[0].disk.image(5);
     world.restart(0);
-    world.steps(4000, |world| world.serves(0));
+    world.run_until(|world| world.serves(0));
     put_back(&mut world, 0, image);
     world.start(0, None);
-    world.steps(8000, |world| world.topology(0).is_none());
+    world.run_within(8000, |world| world.topology(0).is_none());
     world.restart(0);
     let (_, cluster) = world.machines[0].up.as_ref().unwrap();
     assert!(cluster.topology().is_none() && cluster.cluster_id().is_some());
     assert_eq!(cluster.addresses().len(), 2);
-    world.steps(8000, |world| world.serves(0));
+    world.run_within(8000, |world| world.serves(0));
 }
 
 /// Invariants 1, 7 and 10: the disk has lost acknowledged writes and the dots that it assigned.
@@ -59,7 +59,7 @@ fn cluster_2_stale_disk_serves_nothing_before_readmission() {
         let image = world.machines[2].disk.image(5);
         if was_restarted_since {
             world.restart(2);
-            world.steps(2000, |world| world.serves(2));
+            world.run_within(2000, |world| world.serves(2));
         }
         let written = write_at_both(&world, 2, 0);
         put_back(&mut world, 2, image);
@@ -100,7 +100,7 @@ pub(super) fn put_back(world: &mut World, at: usize, disk: FaultyDisk) {
 /// Waits until the third machine returns the written value. Until then it may refuse, but must not
 /// return anything else.
 fn until_it_tells(world: &mut World, written: &ReplicaRecord) {
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         if !world.serves(0) {
             return false;
         }
@@ -140,7 +140,7 @@ fn copied_directory_waits_for_the_only_peer_with_evidence() {
     world.machines[0].up = None;
     put_back(&mut world, 2, copy);
     world.start(2, None);
-    (0..4000).for_each(|_| world.step());
+    world.run_steps(4000);
     assert!(!world.serves(2), "it was taken for whole");
     world.start(0, None);
     until_it_tells(&mut world, &written);
@@ -171,7 +171,7 @@ fn copy_disks(world: &mut World, in_order: bool, vouched: bool) -> usize {
         }
         world.start(at, None);
     }
-    (0..6000).for_each(|_| world.step());
+    world.run_steps(6000);
     let serving = (0..3).filter(|&at| world.serves(at)).count();
     assert!(serving == 0 || guests(world) == before);
     serving
@@ -193,7 +193,7 @@ fn cluster_resumes_from_complete_copies_of_all_disks() {
 #[test]
 fn sole_voter_stops_on_a_stale_disk() {
     let mut world = World::of(11, 2);
-    world.steps(4000, |world| {
+    world.run_until(|world| {
         let mut partitions = world.topology(0).unwrap().partitions().iter();
         partitions.all(|one| one.replicas.len() == 2 && one.transition.is_none())
     });
@@ -201,7 +201,7 @@ fn sole_voter_stops_on_a_stale_disk() {
     write_at_both(&world, 0, 1);
     put_back(&mut world, 0, image);
     world.start(0, None);
-    world.steps(8000, |world| world.machines[0].stopped.is_some());
+    world.run_within(8000, |world| world.machines[0].stopped.is_some());
     assert_eq!(world.machines[0].stopped, Some(StopReason::StaleSoleVoter));
 }
 
@@ -212,11 +212,11 @@ fn former_sole_voter_with_a_stale_disk_is_readmitted() {
     let mut world = World::of(16, 2);
     let copy = world.machines[0].disk.copied(5);
     world.grow(3);
-    world.steps(4000, World::is_complete);
+    world.run_until(World::is_complete);
     let written = write_at_both(&world, 0, 2);
     put_back(&mut world, 0, copy);
     world.start(0, None);
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         let read = || world.asked_by(1, 0, "key", ReplicaRequest::Read);
         world.serves(0)
             && matches!(read(), PeerReply::Found(found) if found.as_ref() == Some(&written))
@@ -230,7 +230,7 @@ fn cluster_2_two_processes_from_one_disk_do_not_both_run() {
     let at = world.add_machine();
     world.machines[at].disk = copy;
     world.start(at, None);
-    world.steps(8000, |world| {
+    world.run_within(8000, |world| {
         world
             .machines
             .iter()
@@ -251,10 +251,10 @@ fn cluster_2_one_of_two_copies_started_in_the_same_second_survives() {
             let at = world.add_machine();
             world.machines[at].disk = world.machines[2].disk.image(seed);
             world.start(at, None);
-            (0..steps_between).for_each(|_| world.step());
+            world.run_steps(steps_between);
             at
         });
-        (0..6000).for_each(|_| world.step());
+        world.run_steps(6000);
         let goes_on = |&&at: &&usize| world.serves(at) && world.machines[at].stopped.is_none();
         assert_eq!(copies.iter().filter(goes_on).count(), 1, "{steps_between}");
     }

@@ -5,7 +5,7 @@ use ringwood_node::{Node, NodeError, Policy};
 use ringwood_protocol::topology::{Feature, Release, UpgradeState};
 
 use super::feature_gate::{cluster_of_protocol, has_new_format};
-use crate::cluster_world::World;
+use crate::cluster_world::{Stepped, World};
 
 const OLD: u16 = Release::PREVIOUS.protocol;
 /// A feature of the newest release.
@@ -47,9 +47,9 @@ fn configured_hold_does_not_undo_the_finish() {
     // Machine 2 delays the raise, so machine 1 restarts between the finish and the raise.
     set_state(&mut world, UpgradeState::FINISHED);
     world.restart(1);
-    world.run_for(5);
+    world.run_seconds(5);
     world.outdated.clear();
-    world.steps(4000, |world| world.node(1).supports(FEATURE));
+    world.run_until(|world| world.node(1).supports(FEATURE));
     assert!(!world.topology(1).unwrap().is_upgrade_held());
 }
 
@@ -122,8 +122,8 @@ fn set_state(world: &mut World, state: UpgradeState) {
 /// Gives the leader time for a raise, and checks that the previous release can still read every member.
 fn assert_stays_held(world: &mut World) {
     let machines = 0..world.machines.len();
-    world.steps(8000, |world| machines.clone().all(|at| world.serves(at)));
-    world.run_for(5);
+    world.run_within(8000, |world| machines.clone().all(|at| world.serves(at)));
+    world.run_seconds(5);
     for at in machines {
         let topology = world.topology(at).unwrap();
         assert_eq!(
@@ -137,7 +137,7 @@ fn assert_stays_held(world: &mut World) {
 
 fn finish(world: &mut World) {
     set_state(world, UpgradeState::FINISHED);
-    world.steps(4000, |world| {
+    world.run_until(|world| {
         let mut nodes = (0..world.machines.len()).map(|at| world.node(at));
         nodes.all(|node| node.supports(FEATURE) && has_new_format(node))
     });

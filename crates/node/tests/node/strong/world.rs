@@ -8,7 +8,7 @@ use ringwood_lsm::{Batch, Durability, Ticket};
 use ringwood_node::{ClusterInput, Mode, Node, Policy, Strong};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Role;
-use ringwood_protocol::scripted::{Network, Stepped};
+use ringwood_protocol::scripted::Network;
 use ringwood_protocol::topology::AutoRebalance;
 use ringwood_strong::client::{Outcome, Request, Response};
 use ringwood_strong::driver::{ClientId, Driver, Effect, Input, Job, Settings, lane_of};
@@ -16,7 +16,7 @@ use ringwood_strong::group::{Group, Status};
 use ringwood_strong::message::Frame;
 use ringwood_strong::model::{Operation, ReadMode, Transaction};
 
-use crate::cluster_world::World;
+use crate::cluster_world::{Stepped, World};
 
 pub(super) const NAMESPACE: &str = "locks";
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -161,7 +161,7 @@ impl StrongWorld {
         let nodes = lanes.len();
         let mut cluster = World::with_partitions(1, 8);
         cluster.grow(nodes);
-        cluster.steps(8000, |world| {
+        cluster.run_within(8000, |world| {
             let is_balanced = world.topology(0).unwrap().auto_rebalance() == AutoRebalance::Idle;
             nodes == 1 || world.is_complete() && is_balanced
         });
@@ -313,7 +313,7 @@ impl StrongWorld {
 }
 
 impl Stepped for StrongWorld {
-    const STEP: Duration = Duration::from_millis(5);
+    const STEP: Duration = World::STEP;
     const STEPS_MAX: usize = 6000;
 
     fn step(&mut self) {
