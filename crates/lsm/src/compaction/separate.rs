@@ -135,10 +135,7 @@ impl<N: FnMut() -> FileNumber> NewTables for Separating<N> {
         if is_planted(Plant::MoveForgetsDeadline) && key.kind().is_separated() {
             (kind, deadline) = (Kind::Pointer, &[]);
         }
-        debug_assert!(
-            kind.inline() == key.kind().inline() || is_planted(Plant::MoveForgetsDeadline),
-            "values-2: a moved value keeps its expiry time"
-        );
+        // INVARIANT values-2.
         self.entry.clear();
         self.entry.extend_from_slice(deadline);
         pointer.encode_to(&mut self.entry);

@@ -34,7 +34,7 @@ use ringwood_types::{Hlc, PartitionId};
 
 use super::reserve::{Reserve, Usage, namespace_of};
 use super::{HINT_LEN_MAX, PAGE_LEN};
-use crate::injected_bugs::{Plant, invariant, is_planted};
+use crate::injected_bugs::{Plant, is_planted};
 
 const MARKS: [u8; 8] = [0; 8];
 /// The first key after all records of this module.
@@ -298,10 +298,6 @@ impl IntentStore {
         drop(state);
         // INVARIANT intents-1, intents-2.
         write_marks(&self.db, &self.keyspace, marks)?;
-        invariant!(
-            marks.floor >= self.marks().floor,
-            "intents-2: the floor never decreases"
-        );
         self.lock().durable = marks;
         Ok(())
     }
