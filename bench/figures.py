@@ -202,7 +202,10 @@ def neighbours(session: Session) -> Measurement:
 
 def sdks(session: Session) -> Measurement:
     page = session.output / RESULTS / "sdks.md"
-    measure = session.measurement([ROOT / "bench/sdks/run", session.server(), page])
+    example = "scenario_worker"
+    worker = session.build(ROOT, example, "-p", "ringwood-client", "--example", example)
+    command: Command = [ROOT / "bench/sdks/run", session.server(), page]
+    measure = session.measurement(command, {"RUST_WORKER": str(worker)})
 
     def record() -> None:
         measure()

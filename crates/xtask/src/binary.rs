@@ -61,7 +61,12 @@ pub(crate) fn build_example(root: &Path, package: &str, example: &str) -> Result
 
 /// Runs cargo with `arguments` and returns the path of the non-test executable called `name`.
 fn run_cargo(root: &Path, arguments: &[&str], name: &str) -> Result<PathBuf> {
-    let built = crate::cargo::command(root)
+    let mut command = crate::cargo::command(root);
+    if root != crate::root() {
+        // In a shared target folder, cargo would take the current build for that of an earlier commit.
+        command.env("CARGO_TARGET_DIR", root.join("target"));
+    }
+    let built = command
         .args(arguments)
         .args(["--message-format", "json-render-diagnostics"])
         .stderr(Stdio::inherit())

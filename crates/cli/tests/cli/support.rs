@@ -236,6 +236,11 @@ impl Server {
         self.node.process.kill().unwrap();
     }
 
+    /// Returns the output of a killed server that was started with [`Self::spawn`].
+    pub(crate) fn stdout(&mut self) -> String {
+        std::io::read_to_string(self.node.process.child.stdout.take().unwrap()).unwrap()
+    }
+
     /// Restarts the server on the same address and waits until it is ready.
     pub(crate) fn restart(&mut self) {
         self.begin_restart();

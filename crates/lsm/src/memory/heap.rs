@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg_attr(miri, ignore = "regions are never freed")]
+    #[cfg(not(miri))] // Regions are never freed, which Miri reports as a leak.
     fn a_thread_gets_what_another_has_given_up_heap_2() {
         let heap = Heap::new();
         let layout = Layout::new::<[u8; 4200]>();

@@ -3,7 +3,7 @@
 //! The action runs on the same thread, at an injected pause, wherever possible. That makes every
 //! run deterministic.
 //!
-//! `cargo test -p ringwood-lsm --features plant --test injected_bugs -- orders:: --nocapture`
+//! `cargo xtask crash` runs these tests and shows their reports.
 
 use std::ops::Bound;
 use std::sync::{Arc, Mutex};

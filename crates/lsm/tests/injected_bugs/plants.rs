@@ -1,6 +1,6 @@
 //! Checks that each injected bug is detected within a fixed number of random schedules.
 //!
-//! `cargo test -p ringwood-lsm --features plant --test injected_bugs -- plants:: --nocapture`
+//! `cargo xtask crash` runs these tests and shows their reports.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

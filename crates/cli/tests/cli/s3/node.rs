@@ -16,7 +16,7 @@ const SETTINGS: [&str; 4] = [
     "storage.memory_budget=256MiB",
 ];
 
-/// A node. On drop, it is killed and its log is searched for credentials.
+/// A node. On drop, it is killed and its log and output are searched for credentials.
 pub(super) struct Node(Server);
 
 impl Node {
@@ -147,6 +147,7 @@ impl Drop for Node {
         self.0.kill();
         if !thread::panicking() {
             assert_no_secret(&self.log());
+            assert_no_secret(&self.0.stdout());
         }
     }
 }
