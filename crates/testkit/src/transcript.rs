@@ -44,7 +44,7 @@ pub struct Outcome {
 }
 
 /// Defines one test for each listed folder of `tests/transcripts`, and a test that the list is
-/// complete. `$adapter` is a function that creates an [`Adapter`](crate::transcript::Adapter).
+/// complete. `$adapter` is a function that creates an [`Adapter`].
 #[macro_export]
 macro_rules! transcript_tests {
     ($adapter:expr; $($folder:ident),+ $(,)?) => {
