@@ -98,6 +98,32 @@ fn those(node: &Server, field: &str) -> Vec<String> {
 
 /// This test stays in the quick tier despite its cost, so that the tier includes a real cluster.
 #[test]
+fn small_cluster_serves_without_a_killed_node_and_repairs_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let [first, second, mut third] = start_nodes(directory.path(), "8", &[]);
+    for node in [&first, &second, &third] {
+        wait_until("the cluster has three replicas and three voters", || {
+            is_replicated(node) && has_three_voters(node)
+        });
+    }
+    let run = |node: &Server, words: &[&str]| {
+        let result = node.run(words);
+        assert_eq!(result.code, 0, "{result:?}");
+        result.out
+    };
+
+    run(&third, &["put", "before", "1"]);
+    third.kill();
+    run(&first, &["put", "during", "2"]);
+    assert_eq!(run(&second, &["get", "before"]), "1");
+    assert_eq!(run(&second, &["get", "during"]), "2");
+
+    third.restart();
+    assert_eq!(holders(&first, "during"), ["n0", "n1", "n2"]);
+}
+
+#[test]
+#[ignore = "slow"]
 fn three_node_cluster_survives_a_crash_and_a_decommission() {
     let directory = tempfile::tempdir().unwrap();
     let start = |name, join| start(directory.path(), name, join);
