@@ -127,7 +127,7 @@ def engine_table(session: Session, tables: str, *flags: str) -> Measurement:
 
 
 def http(session: Session) -> Measurement:
-    bare = session.bare or session.build(ROOT, "bare", "-p", "ringwood-server", "--example", "bare")
+    bare = session.bare or session.build(ROOT, "bare", "-p", "ringwood", "-p", "ringwood-bare")
     command: Command = [session.benchmark("ringwood-bench-http"), "--binary", session.server()]
     command += ["--bare", bare, "--docs", session.docs, "--seconds=1"]
     if session.smoke:
@@ -302,7 +302,7 @@ def parse_arguments() -> argparse.Namespace:
     add("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; default: all but the last")
     add("--binary", type=path, help="measure this server instead of `cargo build --release`")
     add("--build-name", help="how the pages name that server, such as 'the `dist` build'")
-    add("--bare", type=path, help="use this build of the server's example `bare`")
+    add("--bare", type=path, help="use this build of `crates/bare`")
     add("--directory", type=path, default=WORK / "data", help="a folder on the disk to measure")
     add("--output", type=path, help="write the pages below this folder, and not to the checkout")
     add(

@@ -44,7 +44,7 @@ struct Arguments {
     /// Measure this `ringwood` instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Use this build of the server's example `bare` instead of building one.
+    /// Use this build of `crates/bare` instead of building one.
     #[arg(long)]
     bare: Option<PathBuf>,
     /// Where data is kept while measuring: a disk like the one that is meant.

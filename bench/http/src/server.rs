@@ -15,7 +15,7 @@ use serde_json::Value;
 pub(crate) enum Program {
     /// `ringwood dev`.
     Ringwood,
-    /// The example `bare` of the server: the same stack, without a node.
+    /// `crates/bare`: the same stack, without a node.
     Bare,
 }
 
@@ -23,7 +23,7 @@ pub(crate) enum Program {
 pub(crate) fn build(program: Program) -> Result<PathBuf> {
     let (name, target) = match program {
         Program::Ringwood => ("ringwood", ["-p", "ringwood", "--bin", "ringwood"]),
-        Program::Bare => ("bare", ["-p", "ringwood-server", "--example", "bare"]),
+        Program::Bare => ("bare", ["-p", "ringwood", "-p", "ringwood-bare"]),
     };
     let output = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()))
         .args([

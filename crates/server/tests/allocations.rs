@@ -1,6 +1,6 @@
 //! Checks the number of allocations per request, which is the same on every machine.
 
-#[path = "../examples/bare/constant.rs"]
+#[path = "../examples/count/constant.rs"]
 mod constant;
 #[path = "../examples/count/load.rs"]
 mod load;

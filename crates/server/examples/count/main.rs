@@ -4,7 +4,6 @@
 //! $ cargo run --release -p ringwood-server --example count -- ringwood get 1000
 //! ```
 
-#[path = "../bare/constant.rs"]
 mod constant;
 mod load;
 mod stream;

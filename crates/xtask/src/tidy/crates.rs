@@ -138,6 +138,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-env",
         ],
     ),
+    ("ringwood-bare", &["ringwood-server"]),
     ("ringwood-testkit", &[]),
     (
         "ringwood-sim",
@@ -179,12 +180,13 @@ const ONLY_IN: &[(&str, &[&str], &str)] = &[
             "ringwood-cli-core",
             "ringwood-cli-data",
             "ringwood",
+            "ringwood-bare",
         ],
         "only the service layer, the server, the client and the binary are asynchronous",
     ),
     (
         "hyper",
-        &["ringwood-server", "ringwood-client"],
+        &["ringwood-server", "ringwood-client", "ringwood-bare"],
         "only the server and the client speak HTTP",
     ),
     ("rand", &[], "randomness comes in through env::Random"),

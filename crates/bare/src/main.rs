@@ -1,10 +1,15 @@
 //! The baseline for `bench/`: the server's connection code with an application that returns
 //! constant responses.
 //!
+//! It is a package of its own so that it can share the release build of the server. An example would get
+//! the features of the server's tests, and compile every crate again.
+//!
 //! ```console
-//! $ cargo run --release -p ringwood-server --example bare -- 7500
+//! $ cargo build --release -p ringwood -p ringwood-bare
+//! $ target/release/bare 7500
 //! ```
 
+#[path = "../../server/examples/count/constant.rs"]
 mod constant;
 
 use std::error::Error;
