@@ -3,12 +3,13 @@
 //! The requests are written by hand, because a library's extra headers would add to the server's count.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
+use ringwood_testkit::generator::{self, Pace};
+use ringwood_testkit::http;
 use sha2::{Digest, Sha256};
 
 /// Any run of this many requests uses every key once.
@@ -39,57 +40,50 @@ pub(crate) fn send(
     operation: Operation,
     requests: u64,
 ) -> Result<()> {
-    let next = AtomicU64::new(0);
-    run(addresses, protocol, operation, |_, _| {
-        Some(next.fetch_add(1, Ordering::Relaxed)).filter(|&number| number < requests)
-    })
+    run(addresses, protocol, operation, requests, Duration::ZERO)
 }
 
-/// Like [`send`], but each connection sends `rounds` requests, one at the start of each `period`.
+/// Like [`send`], with one burst at the start of each `period`. A burst has a request for each connection.
 pub(crate) fn send_paced(
     addresses: &[SocketAddr],
     protocol: Protocol,
     operation: Operation,
     (rounds, period): (u32, Duration),
 ) -> Result<()> {
-    let began = Instant::now();
-    run(addresses, protocol, operation, |connection, round| {
-        thread::sleep((period * round).saturating_sub(began.elapsed()));
-        (round < rounds).then(|| u64::from(round) * addresses.len() as u64 + connection)
-    })
+    let requests = u64::from(rounds) * addresses.len() as u64;
+    run(addresses, protocol, operation, requests, period)
 }
 
-/// `next` maps a connection and its count of requests to the number of its next request.
 fn run(
     addresses: &[SocketAddr],
     protocol: Protocol,
     operation: Operation,
-    next: impl Fn(u64, u32) -> Option<u64> + Sync,
+    requests: u64,
+    period: Duration,
 ) -> Result<()> {
+    let mut clients = Vec::new();
+    for &address in addresses {
+        let stream = http::connect(address, Duration::from_secs(120))?;
+        clients.push((address, BufReader::new(stream)));
+    }
     let value = value();
-    let client = &|connection, address: SocketAddr| {
-        let stream = TcpStream::connect(address)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(Duration::from_secs(120)))?;
-        let mut stream = BufReader::new(stream);
-        for number in (0..).map_while(|sent| next(connection, sent)) {
+    let began = Instant::now();
+    generator::run(
+        clients,
+        Pace::Count(requests),
+        |(address, stream), number| {
+            let round = u32::try_from(number / addresses.len() as u64)?;
+            thread::sleep((period * round).saturating_sub(began.elapsed()));
             let key = format!("k{:08}", number * STRIDE % KEYS);
-            let request = protocol.request(operation, address, &key, &value);
+            let request = protocol.request(operation, *address, &key, &value);
             stream.get_mut().write_all(request.as_bytes())?;
-            let body = protocol.response(&mut stream)?;
+            let body = protocol.response(stream)?;
             let is_right = operation == Operation::Put || body == value.as_bytes();
             ensure!(is_right, "{key} has the wrong value");
-        }
-        Ok(())
-    };
-    thread::scope(|scope| {
-        let addresses = (0..).zip(addresses);
-        let threads: Vec<_> = addresses
-            .map(|(index, to)| scope.spawn(move || client(index, *to)))
-            .collect();
-        let mut results = threads.into_iter().map(|thread| thread.join());
-        results.try_for_each(|result| result.map_err(|_| anyhow!("a client panicked"))?)
-    })
+            Ok(())
+        },
+    )?;
+    Ok(())
 }
 
 /// Returns a value of which about one half compresses.
