@@ -63,9 +63,9 @@ struct Sample {
 pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) -> Result<()> {
     println!("{}, {} requests a second\n", machine(), arguments.rate);
     println!(
-        "| | healthy p99.9 | without the node: answered | p99.9 | back under twice the healthy after |"
+        "| | healthy p99.9 | without the node: answered | p99.9 | back under twice the healthy after | p99.9 from 5 s on |"
     );
-    println!("|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|");
     let faults = match &arguments.fault[..] {
         [] => Fault::value_variants(),
         some => some,
@@ -198,9 +198,10 @@ fn tell(fault: Fault, samples: &[Sample], happened: Duration) {
         format!("{:?}", part - happened)
     });
     println!(
-        "| {fault:?} | {healthy:.1?} | {answered} of {all}, {:.3} % | {:.1?} | {back} |",
+        "| {fault:?} | {healthy:.1?} | {answered} of {all}, {:.3} % | {:.1?} | {back} | {:.1?} |",
         answered as f64 / all as f64 * 100.0,
         p999(samples, happened, last),
+        p999(samples, happened + PART, last),
     );
 }
 

@@ -136,7 +136,7 @@ impl Cluster {
     /// The address for client number `client`. Clients of Valkey all use the primary.
     pub(crate) fn address(&self, client: usize) -> SocketAddr {
         match self.program {
-            Program::Valkey => self.addresses[0],
+            Program::Valkey | Program::Kvrocks => self.addresses[0],
             _ => self.addresses[client % self.nodes.len()],
         }
     }

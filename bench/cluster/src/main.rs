@@ -63,6 +63,8 @@ enum What {
     Bulk(targets::bulk::Arguments),
     /// Builds, settings or request shapes in short alternating turns, with a confidence interval for each ratio.
     Paired(targets::paired::Arguments),
+    /// Gets, the mix, batches and pages on data far larger than memory, beside another build and Kvrocks.
+    Cold(targets::cold::Arguments),
     /// Latency, memory and disk use during a long run at half the peak rate.
     Steady(targets::steady::Arguments),
     /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
@@ -87,6 +89,7 @@ fn main() -> Result<()> {
         }
         What::Bulk(what) => targets::bulk::measure(&what, &arguments.binary, data.path()),
         What::Paired(what) => targets::paired::measure(&what, &arguments.binary, data.path()),
+        What::Cold(what) => targets::cold::measure(&what, &arguments.binary, data.path()),
         What::Steady(what) => targets::steady::measure(&what, &arguments.binary, data.path()),
         What::Healing(what) => healing::measure(&what, &arguments.binary, data.path()),
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),

@@ -11,8 +11,10 @@
 mod batches;
 pub(crate) mod bulk;
 pub(crate) mod clients;
+pub(crate) mod cold;
 mod connection;
 mod cpu;
+mod disk;
 pub(crate) mod generator;
 mod light;
 pub(crate) mod neighbours;

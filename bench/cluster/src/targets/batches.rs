@@ -11,7 +11,8 @@ use super::connection::has_no_failed_items;
 use super::system::System;
 use crate::load::PATIENCE;
 
-const CONNECTIONS: usize = 6;
+/// The number of connections that saturates a cluster.
+pub(super) const CONNECTIONS: usize = 6;
 /// The approximate size of a batch, in bytes.
 const BATCH_LEN: usize = 1 << 20;
 /// A node rejects writes while its compactions are behind, so a batch is retried for this long.
@@ -25,6 +26,7 @@ pub(super) fn store(
     namespace: &str,
     keys: u64,
     value_len: usize,
+    connections: usize,
     fields: impl Fn(u64, &mut Vec<u8>) -> io::Result<()> + Sync,
 ) -> Result<()> {
     let path = format!("/v1/namespaces/{namespace}");
@@ -51,7 +53,7 @@ pub(super) fn store(
                 .inspect_err(|error| eprintln!("repeating a batch: {error}"))
         })
     };
-    generator::run(0..CONNECTIONS, Pace::Count(keys.div_ceil(batch_keys)), send).map(drop)
+    generator::run(0..connections, Pace::Count(keys.div_ceil(batch_keys)), send).map(drop)
 }
 
 fn post(system: &System, node: usize, path: &str, level: &str, body: &[u8]) -> Result<()> {

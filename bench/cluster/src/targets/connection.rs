@@ -94,7 +94,7 @@ impl Connection {
         // `epoll` would not report the decrypted bytes that a full buffer leaves in the TLS session.
         if self.tls.is_some() {
             self.input
-                .resize(self.input.len().max(RECEIVE_LEN + self.min_len), 0);
+                .resize(self.input.len().max(RECEIVE_LEN + 2 * self.min_len), 0);
         }
         self.output.clear();
         let (call, out) = (self.next_call, &mut self.output);
@@ -206,7 +206,8 @@ fn parse_http(input: &[u8], operation: Operation, min_len: usize) -> Result<Opti
         return Ok(None);
     };
     let succeeded = input.starts_with(b"HTTP/1.1 2")
-        && (operation != Operation::Batch || has_no_failed_items(body));
+        && (!matches!(operation, Operation::Batch | Operation::GetBatch)
+            || has_no_failed_items(body));
     Ok(Some(if succeeded {
         // A long page may end early if it has a cursor.
         let has_cursor = || body.windows(10).rev().any(|text| text == br#""cursor":""#);

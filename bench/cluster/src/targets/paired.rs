@@ -20,17 +20,20 @@ use ringwood_bench_report::machine;
 
 use self::ratio::BLOCKS;
 use self::turns::{Runner, Turn};
-use super::requests::Operation;
+use super::requests::{Operation, PAGE_KEYS};
 use super::variant::{self, Data, Settings, Variant};
+use crate::workload::Zipf;
 
 const WARM_UP_TURNS: usize = 4;
 /// The lowest number of requests per node in a turn. Fewer would leave connections idle for much of it.
 const COUNT_MIN: u64 = 200;
+/// The number of connections that send pages or batches, in the whole cluster.
+const BULK_CONNECTIONS: usize = 6;
 const HEADER: &str = "\
 | Mode | Value bytes | Load | Variant | CPU, µs | Ratio | Per second | Ratio | p50, µs | Ratio | p99, µs | Ratio \
-| CPU between turns |\n|---|--:|---|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|";
+| Bytes read | CPU between turns |\n|---|--:|---|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|";
 
-#[derive(clap::Args)]
+#[derive(clap::Parser)]
 #[command(after_help = variant::HELP)]
 pub(crate) struct Arguments {
     /// The settings of each variant. The first variant is the base of all ratios.
@@ -49,7 +52,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_delimiter = ',', default_value = "1000", value_parser = value_parser!(u16).range(1..=50_000))]
     value_len: Vec<u16>,
     /// The number of keys. The default is 50,000, but at most 50 MB of values.
-    #[arg(long, value_parser = value_parser!(u64).range(10..))]
+    #[arg(long, value_parser = value_parser!(u64).range(PAGE_KEYS..))]
     keys: Option<u64>,
     /// The turns of each variant and load, rounded up to a multiple of ten. `bullmq` takes a quarter.
     #[arg(long, default_value = "40")]
@@ -60,6 +63,12 @@ pub(crate) struct Arguments {
     /// Send this many requests per second to each node, instead of saturating the nodes.
     #[arg(long)]
     rate: Option<NonZeroU32>,
+    /// Evict the tables from the page cache before each turn. The data must exceed the servers' own caches.
+    #[arg(long)]
+    cold: bool,
+    /// Repeat each load with Zipf keys, for a shape that has uniform ones.
+    #[arg(long)]
+    also_zipf: bool,
     /// A directory in which `npm install bullmq ioredis` has run.
     #[arg(long, required_if_eq("loads", "bullmq"))]
     bullmq: Option<PathBuf>,
@@ -69,12 +78,20 @@ pub(crate) struct Arguments {
 enum Load {
     Get,
     Put,
+    /// 80 % gets and 20 % puts.
+    Mix,
+    /// Batches of 100 gets, on six connections.
+    GetBatch,
+    /// Pages of 100 entries that start at any key, on six connections.
+    Page,
     /// Gets, one at a time.
     LoneGet,
     /// Puts, one at a time.
     LonePut,
     RedisGet,
     RedisSet,
+    /// 80 % `GET` and 20 % `SET`.
+    RedisMix,
     /// `GET` in pipelines of 16.
     #[value(name = "redis-get-16")]
     RedisGet16,
@@ -89,12 +106,22 @@ enum Load {
 
 impl Load {
     fn is_redis(self) -> bool {
-        !matches!(self, Self::Get | Self::Put | Self::LoneGet | Self::LonePut)
+        !matches!(
+            self,
+            Self::Get | Self::Put | Self::Mix | Self::LoneGet | Self::LonePut
+        ) && !self.is_bulk()
+    }
+
+    fn is_bulk(self) -> bool {
+        matches!(self, Self::GetBatch | Self::Page)
     }
 
     fn operation(self) -> Operation {
         match self {
             Self::Get | Self::LoneGet | Self::RedisGet | Self::RedisGet16 => Operation::Get,
+            Self::Mix | Self::RedisMix => Operation::Get,
+            Self::GetBatch => Operation::GetBatch,
+            Self::Page => Operation::Page,
             Self::RedisZadd => Operation::Zadd,
             _ => Operation::Put,
         }
@@ -131,29 +158,49 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
                     keys: arguments.keys.unwrap_or(default_keys),
                     value_len: value_len.into(),
                     ttl: settings.ttl(),
+                    is_cold: arguments.cold,
                 };
                 variants.push(Variant::start(settings, data, directory)?);
             }
             variants.iter().try_for_each(Variant::settle)?;
-            for (seed, &load) in (1..).zip(&arguments.loads) {
-                let name = load.to_possible_value().expect("no load is hidden");
-                let runners = arguments.compare(&variants, load, seed)?;
-                for (at, runner) in runners.iter().enumerate() {
-                    let cells = runner.cells((at > 0).then_some(&runners[0]));
-                    let (load, variant) = (name.get_name(), &runner.variant.system.name);
-                    println!("| {mode} | {value_len} | {load} | {variant} | {cells} |");
-                }
-            }
+            arguments.run_loads(&variants)?;
         }
     }
     Ok(())
 }
 
 impl Arguments {
+    fn run_loads(&self, variants: &[Variant<'_>]) -> Result<()> {
+        let runs = self
+            .loads
+            .iter()
+            .flat_map(|&load| [(load, false), (load, true)]);
+        let runs = runs.filter(|&(_, is_zipf)| self.also_zipf || !is_zipf);
+        for (seed, (load, is_zipf)) in (1..).zip(runs) {
+            let name = load.to_possible_value().expect("no load is hidden");
+            let name = format!("{}{}", name.get_name(), if is_zipf { ", Zipf" } else { "" });
+            let runners = self.compare(variants, load, is_zipf, seed)?;
+            for (at, runner) in runners.iter().enumerate() {
+                let cells = runner.cells((at > 0).then_some(&runners[0]));
+                let Data {
+                    mode, value_len, ..
+                } = runner.variant.data;
+                let variant = &runner.variant.system.name;
+                println!("| {mode} | {value_len} | {name} | {variant} | {cells} |");
+                ensure!(
+                    !self.cold || runner.has_read_the_disk() || load.operation() == Operation::Put,
+                    "{variant} read nothing from the disk; use more --keys, and a --directory on a local disk"
+                );
+            }
+        }
+        Ok(())
+    }
+
     fn compare<'a>(
         &self,
         variants: &'a [Variant<'a>],
         load: Load,
+        is_zipf: bool,
         seed: u64,
     ) -> Result<Vec<Runner<'a>>> {
         if load == Load::RedisZadd {
@@ -165,7 +212,18 @@ impl Arguments {
             if matches!(load, Load::RedisGet16 | Load::RedisSet16) {
                 requests.pipeline = 16;
             }
-            runners.push(Runner::new(variant, requests)?);
+            if matches!(load, Load::Mix | Load::RedisMix) {
+                requests.put_one_in = Some(5);
+            }
+            if is_zipf {
+                requests.zipf = Some(Zipf::new(variant.data.keys));
+            }
+            let limit = if load.is_bulk() {
+                BULK_CONNECTIONS
+            } else {
+                usize::MAX
+            };
+            runners.push(Runner::new(variant, requests, limit)?);
         }
         let turn = self.warm_up(&mut runners, load)?;
         let divisor = if load == Load::Bullmq { 4 } else { 1 };
@@ -186,6 +244,7 @@ impl Arguments {
             (Load::Bullmq, Some(directory), _) => return Ok(Turn::Jobs(directory)),
             (Load::LoneGet | Load::LonePut, ..) => Turn::Lone(duration),
             (.., Some(rate)) => Turn::Fixed(rate.get().into(), duration),
+            _ if load.is_bulk() => Turn::Count(BULK_CONNECTIONS as u64 / 2),
             _ => Turn::Count(COUNT_MIN),
         };
         for _ in 0..WARM_UP_TURNS {

@@ -18,7 +18,8 @@ pub(super) const GROUPED_KEYS: u64 = 10_000;
 pub(super) const STRONG_NAMESPACE: &str = "strong";
 
 const GROUP_KEYS: u64 = 200;
-const PAGE_KEYS: u64 = 100;
+/// The number of keys in a page, and in a batch of gets.
+pub(super) const PAGE_KEYS: u64 = 100;
 /// The default size of a value, in bytes.
 pub(super) const VALUE_LEN: usize = 1024;
 
@@ -45,7 +46,9 @@ pub(crate) enum Operation {
     Get,
     /// Puts [`BATCH_KEYS`] consecutive keys.
     Batch,
-    /// Reads a first page of the default namespace, starting at any key.
+    /// Gets [`PAGE_KEYS`] keys, each of which is drawn on its own.
+    GetBatch,
+    /// Reads a first page of the namespace, starting at any key.
     Page,
     /// Like `Page`, with up to [`BATCH_KEYS`] entries.
     LongPage,
@@ -93,7 +96,7 @@ impl Operation {
             | Self::Zadd => 0,
             Self::Get | Self::StrongGet | Self::GrpcGet => value_len,
             Self::LongPage => BATCH_KEYS as usize * value_len,
-            Self::Page | Self::GroupPage => PAGE_KEYS as usize * value_len,
+            Self::Page | Self::GroupPage | Self::GetBatch => PAGE_KEYS as usize * value_len,
         }
     }
 }
@@ -103,7 +106,7 @@ pub(crate) struct Requests {
     pub(super) operation: Operation,
     /// If set, one in this many requests is a put, and the others are gets.
     pub(super) put_one_in: Option<u64>,
-    /// The namespace of `Put` and `Get` over HTTP, unless it is the default one.
+    /// The namespace of `Put`, `Get`, `GetBatch` and `Page` over HTTP, unless it is the default one.
     pub(super) namespace: Option<&'static str>,
     pub(super) value_len: usize,
     /// The TTL of a `Put`, in seconds.
@@ -204,13 +207,20 @@ impl Requests {
                 self.batch(key)?;
                 &self.scratch
             }
+            Operation::GetBatch => {
+                self.start_api_line("POST", out)?;
+                write!(out, "/batch?encoding=utf8")?;
+                self.get_batch()?;
+                &self.scratch
+            }
             Operation::Page | Operation::LongPage => {
                 let limit = match self.operation {
                     Operation::Page => PAGE_KEYS,
                     _ => BATCH_KEYS,
                 };
                 let start = key.min(self.keys - limit);
-                write!(out, "GET /v1/kv?start=key-{start:08}&limit={limit}")?;
+                self.start_api_line("GET", out)?;
+                write!(out, "/kv?start=key-{start:08}&limit={limit}")?;
                 &[]
             }
             Operation::GroupPut => {
@@ -304,6 +314,25 @@ impl Requests {
             Some(name) => write!(out, "{method} /v1/namespaces/{name}/raw/key-{key:08}"),
             None => write!(out, "{method} /kv/key-{key:08}"),
         }
+    }
+
+    fn start_api_line(&self, method: &str, out: &mut Vec<u8>) -> std::io::Result<()> {
+        match self.namespace {
+            Some(name) => write!(out, "{method} /v1/namespaces/{name}"),
+            None => write!(out, "{method} /v1"),
+        }
+    }
+
+    fn get_batch(&mut self) -> Result<()> {
+        self.scratch.clear();
+        self.scratch.extend_from_slice(br#"{"items":["#);
+        for _ in 0..PAGE_KEYS {
+            let key = self.key();
+            write!(self.scratch, r#"{{"op":"get","key":"key-{key:08}"}},"#)?;
+        }
+        self.scratch.pop();
+        self.scratch.extend_from_slice(b"]}");
+        Ok(())
     }
 
     fn batch(&mut self, first_key: u64) -> Result<()> {

@@ -74,6 +74,7 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
     std::fs::write(&arguments.plot, "").context("cannot write the plot")?;
     let default_keys = DATA_FACTOR * (budget << 20) / u64::from(arguments.value_len);
     let data = Data {
+        is_cold: false,
         mode: &arguments.mode,
         keys: arguments.keys.unwrap_or(default_keys),
         value_len: arguments.value_len.into(),

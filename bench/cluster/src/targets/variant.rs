@@ -20,7 +20,7 @@ use super::requests::{self, Operation, Requests};
 use super::security::{ADMIN_TOKEN, ringwood};
 use super::system::System;
 use super::tls::Connector;
-use super::{batches, cpu};
+use super::{batches, cpu, disk};
 use crate::cluster::{Cluster, Program};
 use crate::load::{self, PATIENCE};
 use crate::valkey::Valkey;
@@ -29,6 +29,8 @@ use crate::workload::{Zipf, shuffled};
 const NAMESPACE: &str = "data";
 /// The share of a core that a settled node may use.
 const IDLE_SHARE_MAX: f64 = 0.025;
+/// The approximate size of one `MSET` of a fill, in bytes.
+const MSET_LEN: usize = 256 << 10;
 const SETTLE_ROUNDS_MAX: usize = 10;
 /// The longest time that the compactions of a load may take.
 const REST_TIMEOUT: Duration = Duration::from_secs(600);
@@ -40,6 +42,8 @@ pub(super) struct Data<'a> {
     pub(super) keys: u64,
     pub(super) value_len: usize,
     pub(super) ttl: Option<u64>,
+    /// Whether the loads must read the data from the disk.
+    pub(super) is_cold: bool,
 }
 
 pub(super) struct Variant<'a> {
@@ -47,7 +51,7 @@ pub(super) struct Variant<'a> {
     /// The addresses of the Redis protocol. There are none for HTTP loads.
     pub(super) redis: Vec<SocketAddr>,
     settings: &'a Settings,
-    data: Data<'a>,
+    pub(super) data: Data<'a>,
     tls: Option<Connector>,
 }
 
@@ -71,7 +75,17 @@ impl<'a> Variant<'a> {
             settings,
             data,
         };
-        if settings.speaks_redis {
+        if data.is_cold && variant.system.cluster.program() == Program::Ringwood {
+            // The first scrub of a new cluster reads all data, which would count towards the requests.
+            // Its pace follows this setting.
+            let slowest = r#"{"streaming_throughput":1000000}"#;
+            variant
+                .system
+                .call(0, "PUT", "/v1/cluster/settings", slowest)?;
+        }
+        if settings.speaks_redis && data.is_cold && data.ttl.is_none() {
+            variant.fill_with_mset()?;
+        } else if settings.speaks_redis {
             variant.fill_redis(Operation::Put)?;
         } else {
             variant.fill()?;
@@ -81,13 +95,18 @@ impl<'a> Variant<'a> {
 
     /// Opens the connections of a load.
     pub(super) fn connect(&self, reconnects: bool) -> Result<Generator<'_>> {
+        self.connect_at_most(usize::MAX, reconnects)
+    }
+
+    /// Like [`Self::connect`], with a limit on the number of connections.
+    pub(super) fn connect_at_most(&self, limit: usize, reconnects: bool) -> Result<Generator<'_>> {
         let options = Options {
             tls: self.tls.as_ref(),
             redis: &self.redis,
             reconnects,
             ..Options::default()
         };
-        let connections = self.settings.connections * self.settings.nodes;
+        let connections = limit.min(self.settings.connections * self.settings.nodes);
         Generator::open(&self.system.cluster, connections, Operation::Get, options)
     }
 
@@ -132,6 +151,12 @@ impl<'a> Variant<'a> {
             .sum()
     }
 
+    /// Returns the bytes that all servers have read from the disk.
+    pub(super) fn bytes_read(&self) -> Result<u64> {
+        let pids = (0..self.system.nodes).map(|node| self.system.cluster.pid(node));
+        pids.map(disk::bytes_read).sum()
+    }
+
     /// Waits until the servers use less than a fifth of a core for `interval`. Returns their CPU time.
     pub(super) fn rest(&self, interval: Duration) -> Result<Duration> {
         let began = Instant::now();
@@ -168,11 +193,33 @@ impl<'a> Variant<'a> {
     }
 
     fn is_rewriting_log(&self) -> Result<bool> {
-        if !self.settings.is_valkey {
+        if self.settings.peer != Some(Program::Valkey) {
             return Ok(false);
         }
         let info = Valkey::connect(self.redis[0], PATIENCE)?.call(&[b"INFO", b"persistence"])?;
         Ok(String::from_utf8(info)?.contains("aof_rewrite_in_progress:1"))
+    }
+
+    /// Stores the keys in random order, so that the tables overlap. Kvrocks would sync each `SET` of a pipeline.
+    fn fill_with_mset(&self) -> Result<()> {
+        let Data {
+            keys, value_len, ..
+        } = self.data;
+        let batch_keys = MSET_LEN.div_ceil(value_len + 200);
+        let mut server = Valkey::connect(self.redis[0], PATIENCE)?;
+        for first in (0..keys).step_by(batch_keys) {
+            let numbers = (first..keys).take(batch_keys);
+            let names = Vec::from_iter(numbers.map(|number| load::name(shuffled(number, keys))));
+            let mut words = vec![&b"MSET"[..]];
+            for (number, name) in (first..).zip(&names) {
+                words.extend([
+                    name.as_bytes(),
+                    requests::value(load::next(number), value_len),
+                ]);
+            }
+            wait::retry(PATIENCE, Duration::from_millis(100), || server.call(&words))?;
+        }
+        Ok(())
     }
 
     fn fill(&self) -> Result<()> {
@@ -181,6 +228,7 @@ impl<'a> Variant<'a> {
             keys,
             value_len,
             ttl,
+            ..
         } = self.data;
         let mut policy = json!({ "mode": mode });
         if mode == "strong" {
@@ -188,21 +236,34 @@ impl<'a> Variant<'a> {
         }
         self.system.create_namespace(NAMESPACE, &policy)?;
         let ttl = ttl.map_or(String::new(), |ttl| format!(r#","ttl":{ttl}"#));
-        batches::store(&self.system, NAMESPACE, keys, value_len, |number, out| {
-            let key = load::name(shuffled(number, keys));
-            write!(out, r#""key":"{key}","value":""#)?;
-            out.extend_from_slice(requests::value(load::next(number), value_len));
-            write!(out, r#"","encoding":"utf8"{ttl}"#)
-        })
+        // Each put may first read the disk, and several batches of those overflow the queue of a small node.
+        let connections = if self.data.is_cold {
+            1
+        } else {
+            batches::CONNECTIONS
+        };
+        batches::store(
+            &self.system,
+            NAMESPACE,
+            keys,
+            value_len,
+            connections,
+            |number, out| {
+                let key = load::name(shuffled(number, keys));
+                write!(out, r#""key":"{key}","value":""#)?;
+                out.extend_from_slice(requests::value(load::next(number), value_len));
+                write!(out, r#"","encoding":"utf8"{ttl}"#)
+            },
+        )
     }
 }
 
 /// Returns the running servers and the addresses of their Redis listeners.
 fn start_servers(settings: &Settings, directory: &Path) -> Result<(Cluster, Vec<SocketAddr>)> {
-    let program = match settings.nodes {
-        _ if settings.is_valkey => Program::Valkey,
-        1 => Program::Single,
-        _ => Program::Ringwood,
+    let program = match settings.peer {
+        Some(peer) => peer,
+        None if settings.nodes == 1 => Program::Single,
+        None => Program::Ringwood,
     };
     let addresses = (0..2 * settings.nodes).map(|_| ports::free_address());
     let mut cluster = Cluster::at(program, addresses.collect::<Result<_>>()?);
@@ -210,7 +271,7 @@ fn start_servers(settings: &Settings, directory: &Path) -> Result<(Cluster, Vec<
     let (security, mut redis) = (security_flags(settings, directory)?, Vec::new());
     for node in 0..settings.nodes {
         let mut flags = [&security[..], &settings.flags].concat();
-        if settings.is_valkey {
+        if settings.peer.is_some() {
             redis.push(cluster.address(node));
         } else if settings.speaks_redis {
             redis.push(ports::free_address()?);

@@ -132,7 +132,14 @@ impl<'a> Site<'a> {
         match job {
             Job::Load => {
                 let fields = |number, out: &mut Vec<u8>| input.write_fields(number, out);
-                batches::store(&self.system, "data", input.keys, input.value_len, fields)?;
+                batches::store(
+                    &self.system,
+                    "data",
+                    input.keys,
+                    input.value_len,
+                    batches::CONNECTIONS,
+                    fields,
+                )?;
             }
             Job::Import => {
                 self.feed("-n data import ndjson", None, |out| input.write_ndjson(out))?

@@ -4,11 +4,11 @@ use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use ringwood_testkit::usage::peak_rss_kib;
 
-use crate::targets::cpu;
 use crate::targets::system::System;
+use crate::targets::{cpu, disk};
 
 /// The nodes are at rest if they use less than these amounts during one interval.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -63,13 +63,7 @@ impl Usage {
             ..Self::default()
         };
         for pid in (0..system.nodes).map(|node| system.cluster.pid(node)) {
-            let io = fs::read_to_string(format!("/proc/{pid}/io"))?;
-            let written = io
-                .lines()
-                .find_map(|line| line.strip_prefix("write_bytes: "));
-            usage.written += written
-                .context("the kernel counts no I/O")?
-                .parse::<u64>()?;
+            usage.written += disk::bytes_written(pid)?;
             usage.cpu += cpu::of_process(pid)?;
             usage.peak_kib = usage.peak_kib.max(peak_rss_kib(pid)?);
         }

@@ -7,6 +7,7 @@ use anyhow::Result;
 use ringwood_bench_report::number;
 
 use super::ratio::{BLOCKS, Ratio, Series, mean};
+use crate::targets::disk;
 use crate::targets::generator::{Generator, Pace, Tally};
 use crate::targets::redis::applications::run_jobs;
 use crate::targets::requests::Requests;
@@ -32,6 +33,7 @@ pub(super) enum Turn<'a> {
 struct Block {
     tally: Tally,
     cpu: Duration,
+    bytes_read: u64,
 }
 
 pub(super) struct Runner<'a> {
@@ -46,10 +48,14 @@ pub(super) struct Runner<'a> {
 }
 
 impl<'a> Runner<'a> {
-    pub(super) fn new(variant: &'a Variant<'a>, requests: Requests) -> Result<Self> {
+    pub(super) fn new(
+        variant: &'a Variant<'a>,
+        requests: Requests,
+        connections_max: usize,
+    ) -> Result<Self> {
         Ok(Self {
             variant,
-            generator: variant.connect(false)?,
+            generator: variant.connect_at_most(connections_max, false)?,
             requests,
             blocks: Default::default(),
             cpu_at_rest: None,
@@ -59,20 +65,28 @@ impl<'a> Runner<'a> {
 
     /// Runs a turn that does not count, and returns its duration.
     pub(super) fn warm_up(&mut self, turn: Turn<'_>) -> Result<Duration> {
+        self.evict()?;
         let tally = self.run(turn)?;
         self.variant.rest(REST)?;
         Ok(tally.elapsed)
     }
 
     pub(super) fn measure(&mut self, turn: Turn<'_>, block: usize) -> Result<()> {
+        self.evict()?;
+        let read_before = self.variant.bytes_read()?;
         let before = self.variant.cpu_time()?;
         let tally = self.run(turn)?;
         let after = self.variant.rest(REST)?;
         self.cpu_between += before - self.cpu_at_rest.replace(after).unwrap_or(before);
         let block = &mut self.blocks[block];
         block.cpu += after - before;
+        block.bytes_read += self.variant.bytes_read()? - read_before;
         block.tally.extend(tally);
         Ok(())
+    }
+
+    pub(super) fn has_read_the_disk(&self) -> bool {
+        self.blocks.iter().any(|block| block.bytes_read > 0)
     }
 
     /// Returns the cells of the variant's row. Each figure is followed by its ratio to `base`.
@@ -100,23 +114,37 @@ impl<'a> Runner<'a> {
         for (figure, ratio) in figures.into_iter().zip(ratios.unwrap_or_default()) {
             cells.extend([number(figure), ratio]);
         }
+        let blocks = self.blocks.each_ref();
+        cells.push(number(mean(
+            blocks.map(|block| block.bytes_read as f64 / self.operations(block)),
+        )));
         let in_turns = self.blocks.iter().map(|block| block.cpu).sum();
         let between = 100.0 * self.cpu_between.div_duration_f64(in_turns);
         format!("{} | {between:.0} %", cells.join(" | "))
     }
 
     /// Returns the CPU time and the elapsed time per operation in seconds, and two percentiles in
-    /// milliseconds. Each command of a pipeline is an operation.
+    /// milliseconds.
     fn series(&self) -> [Series; 4] {
         let blocks = self.blocks.each_ref();
-        let operations =
-            |block: &Block| (block.tally.latencies.len() * self.requests.pipeline) as f64;
         [
-            blocks.map(|block| block.cpu.as_secs_f64() / operations(block)),
-            blocks.map(|block| block.tally.elapsed.as_secs_f64() / operations(block)),
+            blocks.map(|block| block.cpu.as_secs_f64() / self.operations(block)),
+            blocks.map(|block| block.tally.elapsed.as_secs_f64() / self.operations(block)),
             blocks.map(|block| block.tally.percentile_ms(50)),
             blocks.map(|block| block.tally.percentile_ms(99)),
         ]
+    }
+
+    /// Each command of a pipeline is an operation. A page or a batch is one.
+    fn operations(&self, block: &Block) -> f64 {
+        (block.tally.latencies.len() * self.requests.pipeline) as f64
+    }
+
+    fn evict(&self) -> Result<()> {
+        if self.variant.data.is_cold {
+            disk::evict_tables(&self.variant.system.directory)?;
+        }
+        Ok(())
     }
 
     fn run(&mut self, turn: Turn<'_>) -> Result<Tally> {

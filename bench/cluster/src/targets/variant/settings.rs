@@ -6,11 +6,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
 
+use crate::cluster::Program;
+
 pub(crate) const HELP: &str = "\
 Settings are KEY=VALUE pairs, separated by commas:
   name=TEXT       The label in the results.
   binary=PATH     The build of Ringwood. The default is --binary.
   valkey=PATH     Run this Valkey server instead.
+  kvrocks=PATH    Run this Kvrocks server instead, on one node.
   flags=WORDS     Further flags of each server, separated by spaces.
   nodes=N         The size of the cluster. The default is 3, or 1 for Redis loads.
   connections=N   Connections per node. The default is 20, or 50 for Redis loads.
@@ -37,7 +40,8 @@ pub(super) enum Feature {
 pub(crate) struct Settings {
     pub(super) name: String,
     pub(super) binary: PathBuf,
-    pub(super) is_valkey: bool,
+    /// The program of `binary`, unless it is Ringwood.
+    pub(super) peer: Option<Program>,
     pub(super) speaks_redis: bool,
     pub(super) flags: Vec<String>,
     pub(super) nodes: usize,
@@ -63,7 +67,7 @@ impl Settings {
         let mut settings = Self {
             name: own.into(),
             binary: binary.into(),
-            is_valkey: false,
+            peer: None,
             speaks_redis,
             flags: Vec::new(),
             nodes,
@@ -86,8 +90,12 @@ impl Settings {
             "the shapes sdk, token and tls need an HTTP load"
         );
         ensure!(
-            speaks_redis || !settings.is_valkey,
-            "Valkey needs a Redis load"
+            speaks_redis || settings.peer.is_none(),
+            "Valkey and Kvrocks need a Redis load"
+        );
+        ensure!(
+            settings.peer != Some(Program::Kvrocks) || settings.nodes == 1,
+            "Kvrocks runs only on one node"
         );
         Ok(settings)
     }
@@ -104,7 +112,9 @@ impl Settings {
         let (key, value) = pair.split_once('=').context("expected KEY=VALUE")?;
         match key {
             "name" => self.name = value.into(),
-            "binary" | "valkey" => (self.binary, self.is_valkey) = (value.into(), key == "valkey"),
+            "binary" => (self.binary, self.peer) = (value.into(), None),
+            "valkey" => (self.binary, self.peer) = (value.into(), Some(Program::Valkey)),
+            "kvrocks" => (self.binary, self.peer) = (value.into(), Some(Program::Kvrocks)),
             "flags" => self.flags.extend(value.split_whitespace().map(Into::into)),
             "nodes" => self.nodes = value.parse::<NonZeroUsize>()?.get(),
             "connections" => self.connections = value.parse::<NonZeroUsize>()?.get(),

@@ -1,0 +1,97 @@
+//! Measures requests whose data is on the disk, as on a node with far more data than memory.
+//!
+//! Each deployment is a [paired run](super::paired) with a small memory budget. Its tables leave the page
+//! cache before every turn, and a turn reads only a small part of them.
+
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use clap::{Parser, ValueEnum, value_parser};
+
+use super::paired;
+
+/// The memory of each server's storage engine.
+const MEMORY_MIB: u32 = 64;
+
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Another build of Ringwood, which is the base of the ratios.
+    #[arg(long)]
+    baseline: Option<PathBuf>,
+    /// A Kvrocks server, which is the base of the ratios of `redis`.
+    #[arg(long)]
+    kvrocks: Option<PathBuf>,
+    /// The deployments to measure, in order.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "standalone,quorum,strong,redis"
+    )]
+    deployments: Vec<Deployment>,
+    /// The number of values of 1 KB.
+    #[arg(long, default_value_t = 400_000, value_parser = value_parser!(u64).range(100_000..))]
+    keys: u64,
+    /// The turns of each server and load, rounded up to a multiple of ten.
+    #[arg(long, default_value = "10")]
+    turns: NonZeroUsize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Deployment {
+    /// An eventual namespace on one node, over HTTP.
+    Standalone,
+    /// An eventual namespace on three nodes, over HTTP.
+    Quorum,
+    /// A strong namespace with one shard on three nodes, over HTTP.
+    Strong,
+    /// `GET` and `SET` on one node.
+    Redis,
+}
+
+pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) -> Result<()> {
+    for &deployment in &arguments.deployments {
+        println!("\n## {deployment:?}\n");
+        paired::measure(&arguments.paired_run(deployment)?, binary, directory)?;
+    }
+    Ok(())
+}
+
+impl Arguments {
+    fn paired_run(&self, deployment: Deployment) -> Result<paired::Arguments> {
+        // The mix comes last, because its puts move keys into the memtables.
+        let http = "get,get-batch,page,mix";
+        let (nodes, mode, loads) = match deployment {
+            Deployment::Standalone => (1, "eventual", http),
+            Deployment::Quorum => (3, "eventual", http),
+            Deployment::Strong => (3, "strong", http),
+            Deployment::Redis => (1, "strong", "redis-get,redis-mix"),
+        };
+        let flags = format!(
+            "paired --cold --also-zipf --modes={mode} --loads={loads} --keys={} --turns={} \
+             --all=shape=bare,nodes={nodes},connections={}",
+            self.keys,
+            self.turns,
+            48 / nodes,
+        );
+        let mut words = Vec::from_iter(flags.split(' ').map(String::from));
+        if let (Some(kvrocks), Deployment::Redis) = (&self.kvrocks, deployment) {
+            words.push(format!(
+                "name=Kvrocks,kvrocks={},flags=--rocksdb.compression lz4 \
+                 --rocksdb.block_cache_size {} --rocksdb.write_buffer_size {}",
+                kvrocks.display(),
+                MEMORY_MIB * 3 / 4,
+                MEMORY_MIB / 4,
+            ));
+        }
+        let budget = format!("flags=--memory-budget={MEMORY_MIB}MiB");
+        if let Some(baseline) = &self.baseline {
+            words.push(format!(
+                "name=Baseline,binary={},{budget}",
+                baseline.display()
+            ));
+        }
+        words.push(format!("name=Ringwood,{budget}"));
+        Ok(paired::Arguments::try_parse_from(words)?)
+    }
+}

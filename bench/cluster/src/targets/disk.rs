@@ -1,0 +1,43 @@
+//! Keeps the servers' tables out of the page cache, and counts their disk I/O.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use rustix::fs::{Advice, fadvise};
+
+/// Evicts the tables and value logs below `directory`. Synced files have no dirty pages that would stay.
+pub(super) fn evict_tables(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        let result = match path.extension().and_then(|extension| extension.to_str()) {
+            Some("sst" | "vlog" | "blob") => {
+                File::open(&path).and_then(|file| Ok(fadvise(file, 0, None, Advice::DontNeed)?))
+            }
+            _ if path.is_dir() => evict_tables(&path),
+            _ => Ok(()),
+        };
+        match result {
+            // A compaction has deleted the file.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+/// Returns the bytes that a process has read from the device. Hits in the page cache do not count.
+pub(super) fn bytes_read(pid: u32) -> Result<u64> {
+    counter(pid, "read_bytes: ")
+}
+
+pub(super) fn bytes_written(pid: u32) -> Result<u64> {
+    counter(pid, "write_bytes: ")
+}
+
+fn counter(pid: u32, label: &str) -> Result<u64> {
+    let counters = fs::read_to_string(format!("/proc/{pid}/io"))?;
+    let count = counters.lines().find_map(|line| line.strip_prefix(label));
+    Ok(count.context("the kernel counts no I/O")?.parse()?)
+}
