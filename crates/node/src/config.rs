@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ringwood_lsm::{KeyspaceOptions, MAX_VALUE_LEN, Options};
+use ringwood_protocol::topology::Release;
 use ringwood_types::{PartitionCount, RecordHead, Ring};
 
 use crate::bootstrap_state::BootstrapState;
@@ -83,6 +84,8 @@ pub struct NodeConfig {
     /// Whether the node holds the upgrade to this release, unless that upgrade has been finished. A new
     /// store or cluster is not held.
     pub hold_upgrade: bool,
+    /// The release at which `hold_upgrade` holds a standalone node. Default: the one before this build.
+    pub previous_release: Release,
     /// The maximum size of a value. Default: 1 MiB. At most 16 MiB minus 283 bytes; see also
     /// [`NodeConfig::value_len_greatest`].
     pub value_len_max: usize,
@@ -139,6 +142,7 @@ impl NodeConfig {
             partitions: None,
             joins: None,
             hold_upgrade: false,
+            previous_release: Release::before(env!("CARGO_PKG_VERSION")),
             value_len_max: 1 << 20,
             batch_items_max: 10_000,
             namespaces_max: 1024,

@@ -1,5 +1,6 @@
 """Restarts and upgrades as in docs/operations/upgrades.md, and rotations as in docs/deployment."""
 
+import re
 import secrets
 import shutil
 import ssl
@@ -21,14 +22,17 @@ def rollback(stage: Stage) -> None:
     cluster, previous = stage.cluster, stage.cluster.release
     last = stage.random.choice(cluster.nodes)
     roll(stage, cluster.others(last), stage.options.binary)
-    stage.expect_status(cluster.others(last)[0], f"earlier release.*{last.name}")
+    if has_new_protocol(cluster):
+        stage.expect_status(cluster.others(last)[0], f"earlier release.*{last.name}")
     roll(stage, cluster.others(last), previous)
 
 
 def held_upgrade(stage: Stage) -> None:
     cluster, previous = stage.cluster, stage.cluster.release
+    needs_hold = has_new_protocol(cluster)
     roll(stage, cluster.nodes, stage.options.binary)
-    stage.expect_status(stage.random.choice(cluster.nodes), "Upgrades are held")
+    if needs_hold:
+        stage.expect_status(stage.random.choice(cluster.nodes), "Upgrades are held")
     stage.await_progress()
     roll(stage, cluster.nodes, previous)
 
@@ -90,6 +94,13 @@ def tokens(stage: Stage) -> None:
     rewrite(file, [new])
     await_token(cluster, old, 401)
     in_parallel(switch, stage.apps(), threads=2)
+
+
+def has_new_protocol(cluster: Cluster) -> bool:
+    """Returns whether the manual lists a later peer protocol than the cluster has recorded."""
+    manual = (Path(__file__).parents[4] / "docs/operations/upgrades.md").read_text()
+    newest = max(map(int, re.findall(r"^\| [\d.]+ \| (\d+) \|", manual, re.MULTILINE)))
+    return newest > int(cluster.get(cluster.nodes[0], "/v1/cluster")["peer_protocol"])
 
 
 def roll(stage: Stage, nodes: list[Node], release: Path) -> None:

@@ -144,7 +144,7 @@ impl Node {
                 admitted_peers: Default::default(),
                 active_members: Default::default(),
                 view_protocol: AtomicU32::new(u32::MAX),
-                upgrade_hold: UpgradeHold::new(config.hold_upgrade),
+                upgrade_hold: UpgradeHold::new(config.hold_upgrade, config.previous_release),
                 view_lock: Mutex::default(),
                 catalog,
                 tokens,

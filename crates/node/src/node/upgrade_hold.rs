@@ -25,6 +25,8 @@ const NOT_HELD: u16 = 0;
 pub(crate) struct UpgradeHold {
     /// See [`NodeConfig::hold_upgrade`](crate::NodeConfig::hold_upgrade).
     pub(crate) is_configured: bool,
+    /// The protocol at which the configuration holds a standalone node.
+    previous: u16,
     /// The protocol that the local register keeps, or [`NOT_HELD`].
     held: AtomicU16,
     /// Serialises the changes, so that `held` matches the register.
@@ -32,9 +34,10 @@ pub(crate) struct UpgradeHold {
 }
 
 impl UpgradeHold {
-    pub(super) const fn new(is_configured: bool) -> Self {
+    pub(super) const fn new(is_configured: bool, previous: Release) -> Self {
         Self {
             is_configured,
+            previous: previous.protocol,
             held: AtomicU16::new(NOT_HELD),
             lock: Mutex::new(()),
         }
@@ -90,10 +93,10 @@ impl Node {
         let needed = NodeFormat::load(system)?.first_protocol();
         if hold.is_configured
             && self.shared.is_standalone()
-            && needed < Release::NEWEST.protocol
+            && needed.max(hold.previous) < Release::NEWEST.protocol
             && !state.is_some_and(UpgradeState::covers_this_release)
         {
-            let protocol = Release::PREVIOUS.protocol;
+            let protocol = hold.previous;
             let configured = match is_new_store {
                 true => UpgradeState::FINISHED,
                 false => UpgradeState::Held { protocol },

@@ -43,6 +43,19 @@ impl Release {
     /// The release that introduced the protocol before the newest one.
     pub const PREVIOUS: Self = RELEASES[RELEASES.len() - 2];
 
+    /// Returns the protocol and the formats of the last release before `version`, which is the version of
+    /// this build. Not every release changes them.
+    #[must_use]
+    pub fn before(version: &str) -> Self {
+        // A patch release replaces its minor release, so it has the same predecessor.
+        let minor = |version| str::split(version, '.').take(2);
+        if minor(version).eq(minor(Self::NEWEST.version)) {
+            Self::PREVIOUS
+        } else {
+            Self::NEWEST
+        }
+    }
+
     /// Returns the release that introduced `protocol`, or the nearest one in the table.
     #[must_use]
     pub const fn of(protocol: u16) -> Self {
@@ -75,6 +88,12 @@ mod tests {
     use alloc::format;
 
     use super::*;
+
+    #[test]
+    fn release_without_a_new_protocol_follows_the_newest_one() {
+        assert_eq!(Release::before(Release::NEWEST.version), Release::PREVIOUS);
+        assert_eq!(Release::before("99.0.0"), Release::NEWEST);
+    }
 
     #[test]
     fn manual_lists_each_release_with_its_protocol_and_formats() {

@@ -14,7 +14,7 @@ pub(crate) enum Upgrade {
     /// Keep the present peer protocol and stored formats, so that an upgrade can be rolled back.
     ///
     /// The features of later releases stay off until `finish`. Release 0.16.0 lacks this command. To
-    /// upgrade from it, start the new release with --hold-upgrade.
+    /// upgrade a cluster from it, start the new release with --hold-upgrade.
     Hold,
     /// Lift the hold, and switch on the features of the running release. This cannot be undone.
     ///

@@ -1,5 +1,8 @@
 //! The upgrade hold through the command line. `cargo xtask upgrade-test` also runs the earlier release.
 
+use ringwood_node::{Node, NodeConfig};
+use ringwood_protocol::topology::Release;
+
 use super::{NODES, get_json, serves, start_copy, unpack};
 use crate::cluster::{free_address, wait_until};
 use crate::support::{Server, must};
@@ -27,10 +30,16 @@ fn flag_on_one_member_holds_a_cluster_of_release_0_16_0_until_all_can_finish() {
 }
 
 #[test]
-fn flag_holds_an_existing_standalone_node() {
+fn standalone_node_keeps_an_earlier_hold_until_it_is_finished() {
     let (directory, node) = Server::temporary();
     node.stop();
-    let mut node = Server::start_with(&directory.path().join("data"), &["--hold-upgrade"]);
+    // Set the hold as release 0.17.0 does.
+    let data = directory.path().join("data");
+    let mut config = NodeConfig::new(&data);
+    config.hold_upgrade = true;
+    config.previous_release = Release::of(14);
+    Node::open(config).unwrap().close().unwrap();
+    let mut node = Server::start_with(&data, &["--hold-upgrade"]);
     assert!(!node.log().contains("has no effect"));
     assert_held_and_finish(&node, 14);
 

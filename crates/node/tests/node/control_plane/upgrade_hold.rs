@@ -84,6 +84,15 @@ fn hold_1_configuration_holds_neither_a_new_store_nor_one_that_uses_new_features
 }
 
 #[test]
+fn configured_hold_keeps_the_features_of_release_0_17_0() {
+    let world = world_with_empty_disk();
+    drop(open(&world, false));
+    let mut config = world.config(0);
+    config.hold_upgrade = true;
+    create_protected(&Node::open(config).unwrap()).unwrap();
+}
+
+#[test]
 fn standalone_node_takes_its_hold_into_a_new_cluster() {
     let mut world = world_with_empty_disk();
     drop(open(&world, false));
@@ -103,6 +112,7 @@ fn world_with_empty_disk() -> World {
 fn open(world: &World, hold_upgrade: bool) -> Node {
     let mut config = world.config(0);
     config.hold_upgrade = hold_upgrade;
+    config.previous_release = Release::PREVIOUS;
     Node::open(config).unwrap()
 }
 
