@@ -69,6 +69,8 @@ states! {
     RegionLagging,
     /// The planner proposes to merge two empty shards.
     MergePlanned,
+    /// A coordinator tries a replica last because of its recent latency.
+    OutlierAvoided,
 }
 
 thread_local! {

@@ -17,6 +17,7 @@ pub(crate) mod placement;
 pub(crate) mod read_rounds;
 mod region_routes;
 mod registers;
+pub(crate) mod replica_latency;
 pub(crate) mod slow_peers;
 pub(crate) mod staging;
 pub(crate) mod statistics;
@@ -56,6 +57,7 @@ use hot_cache::HotCache;
 use idle::IdleTracker;
 use intent_state::IntentState;
 use read_rounds::ReadRounds;
+use replica_latency::ReplicaLatencies;
 use slow_peers::SlowPeers;
 use statistics::{Counters, NodeStatistics};
 use tokens::TokenTable;
@@ -132,6 +134,7 @@ pub(crate) struct NodeInner {
     /// The peers that are not healthy.
     unhealthy: ArcSwap<BTreeMap<NodeId, Health>>,
     slow_peers: SlowPeers,
+    latencies: ReplicaLatencies,
     small_syncs: Arc<AtomicBool>,
     pub(crate) read_rounds: ReadRounds,
     pub(crate) hot_cache: HotCache,

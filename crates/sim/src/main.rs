@@ -34,6 +34,9 @@ struct Arguments {
     /// Let 24 clients share one key. This changes the defaults to three nodes and five seconds.
     #[arg(long, conflicts_with = "backups")]
     hot_key: bool,
+    /// Give some nodes a slow disk, and let the coordinators choose replicas by their latency.
+    #[arg(long)]
+    slow_replicas: bool,
     /// Run the clients of a strong namespace instead. This changes the defaults to at most five
     /// nodes and 15 seconds.
     #[arg(long, conflicts_with_all = ["backups", "hot_key"])]
@@ -85,6 +88,9 @@ impl Arguments {
         let mut mix = Mix::draw(seed);
         if self.backups {
             mix = mix.with_backups();
+        }
+        if self.slow_replicas {
+            mix = mix.with_slow_replicas();
         }
         if self.hot_key {
             mix = mix.with_hot_key();

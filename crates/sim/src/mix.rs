@@ -92,6 +92,8 @@ pub struct Mix {
     pub disk_max: Moment,
     /// Probability that a node's disk is a hundred times slower.
     pub slow_disk: f64,
+    /// Whether coordinators choose replicas by their latency. Otherwise more requests time out.
+    pub avoids_outliers: bool,
     /// Probability that a request draws its own consistency level and sloppy flag instead of using
     /// a strict quorum.
     pub levels: f64,
@@ -241,6 +243,16 @@ impl Mix {
         }
     }
 
+    /// Returns this configuration with slow disks, which the coordinators avoid.
+    #[must_use]
+    pub fn with_slow_replicas(self) -> Self {
+        Self {
+            slow_disk: 0.3,
+            avoids_outliers: true,
+            ..self
+        }
+    }
+
     /// Returns this configuration with sloppy multi-value writes, and outages of all their replicas.
     #[must_use]
     pub fn with_ownerless_siblings(self) -> Self {
@@ -383,6 +395,7 @@ impl Mix {
             },
             disk_max: MILLI * (1 + random.below(10)),
             slow_disk: rate(&random, 0.3, 0.5),
+            avoids_outliers: false,
             kept: *random.pick(&[
                 ConflictPolicy::Siblings,
                 ConflictPolicy::OrSet,

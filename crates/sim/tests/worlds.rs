@@ -110,6 +110,13 @@ fn reaches_request_from_an_earlier_epoch() {
 
 #[test]
 #[ignore = "slow"]
+fn coordinators_avoid_slow_replicas() {
+    let aim = |mix: &mut Mix| *mix = mix.clone().with_slow_replicas();
+    assert_probe(aim, CoverageProbe::OutlierAvoided);
+}
+
+#[test]
+#[ignore = "slow"]
 fn dot_journals_are_folded() {
     assert_probe(with_moves, CoverageProbe::JournalFolded);
 }

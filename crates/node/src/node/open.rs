@@ -21,6 +21,7 @@ use super::hot_cache::HotCache;
 use super::idle::IdleTracker;
 use super::intent_state::IntentState;
 use super::read_rounds::ReadRounds;
+use super::replica_latency::ReplicaLatencies;
 use super::slow_peers::SlowPeers;
 use super::statistics::Counters;
 use super::tokens::TokenTable;
@@ -138,6 +139,7 @@ impl Node {
                 is_standalone: AtomicBool::new(is_standalone),
                 unhealthy: ArcSwap::default(),
                 slow_peers: SlowPeers::default(),
+                latencies: ReplicaLatencies::default(),
                 read_rounds: ReadRounds::default(),
                 hot_cache: HotCache::default(),
                 disk_marks,

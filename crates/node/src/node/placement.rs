@@ -12,6 +12,7 @@ use ringwood_protocol::topology::{NodeRole, NodeState, RegionId, View, ViewNode}
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::replica_latency::{LatencySample, ReplicaLatencies};
 use super::slow_peers::{OpClass, SlowPeers};
 use super::{Node, NodeInner};
 use crate::error::NodeError;
@@ -116,6 +117,16 @@ impl PlacementView<'_> {
     /// Coordinators try slow nodes last. Returns whether the mark changed.
     pub fn set_slow(self, node: NodeId, class: OpClass, is_slow: bool) -> bool {
         self.shared.slow_peers.set(node, class, is_slow)
+    }
+
+    /// Updates the estimate of a replica's latency. Coordinators try a replica last if it is far slower
+    /// than the others.
+    pub fn record_latency(self, sample: LatencySample) {
+        self.shared.latencies.record(sample);
+    }
+
+    pub(crate) fn latencies(&self) -> &ReplicaLatencies {
+        &self.shared.latencies
     }
 
     pub(crate) fn slow_peers(&self) -> &SlowPeers {

@@ -1,4 +1,7 @@
-//! The set of nodes that currently respond slowly. Coordinators try other replicas first.
+//! The set of nodes whose responses are overdue. Coordinators try other replicas first.
+//!
+//! One overdue request sets a mark, so a frozen node is avoided at once. `replica_latency` finds the
+//! nodes that stay slow.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ringwood_node::{
     BatchItem, CancelReads, Consistency, DEFAULT_NAMESPACE, Execution, KeyReply, Lane, LaneInput,
-    LaneIo, LaneRequest, NodeError, OpClass, PeerReply, PeerRequest, ReplicaCall, ReplicaExecution,
-    Reply, Request, SentBatch, StreamTuning,
+    LaneIo, LaneRequest, LatencySample, NodeError, OpClass, PeerReply, PeerRequest, ReplicaCall,
+    ReplicaExecution, Reply, Request, SentBatch, StreamTuning,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Level;
@@ -29,6 +29,7 @@ struct Recorder {
     batches: Vec<(NodeId, SentBatch<ReplicaCall>)>,
     cancelled: Vec<NodeId>,
     slow: Vec<NodeId>,
+    latencies: Vec<LatencySample>,
     hints: usize,
     is_out_of_memory: bool,
 }
@@ -62,6 +63,10 @@ impl LaneIo<Outcome> for Recorder {
 
     fn set_slow(&mut self, node: NodeId, _: OpClass, is_slow: bool) {
         self.slow.extend(is_slow.then_some(node));
+    }
+
+    fn record_latency(&mut self, sample: LatencySample) {
+        self.latencies.push(sample);
     }
 
     fn reserve(&mut self, _: usize) -> Option<()> {
@@ -133,6 +138,32 @@ impl Fixture {
 
     fn turn(&mut self) {
         (self.lane).turn(self.cluster.nodes[0].node(), &mut self.inputs, &mut self.io);
+        for sample in self.io.latencies.drain(..) {
+            self.cluster.nodes[0]
+                .node()
+                .placement()
+                .record_latency(sample);
+        }
+    }
+
+    /// Runs puts one at a time. Only the disk of the coordinator takes time.
+    fn put_with_local_syncs_of(&mut self, delay: Duration) {
+        for _ in 0..10 {
+            self.io.now = self.io.now.after(Duration::from_millis(300));
+            self.put("a");
+            self.turn();
+            self.answer_all();
+            self.io.now = self.io.now.after(delay);
+            self.sync();
+            self.answer_all();
+            assert!(self.io.outcomes.pop().unwrap().is_ok());
+        }
+    }
+
+    fn answer_all(&mut self) {
+        while !self.io.batches.is_empty() {
+            self.answer();
+        }
     }
 
     fn sync(&mut self) {
@@ -287,6 +318,31 @@ fn reads_are_hedged_later_while_even_the_fastest_peer_is_slow() {
         fixture.turn();
         assert_eq!(fixture.io.batches.len(), batches);
     }
+}
+
+#[test]
+fn requests_avoid_a_slow_disk_until_it_recovers() {
+    let mut fixture = Fixture::new();
+    // This delay is below the patience of a write, so no request becomes overdue.
+    fixture.put_with_local_syncs_of(Duration::from_millis(200));
+    fixture.put("b");
+    fixture.turn();
+    fixture.answer_all();
+    let outcome = fixture.io.outcomes.pop();
+    assert!(outcome.expect("the put needs no local sync").is_ok());
+    // The local replica lacks that put, and its repair would wait for the disk too.
+    fixture.get("b");
+    fixture.turn();
+    fixture.answer_all();
+    assert_eq!(fixture.take_values(), [b"new"]);
+
+    fixture.put_with_local_syncs_of(Duration::ZERO);
+    fixture.put("b");
+    fixture.turn();
+    assert!(
+        fixture.io.batches.is_empty(),
+        "this node is the origin again"
+    );
 }
 
 #[test]

@@ -116,7 +116,8 @@ impl ReplicaSet {
     }
 
     /// The replicas in the local region.
-    pub(crate) fn local_members(&self) -> Members {
+    #[must_use]
+    pub fn local_members(&self) -> Members {
         self.all().without(self.regions.remote)
     }
 

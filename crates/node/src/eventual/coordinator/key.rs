@@ -273,15 +273,23 @@ impl Context {
 
     fn read(&self, targets: ReplicaTargets, key: Bytes, now: Time) -> Box<QuorumRead> {
         let level = self.consistency.read;
-        let targets = (targets.for_read(level))
-            .deprioritize_slow(self.node.placement().slow_peers().of(OpClass::Read));
+        // Monotonic reads cost nothing when the replicas agree. A client that reads from one
+        // replica has not asked for them.
+        let monotonic = level.of(REPLICAS_MAX) != Ok(1);
+        let mut targets = targets.for_read(level);
+        if monotonic {
+            // A replica with slow writes lacks recent versions, and the read would wait for their repair.
+            let placement = self.node.placement();
+            placement
+                .latencies()
+                .avoid_outliers(&mut targets, OpClass::Write, now);
+        }
+        self.avoid_slow_replicas(&mut targets, OpClass::Read, now);
         let request = read::Request {
             targets,
             best: QuorumRead::preference(&self.node, &targets, now),
             level,
-            // Monotonic reads cost nothing when the replicas agree. A client that reads from one
-            // replica has not asked for them.
-            monotonic: level.of(REPLICAS_MAX) != Ok(1),
+            monotonic,
             digests: self.node.supports(Feature::ConditionalReads),
             deadline: self.deadline,
         };
@@ -301,9 +309,16 @@ impl Context {
         Box::new(QuorumRead::new(request, tuning, now, location))
     }
 
+    #[inline]
+    fn avoid_slow_replicas(&self, targets: &mut ReplicaTargets, class: OpClass, now: Time) {
+        let placement = self.node.placement();
+        *targets = targets.deprioritize_slow(placement.slow_peers().of(class));
+        placement.latencies().avoid_outliers(targets, class, now);
+    }
+
     fn write(
         &self,
-        targets: ReplicaTargets,
+        mut targets: ReplicaTargets,
         writes: Writes,
         context: Hlc,
         now: Time,
@@ -316,9 +331,10 @@ impl Context {
             true => node.placement().fallbacks(self.partition),
             false => Nodes::default(),
         };
+        self.avoid_slow_replicas(&mut targets, OpClass::Write, now);
         let request = write::Request {
             me,
-            targets: targets.deprioritize_slow(node.placement().slow_peers().of(OpClass::Write)),
+            targets,
             conflict: match self.namespace.policy().conflicts.keeps_siblings() {
                 true => Conflict::Siblings,
                 false => Conflict::LastWriteWins,

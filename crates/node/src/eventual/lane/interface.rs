@@ -9,6 +9,7 @@ use super::slots::ReplicaCall;
 use super::timing::{CallTiming, LaneTiming};
 use crate::eventual::replica::stream::SentBatch;
 use crate::eventual::replica::{CancelReads, PeerReply, PeerRequest, ReplicaExecution};
+use crate::node::replica_latency::LatencySample;
 use crate::node::slow_peers::OpClass;
 
 /// An input for the next turn of a [`Lane`](super::Lane).
@@ -55,6 +56,9 @@ pub trait LaneIo<O> {
 
     /// Reports that a replica has delayed a request, or has responded in time.
     fn set_slow(&mut self, node: NodeId, class: OpClass, is_slow: bool);
+
+    /// Reports the latency of a replica, about once for each batch.
+    fn record_latency(&mut self, sample: LatencySample);
 
     /// Reserves `len` bytes for work that continues without its client.
     fn reserve(&mut self, len: usize) -> Option<Self::Reservation>;

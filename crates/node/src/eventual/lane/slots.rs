@@ -10,6 +10,7 @@ use super::request::LaneCoordinator;
 use super::timing::{CallTiming, LaneTiming};
 use crate::eventual::coordinator::{Effect, Tag};
 use crate::injected_bugs::{Plant, is_planted};
+use crate::node::replica_latency::LatencySample;
 
 /// The deadline of a free slot.
 const NEVER: Time = Time::from_micros(u64::MAX);
@@ -56,6 +57,8 @@ pub(super) struct Call {
     pub(super) is_read: bool,
     /// Whether its duration shows if the replica is slow. That of a range read depends on the range.
     pub(super) is_timed: bool,
+    /// Whether it is too large to compare its duration with that of other requests.
+    pub(super) is_bulk: bool,
     /// Whether a deadline of the coordinator has passed without the response.
     pub(super) is_overdue: bool,
     pub(super) queued_at: Time,
@@ -70,6 +73,17 @@ impl Call {
     #[inline]
     pub(super) fn is_outstanding(&self) -> bool {
         self.ended_at == NEVER
+    }
+
+    /// Returns the time that a short request has taken until `now`.
+    pub(super) fn latency(&self, now: Time, is_served: bool) -> Option<LatencySample> {
+        (self.is_timed && !self.is_bulk).then(|| LatencySample {
+            node: self.to,
+            class: self.tag.op_class(),
+            latency: now.since(self.queued_at),
+            is_served,
+            at: now,
+        })
     }
 }
 
@@ -103,6 +117,7 @@ impl<O, R> Slot<O, R> {
             tag,
             is_read,
             is_timed,
+            is_bulk: false,
             is_overdue: false,
             queued_at,
             ended_at: NEVER,

@@ -17,6 +17,8 @@ use crate::eventual::replica::stream::{Delivery, SentBatch};
 use crate::eventual::replica::{CancelReads, PeerReply, PeerRequest, ReplicaExecution};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::node::Node;
+use crate::node::replica_latency::LatencySample;
+use crate::node::slow_peers::OpClass;
 
 /// The estimated memory of a coordinator in bytes, excluding the values that it holds.
 const COORDINATOR_OVERHEAD: usize = 4 << 10;
@@ -34,6 +36,7 @@ pub(super) fn run<O, Io: LaneIo<O>>(
         // INVARIANT lane-3: all inputs have arrived by now.
         now: io.now(),
         me: node.identity().node,
+        sampler: Sampler::default(),
         lane,
         node,
         io,
@@ -67,6 +70,23 @@ struct Turn<'a, O, Io: LaneIo<O>> {
     io: &'a mut Io,
     me: NodeId,
     now: Time,
+    sampler: Sampler,
+}
+
+/// Reports the first of consecutive samples for one replica and class. The others belong to the same batch.
+#[derive(Default)]
+struct Sampler {
+    latest: Option<(NodeId, OpClass)>,
+}
+
+impl Sampler {
+    fn offer<O>(&mut self, sample: Option<LatencySample>, io: &mut impl LaneIo<O>) {
+        let Some(sample) = sample else { return };
+        let subject = (sample.node, sample.class);
+        if self.latest.replace(subject) != Some(subject) {
+            io.record_latency(sample);
+        }
+    }
 }
 
 impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
@@ -81,6 +101,10 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
             Some(FirstStep::Effect(effect)) => Some(effect),
             Some(FirstStep::Deferred(tag, read)) => {
                 let call = slot.call(self.me, tag, true, true, self.now);
+                slot.calls[call.number].is_bulk = read
+                    .queued_request()
+                    .and_then(PeerRequest::bulk_work)
+                    .is_some();
                 self.defer(call, read);
                 None
             }
@@ -186,6 +210,7 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
                 for call in calls.filter(|call| call.is_timed && call.queued_at < began) {
                     call.is_overdue = true;
                     self.io.set_slow(call.to, call.tag.op_class(), true);
+                    self.sampler.offer(call.latency(self.now, false), self.io);
                 }
             }
             slot.coordinator.wake(self.now);
@@ -287,6 +312,11 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
         if has_waited && asked.is_timed && !asked.is_overdue {
             self.io.set_slow(asked.to, asked.tag.op_class(), false);
         }
+        if has_waited {
+            let is_served = !matches!(reply, PeerReply::Failed(_));
+            self.sampler
+                .offer(asked.latency(self.now, is_served), self.io);
+        }
         slot.coordinator.on_reply(self.now, asked.tag, reply);
         self.take_effects(call.slot, None);
     }
@@ -306,6 +336,7 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
                 } => {
                     let is_timed = !matches!(request, PeerRequest::Range(_));
                     let call = slot.call(to, tag, request.is_read(), is_timed, self.now);
+                    slot.calls[call.number].is_bulk = request.bulk_work().is_some();
                     self.io.inspect_request(to, call, &mut request);
                     if to == self.me {
                         lane.local.push((call, request));

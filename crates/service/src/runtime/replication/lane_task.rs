@@ -12,8 +12,9 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use ringwood_node::{
-    CallTiming, CancelReads, Lane, LaneInput, LaneIo, LaneTiming, OpClass, PeerReply, PeerRequest,
-    ReplicaCall, ReplicaExecution, RequestTerms, SentBatch, StreamTuning, TimedBatch,
+    CallTiming, CancelReads, Lane, LaneInput, LaneIo, LaneTiming, LatencySample, OpClass,
+    PeerReply, PeerRequest, ReplicaCall, ReplicaExecution, RequestTerms, SentBatch, StreamTuning,
+    TimedBatch,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
@@ -189,6 +190,10 @@ impl LaneIo<()> for Io<'_> {
         } else {
             self.driver.node.placement().set_slow(node, class, false);
         }
+    }
+
+    fn record_latency(&mut self, sample: LatencySample) {
+        self.driver.node.placement().record_latency(sample);
     }
 
     fn report(&mut self, timing: LaneTiming, calls: &[CallTiming]) {

@@ -9,8 +9,8 @@ use std::mem;
 use std::time::Duration;
 
 use ringwood_node::{
-    CancelReads, Coordinator, Execution, Lane, LaneInput, LaneIo, LaneRequest, Node, OpClass,
-    PeerReply, PeerRequest, ReplicaCall, ReplicaExecution, SentBatch, StreamTuning,
+    CancelReads, Coordinator, Execution, Lane, LaneInput, LaneIo, LaneRequest, LatencySample, Node,
+    OpClass, PeerReply, PeerRequest, ReplicaCall, ReplicaExecution, SentBatch, StreamTuning,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
@@ -294,8 +294,14 @@ impl LaneIo<(OpId, Outcome)> for Io<'_> {
     /// Simulated replicas have no queue from which a read could be dropped.
     fn cancel_reads(&mut self, _: NodeId, _: CancelReads) {}
 
-    /// Simulated coordinators keep using slow replicas, which exercises their timeouts.
+    /// Simulated coordinators keep using overdue replicas, which exercises their timeouts.
     fn set_slow(&mut self, _: NodeId, _: OpClass, _: bool) {}
+
+    fn record_latency(&mut self, sample: LatencySample) {
+        if self.sim.mix.avoids_outliers {
+            self.node.placement().record_latency(sample);
+        }
+    }
 
     fn reserve(&mut self, _: usize) -> Option<()> {
         (!has_lane_fault(self.sim)).then_some(())
