@@ -27,6 +27,15 @@ pub(crate) struct Arguments {
     /// Run only the slow tests.
     #[arg(long, conflicts_with = "full")]
     slow: bool,
+    /// Run only one kind of the slow tests.
+    #[arg(long, requires = "slow")]
+    only: Option<Kind>,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Kind {
+    Unit,
+    Integration,
 }
 
 /// Tests that share a build.
@@ -52,7 +61,7 @@ const DOCTESTS: Selection = Selection {
 };
 
 /// Unit tests need a second copy of their crate. An optimised one pays only for the engine.
-const SLOW_TESTS: [Selection; 3] = [
+const SLOW_UNIT_TESTS: [Selection; 2] = [
     Selection {
         profile: "test",
         targets: &["--workspace", "--exclude=ringwood-lsm", "--lib", "--bins"],
@@ -63,12 +72,13 @@ const SLOW_TESTS: [Selection; 3] = [
         targets: &["--package=ringwood-lsm", "--lib"],
         filters: SLOW,
     },
-    Selection {
-        profile: SLOW_PROFILE,
-        targets: &["--workspace", "--test=*"],
-        filters: SLOW,
-    },
 ];
+
+const SLOW_INTEGRATION_TESTS: Selection = Selection {
+    profile: SLOW_PROFILE,
+    targets: &["--workspace", "--test=*"],
+    filters: SLOW,
+};
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let has_nextest = has_nextest();
@@ -81,7 +91,17 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         }
     }
     if arguments.slow || arguments.full {
-        return SLOW_TESTS.iter().try_for_each(|tests| test(root, tests));
+        let unit = || {
+            SLOW_UNIT_TESTS
+                .iter()
+                .try_for_each(|tests| test(root, tests))
+        };
+        let integration = || test(root, &SLOW_INTEGRATION_TESTS);
+        return match arguments.only {
+            Some(Kind::Unit) => unit(),
+            Some(Kind::Integration) => integration(),
+            None => unit().and_then(|()| integration()),
+        };
     }
     println!("The quick tests passed. `cargo xtask test --full` also runs the slow ones.");
     Ok(())
