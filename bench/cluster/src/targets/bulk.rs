@@ -34,7 +34,7 @@ const REST: Duration = Duration::from_secs(4);
 const LONG_JOB: Duration = Duration::from_secs(30);
 /// The engine defers the last flush and compaction of a load by 30 seconds. Without this wait, their cost
 /// would count towards a later job.
-const DEFERRAL: Duration = Duration::from_secs(35);
+pub(super) const DEFERRAL: Duration = Duration::from_secs(35);
 const HEADER: &str = "\
 | Mode | Value bytes | Build | Job | Seconds | MB/s | CPU s/GB | CPU s/GB of the command | Bytes written per byte \
 | Peak MiB | Light client's p99, ms (eventual; strong) |\n|---|--:|---|---|--:|--:|--:|--:|--:|--:|--:|";

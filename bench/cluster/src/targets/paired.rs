@@ -12,6 +12,7 @@ mod turns;
 
 use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
 use std::path::{Path, PathBuf};
+use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -20,6 +21,7 @@ use ringwood_bench_report::machine;
 
 use self::ratio::BLOCKS;
 use self::turns::{Runner, Turn};
+use super::bulk::DEFERRAL;
 use super::requests::{Operation, PAGE_KEYS};
 use super::variant::{self, Data, Settings, Variant};
 use crate::workload::Zipf;
@@ -161,6 +163,9 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
                     is_cold: arguments.cold,
                 };
                 variants.push(Variant::start(settings, data, directory)?);
+            }
+            if arguments.cold {
+                sleep(DEFERRAL);
             }
             variants.iter().try_for_each(Variant::settle)?;
             arguments.run_loads(&variants)?;
