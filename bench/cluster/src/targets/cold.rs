@@ -17,10 +17,10 @@ const MEMORY_MIB: u32 = 64;
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
     /// Another build of Ringwood, which is the base of the ratios.
-    #[arg(long)]
+    #[arg(long, value_parser = existing)]
     baseline: Option<PathBuf>,
     /// A Kvrocks server, which is the base of the ratios of `redis`.
-    #[arg(long)]
+    #[arg(long, value_parser = existing)]
     kvrocks: Option<PathBuf>,
     /// The deployments to measure, in order.
     #[arg(
@@ -29,7 +29,7 @@ pub(crate) struct Arguments {
         default_value = "standalone,quorum,strong,redis"
     )]
     deployments: Vec<Deployment>,
-    /// The number of values of 1 KB.
+    /// The number of values of 1 KB, at least 100,000.
     #[arg(long, default_value_t = 400_000, value_parser = value_parser!(u64).range(100_000..))]
     keys: u64,
     /// The turns of each server and load, rounded up to a multiple of ten.
@@ -55,6 +55,11 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
         paired::measure(&arguments.paired_run(deployment)?, binary, directory)?;
     }
     Ok(())
+}
+
+/// Checks a path at the start, because its deployment may run minutes later.
+fn existing(path: &str) -> std::io::Result<PathBuf> {
+    Path::new(path).canonicalize()
 }
 
 impl Arguments {

@@ -39,7 +39,7 @@ impl Upgrade {
                  the hold keeps the way back to release {release}, but not to an earlier one\n"
             ))?,
             (Format::Table, Self::Finish) => output::text(format_args!(
-                "the upgrade to release {release} (peer protocol {protocol}) is finished\n"
+                "the upgrade is finished (peer protocol {protocol})\n"
             ))?,
         }
         Ok(())
