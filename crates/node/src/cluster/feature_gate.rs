@@ -13,7 +13,9 @@
 //!   report must apply its new boot before it serves. That entry follows the raise, which the member
 //!   cannot decode. Peers also refuse its connections, and a data directory that has applied the
 //!   raise has a node format that earlier releases refuse. Protocol 11 changes no stored format, so
-//!   only the refusal of connections keeps release 0.11.0 out.
+//!   only the refusal of connections keeps release 0.11.0 out. Protocol 16 changes only the node
+//!   format, so release 0.17.0 can decode the raise. Peers refuse such a member, and its directory
+//!   has no key index that it could leave out of date.
 //! - `gate-3`: no raise follows an upgrade hold in the log until the hold is lifted. A member that is
 //!   configured to hold upgrades allows no raise until it has applied a hold or the end of one.
 

@@ -136,6 +136,9 @@ features! {
     56 => UnlimitedStreaming, protocol 15, "streaming without a limit";
     /// A shard expires its idempotency records by period, and keeps the index row of a prolonged TTL.
     57 => SparseDeadlines, protocol 15, "a sparse index of deadlines";
+    /// A node keeps a local index of the keys of an eventual namespace, which earlier releases would
+    /// not maintain. See `docs/internals/key-index.md`.
+    58 => KeyIndex, protocol 16, "a key index";
 }
 
 impl Feature {

@@ -19,6 +19,7 @@ const RELEASES: &[Release] = &[
     Release::new("0.15.0", 13, 11, 10),
     Release::new("0.16.0", 14, 12, 11),
     Release::new("0.17.0", 15, 13, 12),
+    Release::new("0.18.0", 16, 13, 13),
 ];
 
 const _: () = assert!(Release::NEWEST.protocol == Versions::OURS.newest());
@@ -102,8 +103,10 @@ mod tests {
         for release in RELEASES {
             let (metadata, node) = (release.metadata_format, release.node_format);
             let mut row = format!("| {} | {} | ", release.version, release.protocol);
-            if previous.replace((metadata, node)) != Some((metadata, node)) {
-                row += &format!("Metadata {metadata}, node {node}");
+            match previous.replace((metadata, node)) {
+                Some(formats) if formats == (metadata, node) => {}
+                Some((earlier, _)) if earlier == metadata => row += &format!("Node {node}"),
+                _ => row += &format!("Metadata {metadata}, node {node}"),
             }
             assert!(manual.contains(&row), "the manual lacks `{row}`");
             assert_eq!(Release::of(release.protocol), *release);

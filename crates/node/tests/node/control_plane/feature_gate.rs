@@ -42,9 +42,13 @@ fn supports(world: &World, at: usize) -> bool {
 
 /// Returns whether earlier releases refuse the store of a node.
 pub(super) fn has_new_format(node: &Node) -> bool {
+    has_format(node, 13)
+}
+
+pub(super) fn has_format(node: &Node, format: u32) -> bool {
     let system = node.engine().keyspace("system").unwrap();
     let identity = system.get(b"identity").unwrap().unwrap();
-    identity.starts_with(br#"{"format":12,"#)
+    identity.starts_with(format!(r#"{{"format":{format},"#).as_bytes())
 }
 
 #[test]

@@ -4,12 +4,12 @@ use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{Node, NodeError, Policy};
 use ringwood_protocol::topology::{Feature, Release, UpgradeState};
 
-use super::feature_gate::{cluster_of_protocol, has_new_format};
+use super::feature_gate::{cluster_of_protocol, has_format, has_new_format};
 use crate::cluster_world::{Stepped, World};
 
 const OLD: u16 = Release::PREVIOUS.protocol;
 /// A feature of the newest release.
-const FEATURE: Feature = Feature::ProtectedNamespaces;
+const FEATURE: Feature = Feature::KeyIndex;
 
 #[test]
 fn gate_3_hold_outlives_restarts_until_the_upgrade_is_finished() {
@@ -60,27 +60,44 @@ fn standalone_node_refuses_new_features_until_the_upgrade_is_finished() {
     for is_configured in [true, false] {
         let node = open(&world, is_configured);
         node.hold_upgrade_locally().unwrap();
-        for refused in [create_protected(&node), node.enable_staging()] {
-            assert!(matches!(refused, Err(NodeError::NotUpgraded { .. })));
-        }
+        let refused = node.require(FEATURE);
+        assert!(matches!(refused, Err(NodeError::NotUpgraded { .. })));
         assert!(!has_new_format(&node));
     }
     let node = open(&world, true);
     node.finish_upgrade_locally().unwrap();
     assert!(node.supports(FEATURE) && has_new_format(&node));
     drop(node);
+    assert!(open(&world, true).supports(FEATURE));
+}
+
+#[test]
+fn standalone_node_held_at_release_0_16_0_refuses_the_features_of_0_17_0() {
+    let world = world_with_empty_disk();
+    drop(open(&world, false));
+    drop(open_after(Release::of(14), &world, true));
+    for is_configured in [true, false] {
+        let node = open(&world, is_configured);
+        node.hold_upgrade_locally().unwrap();
+        for refused in [create_protected(&node), node.enable_staging()] {
+            assert!(matches!(refused, Err(NodeError::NotUpgraded { .. })));
+        }
+        assert!(!has_format(&node, 12) && !has_new_format(&node));
+    }
+    open(&world, true).finish_upgrade_locally().unwrap();
     create_protected(&open(&world, true)).unwrap();
 }
 
 #[test]
-fn hold_1_configuration_holds_neither_a_new_store_nor_one_that_uses_new_features() {
+fn hold_1_configuration_neither_holds_a_new_store_nor_hides_a_feature_in_use() {
     let world = world_with_empty_disk();
     for _ in 0..2 {
         assert!(open(&world, true).supports(FEATURE));
     }
     let world = world_with_empty_disk();
     create_protected(&open(&world, false)).unwrap();
-    assert!(open(&world, true).supports(FEATURE));
+    let node = open_after(Release::of(14), &world, true);
+    assert!(node.supports(Feature::ProtectedNamespaces) && !node.supports(FEATURE));
 }
 
 #[test]
@@ -89,7 +106,9 @@ fn configured_hold_keeps_the_features_of_release_0_17_0() {
     drop(open(&world, false));
     let mut config = world.config(0);
     config.hold_upgrade = true;
-    create_protected(&Node::open(config).unwrap()).unwrap();
+    let node = Node::open(config).unwrap();
+    create_protected(&node).unwrap();
+    assert!(!node.supports(FEATURE) && has_format(&node, 12));
 }
 
 #[test]
@@ -110,9 +129,14 @@ fn world_with_empty_disk() -> World {
 
 /// Opens the first machine as a standalone node.
 fn open(world: &World, hold_upgrade: bool) -> Node {
+    open_after(Release::PREVIOUS, world, hold_upgrade)
+}
+
+/// Like [`open`], with `previous` as the release at which the configuration holds the node.
+fn open_after(previous: Release, world: &World, hold_upgrade: bool) -> Node {
     let mut config = world.config(0);
     config.hold_upgrade = hold_upgrade;
-    config.previous_release = Release::PREVIOUS;
+    config.previous_release = previous;
     Node::open(config).unwrap()
 }
 
