@@ -14,6 +14,8 @@
 use std::any::Any;
 use std::fmt::Debug;
 use std::io;
+use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
@@ -182,6 +184,18 @@ pub trait DiskFile: Debug + Send + Sync {
     /// reports the cause. The default implementation always returns `false`.
     fn read_cached_at(&self, _buf: &mut [u8], _offset: u64) -> bool {
         false
+    }
+
+    /// Returns the descriptor and the range from which a [`ReadRing`](crate::ReadRing) can read `len` bytes
+    /// at `offset`. The default is `None`, which leaves all reads to [`read_at`](Self::read_at).
+    fn locate(&self, _offset: u64, _len: usize) -> Option<(BorrowedFd<'_>, Range<u64>)> {
+        None
+    }
+
+    /// Converts the `stored` bytes of a [located](Self::locate) range to the `len` bytes at `offset`, for
+    /// example by decrypting them. Returns `None` if they are invalid. The default returns them unchanged.
+    fn decode(&self, stored: Vec<u8>, _offset: u64, _len: usize) -> Option<Vec<u8>> {
+        Some(stored)
     }
 
     /// Writes all of `buf` at `offset`, extending the file if necessary.

@@ -28,6 +28,8 @@ use std::any::Any;
 use std::error::Error;
 use std::fmt;
 use std::io;
+use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -231,6 +233,14 @@ impl DiskFile for LatchedFile {
 
     fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> bool {
         self.file.read_cached_at(buf, offset)
+    }
+
+    fn locate(&self, offset: u64, len: usize) -> Option<(BorrowedFd<'_>, Range<u64>)> {
+        self.file.locate(offset, len)
+    }
+
+    fn decode(&self, stored: Vec<u8>, offset: u64, len: usize) -> Option<Vec<u8>> {
+        self.file.decode(stored, offset, len)
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {

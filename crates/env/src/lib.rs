@@ -11,7 +11,7 @@
 //!
 //! [`disk`] states the durability contract. [`LatchedDisk`] wraps any disk and rejects all changes
 //! after the first failure. [`encryption`] encrypts stored data (feature `encryption`). [`Counter`]
-//! is a statistics counter for many threads.
+//! is a statistics counter for many threads. [`ReadRing`] and [`read_together`] overlap many reads.
 //!
 //! Within the Ringwood workspace, Clippy's `disallowed_methods` flags the main file and clock
 //! functions of `std`. The command-line program opts out of that lint for its own files, such as
@@ -27,6 +27,7 @@ pub mod faulty;
 pub mod latch;
 mod platform;
 pub mod random;
+mod reads;
 pub mod real;
 
 #[cfg(feature = "faulty")]
@@ -41,4 +42,5 @@ pub use latch::{LatchedDisk, is_too_many_files};
 #[cfg(feature = "faulty")]
 pub use random::SeededRandom;
 pub use random::{Random, SystemRandom};
+pub use reads::{FileRead, ReadRing, forbid_io_uring, has_io_uring, read_together};
 pub use real::RealDisk;

@@ -10,6 +10,8 @@ mod gradual_removal;
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
+use std::ops::Range;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -176,6 +178,11 @@ impl DiskFile for RealFile {
 
     fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> bool {
         platform::read_cached_at(&self.file, buf, offset)
+    }
+
+    fn locate(&self, offset: u64, len: usize) -> Option<(BorrowedFd<'_>, Range<u64>)> {
+        let end = offset.checked_add(len as u64)?;
+        (!self.direct).then(|| (self.file.as_fd(), offset..end))
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {

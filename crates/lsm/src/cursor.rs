@@ -9,7 +9,7 @@ use crate::memory::slice::Slice;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadTier {
     /// Read only from memory, or fail with [`Error::WouldBlock`](crate::Error::WouldBlock). A point
-    /// lookup also uses the operating system's page cache.
+    /// lookup also uses the operating system's page cache, and the blocks of a [`Fetch`](crate::Fetch).
     Memory,
     /// Read from disk if necessary.
     #[default]

@@ -73,6 +73,7 @@ impl IngestionPlant {
 
 #[cfg(feature = "plant")]
 std::thread_local! {
+    static SKIPS_MISSING_BLOCKS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
     static SKIPS_DIRECT_SYNCS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
@@ -90,6 +91,23 @@ pub(crate) fn skips_direct_value_syncs() -> bool {
 
 #[cfg(not(feature = "plant"))]
 pub(crate) const fn skips_direct_value_syncs() -> bool {
+    false
+}
+
+/// Injects or removes a bug in the lookups of this thread: a resumed lookup that needs a further block
+/// continues in the next table.
+#[cfg(feature = "plant")]
+pub fn skip_missing_blocks(skips: bool) {
+    SKIPS_MISSING_BLOCKS.set(skips);
+}
+
+#[cfg(feature = "plant")]
+pub(crate) fn skips_missing_blocks() -> bool {
+    SKIPS_MISSING_BLOCKS.get()
+}
+
+#[cfg(not(feature = "plant"))]
+pub(crate) const fn skips_missing_blocks() -> bool {
     false
 }
 

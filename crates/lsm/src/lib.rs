@@ -133,6 +133,7 @@ pub use read::{ReadOptions, ValueEntry};
 pub use recovery::{OpenReport, TornLog, master_key_id};
 pub use ringwood_env::encryption::{Key as EncryptionKey, KeyId};
 pub use snapshot::Snapshot;
+pub use sstable::fetch::Fetch;
 pub use statistics::{
     CheckpointProgress, KeyspaceStatistics, LATENCY_BOUNDS_US, Latency, LevelStatistics, Statistics,
 };
@@ -148,6 +149,6 @@ pub use read::ValueEntry as Found;
 #[cfg(feature = "plant")]
 pub mod plant {
     pub use crate::injected_bugs::{
-        IngestionPlant, Pause, Plant, at_next, plant, skip_direct_value_syncs,
+        IngestionPlant, Pause, Plant, at_next, plant, skip_direct_value_syncs, skip_missing_blocks,
     };
 }

@@ -25,13 +25,14 @@ use ringwood_env::{Clock, UnixMillis};
 
 use crate::cursor::{BlockRead, Cursor, ReadTier};
 use crate::error::{Error, Result};
-use crate::injected_bugs::{Pause, Plant, is_planted, pause};
+use crate::injected_bugs::{Pause, Plant, is_planted, pause, skips_missing_blocks};
 use crate::iter::{self, Iter, LevelCursor, MergeCursor, SkippingCursor};
 use crate::key::{Kind, SeqNo, split_deadline};
 use crate::memory::slice::Slice;
 use crate::memtable::Ranges;
 use crate::range_tombstone::RangeTombstones;
 use crate::snapshot::Snapshot;
+use crate::sstable::fetch::{self, Fetch};
 use crate::sstable::filter_hash;
 use crate::store::Store;
 use crate::store::keyspaces::OpenKeyspace;
@@ -39,6 +40,9 @@ use crate::store::view::View;
 use crate::tables::TableRun;
 use crate::tables::values::{ValueReader, ValueScan};
 use crate::time::clock::{Deadlines, NeverExpires};
+
+/// The number of keys of a multi-get whose blocks are read together.
+const FETCH_KEYS: usize = 128;
 
 /// Options for a single read. The default reads the latest state and may use the disk.
 #[derive(Clone, Copy, Debug)]
@@ -136,8 +140,7 @@ impl Store {
         }
     }
 
-    /// Looks up several keys at one read point. Prefetches all missing blocks before waiting for
-    /// the first.
+    /// Looks up several keys at one read point. The reads of their missing blocks overlap.
     pub(crate) fn multi_get(
         &self,
         keyspace: &OpenKeyspace,
@@ -151,34 +154,30 @@ impl Store {
             Ok(found) => found,
             Err(error) => return keys.iter().map(|_| Err(error.clone())).collect(),
         };
-        let memory = ReadOptions {
-            tier: ReadTier::Memory,
-            ..*options
+        let look_up = |key: &[u8], tier| {
+            self.check_snapshot(keyspace, (key, Some(key)), options)?;
+            self.newest_change(&view, key, &read_point, &ReadOptions { tier, ..*options })
         };
-        let mut found: Vec<_> = keys
-            .iter()
-            .map(|key| {
-                self.check_snapshot(keyspace, (key, Some(key)), options)?;
-                let change = self.newest_change(&view, key, &read_point, &memory);
-                if matches!(change, Err(Error::WouldBlock)) && options.tier == ReadTier::Disk {
-                    self.prefetch(&view, key);
-                }
-                change
-            })
-            .collect();
-        if options.tier == ReadTier::Disk {
+        let retry = |found: &mut [Result<Option<Change>>], keys: &[&[u8]], tier| {
             for (change, key) in found.iter_mut().zip(keys) {
                 if matches!(change, Err(Error::WouldBlock)) {
-                    *change = self.newest_change(&view, key, &read_point, options);
+                    *change = look_up(key, tier);
                 }
             }
-        }
+        };
+        let mut found = vec![Err(Error::WouldBlock); keys.len()];
         if options.tier == ReadTier::Disk {
+            for (found, keys) in found.chunks_mut(FETCH_KEYS).zip(keys.chunks(FETCH_KEYS)) {
+                Fetch::repeat(|| retry(found, keys, ReadTier::Memory));
+                retry(found, keys, ReadTier::Disk);
+            }
             for (_, kind, stored) in found.iter().flatten().flatten() {
                 if kind.is_separated() {
                     self.values(&view, options).prefetch(kind.split(stored).1);
                 }
             }
+        } else {
+            retry(&mut found, keys, ReadTier::Memory);
         }
         let resolve = |change: Result<Option<Change>>| match change? {
             Some(change) => self.resolve(view.as_view(), change, options),
@@ -380,22 +379,15 @@ impl Store {
             } else {
                 None
             };
-            let change = reader.get(key, hash, at, read)?;
+            let change = match reader.get(key, hash, at, read) {
+                Err(Error::WouldBlock) if skips_missing_blocks() && fetch::is_resumed() => None,
+                change => change?,
+            };
             if change.is_some() || hidden.is_some() {
                 return Ok(unless_hidden(change, hidden));
             }
         }
         Ok(None)
-    }
-
-    /// Prefetches the blocks that a lookup of `key` needs. Errors surface in the lookup itself.
-    fn prefetch(&self, view: &View, key: &[u8]) {
-        let hash = filter_hash(key);
-        for table in view.version.tables_for(key) {
-            if let Ok(reader) = self.tables.reader(table, ReadTier::Disk) {
-                reader.prefetch(key, hash);
-            }
-        }
     }
 
     /// Converts a stored change to the caller's result: applies tombstones and expiry, and resolves

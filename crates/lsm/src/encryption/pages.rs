@@ -13,6 +13,7 @@
 use std::fmt;
 use std::io;
 use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
@@ -329,6 +330,21 @@ impl DiskFile for PageReader {
             false => Ok(0),
         };
         (self.read_with(buf, offset, fetch)).is_ok_and(|read| read == buf.len())
+    }
+
+    fn locate(&self, offset: u64, len: usize) -> Option<(BorrowedFd<'_>, Range<u64>)> {
+        let span = self.pages_of(offset, len as u64);
+        let span_len = usize::try_from(span.end - span.start).ok()?;
+        self.file.locate(span.start, span_len)
+    }
+
+    fn decode(&self, stored: Vec<u8>, offset: u64, len: usize) -> Option<Vec<u8>> {
+        let span = self.pages_of(offset, len as u64);
+        let position = |at: u64| usize::try_from(at - span.start).expect("the span is in memory");
+        let stored = self.file.decode(stored, span.start, position(span.end))?;
+        let fetch = |pages: &mut [u8], at| io::Read::read(&mut &stored[position(at)..], pages);
+        let mut data = vec![0; len];
+        (self.read_with(&mut data, offset, fetch).ok()? == len).then_some(data)
     }
 
     fn write_at(&self, _buf: &[u8], _offset: u64) -> io::Result<()> {

@@ -7,7 +7,7 @@
 //! table, so all tables are kept. The earlier ones add a seventh to the memory.
 //!
 //! # Invariants
-//! - key-index-1: a table becomes current only when its filter contains every key.
+//! - memtable-index-1: a table becomes current only when its filter contains every key.
 
 use std::ptr::NonNull;
 use std::sync::OnceLock;
@@ -120,7 +120,7 @@ impl<T> KeyIndex<T> {
             table.insert(hash, node);
         }
         self.len.fetch_add(Table::<T>::len(BUCKETS[next]), Relaxed);
-        // INVARIANT key-index-1
+        // INVARIANT memtable-index-1
         self.current.store(next, Release);
     }
 
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_index_1_growth_keeps_all_keys_and_nearly_all_shortcuts() {
+    fn memtable_index_1_growth_keeps_all_keys_and_nearly_all_shortcuts() {
         let keys: Vec<_> = (0..50_000_u32).map(u32::to_be_bytes).collect();
         let hashed = |key: &[u8; 4]| (KeyHash::of(key), NonNull::from(key));
         let index = KeyIndex::new();

@@ -546,7 +546,7 @@ mod shuttle_schedules {
     }
 
     #[test]
-    fn versions_1_key_index_1_readers_find_published_versions() {
+    fn versions_1_memtable_index_1_readers_find_published_versions() {
         shuttle::check_random(overwrite_and_grow, 200);
         shuttle::check_pct(overwrite_and_grow, 200, 4);
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ringwood_env::{Disk, DiskFile};
 
 use super::codec::decompress;
+use super::fetch::read_without_waiting;
 use super::format::{
     BLOCK_HEADER_LEN, BadFooter, BlockHandle, BlockHeader, BlockKind, Encoding, FOOTER_LEN,
     FORMAT_VERSION, Footer, HEADER_LEN, file_header,
@@ -127,16 +128,20 @@ impl TableFile {
 
     /// Reads a block's bytes, if they are available in `tier`.
     pub(super) fn read_in(&self, tier: ReadTier, at: BlockHandle) -> Result<Vec<u8>> {
+        self.with_bytes(tier, at, |bytes| Ok(bytes.into_owned()))
+    }
+
+    fn with_bytes<T>(
+        &self,
+        tier: ReadTier,
+        at: BlockHandle,
+        take: impl FnOnce(Cow<'_, [u8]>) -> Result<T>,
+    ) -> Result<T> {
         match tier {
-            ReadTier::Disk => self.read(at.offset, at.len as usize),
+            ReadTier::Disk => take(self.read(at.offset, at.len as usize)?.into()),
             ReadTier::Memory if at.len > CACHED_READ_LEN_MAX => Err(Error::WouldBlock),
-            ReadTier::Memory => {
-                let mut bytes = vec![0; at.len as usize];
-                self.file
-                    .read_cached_at(&mut bytes, at.offset)
-                    .then_some(bytes)
-                    .ok_or(Error::WouldBlock)
-            }
+            ReadTier::Memory => read_without_waiting(&self.file, at.offset, at.len as usize, take)
+                .unwrap_or(Err(Error::WouldBlock)),
         }
     }
 
@@ -152,8 +157,9 @@ impl TableFile {
         handle: BlockHandle,
         kind: BlockKind,
     ) -> Result<Payload> {
-        let bytes = self.read_in(tier, handle)?;
-        self.unpack(bytes.into(), handle.offset, kind)
+        self.with_bytes(tier, handle, |bytes| {
+            self.unpack(bytes, handle.offset, kind)
+        })
     }
 
     /// Verifies and decompresses a block that was read from `offset`.

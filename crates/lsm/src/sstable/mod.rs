@@ -3,6 +3,7 @@
 //! - [`mod@format`] defines the file layout and the block checksums.
 //! - [`block`], [`index`], [`filter`], [`properties`] and [`tombstones`] define the block contents.
 //! - [`writer`] builds a table, and [`reader`] and [`cursor`] read it.
+//! - [`fetch`] lets a lookup name the blocks that it misses, instead of waiting for them.
 //! - [`verify`] checks a whole table, and [`mod@salvage`] recovers the intact parts of a corrupt
 //!   one.
 //! - A [`value_log`] stores large values in the same block format, and the table stores a
@@ -19,6 +20,7 @@ mod block;
 mod codec;
 mod cursor;
 mod expiry_histogram;
+pub(crate) mod fetch;
 mod file;
 mod filter;
 mod format;

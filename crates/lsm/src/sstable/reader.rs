@@ -11,6 +11,7 @@ use std::sync::{Arc, Once, OnceLock};
 use ringwood_env::Disk;
 
 use super::block::{Block, DataBlock};
+use super::fetch;
 use super::file::TableFile;
 use super::filter::{Filter, partition_of};
 use super::format::{BlockHandle, BlockKind, FOOTER_LEN, Footer, HEADER_LEN};
@@ -30,6 +31,8 @@ use crate::suspects::Suspects;
 
 /// Bytes read from the end of the file at open. This usually covers all the metadata.
 const TAIL_LEN: u64 = 16 << 10;
+/// A value of up to this size is copied out of a fetched block that the cache has not taken.
+const COPIED_LEN_MAX: usize = 2 << 10;
 
 /// An open table.
 pub(crate) struct TableReader {
@@ -156,7 +159,13 @@ impl TableReader {
         let key = InternalKey::from_parts(user, found.trailer)
             .ok_or_else(|| self.file.malformed(handle.offset))?;
         let (seq, kind) = (key.seq(), key.kind());
-        Ok(Some((seq, kind, pin(block, found.value))))
+        let is_cached = Arc::strong_count(&block) > 1;
+        let mut value = pin(block, found.value);
+        // A batch would otherwise hold all its blocks, instead of decoding each into the same memory.
+        if !is_cached && value.len() <= COPIED_LEN_MAX && fetch::is_resumed() {
+            value = value.to_vec().into();
+        }
+        Ok(Some((seq, kind, value)))
     }
 
     /// Whether a key with this hash may be in the table. There are no false negatives.
@@ -176,23 +185,6 @@ impl TableReader {
             None => self.load_filter(whole, tier)?,
         };
         Ok(filter.may_contain(hash))
-    }
-
-    /// Prefetches the data block that a [`TableReader::get`] of `user` needs, so that several reads
-    /// overlap. Errors surface in the lookup itself.
-    pub(crate) fn prefetch(&self, user: &[u8], hash: u64) {
-        let read = BlockRead::default();
-        if !self.may_contain(hash, read.tier).is_ok_and(|may| may) {
-            return;
-        }
-        let target = InternalKey::seek_to(user, SeqNo::MAX);
-        if let Ok(Some(handle)) = self.locate(target, read)
-            && self.cached(handle).is_none()
-        {
-            self.file
-                .file
-                .will_need(handle.offset, u64::from(handle.len));
-        }
     }
 
     /// Disables the kernel's read-ahead. Cursors read ahead themselves when it helps.

@@ -20,6 +20,7 @@ mod damage;
 mod encryption;
 mod expiry;
 mod feed;
+mod fetch;
 mod full_disk;
 mod handles;
 mod healing;

@@ -31,6 +31,7 @@ fn a_store_shows_what_a_sorted_map_does() {
         "logs replayed in a store with direct values",
         "restarts with three levels or more",
         "opened after a clean close",
+        "resumed gets",
         "rewrites completed",
     ] {
         assert!(coverage.of(reached) > 0, "{reached}: never reached");

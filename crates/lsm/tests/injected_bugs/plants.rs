@@ -5,11 +5,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringwood_env::FaultPlan;
-use ringwood_lsm::plant::{IngestionPlant, Plant, plant, skip_direct_value_syncs};
+use ringwood_lsm::plant::{
+    IngestionPlant, Plant, plant, skip_direct_value_syncs, skip_missing_blocks,
+};
 use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options, ReadOptions};
 
 use crate::many_keys;
-use crate::oracle::schedule::Schedule;
+use crate::oracle::schedule::{Schedule, without_faults};
 
 /// Runs schedules until one reports a violation that `counts`. Returns the number of schedules and
 /// the violation.
@@ -119,6 +121,16 @@ fn direct_1_value_that_is_acknowledged_before_its_sync_is_found() {
     skip_direct_value_syncs(true);
     must_find("direct values are not synced", &FaultPlan::default(), 100);
     skip_direct_value_syncs(false);
+}
+
+#[test]
+fn fetch_1_resumed_get_that_skips_a_table_is_found() {
+    let _exclusive = crate::exclusive();
+    skip_missing_blocks(true);
+    let mut violations = (0..40).filter_map(|seed| without_faults(seed, 300, 600).violation);
+    let is_found = violations.any(|report| report.contains("E5: get of"));
+    skip_missing_blocks(false);
+    assert!(is_found);
 }
 
 /// Every write increments a counter and uses one sequence number, so the two must agree in every

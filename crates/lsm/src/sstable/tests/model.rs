@@ -370,32 +370,6 @@ fn reads_limited_to_memory_do_not_touch_the_disk() {
 }
 
 #[test]
-fn prefetching_changes_no_answer() {
-    let disk = disk();
-    let entries = many_entries();
-    write(&disk, options(), &entries, &[]);
-    let table = open(&disk).unwrap();
-    let users: Vec<&[u8]> = entries
-        .iter()
-        .step_by(100)
-        .map(|entry| &entry.0[..])
-        .chain([&b"absent"[..], b"zzz"])
-        .collect();
-    for user in &users {
-        table.prefetch(user, filter_hash(user));
-    }
-    for user in users {
-        let found = table
-            .get(user, filter_hash(user), SeqNo::MAX, BlockRead::default())
-            .unwrap();
-        assert_eq!(
-            found.is_some(),
-            expected(&entries, user, u64::MAX).is_some()
-        );
-    }
-}
-
-#[test]
 fn the_filter_passes_over_most_absent_keys() {
     let disk = disk();
     let entries = many_entries();

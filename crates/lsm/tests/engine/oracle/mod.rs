@@ -19,6 +19,7 @@
 
 pub mod coverage;
 pub mod draw;
+pub mod fetches;
 pub mod habits;
 pub mod ingestions;
 pub mod interlude;

@@ -8,6 +8,7 @@ use ringwood_env::faulty::{BadSector, Operation};
 
 use super::coverage::Coverage;
 use super::draw;
+use super::fetches::Fetches;
 use super::model::Restart;
 use super::world::{Kept, Violation, World, violation};
 
@@ -56,9 +57,12 @@ pub fn without_faults(seed: u64, keys_max: u64, steps: u64) -> Outcome {
         let mut left = steps;
         while left > 0 {
             let steps = left.min(1 + world.random.below(2000));
+            let mut fetches = Fetches::new(seed ^ left);
             for _ in 0..steps {
                 world.step()?;
+                fetches.step(world)?;
             }
+            drop(fetches);
             left -= steps;
             world.check_all(None)?;
             end(world)?;

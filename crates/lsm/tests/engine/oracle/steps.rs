@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringwood_lsm::{Durability, Error, ReadOptions, ReadTier, Update};
+use ringwood_lsm::{Durability, Error, ReadOptions, ReadTier, Update, ValueEntry};
 
 use super::draw;
 use super::interlude::{Done, Part};
@@ -349,7 +349,7 @@ impl World {
     }
 
     pub fn get(&mut self) -> Kept {
-        let (name, space) = self.some_space();
+        let (name, _) = self.some_space();
         let key = self.data.key(&self.random);
         let held = self.snapshots.len();
         let snapshot = (held > 0 && self.random.chance(0.3)).then(|| self.random.index(held));
@@ -367,9 +367,21 @@ impl World {
             }
             self.coverage.note("reads in memory that were answered");
         }
+        self.check_get(&name, &key, snapshot, found)
+    }
+
+    /// Compares the result of a get that has just ended with the model.
+    pub fn check_get(
+        &mut self,
+        name: &str,
+        key: &[u8],
+        snapshot: Option<usize>,
+        found: Result<Option<ValueEntry>, Error>,
+    ) -> Kept {
+        let space = self.spaces[name];
         let state = snapshot.map_or(&self.history.visible, |at| &self.snapshots[at].1);
         let now = self.db().now();
-        let expected = state.get(space, &key, now).cloned();
+        let expected = state.get(space, key, now).cloned();
         let passed = state.passed(&[space], |other| other == key, now);
         let Some(found) = self.allow("get", found)? else {
             return Ok(());
