@@ -87,6 +87,8 @@ pub(crate) struct Config {
     pub(crate) command_bytes: usize,
     /// The number of worker threads, or `None` for one on each core.
     pub(crate) threads: Option<NonZeroUsize>,
+    /// Whether disk reads may use `io_uring`.
+    pub(crate) allows_io_uring: bool,
     /// `None` for a standalone node.
     pub(crate) member: Option<MemberConfig>,
     /// Whether a member with a damaged store rebuilds itself.
@@ -415,6 +417,7 @@ impl Loaded {
         node.partitions = self.partitions()?;
         node.hold_upgrade = self.raw.cluster.hold_upgrade;
         node.check_interval = storage.check_interval.into();
+        node.key_index = storage.key_index;
         node.engine.memtable_len = memtable_len(storage);
         node.engine.threads = storage.background_threads;
         node.engine.background_rate = Some(storage.background_rate.0).filter(|rate| *rate > 0);
@@ -479,6 +482,7 @@ impl Loaded {
             node,
             server,
             command_bytes: limits.command_bytes.len(),
+            allows_io_uring: storage.io_uring,
             threads: NonZeroUsize::new(self.raw.threads),
             member: self.member(tls.peers, &mut warnings)?,
             tls_files: tls.files,

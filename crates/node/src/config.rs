@@ -15,6 +15,7 @@ use crate::bootstrap_state::BootstrapState;
 use crate::cursor::Secret;
 use crate::error::OpenError;
 use crate::namespace::Mode;
+use crate::storage::key_index::KeyIndexMode;
 use sliced_disk::SlicedDisk;
 
 /// The parameters that are fixed when a cluster is created and that every member shares.
@@ -118,6 +119,9 @@ pub struct NodeConfig {
     /// The time in which the [`Healer`](crate::Healer) checks all stored data once. Zero turns the check
     /// off. Default: 7 days.
     pub check_interval: Duration,
+    /// The namespaces for which a [`KeyIndexer`](crate::KeyIndexer) keeps an index. Default: those that are
+    /// scanned often.
+    pub key_index: KeyIndexMode,
     /// The switch of the default disk that [`Node::set_small_syncs`](crate::Node::set_small_syncs) sets.
     pub small_syncs: Arc<AtomicBool>,
 }
@@ -142,6 +146,7 @@ impl NodeConfig {
             partitions: None,
             joins: None,
             hold_upgrade: false,
+            key_index: KeyIndexMode::Auto,
             previous_release: Release::before(env!("CARGO_PKG_VERSION")),
             value_len_max: 1 << 20,
             batch_items_max: 10_000,

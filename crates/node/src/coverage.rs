@@ -71,6 +71,10 @@ states! {
     MergePlanned,
     /// A coordinator tries a replica last because of its recent latency.
     OutlierAvoided,
+    /// A replica continues a batch with the blocks that it has read.
+    BatchResumed,
+    /// A scan starts from a key index.
+    KeyIndexUsed,
 }
 
 thread_local! {

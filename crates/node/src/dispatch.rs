@@ -5,8 +5,8 @@
 //! strong namespace has requests of its own, which enter through `strong`.
 //!
 //! Dispatch never waits. It does the work that memory allows on the caller's thread and returns an
-//! [`Execution`] that tells the caller how to complete the request: await a durable write, move to
-//! a blocking thread, or drive a coordinator.
+//! [`Execution`] that tells the caller how to complete the request: await a durable write, read
+//! blocks from the disk, or drive a coordinator.
 
 pub(crate) mod coalesce;
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_lsm::ReadTier;
+use ringwood_lsm::{Fetch, ReadTier};
 use ringwood_protocol::quorum::Level;
 use ringwood_types::PartitionId;
 use ringwood_types::bytes::shared_copy;
@@ -23,7 +23,7 @@ use ringwood_types::bytes::shared_copy;
 use crate::error::NodeError;
 use crate::eventual::coordinator::{PreparedBatch, PreparedKeyOp, PreparedScan, sole_replica};
 use crate::eventual::prepare::{self, Prepared};
-use crate::local::{self, PendingWrite, Progress};
+use crate::local::{self, EarlierGets, PendingWrite, Progress};
 use crate::namespace::Namespace;
 use crate::node::hot_cache::CacheMiss;
 use crate::node::traffic::Access;
@@ -54,7 +54,7 @@ impl Node {
             now,
             tier: ReadTier::Memory,
         };
-        Path::choose(&self.shared, namespace, request.key()).execute(self, request, cx)
+        Path::choose(&self.shared, namespace, request.key()).execute(self, request, cx, None)
     }
 
     /// Starts a [`Request::Get`]. The key is not copied if this node can answer from memory.
@@ -70,8 +70,10 @@ impl Node {
         }
         self.observe_key(namespace, key, Access::Read);
         let tier = ReadTier::Memory;
+        let get = || local::get(shared, namespace, key, consistency, tier);
+        let mut fetch = Fetch::default();
         match Path::choose(shared, namespace, Some(key)) {
-            Path::Standalone => match local::get(shared, namespace, key, consistency, tier) {
+            Path::Standalone => match fetch.attempt(get) {
                 Err(error) if error.would_block() => {
                     let request = Request::Get {
                         namespace: Arc::clone(namespace),
@@ -83,7 +85,15 @@ impl Node {
                         now: 0,
                         tier,
                     };
-                    Execution::blocking(self, request, cx)
+                    Execution::blocking(
+                        self,
+                        request,
+                        cx,
+                        ReadSoFar {
+                            fetch,
+                            gets: EarlierGets::new(),
+                        },
+                    )
                 }
                 reply => Execution::Reply(reply),
             },
@@ -228,12 +238,25 @@ impl Path {
         }
     }
 
-    fn execute(self, node: &Node, request: Request, cx: ExecutionContext) -> Execution {
+    /// `resumed` is `None` for the first attempt.
+    fn execute(
+        self,
+        node: &Node,
+        request: Request,
+        cx: ExecutionContext,
+        resumed: Option<ReadSoFar>,
+    ) -> Execution {
+        let is_resumed = resumed.is_some();
+        let mut read = resumed.unwrap_or_default();
+        let attempt = || local::execute(&node.shared, &request, cx, &mut read.gets);
         match self {
-            Self::Standalone => match local::execute(&node.shared, &request, cx) {
+            Self::Standalone => match read.fetch.attempt(attempt) {
                 Progress::Done(reply) => Execution::Reply(reply),
                 Progress::Pending(write) => Execution::Pending(write),
-                Progress::NeedsDisk => Execution::blocking(node, request, cx),
+                Progress::NeedsDisk if is_resumed => {
+                    Execution::Blocking(Blocking::new(node, request, cx, read))
+                }
+                Progress::NeedsDisk => Execution::blocking(node, request, cx, read),
                 Progress::HasReplicas(write) => {
                     Execution::prepared(node, prepare::write(node, request, write, cx.consistency))
                 }
@@ -251,7 +274,7 @@ pub enum Execution {
     Reply(Result<Reply, NodeError>),
     /// The reply is ready once the write is durable.
     Pending(PendingWrite),
-    /// The request must continue on a thread that may wait for the disk.
+    /// The request needs the disk.
     Blocking(Blocking),
     /// A coordinator must run the operation on the replicas of one partition. Concurrent reads can
     /// share one through [`PreparedKeyOp::coalesce`].
@@ -291,48 +314,86 @@ impl Execution {
             Ok(Prepared::Key(op)) => Self::ReplicatedKey(op),
             Ok(Prepared::Scan(scan)) => Self::ReplicatedScan(scan),
             Ok(Prepared::Batch(batch)) => Self::ReplicatedBatch(batch),
-            Ok(Prepared::NeedsDisk(request, cx)) => Self::blocking(node, request, cx),
+            Ok(Prepared::NeedsDisk(request, cx)) => {
+                Self::blocking(node, request, cx, ReadSoFar::default())
+            }
         }
     }
 
-    fn blocking(node: &Node, request: Request, cx: ExecutionContext) -> Self {
-        debug_assert!(
-            cx.tier == ReadTier::Memory,
-            "a disk read never asks to block"
-        );
+    fn blocking(node: &Node, request: Request, cx: ExecutionContext, read: ReadSoFar) -> Self {
         // A scan always runs on a blocking thread, so it does not indicate a cache miss.
         if !matches!(request, Request::Scan { .. }) {
             node.shared.counters.requests_blocked.add(1);
         }
-        let cx = ExecutionContext {
-            tier: ReadTier::Disk,
-            ..cx
-        };
-        let node = node.clone();
-        Self::Blocking(Blocking { node, request, cx })
+        Self::Blocking(Blocking::new(node, request, cx, read))
     }
 }
 
-/// A request that must continue on a thread that may wait for the disk.
+/// A request that needs the disk, and has had no effect yet.
+///
+/// If it names its blocks in a [`fetch`](Self::fetch), the caller can read those and
+/// [`resume`](Self::resume) it. In any case, the caller can [`run`](Self::run) it on a thread that may wait.
 #[derive(Debug)]
 #[must_use = "the request is not answered yet"]
 pub struct Blocking {
     node: Node,
     request: Request,
     cx: ExecutionContext,
+    /// The box keeps every [`Execution`] small.
+    read: Box<ReadSoFar>,
+}
+
+/// The data that the attempts at a request have read.
+#[derive(Debug, Default)]
+struct ReadSoFar {
+    fetch: Fetch,
+    gets: EarlierGets,
 }
 
 impl Blocking {
+    fn new(node: &Node, request: Request, cx: ExecutionContext, read: ReadSoFar) -> Self {
+        debug_assert!(
+            cx.tier == ReadTier::Memory,
+            "a disk read never asks to block"
+        );
+        let node = node.clone();
+        Self {
+            node,
+            request,
+            cx,
+            read: Box::new(read),
+        }
+    }
+
+    /// Returns the reads with which the request can proceed, if there are any.
+    pub fn fetch(&mut self) -> Option<&mut Fetch> {
+        self.read.fetch.has_reads().then_some(&mut self.read.fetch)
+    }
+
+    /// Continues the request with the blocks that were read. Never waits.
+    pub fn resume(self) -> Execution {
+        self.continue_from(ReadTier::Memory)
+    }
+
     /// Continues the request and waits for the disk if necessary. Never returns
     /// [`Execution::Blocking`].
     pub fn run(self) -> Execution {
-        let Self { node, request, cx } = self;
+        self.continue_from(ReadTier::Disk)
+    }
+
+    fn continue_from(self, tier: ReadTier) -> Execution {
+        let Self {
+            node,
+            request,
+            cx,
+            read,
+        } = self;
         let path = match &request {
             // Only the standalone path defers reads, and it also completes them.
             Request::Get { .. } | Request::Scan { .. } => Path::Standalone,
-            // Replicas may have been added while a write waited for its thread.
+            // Replicas may have been added while a write waited.
             _ => Path::choose(&node.shared, request.namespace(), request.key()),
         };
-        path.execute(&node, request, cx)
+        path.execute(&node, request, ExecutionContext { tier, ..cx }, Some(*read))
     }
 }

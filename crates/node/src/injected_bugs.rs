@@ -112,6 +112,8 @@ pub enum Plant {
     StableClockOfOneRegion,
     /// The last-write-wins horizon covers only the origins of this node's region.
     HorizonOfOneRegion,
+    /// A put leaves its key out of a ready key index.
+    KeyNotIndexed,
     /// A bug in the topology state machine.
     #[cfg(feature = "plant")]
     Topology(ringwood_protocol::topology::injected_bugs::Plant),

@@ -86,6 +86,7 @@ pub use namespace::{
 pub use node::Node;
 pub use node::healing_state::{DamageReport, HealingStage};
 pub use node::hot_cache::CacheMiss;
+pub use node::key_indexer::KeyIndexer;
 pub use node::maintenance::Maintenance;
 pub use node::namespace_admin::NamespaceAdmin;
 pub use node::placement::PlacementView;
@@ -100,6 +101,7 @@ pub use ringwood_types::{PartitionCount, Routing};
 pub use storage::ReplicaAcks;
 pub use storage::catalog::DEFAULT_NAMESPACE;
 pub use storage::hint_store::HintBacklog;
+pub use storage::key_index::KeyIndexMode;
 pub use storage::{
     Draft, Entry, MajorityTime, PartitionKey, PurgeProgress, SizeSample, StableClocks,
 };

@@ -21,6 +21,7 @@ use crate::storage::ReplicaAcks;
 use crate::storage::Write;
 use crate::validate::{ValidatedWrite, Validator, not_a_counter};
 
+pub(crate) use batch::EarlierGets;
 use pending_write::DurableReply;
 pub use pending_write::PendingWrite;
 
@@ -30,7 +31,7 @@ pub(crate) enum Progress {
     Done(Result<Reply, NodeError>),
     /// The write was submitted, and the reply waits until it is durable.
     Pending(PendingWrite),
-    /// Nothing was done. The request must run again on a thread that may wait for the disk.
+    /// Nothing was done. The request must run again with access to the disk.
     NeedsDisk,
     /// Nothing was written, because the partition gained a replica after the path was chosen. The
     /// put or delete is valid and must go through a quorum.
@@ -51,12 +52,14 @@ pub(crate) fn execute(
     shared: &Arc<NodeInner>,
     request: &Request,
     cx: ExecutionContext,
+    earlier: &mut EarlierGets,
 ) -> Progress {
     let namespace = request.namespace();
     let validator = Validator::new(shared, namespace);
     match request {
         Request::Get { key, .. } | Request::Head { key, .. } => {
-            Progress::Done(get(shared, namespace, key, cx.consistency, cx.tier))
+            let reply = get(shared, namespace, key, cx.consistency, cx.tier);
+            reply.map_or_else(Progress::from, |reply| Progress::Done(Ok(reply)))
         }
         Request::Put {
             put, durability, ..
@@ -94,7 +97,8 @@ pub(crate) fn execute(
         },
         Request::Batch {
             items, durability, ..
-        } => batch::execute(shared, namespace, items, *durability, cx).unwrap_or_else(Into::into),
+        } => batch::execute(shared, namespace, items, *durability, cx, earlier)
+            .unwrap_or_else(Into::into),
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod healing_state;
 pub(crate) mod hot_cache;
 mod idle;
 pub(crate) mod intent_state;
+pub(crate) mod key_indexer;
 pub(crate) mod maintenance;
 pub(crate) mod namespace_admin;
 pub(crate) mod open;
@@ -331,7 +332,12 @@ impl Node {
     #[must_use]
     pub fn statistics(&self) -> NodeStatistics {
         let (parked_scans, parked_scans_len) = self.shared.parked.usage();
+        let indexes = self.shared.store.key_indexes.all();
+        let ready = indexes.iter().filter(|index| index.is_ready()).count();
         NodeStatistics {
+            key_indexes_building: (indexes.len() - ready) as u64,
+            key_indexes_ready: ready as u64,
+            key_index_scans: self.shared.store.key_indexes.scans.get(),
             parked_scans,
             parked_scans_len,
             writes_discarded: self.shared.store.discarded.get(),

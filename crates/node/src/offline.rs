@@ -11,7 +11,7 @@ pub(crate) mod time_in_use;
 pub(crate) mod user_key;
 
 pub use force_new_cluster::{OfflineMember, mark_lost_revisions};
-pub use lost_records::mark_lost_shards;
+pub use lost_records::{is_derived_data, mark_lost_shards};
 pub use recovery_plan::{RecoveryError, RecoveryPlan};
 pub use reset_clock::{expiry_filters, reset_clock};
 pub use stopped_cluster::{Copies, StoppedCluster, StoppedClusterError};

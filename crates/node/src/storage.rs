@@ -16,7 +16,8 @@
 //! - Bulk data: `load` (streamed and restored rows that go straight to tables).
 //! - Tombstone GC: `purge`, `expiry`, and `garbage_forecast` (when a purge is worthwhile).
 //! - Large values: `large` (manifests, chunks and upload records).
-//! - Other records: `catalog` (namespaces) and `hint_store` (hints, intents and region hints).
+//! - Other records: `catalog` (namespaces), `hint_store` (hints, intents and region hints) and
+//!   `key_index` (keys in order, for scans).
 
 pub(crate) mod catalog;
 mod clock_skew;
@@ -28,6 +29,7 @@ mod garbage_forecast;
 pub(crate) mod hint_store;
 mod import;
 mod increment_ids;
+pub(crate) mod key_index;
 pub(crate) mod large;
 pub(crate) mod load;
 mod lww;
@@ -49,7 +51,7 @@ pub(crate) use clock_skew::PeerClockOffset;
 pub(crate) use clock_skew::majority::MajorityClock;
 pub use clock_skew::majority::MajorityTime;
 pub use entry::{Entry, ReplicaAcks};
-pub(crate) use expiry::{IncrementIdRetention, MajorityExpiry, ReplicatedPartitions};
+pub(crate) use expiry::{FixedExpiry, IncrementIdRetention, MajorityExpiry, ReplicatedPartitions};
 pub(crate) use export::{PartitionStatus, partition_range};
 pub(crate) use import::{ImportedKey, PageImporter};
 pub(crate) use lww::{MintItem, StoreItem};

@@ -62,27 +62,7 @@ impl Command {
     /// number of keys is invalid, the command fails when it runs, and this omits those keys.
     #[inline]
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
-        let args = &self.args[..];
-        let (single, many, step) = match self.spec.keys {
-            KeyPositions::None => (None, None, 1),
-            KeyPositions::Streams => (None, StreamRead::keys_of(self.spec.id, args), 1),
-            KeyPositions::Range { first, last, step } => {
-                let from_end = args.len().saturating_sub(last.unsigned_abs().into());
-                let last = usize::try_from(last).unwrap_or(from_end);
-                (None, args.get(first.into()..=last), step.into())
-            }
-            KeyPositions::Counted {
-                count_at,
-                has_destination,
-            } => {
-                let rest = &args[usize::from(count_at)..];
-                let count = args::integer(&rest[0]).ok();
-                let keys = count.and_then(|count| rest.get(1..=usize::try_from(count).ok()?));
-                (has_destination.then(|| &args[1]), keys, 1)
-            }
-            KeyPositions::Sort => (Some(&args[1]), options::destination(self.spec.id, args), 1),
-        };
-        (single.into_iter()).chain(many.unwrap_or_default().iter().step_by(step))
+        keys(self.spec, &self.args)
     }
 
     /// Returns a prefix of the further keys that `SORT` reads through patterns, if it has any. They
@@ -134,6 +114,34 @@ pub(crate) fn resolve(args: &[Bytes]) -> Result<&'static Spec, ErrorReply> {
         true => Ok(spec),
         false => Err(spec.arity_error()),
     }
+}
+
+/// See [`Command::keys`]. `spec` must be the result of [`resolve`] for `args`.
+#[inline]
+pub(crate) fn keys<'a>(
+    spec: &'static Spec,
+    args: &'a [Bytes],
+) -> impl Iterator<Item = &'a Bytes> + Clone {
+    let (single, many, step) = match spec.keys {
+        KeyPositions::None => (None, None, 1),
+        KeyPositions::Streams => (None, StreamRead::keys_of(spec.id, args), 1),
+        KeyPositions::Range { first, last, step } => {
+            let from_end = args.len().saturating_sub(last.unsigned_abs().into());
+            let last = usize::try_from(last).unwrap_or(from_end);
+            (None, args.get(first.into()..=last), step.into())
+        }
+        KeyPositions::Counted {
+            count_at,
+            has_destination,
+        } => {
+            let rest = &args[usize::from(count_at)..];
+            let count = args::integer(&rest[0]).ok();
+            let keys = count.and_then(|count| rest.get(1..=usize::try_from(count).ok()?));
+            (has_destination.then(|| &args[1]), keys, 1)
+        }
+        KeyPositions::Sort => (Some(&args[1]), options::destination(spec.id, args), 1),
+    };
+    (single.into_iter()).chain(many.unwrap_or_default().iter().step_by(step))
 }
 
 fn unknown(args: &[Bytes]) -> ErrorReply {

@@ -80,6 +80,10 @@ impl Interpreter for RedisWith {
     fn as_plain_put(&self, code: &[Bytes]) -> Option<PlainPut> {
         Redis.as_plain_put(code)
     }
+
+    fn likely_keys(&self, code: &[Bytes], limit: usize) -> Vec<Bytes> {
+        Redis.likely_keys(code, limit)
+    }
 }
 
 impl Redis {
@@ -145,6 +149,15 @@ impl Interpreter for Redis {
 
     fn as_plain_put(&self, code: &[Bytes]) -> Option<PlainPut> {
         plain_set(code)
+    }
+
+    fn likely_keys(&self, code: &[Bytes], limit: usize) -> Vec<Bytes> {
+        let commands = Code::unpack(code)
+            .into_iter()
+            .flat_map(|code| code.commands);
+        let keys =
+            commands.filter_map(|args| Some(command::keys(command::resolve(args).ok()?, args)));
+        keys.flatten().take(limit).cloned().collect()
     }
 }
 

@@ -1,8 +1,8 @@
 //! The state that all operations share, and the code that runs a request to completion.
 //!
 //! The node is sans-I/O: it returns either a reply or a description of the work that remains.
-//! [`Backend::complete`] does that work within the request's deadline. It runs a blocking read on
-//! a disk thread, waits for a write to become durable, or passes a coordinator to a lane.
+//! [`Backend::complete`] does that work within the request's deadline. It reads from the
+//! disk, waits for a write to become durable, or passes a coordinator to a lane.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -15,6 +15,7 @@ use futures_util::future::Either;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{ConfigReply, NodeState};
 use ringwood_env::UnixMillis;
+use ringwood_lsm::Fetch;
 use ringwood_node::anti_entropy::{PushRequest, PushResponse};
 use ringwood_node::{
     Coordinator, Durability, Execution, Namespace, Node, NodeError, PreparedKeyOp, Reply, Turn,
@@ -172,9 +173,14 @@ impl Backend {
 
     /// Waits for the reply to a request that the node has started.
     pub(crate) async fn complete(&self, mut step: Execution, deadline: &Deadline) -> Result<Reply> {
-        if let Execution::Blocking(blocking) = step {
-            let run = move || Ok(blocking.run());
-            step = self.run_on_disk(deadline, run).await?;
+        while let Execution::Blocking(mut blocking) = step {
+            step = if let Some(fetch) = blocking.fetch() {
+                self.fetch(fetch, deadline).await?;
+                blocking.resume()
+            } else {
+                self.run_on_disk(deadline, move || Ok(blocking.run()))
+                    .await?
+            };
         }
         let reply = match step {
             Execution::Reply(reply) => reply,
@@ -211,7 +217,7 @@ impl Backend {
                 let reply = self.coordinate(deadline, keys, |now, until| batch.begin(now, until));
                 reply.await.ok_or_else(internal_error)?
             }
-            Execution::Blocking(_) => unreachable!("a request blocks on the disk at most once"),
+            Execution::Blocking(_) => unreachable!("the loop above has served it"),
         };
         Ok(reply?)
     }
@@ -455,21 +461,26 @@ impl Backend {
         deadline: &Deadline,
         work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
     ) -> Result<T> {
-        let overloaded = |detail| Err(ServiceError::new(Code::Overloaded, detail));
         let _timer = deadline.tag().time(WaitKind::Disk);
-        match self.replication.disk.run(deadline.expires_at(), work).await {
-            Ok(result) => Ok(result?),
-            Err(DiskJobError::QueueFull) => {
-                overloaded("too many requests are waiting for the disk")
-            }
-            Err(DiskJobError::NotStarted) => {
-                overloaded("the request timed out in the queue for the disk")
-            }
-            Err(DiskJobError::TimedOut) => {
-                Err(timed_out("the disk operation did not finish", deadline))
-            }
-            Err(DiskJobError::Panicked) => Err(internal_error()),
-        }
+        let result = self.replication.disk.run(deadline.expires_at(), work).await;
+        Ok(result.map_err(|error| disk_error(error, deadline))??)
+    }
+
+    /// Reads the blocks that a request has missed.
+    pub(crate) async fn fetch(&self, fetch: &mut Fetch, deadline: &Deadline) -> Result<()> {
+        let _timer = deadline.tag().time(WaitKind::Disk);
+        let result = self.replication.fetch(fetch, deadline).await;
+        result.map_err(|error| disk_error(error, deadline))
+    }
+}
+
+fn disk_error(error: DiskJobError, deadline: &Deadline) -> ServiceError {
+    let overloaded = |detail| ServiceError::new(Code::Overloaded, detail);
+    match error {
+        DiskJobError::QueueFull => overloaded("too many requests are waiting for the disk"),
+        DiskJobError::NotStarted => overloaded("the request timed out in the queue for the disk"),
+        DiskJobError::TimedOut => timed_out("the disk operation did not finish", deadline),
+        DiskJobError::Panicked => internal_error(),
     }
 }
 

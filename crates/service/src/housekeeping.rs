@@ -3,11 +3,13 @@
 //! Once a second the node samples its health state, checks its data directory, releases resources
 //! that clients have abandoned, and reclaims space if the disk is full. A cluster member also
 //! exchanges quota usage with its peers. `history` samples the node's load, and `reclaim` deletes the
-//! chunks of large values that are no longer used. `eviction` keeps caches within their quota.
+//! chunks of large values that are no longer used. `eviction` keeps caches within their quota, and
+//! `key_indexes` builds the indexes for scans.
 
 mod eviction;
 mod healing;
 pub(crate) mod history;
+mod key_indexes;
 pub(crate) mod reclaim;
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -35,6 +37,7 @@ pub(crate) async fn run(backend: &Backend) {
     tokio::select! {
         () = when_woken(sweep(backend)) => {}
         () = when_woken(healing::run(backend)) => {}
+        () = when_woken(key_indexes::run(backend)) => {}
         () = when_woken(share_quotas) => {}
         () = when_woken(eviction::run(backend)) => {}
         () = when_woken(plan_growth(backend)) => {}

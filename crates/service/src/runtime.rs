@@ -12,6 +12,7 @@
 //! - `faults` finds the faults of the node and its links, for operators.
 //! - `diagnostics` reports the node's recent work and its events to other nodes.
 //! - `redis_listener` holds the `SCAN` cursors, which other nodes ask for too.
+//! - `read_rings` reads blocks without occupying a thread.
 //! - `disk_threads` runs blocking disk reads with bounded concurrency.
 
 mod diagnostics;
@@ -20,6 +21,7 @@ mod faults;
 mod lane_use;
 mod member;
 mod pubsub;
+mod read_rings;
 mod redis_listener;
 mod replication;
 mod strong;

@@ -22,6 +22,16 @@ impl Plant {
         }
         let mut mix = Mix::draw(seed);
         match self {
+            Self::MissingBlockSkipped | Self::Node(NodePlant::KeyNotIndexed) => {
+                mix = Mix {
+                    cold_data: true,
+                    auto_rebalance: true,
+                    members: 3,
+                    keys: 16,
+                    faults_for: 5 * SECOND,
+                    ..mix.without_faults()
+                };
+            }
             // These two bugs are in the simulator's path for single requests.
             Self::AnswerBeforeSync => mix.streams = false,
             Self::GapSeen => (mix.aim, mix.streams) = (Some(Aim::CrashBeforeSync), false),

@@ -37,6 +37,9 @@ struct Arguments {
     /// Give some nodes a slow disk, and let the coordinators choose replicas by their latency.
     #[arg(long)]
     slow_replicas: bool,
+    /// Keep the data on the disk, complete its reads in any order, and scan with key indexes.
+    #[arg(long)]
+    cold_data: bool,
     /// Run the clients of a strong namespace instead. This changes the defaults to at most five
     /// nodes and 15 seconds.
     #[arg(long, conflicts_with_all = ["backups", "hot_key"])]
@@ -122,6 +125,7 @@ impl Arguments {
         if self.damage {
             mix = mix.with_damage();
         }
+        mix.cold_data = self.cold_data;
         mix.tokens = self.tokens;
         mix.recovers = self.recover;
         mix.threads = self.threads;

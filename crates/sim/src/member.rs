@@ -1,5 +1,6 @@
 //! A simulated machine: its disk, its clock and, while it is up, its `Node` and `Cluster`.
 
+mod cold_data;
 mod damage;
 mod strong;
 
@@ -11,12 +12,12 @@ use std::sync::Arc;
 use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDisk};
 use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::{Batch, Durability, Ticket, ValueLogOptions};
-use ringwood_node::Healer;
 use ringwood_node::cluster::runner::ViewMailbox;
 use ringwood_node::{
     Cluster, ClusterParams, Deferred, Node, NodeConfig, NodeInfo, OfflineMember, OpenError,
     PeerReply, ReplicaStatus, reset_clock,
 };
+use ringwood_node::{Healer, KeyIndexer};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{NewNode, NodeRole};
 use ringwood_strong::driver;
@@ -136,6 +137,7 @@ pub(crate) struct Up {
     pub(crate) wakes: Option<Moment>,
     pub(crate) strong: Option<StrongHost>,
     pub(crate) healer: Option<Healer>,
+    indexer: Option<KeyIndexer>,
 }
 
 /// The identity of a node that has not joined a cluster yet.
@@ -266,6 +268,7 @@ impl Member {
         let strong = (self.strong_settings)
             .map(|settings| StrongHost::new(&node, settings, self.threads, random.next_u64()));
         self.up = Some(Up {
+            indexer: None,
             healer: self.heals.then(|| Healer::new(&node)),
             node,
             cluster,

@@ -94,6 +94,8 @@ pub struct Mix {
     pub slow_disk: f64,
     /// Whether coordinators choose replicas by their latency. Otherwise more requests time out.
     pub avoids_outliers: bool,
+    /// Whether most reads wait for blocks of the disk, and scans use key indexes.
+    pub cold_data: bool,
     /// Probability that a request draws its own consistency level and sloppy flag instead of using
     /// a strict quorum.
     pub levels: f64,
@@ -396,6 +398,7 @@ impl Mix {
             disk_max: MILLI * (1 + random.below(10)),
             slow_disk: rate(&random, 0.3, 0.5),
             avoids_outliers: false,
+            cold_data: false,
             kept: *random.pick(&[
                 ConflictPolicy::Siblings,
                 ConflictPolicy::OrSet,

@@ -48,6 +48,8 @@ pub enum Plant {
     OneSurvivorKept,
     /// The engine acknowledges a chunk before its value log is synced.
     ChunkNotSynced,
+    /// A resumed lookup that needs a further block continues in the next table.
+    MissingBlockSkipped,
     /// A bug in the node's replica code.
     Node(NodePlant),
     /// A bug in a coordinator.

@@ -11,6 +11,7 @@
 
 mod backup;
 mod checks;
+mod cold_data;
 mod control;
 mod data;
 mod eventual;
@@ -137,6 +138,10 @@ pub(crate) enum Event {
     CopyOrRestore { member: usize },
     /// The healers take a step, and a disk may be damaged.
     Heal,
+    /// The indexers take a step, and a node flushes its memtables.
+    CoolData,
+    /// The reads of the batch with this number end.
+    BatchRead(u64),
     /// The operator corrects all clocks.
     SetClocks,
     /// The operator replaces a corrupt disk with an empty one.
@@ -325,6 +330,9 @@ impl World {
         (self.sim.began, self.sim.healing) = (self.sim.now, false);
         self.eventual.start(&mut self.sim);
         self.faults.start(&mut self.sim);
+        if self.sim.mix.cold_data {
+            cold_data::start(&mut self.sim);
+        }
         Ok(())
     }
 
@@ -420,6 +428,8 @@ impl World {
             Event::Reboot { member } => reboot(cx.sim, member),
             Event::FreeSpace { member } => cx.sim.nodes[member].fill_disk(false),
             Event::CopyOrRestore { member } => copy_or_restore_disk(cx.sim, cx.control, member),
+            Event::CoolData => cold_data::tick(cx.sim),
+            Event::BatchRead(number) => cx.data.on_batch_read(cx.sim, number),
             Event::SetClocks => set_clocks(cx.sim),
             Event::Heal => faults::damage::tick(cx.sim, cx.control),
             Event::ReplaceDisk { member } => replace_disk(cx.sim, cx.control, member),

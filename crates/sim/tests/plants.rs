@@ -345,6 +345,16 @@ fn bugs_in_healing_are_detected() {
     assert_detected(identity, cases);
 }
 
+#[test]
+#[ignore = "slow"]
+fn bugs_in_resumed_reads_and_key_indexes_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Plant::MissingBlockSkipped, ANY, 30, 0),
+        (Plant::Node(Node::KeyNotIndexed), ANY, 30, 0),
+    ];
+    assert_detected(identity, cases);
+}
+
 fn assert_detected<Bug: Copy>(to_plant: fn(Bug) -> Plant, cases: &[Case<Bug>]) {
     let wanted = std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap());
     let selected = std::env::var("RINGWOOD_SIM_BUG").unwrap_or_default();

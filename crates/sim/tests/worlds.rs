@@ -117,6 +117,19 @@ fn coordinators_avoid_slow_replicas() {
 
 #[test]
 #[ignore = "slow"]
+fn batches_wait_for_blocks_and_scans_use_key_indexes() {
+    let aim = |mix: &mut Mix| {
+        with_moves(mix);
+        mix.cold_data = true;
+        mix.streams = true;
+        mix.crash_every = 3 * SECOND;
+    };
+    assert_probe(aim, CoverageProbe::BatchResumed);
+    assert_probe(aim, CoverageProbe::KeyIndexUsed);
+}
+
+#[test]
+#[ignore = "slow"]
 fn dot_journals_are_folded() {
     assert_probe(with_moves, CoverageProbe::JournalFolded);
 }

@@ -53,6 +53,11 @@ pub trait Interpreter: Debug + Send + Sync {
     fn as_plain_put(&self, _code: &[Bytes]) -> Option<PlainPut> {
         None
     }
+
+    /// Returns up to `limit` keys that a run will probably read. The leader reads them from the disk together.
+    fn likely_keys(&self, _code: &[Bytes], _limit: usize) -> Vec<Bytes> {
+        Vec::new()
+    }
 }
 
 /// The meaning of a program that only stores one value.

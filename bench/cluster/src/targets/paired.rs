@@ -27,6 +27,8 @@ use super::variant::{self, Data, Settings, Variant};
 use crate::workload::Zipf;
 
 const WARM_UP_TURNS: usize = 4;
+/// With 256 partitions and up to 1 GB, this many pages make a node build its key index.
+const INDEXING_PAGES: u64 = 150;
 /// The lowest number of requests per node in a turn. Fewer would leave connections idle for much of it.
 const COUNT_MIN: u64 = 200;
 /// The number of connections that send pages or batches, in the whole cluster.
@@ -229,6 +231,12 @@ impl Arguments {
                 usize::MAX
             };
             runners.push(Runner::new(variant, requests, limit)?);
+        }
+        if load == Load::Page && !is_zipf {
+            for runner in &mut runners {
+                runner.warm_up(Turn::Count(INDEXING_PAGES))?;
+            }
+            variants.iter().try_for_each(Variant::settle)?;
         }
         let turn = self.warm_up(&mut runners, load)?;
         let divisor = if load == Load::Bullmq { 4 } else { 1 };

@@ -220,8 +220,11 @@ impl Repair {
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
         let _owner = OwnerGuard::new(&self.data_dir);
         let options = options(&self.data_dir, &self.key, format)?;
-        let report = ringwood_lsm::repair(&options)
+        let mut report = ringwood_lsm::repair(&options)
             .with_context(|| format!("cannot repair {}", self.data_dir.display()))?;
+        report
+            .lost
+            .retain(|loss| !ringwood_node::offline::is_derived_data(loss));
         // ORDER: record the losses before anything is printed. A closed pipe ends the command, and
         // a second repair would find nothing wrong.
         let has_losses = !report.lost.is_empty() || report.manifest_rebuilt;

@@ -141,6 +141,9 @@ fn serve(
     let started = Instant::now();
     memory::configure(config.node.engine.memory_budget);
     ringwood_service::data::redis::WORKING_MEMORY.set_capacity(config.command_bytes);
+    if !config.allows_io_uring {
+        ringwood_env::forbid_io_uring();
+    }
     let threads = Threads::start(config.threads)?;
     let runtime = threads.pool();
     // Install the handlers first, so that no signal kills a node that is starting.

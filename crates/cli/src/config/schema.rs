@@ -176,6 +176,11 @@ pub(crate) struct RawStorage {
     pub(super) background_rate: ByteRate,
     /// Time in which all stored data is checked for damage once. 0 turns the check off.
     pub(super) check_interval: Span,
+    /// The eventual namespaces that get a key index, which makes short scans cheaper: `auto` for those
+    /// that are scanned often, `always` or `never`.
+    pub(super) key_index: ringwood_node::KeyIndexMode,
+    /// Whether requests read the disk through `io_uring` if the system allows it. Otherwise they use threads.
+    pub(super) io_uring: bool,
     /// Rate at which files are rewritten when a directory is encrypted in place or gets a new data
     /// key. 0 means no limit.
     pub(super) encryption_rewrite_rate: ByteRate,
@@ -444,6 +449,8 @@ impl Default for RawStorage {
             memtable_len: Bytes(0),
             background_threads: 2,
             background_rate: ByteRate(0),
+            key_index: ringwood_node::KeyIndexMode::Auto,
+            io_uring: true,
             check_interval: Span(7 * 86_400_000),
             encryption_rewrite_rate: ByteRate(64 << 20),
             block_len: Bytes(4 << 10),

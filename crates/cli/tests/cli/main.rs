@@ -11,6 +11,7 @@ mod bootstrap;
 mod client;
 mod closed;
 mod cluster;
+mod cold_data;
 mod commands;
 mod config;
 mod csv;

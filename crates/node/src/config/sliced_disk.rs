@@ -6,6 +6,8 @@
 
 use std::any::Any;
 use std::io;
+use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -157,6 +159,14 @@ impl DiskFile for SlicedFile {
 
     fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> bool {
         self.file.read_cached_at(buf, offset)
+    }
+
+    fn locate(&self, offset: u64, len: usize) -> Option<(BorrowedFd<'_>, Range<u64>)> {
+        self.file.locate(offset, len)
+    }
+
+    fn decode(&self, stored: Vec<u8>, offset: u64, len: usize) -> Option<Vec<u8>> {
+        self.file.decode(stored, offset, len)
     }
 
     fn write_back(&self, len: u64) -> io::Result<()> {

@@ -10,6 +10,7 @@
 //! | User keys and chunks | The replicas get new incarnations and are rebuilt (`partitions`) |
 //! | The state and the logs of shards | The copies move to fresh slots |
 //! | Hints and the queues for other regions | They are dropped and flagged for repair |
+//! | Key indexes | They are dropped, also after damage in user keys, and built again |
 //! | The node's own records | None is possible, so the whole node is rebuilt (`rebuild`) |
 //!
 //! `check` reads all files at a low rate, and `record` keeps its progress across restarts.
@@ -40,6 +41,7 @@ use self::record::Record;
 use crate::node::healing_state::{DamageReport, HealingStage};
 use crate::node::{DATA, HINTS, Node};
 use crate::storage::hint_store::regions;
+use crate::storage::key_index;
 
 /// The pause after a failed attempt to remove a file.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -206,7 +208,7 @@ impl Healer {
                 HealingStage::Waiting
             }
             _ if damage.keys.is_empty() => HealingStage::Rewriting,
-            (HINTS | regions::KEYSPACE, _) => HealingStage::Rewriting,
+            (HINTS | regions::KEYSPACE | key_index::KEYSPACE, _) => HealingStage::Rewriting,
             (DATA, _) => {
                 case.partitions = partitions::affected(node, damage);
                 round.ask(node, &case.partitions)
@@ -251,7 +253,12 @@ impl Healer {
         if let Some((store, slots)) = shared.healing.shard_store.get().zip(case.slots.as_ref()) {
             store.cover(slots)?;
         }
-        self.node.engine().remove_damage(damage)?;
+        let remove = || self.node.engine().remove_damage(damage);
+        if [DATA, key_index::KEYSPACE].contains(&&*damage.keyspace) && !damage.keys.is_empty() {
+            shared.store.key_indexes.discard_all_for(remove)?;
+        } else {
+            remove()?;
+        }
         if may_lose_intents {
             let loss = "may have lost ownerless writes; those at level `one` had no other holder";
             self.notify(true, loss.to_owned());

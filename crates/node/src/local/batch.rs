@@ -3,6 +3,7 @@
 //! The gets are read first. All accepted writes are then submitted as one engine batch, so that
 //! they share one log record and one sync. [`BatchPlan`] decides which items are accepted.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringwood_env::UnixMillis;
@@ -23,6 +24,13 @@ use crate::validate::{BatchPlan, ItemResult};
 /// may read more than the budget allows.
 const MULTI_GET_KEYS: usize = 16;
 
+/// A batch that waits for the disk keeps at most this many results, each of up to this size.
+const KEPT_MAX: usize = 256;
+const KEPT_LEN_MAX: usize = 4 << 10;
+
+/// The results that earlier attempts at a batch have read, by item.
+pub(crate) type EarlierGets = BTreeMap<usize, Option<Entry>>;
+
 /// Executes a batch. An error rejects the batch as a whole.
 pub(super) fn execute(
     shared: &Arc<NodeInner>,
@@ -30,6 +38,7 @@ pub(super) fn execute(
     items: &[BatchItem],
     durability: Option<Durability>,
     cx: ExecutionContext,
+    earlier: &mut EarlierGets,
 ) -> Result<Progress, NodeError> {
     cx.consistency.check_sole_replica()?;
     let Some(plan) = BatchPlan::new(shared, namespace, items, cx.now, cx.tier)? else {
@@ -40,7 +49,7 @@ pub(super) fn execute(
         namespace,
         plan,
     };
-    if !batch.read(cx.tier) {
+    if !batch.read(cx.tier, earlier) {
         return Ok(Progress::NeedsDisk);
     }
     let durability = durability.unwrap_or(namespace.policy().durability);
@@ -55,7 +64,7 @@ struct LocalBatch<'a> {
 
 impl LocalBatch<'_> {
     /// Executes the gets that read stored data. Returns `false` if one needs more than `tier`.
-    fn read(&mut self, tier: ReadTier) -> bool {
+    fn read(&mut self, tier: ReadTier, earlier: &mut EarlierGets) -> bool {
         let (shared, namespace) = (self.shared, self.namespace);
         let mut found: Vec<Result<Option<Entry>, NodeError>> =
             Vec::with_capacity(self.plan.reads.len());
@@ -71,7 +80,10 @@ impl LocalBatch<'_> {
                     found.extend(shared.store.multi_get(namespace, &keys));
                 }
                 ReadTier::Memory => {
-                    let get = |&(_, key): &(usize, &[u8])| shared.store.get(namespace, key, tier);
+                    let get = |&(item, key): &(usize, &[u8])| match earlier.remove(&item) {
+                        Some(entry) => Ok(entry),
+                        None => shared.store.get(namespace, key, tier),
+                    };
                     found.extend(group.iter().map(get));
                 }
             }
@@ -87,6 +99,14 @@ impl LocalBatch<'_> {
             .iter()
             .any(|one| one.as_ref().is_err_and(NodeError::would_block))
         {
+            let is_small = |entry: &Entry| entry.value().len() <= KEPT_LEN_MAX;
+            for (&(item, _), found) in self.plan.reads.iter().zip(found).take(KEPT_MAX) {
+                if let Ok(entry) = found
+                    && entry.as_ref().is_none_or(is_small)
+                {
+                    earlier.insert(item, entry);
+                }
+            }
             return false;
         }
         for (&(item, _), found) in self.plan.reads.iter().zip(found) {

@@ -70,6 +70,7 @@ fn resume(
     let last = at.map(|at| &at.last[..]);
     let range = Range {
         namespace: namespace.id(),
+        routing: namespace.policy().routing,
         partitions: bounds.partitions(&shared.store, namespace),
         bounds,
         shown,

@@ -3,6 +3,7 @@
 //! A node uses three keyspaces of the engine: `system` for its identity, catalog, tokens and clocks,
 //! `data` for user keys, and `hints` for hinted handoff. The driver of strong namespaces adds two more
 //! when the node first hosts a shard, and shipping adds one when the cluster first has two regions.
+//! The first key index adds another.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32};
@@ -41,10 +42,11 @@ use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
 use crate::storage::hint_store::HintStore;
 use crate::storage::hint_store::regions::{self, RegionHints};
+use crate::storage::key_index::{self, KeyIndexes};
 use crate::storage::load::Loads;
 use crate::storage::{
-    IncrementIdRetention, MajorityClock, MajorityExpiry, PartitionStore, ReplicatedPartitions,
-    VersionAllocator,
+    FixedExpiry, IncrementIdRetention, MajorityClock, MajorityExpiry, PartitionStore,
+    ReplicatedPartitions, VersionAllocator,
 };
 
 impl Node {
@@ -67,6 +69,10 @@ impl Node {
         let versions = add_filter(DATA, Arc::<ReplicatedPartitions>::clone(&elsewhere));
         let increment_ids = IncrementIdRetention::from_now(&config.engine.clock);
         let increment_ids = add_filter(SYSTEM, Arc::new(increment_ids));
+        let index_rows = add_filter(
+            key_index::KEYSPACE,
+            Arc::new(FixedExpiry { may_forget: true }),
+        );
         let db = Db::open(engine)?;
         log_open_report(db.open_report());
         check_keyspaces(&db, &config.engine.path)?;
@@ -105,7 +111,7 @@ impl Node {
             identity.incarnation,
             identity.ring.partitions(),
             (config.clock_skew_max, Arc::clone(&config.engine.clock)),
-            elsewhere,
+            Arc::clone(&elsewhere),
         )?;
         let region_hints = RegionHints::open(
             db.clone(),
@@ -114,6 +120,7 @@ impl Node {
             // A write fills at most half of a log segment. Its hints may use most of the other half.
             config.batch_len_max() as u64 / 4 * 7,
         )?;
+        let key_indexes = KeyIndexes::open(&db, config.key_index, elsewhere, index_rows)?;
         let catalog = Catalog::load(&system)?;
         let tokens = TokenTable::load(&system, &catalog, is_standalone)?;
         tracing::info!(node = %identity.node, partitions = %identity.ring.partitions(), "node started");
@@ -129,7 +136,7 @@ impl Node {
                 store: PartitionStore::new(
                     db,
                     system,
-                    data,
+                    (data, key_indexes),
                     identity.ring,
                     mint,
                     region_hints,
@@ -205,6 +212,7 @@ fn check_keyspaces(db: &Db, path: &Path) -> Result<(), OpenError> {
             STATE_KEYSPACE,
             LOG_KEYSPACE,
             regions::KEYSPACE,
+            key_index::KEYSPACE,
         ]
         .contains(&&**name)
     };

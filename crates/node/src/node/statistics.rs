@@ -22,6 +22,12 @@ macro_rules! counters {
             pub parked_scans: u64,
             /// The memory that parked scans currently hold, in bytes.
             pub parked_scans_len: u64,
+            /// The key indexes that scans cannot use yet.
+            pub key_indexes_building: u64,
+            /// The key indexes that scans use.
+            pub key_indexes_ready: u64,
+            /// Scans that have started from a key index.
+            pub key_index_scans: u64,
         }
 
         #[derive(Debug, Default)]
@@ -50,7 +56,7 @@ counters! {
     reads_coalesced,
     /// Reads that the hot key cache has served.
     reads_cached,
-    /// Requests that moved to a blocking thread to wait for the disk.
+    /// Requests of the standalone path that waited for the disk.
     requests_blocked,
     /// Keys set.
     keys_put,

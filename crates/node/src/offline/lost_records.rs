@@ -26,7 +26,14 @@ use crate::node::open::open_keyspace;
 use crate::node::{DATA, SYSTEM};
 use crate::offline::reset_clock::expiry_filters;
 use crate::storage::catalog::Catalog;
+use crate::storage::key_index;
 use crate::storage::split;
+
+/// Returns whether a repair has lost only rows of key indexes, which the node builds again.
+#[must_use]
+pub fn is_derived_data(loss: &ringwood_lsm::DataLoss) -> bool {
+    loss.keyspace.as_deref() == Some(key_index::KEYSPACE)
+}
 
 /// Checks a store after a repair. If the repair `has_losses` and the node has no peers, durably marks
 /// each shard whose record is gone. Returns the numbers of all marked shards by the name of their

@@ -9,7 +9,7 @@ use ringwood_lsm::{ClockReset, Db, Error, ExpiryFilter, Options};
 
 use crate::error::OpenError;
 use crate::node::{DATA, HINTS, SYSTEM};
-use crate::storage;
+use crate::storage::{self, key_index};
 
 /// Returns the expiry filters with which a tool must open a node's store. They keep expired
 /// versions, which the other replicas may still need.
@@ -17,7 +17,12 @@ use crate::storage;
 pub fn expiry_filters() -> BTreeMap<String, Arc<dyn ExpiryFilter>> {
     let filter: Arc<dyn ExpiryFilter> = Arc::new(storage::ReplicatedPartitions::default());
     let counts = Arc::new(storage::IncrementIdRetention::default());
-    BTreeMap::from([(DATA.into(), filter), (SYSTEM.into(), counts)])
+    let index_rows = Arc::new(storage::FixedExpiry { may_forget: false });
+    BTreeMap::from([
+        (DATA.into(), filter),
+        (key_index::KEYSPACE.into(), index_rows),
+        (SYSTEM.into(), counts),
+    ])
 }
 
 /// Durably sets the time of a node's data directory back to the system clock. No process may have
@@ -35,6 +40,7 @@ pub fn reset_clock(engine: &Options) -> Result<ClockReset, OpenError> {
         expiry_filters: expiry_filters(),
         ..engine.clone()
     };
+    drop_key_indexes(&options)?;
     let mut reset = ringwood_lsm::reset_clock(&options)?;
     let db = Db::open(options)?;
     match db.keyspace(SYSTEM) {
@@ -53,4 +59,21 @@ pub fn reset_clock(engine: &Options) -> Result<ClockReset, OpenError> {
     }
     db.close()?;
     Ok(reset)
+}
+
+/// INVARIANT key-index-3: a key that the reset makes visible again may have lost its row.
+fn drop_key_indexes(options: &Options) -> Result<(), Error> {
+    let open = |read_only| {
+        Db::open(Options {
+            read_only,
+            threads: 0,
+            ..options.clone()
+        })
+    };
+    if open(true)?.keyspace(key_index::KEYSPACE).is_err() {
+        return Ok(());
+    }
+    let db = open(options.read_only)?;
+    db.drop_keyspace(key_index::KEYSPACE)?;
+    db.close()
 }

@@ -5,7 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{Iter, Slice};
+use ringwood_lsm::{Found, Iter, ReadOptions, Slice, Snapshot};
 use ringwood_types::RecordHead;
 
 /// Keys and records of up to this many bytes are copied into shared chunks.
@@ -27,12 +27,23 @@ pub(crate) enum Projection {
     Records,
     /// Like `Records`, without the values.
     Heads,
+    /// The keys of all stored records, for the build of a key index.
+    StoredKeys,
 }
 
 impl Projection {
     /// Returns whether tombstones and expired versions are skipped.
     pub(super) fn is_live_only(self) -> bool {
         matches!(self, Self::Entries | Self::Keys)
+    }
+
+    /// Returns the options for the lookup of a record in `snapshot`.
+    pub(super) fn read_at(self, snapshot: &Snapshot) -> ReadOptions<'_> {
+        ReadOptions {
+            snapshot: Some(snapshot),
+            show_expired: !self.is_live_only(),
+            ..ReadOptions::default()
+        }
     }
 }
 
@@ -51,7 +62,7 @@ pub(super) enum Value {
     /// The scan does not need the record.
     Omitted,
     Prefetched(StoredRecord),
-    /// The record is large and must be read separately.
+    /// The record must be read separately, because it is large or its key comes from an index.
     Deferred,
 }
 
@@ -79,7 +90,7 @@ impl ItemBuilder {
         let stored = iter.value();
         let mut copied = |bytes| Value::Prefetched(StoredRecord::Copied(self.copy(bytes)));
         let value = match (shown, stored.len()) {
-            (Projection::Keys, _) => Value::Omitted,
+            (Projection::Keys | Projection::StoredKeys, _) => Value::Omitted,
             _ if iter.is_value_omitted() => Value::Deferred,
             (Projection::Heads, _) => copied(head_of(stored)),
             (_, len) if len > PREFETCHED_LEN_MAX => Value::Deferred,
@@ -107,6 +118,35 @@ impl ItemBuilder {
         }
     }
 
+    /// Creates the item for a key that follows `skipped` deleted or expired keys in an index.
+    pub(super) fn deferred(&mut self, key: &[u8], skipped: usize) -> Item {
+        Item {
+            value: Value::Deferred,
+            ..self.hidden(key, skipped)
+        }
+    }
+
+    /// Completes a deferred item with the result of its lookup.
+    pub(super) fn complete(&mut self, item: &mut Item, found: Option<Found>, shown: Projection) {
+        let is_shown = |found: &Found| {
+            !(shown.is_live_only() && RecordHead::is_tombstone_stored(&found.value))
+        };
+        let Some(found) = found.filter(is_shown) else {
+            item.value = Value::Hidden;
+            item.skipped += 1;
+            return;
+        };
+        let mut copied = |bytes| Value::Prefetched(StoredRecord::Copied(self.copy(bytes)));
+        item.deadline = found.deadline;
+        item.value = match shown {
+            Projection::Keys | Projection::StoredKeys => Value::Omitted,
+            Projection::Heads => copied(head_of(&found.value)),
+            Projection::Entries if found.value.len() <= PREFETCHED_LEN_MAX => copied(&found.value),
+            _ if found.value.len() <= SHARED_LEN_MAX => copied(&found.value),
+            _ => Value::Prefetched(StoredRecord::Pinned(found.value)),
+        };
+    }
+
     fn copy(&mut self, bytes: &[u8]) -> Bytes {
         if bytes.len() > SHARED_LEN_MAX {
             return Bytes::copy_from_slice(bytes);
@@ -121,7 +161,7 @@ impl ItemBuilder {
 
 /// Returns a record without its value. A multi-value record stays whole. So does a corrupt record, so
 /// that its reader reports the corruption.
-pub(super) fn head_of(stored: &[u8]) -> &[u8] {
+fn head_of(stored: &[u8]) -> &[u8] {
     &stored[..RecordHead::decode(stored).map_or(stored.len(), |head| head.value_start())]
 }
 

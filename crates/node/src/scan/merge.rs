@@ -8,6 +8,9 @@
 //! a hidden item. All partitions therefore advance through a run of deleted keys together, and the
 //! merge can stop inside the run when its [`Budget`] is spent.
 //!
+//! A scan that has an [`IndexWalk`] takes its items from there, and visits the partitions only if that
+//! gives up.
+//!
 //! # Invariants
 //! - `merge-1` (23): when an item leaves the heap, every partition has been read up to its key. A
 //!   page may therefore end at any item, including a hidden one.
@@ -22,37 +25,23 @@ use ringwood_types::{NamespaceId, PartitionId, RecordHead};
 
 use super::bounds::Bounds;
 use super::budget::Budget;
-use super::item::{Item, ItemBuilder, Projection, StoredRecord, Value, head_of};
+use super::index_walk::{FallBack, IndexWalk};
+use super::item::{Item, ItemBuilder, Projection, StoredRecord, Value};
 use super::partition_iter::PartitionIter;
+use super::range::Range;
 use crate::error::NodeError;
 use crate::storage::{PartitionStore, StoredKey};
 
 /// The minimum number of entries prefetched on later visits to a partition.
 const LATER_PREFETCH_MIN: usize = 4;
-/// The maximum number of entries prefetched on one visit.
-const PREFETCH_MAX: usize = 128;
 /// A visit ends after it has prefetched this many bytes.
 const PREFETCH_BYTES: usize = 32 << 10;
-/// The limits of the number of deleted or expired keys after which a visit ends.
-const VISIT_SKIPS_MIN: usize = 8;
-const VISIT_SKIPS_MAX: usize = 64;
 /// The number of partitions whose first seeks are prepared together.
 const SEEK_GROUP: usize = 16;
+/// A scan of keys leaves the index once it has read this many bytes of deferred records.
+const DISCARDED_LEN_MAX: usize = 1 << 20;
 /// Estimated memory of an iterator and its snapshot, in bytes.
 const ITERATOR_LEN: usize = 64 << 10;
-
-/// The parameters of a scan.
-pub(crate) struct Range {
-    pub(crate) namespace: NamespaceId,
-    /// In the direction of the scan. Must not be empty.
-    pub(crate) partitions: Vec<PartitionId>,
-    pub(crate) bounds: Bounds,
-    pub(crate) shown: Projection,
-    /// The expected number of entries per page. It only sizes the visits.
-    pub(crate) page_entries: usize,
-    /// The number of deleted or expired keys that a page may skip. It only sizes the visits.
-    pub(crate) page_skips: usize,
-}
 
 /// The result of [`Merge::next`].
 pub(crate) enum Next {
@@ -80,17 +69,20 @@ pub(crate) struct Merge {
     shown: Projection,
     started_at: UnixMillis,
     snapshot: Snapshot,
+    index: Option<IndexWalk>,
+    /// The partitions, until their first visit.
+    unvisited: Vec<PartitionId>,
     walk: PartitionIter,
     items: ItemBuilder,
     sources: Vec<Source>,
     heap: BinaryHeap<Head>,
-    /// The number of entries prefetched on later visits.
-    later_prefetch: usize,
+    /// The number of entries prefetched on the first visit.
+    first_prefetch: usize,
     /// The number of deleted or expired keys after which a visit ends.
     visit_skips: usize,
     /// Bytes of prefetched keys and values.
     prefetched_bytes: usize,
-    /// The size of the large records that were read only for their heads.
+    /// The size of the deferred records that were read only for their heads or their existence.
     pub(crate) discarded_len: usize,
 }
 
@@ -109,79 +101,63 @@ struct Head {
     reverse: bool,
 }
 
-impl Range {
-    /// Returns `false` for the long pages in which a backup passes over a whole partition. A client's scan of
-    /// one partition has a prefix, and thus an upper bound.
-    fn fills_cache(&self) -> bool {
-        self.partitions.len() > 1
-            || self.bounds.upper.is_some()
-            || self.page_entries <= PREFETCH_MAX
-    }
-
-    /// Returns the number of entries to prefetch on the first visit: slightly more than a
-    /// partition's share of a page, or only one if most partitions will contribute nothing.
-    fn first_prefetch(&self) -> usize {
-        match self.partitions.len() {
-            partitions if partitions / 4 >= self.page_entries => 1,
-            partitions => (self.page_entries / partitions + 2).min(PREFETCH_MAX),
-        }
-    }
-
-    /// Returns a partition's share of the keys that a page may skip.
-    fn visit_skips(&self) -> usize {
-        let share = self.page_skips / self.partitions.len();
-        let share = share.clamp(VISIT_SKIPS_MIN, VISIT_SKIPS_MAX);
-        share.min(self.page_skips)
-    }
-}
-
 impl Merge {
-    /// Starts a scan, or resumes it after the key `last`. Visits every partition once.
+    /// Starts a scan, or resumes it after the key `last`.
     pub(crate) fn start(
         store: &PartitionStore,
         range: Range,
         last: Option<&[u8]>,
         now: UnixMillis,
     ) -> Result<Self, NodeError> {
-        let (first_prefetch, visit_skips) = (range.first_prefetch(), range.visit_skips());
-        let fills_cache = range.fills_cache();
-        let Range {
-            namespace,
-            partitions,
-            bounds,
-            shown,
-            ..
-        } = range;
+        let index = range.choose_index(store);
         let snapshot = store.db().snapshot();
-        let iter = store.iter(namespace, &snapshot, !shown.is_live_only(), fills_cache)?;
-        let source = |&partition: &PartitionId| Source {
-            partition,
-            prefetched: VecDeque::new(),
-            exhausted: false,
-        };
+        let iter = store.iter(
+            range.namespace,
+            &snapshot,
+            !range.shown.is_live_only(),
+            range.fills_cache(),
+        )?;
         let mut merge = Self {
-            namespace,
-            shown,
+            namespace: range.namespace,
+            shown: range.shown,
             started_at: now,
+            index: index.and_then(|index| IndexWalk::start(store, index, &range, last, &snapshot)),
             snapshot,
-            walk: PartitionIter::new(iter, namespace, bounds.reverse),
+            walk: PartitionIter::new(iter, range.namespace, range.bounds.reverse),
             items: ItemBuilder::default(),
-            sources: partitions.iter().map(source).collect(),
-            heap: BinaryHeap::with_capacity(partitions.len()),
-            bounds,
-            later_prefetch: first_prefetch.max(LATER_PREFETCH_MIN),
-            visit_skips,
+            sources: Vec::new(),
+            heap: BinaryHeap::new(),
+            first_prefetch: range.first_prefetch(),
+            visit_skips: range.visit_skips(),
+            unvisited: range.partitions,
+            bounds: range.bounds,
             prefetched_bytes: 0,
             discarded_len: 0,
         };
-        for (number, group) in partitions.chunks(SEEK_GROUP).enumerate() {
-            merge.walk.prefetch_seeks(group, &merge.bounds, last);
-            for index in (number * SEEK_GROUP..).take(group.len()) {
-                merge.prefetch(index, last, first_prefetch)?;
-                merge.push_head(index);
-            }
+        if merge.index.is_none() {
+            merge.visit_all(last)?;
         }
         Ok(merge)
+    }
+
+    /// Visits every partition for the first time, from the start of the range or after `last`.
+    fn visit_all(&mut self, last: Option<&[u8]>) -> Result<(), NodeError> {
+        let partitions = std::mem::take(&mut self.unvisited);
+        self.sources
+            .extend(partitions.iter().map(|&partition| Source {
+                partition,
+                prefetched: VecDeque::new(),
+                exhausted: false,
+            }));
+        self.heap.reserve(partitions.len());
+        for (number, group) in partitions.chunks(SEEK_GROUP).enumerate() {
+            self.walk.prefetch_seeks(group, &self.bounds, last);
+            for index in (number * SEEK_GROUP..).take(group.len()) {
+                self.prefetch(index, last, self.first_prefetch)?;
+                self.push_head(index);
+            }
+        }
+        Ok(())
     }
 
     /// Advances to the next key that the projection includes, as far as `budget` allows.
@@ -191,15 +167,12 @@ impl Merge {
         budget: &mut Budget,
         now: UnixMillis,
     ) -> Result<Next, NodeError> {
-        while let Some(Head { item, source, .. }) = self.heap.pop() {
-            self.prefetched_bytes -= item.len();
-            // INVARIANT merge-1: a partition has an item in the heap until it is exhausted.
-            if self.sources[source].prefetched.is_empty() {
-                self.prefetch(source, Some(&item.key), self.later_prefetch)?;
+        while let Some((partition, mut item)) = self.next_item(store)? {
+            if matches!(item.value, Value::Deferred) {
+                self.look_up(store, partition, &mut item)?;
             }
-            self.push_head(source);
             budget.charge(store.db(), item.skipped);
-            match self.read(store, self.sources[source].partition, item, now)? {
+            match self.read(store, partition, item, now)? {
                 Next::Stopped(_) if !budget.is_spent() || !self.has_more() => {}
                 next => return Ok(next),
             }
@@ -207,9 +180,57 @@ impl Merge {
         Ok(Next::End)
     }
 
+    #[inline]
+    fn next_item(
+        &mut self,
+        store: &PartitionStore,
+    ) -> Result<Option<(PartitionId, Item)>, NodeError> {
+        if let Some(index) = &mut self.index {
+            // A visit lists a key without reading its large record.
+            let next = if self.shown == Projection::Keys && self.discarded_len >= DISCARDED_LEN_MAX
+            {
+                Err(FallBack)
+            } else {
+                index.next(store, &self.snapshot)
+            };
+            if let Ok(next) = next {
+                return Ok(next);
+            }
+            let last = self.index.take().and_then(|index| index.last);
+            self.visit_all(last.as_deref())?;
+        }
+        let Some(Head { item, source, .. }) = self.heap.pop() else {
+            return Ok(None);
+        };
+        self.prefetched_bytes -= item.len();
+        // INVARIANT merge-1: a partition has an item in the heap until it is exhausted.
+        if self.sources[source].prefetched.is_empty() {
+            let count = self.first_prefetch.max(LATER_PREFETCH_MIN);
+            self.prefetch(source, Some(&item.key), count)?;
+        }
+        self.push_head(source);
+        Ok(Some((self.sources[source].partition, item)))
+    }
+
+    /// Reads the record of a deferred item.
+    fn look_up(
+        &mut self,
+        store: &PartitionStore,
+        partition: PartitionId,
+        item: &mut Item,
+    ) -> Result<(), NodeError> {
+        let key = StoredKey::new(self.namespace, partition, &item.key);
+        let found = store.get_stored(&key, &self.shown.read_at(&self.snapshot))?;
+        if let (Some(found), Projection::Keys | Projection::Heads) = (&found, self.shown) {
+            self.discarded_len += found.value.len();
+        }
+        self.items.complete(item, found, self.shown);
+        Ok(())
+    }
+
     /// Returns an item with its record, or [`Next::Stopped`] if its key is hidden.
     fn read(
-        &mut self,
+        &self,
         store: &PartitionStore,
         partition: PartitionId,
         item: Item,
@@ -226,19 +247,7 @@ impl Merge {
             Value::Hidden => return Ok(Next::Stopped(key)),
             Value::Omitted => None,
             Value::Prefetched(record) => Some(record),
-            Value::Deferred => {
-                let stored = StoredKey::new(self.namespace, partition, &key);
-                match store.get_at(&stored, &self.snapshot, !self.shown.is_live_only())? {
-                    Some(found) if self.shown == Projection::Heads => {
-                        self.discarded_len += found.value.len();
-                        Some(StoredRecord::Copied(Bytes::copy_from_slice(head_of(
-                            &found.value,
-                        ))))
-                    }
-                    Some(found) => Some(StoredRecord::Pinned(found.value)),
-                    None => return Ok(Next::Stopped(key)), // expired just now
-                }
-            }
+            Value::Deferred => unreachable!("the caller has looked it up"),
         };
         Ok(Next::Found(Stored {
             key,
@@ -307,7 +316,7 @@ impl Merge {
 
     /// Returns whether more keys may follow. They may all be deleted or expired.
     pub(crate) fn has_more(&self) -> bool {
-        !self.heap.is_empty()
+        !self.heap.is_empty() || self.index.as_ref().is_some_and(IndexWalk::has_more)
     }
 
     pub(crate) fn shown(&self) -> Projection {
@@ -322,7 +331,8 @@ impl Merge {
     /// Returns the estimated memory of the scan in bytes.
     pub(crate) fn memory_used(&self) -> usize {
         let sources = self.sources.len() * (size_of::<Source>() + size_of::<Head>());
-        ITERATOR_LEN + sources + self.prefetched_bytes
+        let index = self.index.as_ref().map_or(0, IndexWalk::memory_used);
+        ITERATOR_LEN + sources + index + self.prefetched_bytes
     }
 }
 

@@ -37,6 +37,22 @@ impl ExpiryFilter for MajorityExpiry {
     }
 }
 
+/// Treats all expired records alike.
+#[derive(Debug)]
+pub(crate) struct FixedExpiry {
+    pub(crate) may_forget: bool,
+}
+
+impl ExpiryFilter for FixedExpiry {
+    fn may_forget(&self, _key: &[u8], _deadline: UnixMillis) -> bool {
+        self.may_forget
+    }
+
+    fn keeps_values(&self) -> bool {
+        true
+    }
+}
+
 /// One flag per partition that is set if other nodes hold replicas of it.
 #[derive(Debug)]
 pub(crate) struct ReplicatedPartitions(Box<[AtomicBool]>);
@@ -50,6 +66,10 @@ impl Default for ReplicatedPartitions {
 }
 
 impl ReplicatedPartitions {
+    pub(super) fn get(&self, partition: PartitionId) -> bool {
+        self.0[partition.index()].load(Ordering::Relaxed)
+    }
+
     pub(super) fn set(&self, partition: PartitionId, is_replicated: bool) {
         self.0[partition.index()].store(is_replicated, Ordering::Relaxed);
     }
@@ -57,8 +77,7 @@ impl ReplicatedPartitions {
 
 impl ExpiryFilter for ReplicatedPartitions {
     fn may_forget(&self, key: &[u8], _deadline: UnixMillis) -> bool {
-        let is_replicated = |at: PartitionId| self.0[at.index()].load(Ordering::Relaxed);
-        split(key).is_none_or(|(_, partition, _)| !is_replicated(partition))
+        split(key).is_none_or(|(_, partition, _)| !self.get(partition))
             || is_planted(Plant::ExpiredDropped)
     }
 

@@ -85,6 +85,8 @@ impl<'a> PageImporter<'a> {
     /// Adds a key, and applies the pending keys if they fill a log record. Blocks on disk I/O.
     pub(crate) fn add(&mut self, one: ImportedKey<'a>) -> Result<(), Rejection> {
         self.pending_bytes += one.arrival.map_or(0, |arrival| arrival.record.len());
+        // A key index stores the key again.
+        self.pending_bytes += 2 * one.key.as_ref().len();
         self.pending.push(one);
         match self.pending.len() >= KEYS_PER_RECORD || self.pending_bytes >= BYTES_PER_RECORD {
             true => self.apply(),
@@ -200,7 +202,7 @@ impl<'a> PageImporter<'a> {
             Some(arrival) => {
                 let record = &[arrival.record];
                 let batch = &mut changes.batch;
-                batch.put_parts(store.data.id(), key, record, arrival.deadline)?;
+                store.put_record(batch, &one.key, record, arrival.deadline)?;
                 let is_tombstone = RecordHead::is_tombstone_stored(arrival.record);
                 let lifetime = Lifetime::of_record(is_tombstone, arrival.deadline);
                 store.forecast(
@@ -210,7 +212,7 @@ impl<'a> PageImporter<'a> {
                 );
                 changes.written.push((one.key, arrival.version));
             }
-            None => changes.batch.delete(store.data.id(), key)?,
+            None => store.delete_record(&mut changes.batch, &one.key)?,
         }
         Ok(None)
     }

@@ -174,7 +174,7 @@ impl PartitionStore {
             && self.db.has_expired(deadline, now)?
         {
             let mut batch = Batch::new().allow_on_full_disk();
-            batch.delete(self.data.id(), stored_key.as_ref())?;
+            self.delete_record(&mut batch, &stored_key)?;
             self.db.write(&batch, Durability::Synced)?;
         }
         Ok(())

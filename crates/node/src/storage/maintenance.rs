@@ -10,6 +10,8 @@ use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use ringwood_types::NamespaceId;
+
 use super::partition_store::PartitionStore;
 use super::stored_key::namespace_range;
 use crate::namespace::Namespace;
@@ -35,13 +37,18 @@ impl PartitionStore {
         }
     }
 
+    /// Estimates the bytes of a namespace in the engine's SSTables.
+    pub(crate) fn tables_len(&self, namespace: NamespaceId) -> ringwood_lsm::Result<u64> {
+        let Range { start, end } = namespace_range(namespace);
+        self.data.approximate_len(&start, &end)
+    }
+
     /// Updates the size estimates of `namespaces` from the engine's SSTables.
     pub(crate) fn measure(&self, namespaces: &[Arc<Namespace>]) {
         // ORDER: read the flush count first, so that the next call notices a concurrent flush.
         let flushes = self.db.statistics().flushes;
         for namespace in namespaces {
-            let Range { start, end } = namespace_range(namespace.id());
-            match self.data.approximate_len(&start, &end) {
+            match self.tables_len(namespace.id()) {
                 Ok(bytes) => namespace.bytes.measure(bytes, flushes),
                 Err(error) => {
                     let name = namespace.name();

@@ -28,6 +28,7 @@ use super::clock_skew::majority::MajorityClock;
 use super::entry::Entry;
 use super::garbage_forecast::{GarbageForecast, Lifetime};
 use super::hint_store::regions::RegionHints;
+use super::key_index::KeyIndexes;
 use super::stored_key::{PREFIX_LEN, StoredKey, namespace_range};
 use super::versioning::{ReplicaState, VersionAllocator};
 
@@ -90,7 +91,9 @@ pub(crate) enum Written {
 pub(crate) struct PartitionStore {
     pub(super) db: Db,
     pub(super) system: Keyspace,
+    /// Change its records only through `put_record` and `delete_record`, which keep the indexes current.
     pub(super) data: Keyspace,
+    pub(crate) key_indexes: KeyIndexes,
     ring: Ring,
     pub(super) allocator: VersionAllocator,
     /// The minted versions that other regions have not acknowledged.
@@ -111,7 +114,7 @@ impl PartitionStore {
     pub(crate) fn new(
         db: Db,
         system: Keyspace,
-        data: Keyspace,
+        (data, key_indexes): (Keyspace, KeyIndexes),
         ring: Ring,
         allocator: VersionAllocator,
         region_hints: RegionHints,
@@ -122,6 +125,7 @@ impl PartitionStore {
             db,
             system,
             data,
+            key_indexes,
             ring,
             allocator,
             region_hints,
@@ -367,20 +371,44 @@ impl PartitionStore {
                 };
                 let head = record.head();
                 let parts = [&head[..], content_type.as_bytes(), value];
-                batch.put_parts(self.data.id(), key.as_ref(), &parts, deadline)?;
+                self.put_record(batch, &key, &parts, deadline)?;
                 Ok(Written::Put { version, deadline })
             }
             Change::Delete => {
                 match deletes {
-                    DeleteMode::Remove => batch.delete(self.data.id(), key.as_ref())?,
+                    DeleteMode::Remove => self.delete_record(batch, &key)?,
                     DeleteMode::LeaveTombstone => {
                         let tombstone = Record::tombstone(version);
-                        batch.put(self.data.id(), key.as_ref(), &tombstone)?;
+                        self.put_record(batch, &key, &[&tombstone], None)?;
                     }
                 }
                 Ok(Written::Deleted { version })
             }
         }
+    }
+
+    /// INVARIANT key-index-2: adds the put of a record to `batch`. The caller holds its partition's lock.
+    #[inline]
+    pub(super) fn put_record(
+        &self,
+        batch: &mut Batch,
+        key: &StoredKey,
+        parts: &[&[u8]],
+        deadline: Option<UnixMillis>,
+    ) -> ringwood_lsm::Result<()> {
+        batch.put_parts(self.data.id(), key.as_ref(), parts, deadline)?;
+        self.key_indexes.put(batch, key, deadline)
+    }
+
+    /// Like [`Self::put_record`], but removes the record.
+    #[inline]
+    pub(super) fn delete_record(
+        &self,
+        batch: &mut Batch,
+        key: &StoredKey,
+    ) -> ringwood_lsm::Result<()> {
+        batch.delete(self.data.id(), key.as_ref())?;
+        self.key_indexes.delete(batch, key)
     }
 
     /// Deletes all keys and chunks of a namespace atomically with `batch`. Durable on return.
@@ -438,19 +466,13 @@ impl PartitionStore {
         Ok(self.data.range(range, &options)?)
     }
 
-    /// Reads a stored key from `snapshot`.
-    pub(crate) fn get_at(
+    /// Reads the record of a stored key.
+    pub(crate) fn get_stored(
         &self,
-        stored_key: &StoredKey,
-        snapshot: &Snapshot,
-        show_expired: bool,
-    ) -> Result<Option<Found>, NodeError> {
-        let options = ReadOptions {
-            snapshot: Some(snapshot),
-            show_expired,
-            ..ReadOptions::default()
-        };
-        Ok(self.data.get_with(stored_key.as_ref(), &options)?)
+        key: &StoredKey,
+        options: &ReadOptions<'_>,
+    ) -> ringwood_lsm::Result<Option<Found>> {
+        self.data.get_with(key.as_ref(), options)
     }
 }
 

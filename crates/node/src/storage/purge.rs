@@ -31,6 +31,8 @@ use crate::namespace::Namespace;
 
 /// Maximum keys purged in one log record. Writers to the partition wait for that record.
 const KEYS_PER_RECORD: usize = 256;
+/// The same for the bytes of those keys, which a key index doubles.
+const RECORD_LEN: usize = 32 << 10;
 /// Bytes scanned in one call, so that other work gets its turn at the disk.
 const SPAN_LEN: u64 = 1 << 20;
 
@@ -111,6 +113,7 @@ impl PartitionStore {
         let snapshot = self.db.snapshot();
         let (mut dead, mut purged) = (Vec::new(), PurgeProgress::default());
         let mut removed = Amount::default();
+        let mut dead_len = 0;
         let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
             let (is_candidate, lifetime) = self.inspect(partition, iter, now)?;
             let len = iter.key().len() + iter.value().len();
@@ -118,8 +121,10 @@ impl PartitionStore {
             let key = &iter.key()[PREFIX_LEN..];
             if is_candidate {
                 dead.push(StoredKey::new(namespace.id(), partition, key));
+                dead_len += key.len();
             }
-            if dead.len() == KEYS_PER_RECORD {
+            if dead.len() == KEYS_PER_RECORD || dead_len >= RECORD_LEN {
+                dead_len = 0;
                 removed.add(self.purge_keys(partition, std::mem::take(&mut dead), stable, now)?);
             }
             purged.len += len as u64;
@@ -188,6 +193,7 @@ impl PartitionStore {
         let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
         drop(guard);
         self.db.wait_for(ticket)?;
+        self.key_indexes.on_partition_dropped();
         Ok(true)
     }
 
@@ -264,7 +270,7 @@ impl PartitionStore {
             if clocks.may_purge_lww(version, &stable.seen, stable.horizon)
                 && seen.later_write(key.as_ref(), Some(version)).is_none()
             {
-                batch.delete(self.data.id(), key.as_ref())?;
+                self.delete_record(&mut batch, &key)?;
                 purged.add(record);
             }
         }

@@ -86,7 +86,7 @@ impl PartitionStore {
             false => Record::of(latest),
         };
         let mut batch = Batch::new();
-        batch.put_parts(self.data.id(), key.as_ref(), &[&record], mended.deadline())?;
+        self.put_record(&mut batch, &key, &[&record], mended.deadline())?;
         guard.observe_stored(latest.version.time, self.db.now());
         let ticket = guard.submit(&self.db, &mut batch, Durability::Buffered)?;
         let seen = guard.seen(partition);

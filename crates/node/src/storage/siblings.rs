@@ -303,14 +303,14 @@ impl PartitionStore {
         batch: &mut Batch,
     ) -> Result<(), NodeError> {
         if object.is_empty() {
-            return Ok(batch.delete(self.data.id(), key.as_ref())?);
+            return Ok(self.delete_record(batch, key)?);
         }
         let record = object.to_vec();
         // A compaction on a sole replica drops expired records. Only tombstone GC may drop receipts,
         // because it waits for the intent floor (rule 25).
         let receipts = || object.siblings().iter().collect::<Receipts>();
         let deadline = object.deadline().filter(|_| receipts().listed().is_empty());
-        batch.put_parts(self.data.id(), key.as_ref(), &[&record], deadline)?;
+        self.put_record(batch, key, &[&record], deadline)?;
         if let Some((_, partition, _)) = split(key.as_ref()) {
             let len = key.as_ref().len() + record.len();
             self.forecast(partition, len, Lifetime::of_object(object));

@@ -6,12 +6,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proptest::prelude::*;
 use ringwood_node::{
-    CursorError, DEFAULT_NAMESPACE as NS, NodeError, Page, Policy, Put, Routing, Scan, Ttl,
+    CursorError, DEFAULT_NAMESPACE as NS, KeyIndexMode, NodeError, Page, Policy, Put, Routing,
+    Scan, Ttl,
 };
 
 use crate::builders::scan_all;
 use crate::world::{World, bytes, put};
 
+mod key_index;
 mod short_pages;
 
 fn scan(limit: usize) -> Scan {
@@ -433,7 +435,7 @@ impl Question {
 #[ignore = "slow"]
 fn scan_1_and_2_scans_equal_a_map_with_any_routing_and_writes_between_pages() {
     const ROUTINGS: &[Routing] = &[Routing::WholeKey, Routing::Braces, Routing::Before(b'/')];
-    let world = World::new();
+    let world = World::with(|config| config.key_index = KeyIndexMode::Always);
     let rounds = Cell::new(0);
     proptest!(ProptestConfig::with_cases(60), |(
         routing in proptest::sample::select(ROUTINGS),
@@ -457,8 +459,12 @@ fn scan_1_and_2_scans_equal_a_map_with_any_routing_and_writes_between_pages() {
         if flush {
             world.node().engine().flush().unwrap();
         }
-        for question in &questions {
-            question.check(&world, namespace, &mut model);
+        // The second pass has a key index.
+        for _ in 0..2 {
+            for question in &questions {
+                question.check(&world, namespace, &mut model);
+            }
+            world.build_key_indexes();
         }
     });
 }

@@ -1,8 +1,11 @@
 //! Streams and restores that write straight to tables.
 
+use std::ops::Bound::Unbounded;
+
 use ringwood_env::faulty::CrashMode;
+use ringwood_lsm::ReadOptions;
 use ringwood_node::anti_entropy::{PushRequest, Pusher};
-use ringwood_node::{DEFAULT_NAMESPACE, Payload, PullResponse};
+use ringwood_node::{DEFAULT_NAMESPACE, KeyIndexMode, Payload, PullResponse};
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::{Failure, Page};
 use ringwood_types::{Incarnation, PartitionId};
@@ -92,6 +95,40 @@ fn table_load_1_stream_repeats_the_staged_pages_after_a_crash() {
     cluster.nodes[1].crash(CrashMode::LoseAll);
     cluster.tell_all();
     finish_stream(&cluster);
+}
+
+#[test]
+fn key_index_2_index_lists_the_rows_of_a_load_that_began_before_or_after_it() {
+    for has_load_begun in [false, true] {
+        let mut cluster = joining(Cluster::new(2));
+        cluster.nodes[1].config.key_index = KeyIndexMode::Always;
+        cluster.crash(1, CrashMode::LoseAll);
+        cluster.tell_all();
+        if has_load_begun {
+            next_page(&cluster);
+        }
+        assert_eq!(
+            cluster.nodes[1].build_key_indexes(),
+            u64::from(!has_load_begun)
+        );
+        finish_stream(&cluster);
+        assert!(has_ingested(&cluster));
+        assert_eq!(cluster.nodes[1].build_key_indexes(), 1);
+        let index = cluster.nodes[1]
+            .node()
+            .engine()
+            .keyspace("key-index")
+            .unwrap();
+        let rows = index
+            .range((Unbounded, Unbounded), &ReadOptions::default())
+            .unwrap();
+        // The first entry is the state of the index.
+        let listed = rows
+            .entries()
+            .skip(1)
+            .map(|row| String::from_utf8(row.unwrap().0[8..].to_vec()).unwrap());
+        assert_eq!(Vec::from_iter(listed), keys(&cluster));
+    }
 }
 
 #[test]

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDisk, Operation};
 use ringwood_env::{ManualClock, Random, SeededRandom};
 use ringwood_node::{
-    BatchItem, Consistency, DEFAULT_NAMESPACE, Durability, Entry, Execution, KeyReply, Namespace,
-    Node, NodeConfig, NodeError, OpenError, Page, Policy, Put, Reply, Request, Scan, Ttl,
+    BatchItem, Consistency, DEFAULT_NAMESPACE, Durability, Entry, Execution, KeyIndexer, KeyReply,
+    Namespace, Node, NodeConfig, NodeError, OpenError, Page, Policy, Put, Reply, Request, Scan,
+    Ttl,
 };
 use ringwood_types::{PartitionCount, Routing, Version};
 
@@ -131,6 +132,14 @@ impl World {
             self.work();
         }
         step.wait()
+    }
+
+    /// Runs the indexer until it has nothing to do, and returns the number of ready key indexes.
+    pub(crate) fn build_key_indexes(&self) -> u64 {
+        let mut indexer = KeyIndexer::new(self.node());
+        indexer.review();
+        while indexer.build() {}
+        self.node().statistics().key_indexes_ready
     }
 
     /// Runs all pending background jobs.

@@ -20,6 +20,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ringwood_env::{has_io_uring, read_together};
+use ringwood_lsm::Fetch;
 use ringwood_node::{
     BulkRequest, Deferred, Node, OpClass, PeerReply, PeerRequest, ReplicaExecution, ReplyEnvelope,
     RequestTerms, TimedRequest,
@@ -31,9 +33,10 @@ use ringwood_wire::{Encoded, Kind};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
+use super::read_rings::ReadRings;
 use super::redis_listener::RedisListener;
 use crate::admission::Budget;
-use crate::admission::{Limits, Scheduler};
+use crate::admission::{Deadline, Limits, Scheduler};
 use crate::peer::Peers;
 use crate::runtime::diagnostics::Diagnostics;
 use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
@@ -81,6 +84,7 @@ pub struct ReplicationDriver {
     pub(crate) hub: Arc<Hub>,
     /// The threads for requests that block on disk I/O.
     pub disk: DiskThreads,
+    rings: Arc<ReadRings>,
     /// The recent load of the node, which other nodes ask for too.
     pub(crate) history: History,
     /// The address and the cursors of the Redis listener, which other nodes ask for too.
@@ -108,11 +112,14 @@ impl ReplicationDriver {
             limits.requests,
         ));
         let hub = Arc::new(Hub::new(node.clone(), limits.behind_bytes));
+        let rings = Arc::<ReadRings>::default();
         Self {
+            rings: Arc::clone(&rings),
             scheduler: Arc::clone(&scheduler),
             strong: StrongRuntime::new(
                 node.clone(),
                 scheduler,
+                rings,
                 limits.queue_bytes(),
                 hub.audience(),
             ),
@@ -190,6 +197,28 @@ impl ReplicationDriver {
         }
     }
 
+    /// Performs the reads of `fetch` on a ring, or else on a disk thread.
+    pub(crate) async fn fetch(
+        &self,
+        fetch: &mut Fetch,
+        deadline: &Deadline,
+    ) -> Result<(), DiskJobError> {
+        let reads = if let Some(started) = self.rings.start(fetch) {
+            let reads = deadline.wait_for(started).await;
+            reads.ok_or(DiskJobError::TimedOut)?.unwrap_or_default()
+        } else {
+            let reads = fetch.take_reads();
+            // The box keeps the timers out of the usual future.
+            Box::pin(
+                self.disk
+                    .run(deadline.expires_at(), || read_together(reads)),
+            )
+            .await?
+        };
+        fetch.supply(reads);
+        Ok(())
+    }
+
     /// Waits for the log writes and disk reads that a replica request needs, and returns its reply.
     async fn await_reply(
         &self,
@@ -198,7 +227,7 @@ impl ReplicationDriver {
         overdue: Overdue,
     ) -> PeerReply {
         loop {
-            let deferred = match serving {
+            let mut deferred = match serving {
                 ReplicaExecution::Reply(reply) => return reply,
                 ReplicaExecution::Pending(ticket, reply) => {
                     return reply.after_write(ticket.await.map(drop));
@@ -214,8 +243,17 @@ impl ReplicationDriver {
                 }
                 ReplicaExecution::Blocking(deferred) => deferred,
             };
-            if overdue == Overdue::Drop && Instant::now() >= until {
+            let must_drop = || overdue == Overdue::Drop && Instant::now() >= until;
+            if must_drop() {
                 return PeerReply::Failed(Failure::Overloaded);
+            }
+            if let Some(fetch) = deferred.fetch() {
+                let deadline = Deadline::after(until - Instant::now());
+                if self.fetch(fetch, &deadline).await.is_err() || must_drop() {
+                    return PeerReply::Failed(Failure::Overloaded);
+                }
+                serving = deferred.resume(self.node.now());
+                continue;
             }
             serving = match self.run_deferred(deferred, until).await {
                 Ok(serving) => serving,
@@ -270,6 +308,12 @@ impl ReplicationDriver {
             "gauge",
             "Requests that are running on, or queued for, the threads that block on disk I/O.",
             self.disk.queued(),
+        );
+        page.single(
+            "ringwood_io_uring",
+            "gauge",
+            "1 if requests read the disk through io_uring, and 0 if they use threads.",
+            u8::from(has_io_uring()),
         );
         page.single(
             "ringwood_behind_bytes",

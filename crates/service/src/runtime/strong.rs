@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ringwood_env::UnixMillis;
+use ringwood_lsm::Fetch;
 use ringwood_node::{Durability, Namespace, Node, NodeError, ShardsReport, Strong};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, Feature, GroupId};
@@ -32,6 +33,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::lane_use::LaneUse;
 use super::pubsub::HubAudience;
+use super::read_rings::ReadRings;
 use crate::admission::{Deadline, Scheduler};
 use crate::peer::Peers;
 use queue::{Message, Sender};
@@ -54,6 +56,7 @@ const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct StrongRuntime {
     node: Node,
     scheduler: Arc<Scheduler>,
+    rings: Arc<ReadRings>,
     lanes: OnceLock<LaneHandles>,
     cluster: Arc<OnceLock<ClusterLink>>,
     direct_reads: DirectReads,
@@ -76,12 +79,14 @@ impl StrongRuntime {
     pub(super) fn new(
         node: Node,
         scheduler: Arc<Scheduler>,
+        rings: Arc<ReadRings>,
         queue_bytes: usize,
         audience: HubAudience,
     ) -> Self {
         Self {
             node,
             scheduler,
+            rings,
             lanes: OnceLock::new(),
             cluster: Arc::default(),
             direct_reads: DirectReads::default(),
@@ -147,7 +152,8 @@ impl StrongRuntime {
         let until = at.after(deadline.timeout() - DEADLINE_MARGIN.min(deadline.timeout() / 8));
         let mut request = (self.node).prepare_strong(id, namespace, request, durability, until)?;
         request.on_outage = deadline.on_outage();
-        if let Some(response) = self.read_directly(&request) {
+        // Inside a fetch, a miss usually starts no read. The lane submits it together with others.
+        if let Some(response) = Fetch::default().attempt(|| self.read_directly(&request)) {
             return Ok(Started::Ended(Box::new(Ok(response))));
         }
         let is_write = request.is_write();
@@ -202,6 +208,19 @@ impl StrongRuntime {
             }
         }
         count
+    }
+
+    /// Looks up `keys` like [`Self::read_values`], but continues after a miss and discards the values.
+    pub(crate) fn look_up<'k>(&self, namespace: &Namespace, keys: impl Iterator<Item = &'k [u8]>) {
+        let sharding = self.node.strong_layout(namespace).sharding;
+        for key in keys.filter(|key| key.len() <= limits::KEY_LEN_MAX) {
+            let group = GroupId {
+                namespace: namespace.id(),
+                shard: sharding.of_key(key).get(),
+            };
+            self.direct_reads
+                .value(group, key, || self.direct_time(), |_| ());
+        }
     }
 
     /// Starts a request without waiting for it. It may fail without notice.
@@ -335,18 +354,7 @@ impl StrongRuntime {
     }
 
     fn lanes(&self) -> &LaneHandles {
-        self.lanes.get_or_init(|| {
-            let (node, direct_reads) = (self.node.clone(), self.direct_reads.clone());
-            supervisor::start(
-                node,
-                direct_reads,
-                &self.scheduler,
-                &self.cluster,
-                self.started,
-                self.queue_bytes,
-                self.audience.clone(),
-            )
-        })
+        self.lanes.get_or_init(|| supervisor::start(self))
     }
 }
 

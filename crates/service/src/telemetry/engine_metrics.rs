@@ -3,7 +3,7 @@
 use ringwood_lsm::{KeyspaceStatistics, LATENCY_BOUNDS_US, Latency, Statistics};
 use ringwood_node::{Node, NodeStatistics};
 
-use super::page::{Page, ratio, seconds};
+use super::page::{Page, label, ratio, seconds};
 use super::{capacity_metrics, clock_metrics, large_metrics};
 
 /// Writes the metrics of the node, its engine and its clock.
@@ -149,7 +149,7 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
         ),
         (
             "ringwood_requests_blocked_total",
-            "Requests that could not be served from memory and moved to a thread that blocks on disk I/O.",
+            "Requests that could not be served from memory and waited for the disk.",
             counts.requests_blocked,
         ),
         (
@@ -171,6 +171,11 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
             "ringwood_pages_cold_total",
             "Scan pages that had to open a new scan.",
             counts.pages_cold,
+        ),
+        (
+            "ringwood_key_index_scans_total",
+            "Scans that this node has started from a key index.",
+            counts.key_index_scans,
         ),
         (
             "ringwood_entries_listed_total",
@@ -195,6 +200,17 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
         ),
     ] {
         page.single(name, "counter", help, value);
+    }
+    page.family(
+        "ringwood_key_indexes",
+        "gauge",
+        "Namespaces with a key index on this node, which is building or ready.",
+    );
+    for (state, count) in [
+        ("building", counts.key_indexes_building),
+        ("ready", counts.key_indexes_ready),
+    ] {
+        page.sample("", &label("state", state), count);
     }
     page.single(
         "ringwood_parked_scans",

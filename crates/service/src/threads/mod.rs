@@ -13,13 +13,14 @@
 //! | `loan` | Moves one task to the solo thread and back |
 //! | `nearby` | Runs the short tasks that movable tasks start |
 //! | `probe` | Shows the governor the state of the solo thread |
-//! | `socket`, `timer` | Make a socket or the timer of a lane follow its task |
+//! | `socket`, `descriptor`, `timer` | Make a socket, a ring or the timer of a lane follow its task |
 //! | `when_woken` | Skips the polls of a future that the rest of its task has caused |
 //!
 //! # Invariant
 //! - `threads-1`: a blocked solo thread keeps only the movable task that blocks it. The pool takes the
 //!   others back without that thread's help. The requests in `nearby` count as one task.
 
+mod descriptor;
 mod governor;
 mod loan;
 mod nearby;
@@ -45,6 +46,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Notify, mpsc};
 
 use crate::task::THREAD_KEEP_ALIVE;
+pub(crate) use descriptor::MovableDescriptor;
 use probe::Probe;
 pub use socket::MovableSocket;
 pub(crate) use timer::MovableTimer;

@@ -11,6 +11,7 @@ use ringwood_node::{Deferred, Node, PeerReply, ReplicaCall, ReplicaExecution};
 use ringwood_protocol::quorum::Failure;
 
 use super::checks::contents::check_group;
+use super::cold_data::complete_reads;
 #[cfg(feature = "plant")]
 use super::planted;
 use super::state::Sim;
@@ -93,13 +94,18 @@ impl DataPlane {
         life: u64,
         from: usize,
         call: CallId,
-        deferred: Deferred,
+        mut deferred: Deferred,
     ) {
         if sim.nodes[member].life != life {
             return;
         }
         if let Some(node) = sim.node(member) {
-            let serving = deferred.run(node.now());
+            let serving = if let Some(fetch) = deferred.fetch().filter(|_| sim.mix.cold_data) {
+                complete_reads(sim, fetch);
+                deferred.resume(node.now())
+            } else {
+                deferred.run(node.now())
+            };
             self.continue_execution(sim, member, from, call, serving);
         }
     }

@@ -1,7 +1,7 @@
 //! The effects of injected bugs on requests, hints and streamed pages.
 
 use ringwood_backup::plant::inject;
-use ringwood_lsm::plant::skip_direct_value_syncs;
+use ringwood_lsm::plant::{skip_direct_value_syncs, skip_missing_blocks};
 use ringwood_lsm::{Batch, Durability};
 use ringwood_node::plant::plant;
 use ringwood_node::{
@@ -32,6 +32,7 @@ pub(super) fn plant_in_nodes(sim: &Sim) {
         _ => None,
     });
     skip_direct_value_syncs(sim.mix.plant == Some(Plant::ChunkNotSynced));
+    skip_missing_blocks(sim.mix.plant == Some(Plant::MissingBlockSkipped));
     inject(match sim.mix.plant {
         Some(Plant::Backup(bug)) => Some(bug),
         _ => None,

@@ -189,6 +189,12 @@ impl Job {
         })
     }
 
+    /// Returns the blocks for which the job waits. If there are any and the caller takes their reads, then
+    /// [`run`](Self::run) does not block.
+    pub const fn fetch(&mut self) -> &mut ringwood_lsm::Fetch {
+        &mut self.job.fetch
+    }
+
     /// Performs the read.
     #[must_use]
     pub fn run(self) -> JobResult {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use ringwood_lsm::Fetch;
 use ringwood_protocol::raft::Term;
 
 use super::replay::Step;
@@ -20,7 +21,9 @@ pub struct Job {
     pub(crate) is_bulk: bool,
     /// Whether the writes of the shard wait for the job.
     pub(crate) excludes_writes: bool,
-    read: Box<dyn FnOnce() -> Done + Send>,
+    /// The blocks of a job that does nothing but read them.
+    pub(crate) fetch: Fetch,
+    read: Box<dyn FnOnce(Fetch) -> Done + Send>,
 }
 
 /// How long a job may take on a healthy disk.
@@ -74,12 +77,13 @@ pub(super) enum Done {
 
 impl Job {
     pub(super) fn new(replica: u64, read: impl FnOnce() -> Done + Send + 'static) -> Self {
-        let read = Box::new(read);
+        let read = Box::new(|_| read());
         Self {
             replica,
             length: Length::Short,
             is_bulk: false,
             excludes_writes: false,
+            fetch: Fetch::default(),
             read,
         }
     }
@@ -103,7 +107,7 @@ impl Job {
         Self { is_bulk, ..self }
     }
 
-    pub(super) fn of_shard(replica: u64, job: shard::Job) -> Self {
+    pub(super) fn of_shard(replica: u64, mut job: shard::Job) -> Self {
         Self {
             replica,
             length: if job.is_long() {
@@ -113,7 +117,11 @@ impl Job {
             },
             is_bulk: job.is_bulk(),
             excludes_writes: job.excludes_writes(),
-            read: Box::new(|| Done::Shard(job.run())),
+            fetch: std::mem::take(&mut job.fetch),
+            read: Box::new(|fetch| {
+                job.fetch = fetch;
+                Done::Shard(job.run())
+            }),
         }
     }
 
@@ -122,7 +130,7 @@ impl Job {
     pub fn run(self) -> JobResult {
         JobResult {
             replica: self.replica,
-            done: (self.read)(),
+            done: (self.read)(self.fetch),
         }
     }
 }

@@ -65,12 +65,9 @@ impl DirectReader {
 
     /// Returns the record of `key`, if it exists, is in memory, and is neither overdue nor chunked.
     pub(crate) fn record(&self, key: &[u8], now: impl Fn() -> UnixMillis) -> Option<Record> {
-        let record = self.view().record(key).ok()??;
+        let record = self.view().get_plain_record(key, &now)??;
         // Only the leader knows whether the read of a large value counts as a use.
-        if record.is_chunked()
-            || record.expires_at.is_some() && record.is_overdue(now())
-            || self.recency.is_active() && record.is_manifest()
-        {
+        if self.recency.is_active() && record.is_manifest() {
             return None;
         }
         self.recency.touch(key, now);

@@ -1,9 +1,11 @@
 //! [`Job`]: a read that may wait for the disk, and so runs on another thread.
 //!
 //! A scan always runs as a job, on a frozen state. An evaluation runs on the shard's own thread and
-//! may use only memory. If that fails, a job repeats the evaluation on the engine's rows and discards
-//! the result. This loads the rows into the cache, and the shard evaluates again. Nothing that such a
-//! job reads reaches a client, so the shard is free to change in the meantime.
+//! may use only memory. If it misses blocks, a job fetches them, and the shard evaluates again with them.
+//!
+//! Some misses name no block, such as those of range reads. A job then repeats the evaluation on the
+//! engine's rows and discards the result, which loads the rows into the cache. Neither kind of job returns
+//! a row, so the shard is free to change in the meantime.
 //!
 //! A [long evaluation](super::long) is also a job, and its result counts.
 
@@ -12,6 +14,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringwood_lsm::Fetch;
 use ringwood_protocol::scheduling::Class;
 
 use super::draft::{Draft, Environment};
@@ -30,8 +33,10 @@ const SKIPS_MAX: usize = 10_000;
 /// A read that the group runs on a thread that may wait for the disk.
 pub struct Job {
     ticket: u64,
-    state: Arc<Frozen>,
-    read: Read,
+    slot: Slot,
+    pub(crate) fetch: Fetch,
+    /// `None` if the job only performs the reads of `fetch`.
+    read: Option<(Arc<Frozen>, Read)>,
 }
 
 enum Read {
@@ -57,6 +62,7 @@ pub struct JobResult {
 /// The result of each kind of [`Job`].
 #[derive(Debug)]
 pub(super) enum Done {
+    Fetched(Fetch),
     Loaded,
     Copied(Box<Step>),
     Inspected(Inspection),
@@ -68,32 +74,38 @@ pub(super) enum Done {
 }
 
 impl Job {
+    fn new(ticket: u64, state: Arc<Frozen>, read: Read) -> Self {
+        Self {
+            ticket,
+            slot: state.slot(),
+            fetch: Fetch::default(),
+            read: Some((state, read)),
+        }
+    }
+
+    pub(super) const fn fetch(ticket: u64, slot: Slot, fetch: Fetch) -> Self {
+        Self {
+            ticket,
+            slot,
+            fetch,
+            read: None,
+        }
+    }
+
     pub(super) fn load(
         ticket: u64,
         state: Frozen,
         evaluate: impl FnOnce(&Frozen) + Send + 'static,
     ) -> Self {
-        Self {
-            ticket,
-            state: Arc::new(state),
-            read: Read::Load(Box::new(evaluate)),
-        }
+        Self::new(ticket, Arc::new(state), Read::Load(Box::new(evaluate)))
     }
 
-    pub(super) const fn scan(ticket: u64, state: Arc<Frozen>, scan: Scan) -> Self {
-        Self {
-            ticket,
-            state,
-            read: Read::Scan(scan),
-        }
+    pub(super) fn scan(ticket: u64, state: Arc<Frozen>, scan: Scan) -> Self {
+        Self::new(ticket, state, Read::Scan(scan))
     }
 
-    pub(super) const fn pinned_scan(ticket: u64, state: Arc<Frozen>, scan: Scan) -> Self {
-        Self {
-            ticket,
-            state,
-            read: Read::PinnedScan(scan),
-        }
+    pub(super) fn pinned_scan(ticket: u64, state: Arc<Frozen>, scan: Scan) -> Self {
+        Self::new(ticket, state, Read::PinnedScan(scan))
     }
 
     pub(super) fn pinned(
@@ -102,53 +114,36 @@ impl Job {
         read: PinnedRead,
         environment: Environment,
     ) -> Self {
-        Self {
-            ticket,
-            state,
-            read: Read::Pinned(Box::new((read, environment))),
-        }
+        Self::new(ticket, state, Read::Pinned(Box::new((read, environment))))
     }
 
     pub(super) fn long(ticket: u64, state: Frozen, evaluation: LongEvaluation) -> Self {
-        Self {
-            ticket,
-            state: Arc::new(state),
-            read: Read::Long(Box::new(evaluation)),
-        }
+        Self::new(ticket, Arc::new(state), Read::Long(Box::new(evaluation)))
     }
 
     pub(super) fn copy(ticket: u64, state: Frozen, step: Step) -> Self {
-        Self {
-            ticket,
-            state: Arc::new(state),
-            read: Read::Copy(Box::new(step)),
-        }
+        Self::new(ticket, Arc::new(state), Read::Copy(Box::new(step)))
     }
 
     pub(super) fn inspect(ticket: u64, state: Frozen) -> Self {
-        Self {
-            ticket,
-            state: Arc::new(state),
-            read: Read::Inspect,
-        }
+        Self::new(ticket, Arc::new(state), Read::Inspect)
     }
 
     pub(super) fn search(ticket: u64, state: Frozen, search: Box<ChunkSearch>) -> Self {
-        Self {
-            ticket,
-            state: Arc::new(state),
-            read: Read::Search(search),
-        }
+        Self::new(ticket, Arc::new(state), Read::Search(search))
     }
 
     /// Returns whether the job may take seconds even on a healthy disk.
     pub(crate) const fn is_long(&self) -> bool {
-        matches!(self.read, Read::Long(_))
+        matches!(self.read, Some((_, Read::Long(_))))
     }
 
     /// Returns whether the job gives way to short requests.
     pub(crate) const fn is_bulk(&self) -> bool {
-        match &self.read {
+        let Some((_, read)) = &self.read else {
+            return false;
+        };
+        match read {
             Read::Copy(step) => step.may_wait,
             Read::Load(_) | Read::Inspect | Read::Search(_) => false,
             Read::Scan(scan) | Read::PinnedScan(scan) => {
@@ -160,41 +155,52 @@ impl Job {
 
     /// Returns whether the writes of the shard wait for the job.
     pub(crate) fn excludes_writes(&self) -> bool {
-        matches!(&self.read, Read::Long(one) if one.body.excludes_writes())
+        matches!(&self.read, Some((_, Read::Long(one))) if one.body.excludes_writes())
     }
 
     /// Performs the read.
     #[must_use]
-    pub fn run(self) -> JobResult {
-        let view = self.state.view();
-        let done = match self.read {
-            Read::Load(evaluate) => {
-                evaluate(&self.state);
+    pub fn run(mut self) -> JobResult {
+        let done = if let Some((state, read)) = self.read {
+            read.run(&state)
+        } else {
+            self.fetch.wait();
+            Done::Fetched(self.fetch)
+        };
+        JobResult {
+            slot: self.slot,
+            ticket: self.ticket,
+            done,
+        }
+    }
+}
+
+impl Read {
+    fn run(self, state: &Arc<Frozen>) -> Done {
+        let view = state.view();
+        match self {
+            Self::Load(evaluate) => {
+                evaluate(state);
                 Done::Loaded
             }
-            Read::Copy(mut step) => {
-                step.run(&self.state);
+            Self::Copy(mut step) => {
+                step.run(state);
                 Done::Copied(step)
             }
-            Read::Inspect => Done::Inspected(split::inspect(&view)),
-            Read::Search(mut search) => {
+            Self::Inspect => Done::Inspected(split::inspect(&view)),
+            Self::Search(mut search) => {
                 search.step(&view);
                 Done::Searched(search)
             }
-            Read::Long(evaluation) => Done::Long(evaluation.run(&self.state)),
-            Read::Scan(scan) => Done::Page(read_page(&view, &scan).map_err(Halt::into_error)),
-            Read::PinnedScan(scan) => {
+            Self::Long(evaluation) => Done::Long(evaluation.run(state)),
+            Self::Scan(scan) => Done::Page(read_page(&view, &scan).map_err(Halt::into_error)),
+            Self::PinnedScan(scan) => {
                 Done::Page(read_page(&view.without_caching(), &scan).map_err(Halt::into_error))
             }
-            Read::Pinned(pinned) => {
+            Self::Pinned(pinned) => {
                 let response = read_pinned(&view, &pinned.0, pinned.1);
                 Done::Pinned(response.map_err(Halt::into_error), view.revision())
             }
-        };
-        JobResult {
-            slot: self.state.slot(),
-            ticket: self.ticket,
-            done,
         }
     }
 }
@@ -202,7 +208,7 @@ impl Job {
 impl fmt::Debug for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut job = f.debug_struct("Job");
-        job.field("slot", &self.state.slot())
+        job.field("slot", &self.slot)
             .field("ticket", &self.ticket)
             .finish_non_exhaustive()
     }

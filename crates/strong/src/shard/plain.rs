@@ -14,6 +14,7 @@ use super::draft::{Indexed, move_deadline};
 use super::interface::Barrier;
 use super::request::{RequestId, ShardRequest, ShardResponse};
 use super::state::Through;
+use super::tasks::{Task, Work};
 use super::turn::Turn;
 use super::view::View;
 use crate::commit::Committer;
@@ -31,23 +32,33 @@ pub(super) fn serve(
     request: &ShardRequest,
 ) -> Option<()> {
     match request {
-        ShardRequest::Get {
-            key,
-            mode: ReadMode::Leader | ReadMode::Follower,
-        } => get(turn, id, key),
+        ShardRequest::Get { key, mode } => get(turn, id, key, *mode),
         ShardRequest::Transact { transaction } => transact(turn, committer, id, transaction),
         _ => None,
     }
 }
 
-fn get(turn: &mut Turn<'_>, id: RequestId, key: &[u8]) -> Option<()> {
-    let view = turn.state.view(Through::Proposed, ReadTier::Memory);
-    let (record, revision) = (view.record(key).ok()?, view.revision());
-    if (record.as_ref())
-        .is_some_and(|record| record.is_chunked() || record.is_overdue(turn.context.now.wall))
-    {
+/// Like [`serve`], for a request whose blocks have been read.
+pub(super) fn resume(
+    turn: &mut Turn<'_>,
+    committer: &Committer<RequestId>,
+    task: &Task,
+) -> Option<()> {
+    let (id, _) = task.caller.filter(|_| !turn.tenure.split.is_closed)?;
+    match &task.work {
+        Work::Get { key, mode } => get(turn, id, key, *mode),
+        Work::Transact(transaction) => transact(turn, committer, id, transaction),
+        _ => None,
+    }
+}
+
+fn get(turn: &mut Turn<'_>, id: RequestId, key: &[u8], mode: ReadMode) -> Option<()> {
+    if !matches!(mode, ReadMode::Leader | ReadMode::Follower) {
         return None;
     }
+    let view = turn.state.view(Through::Proposed, ReadTier::Memory);
+    let record = view.get_plain_record(key, || turn.context.now.wall)?;
+    let revision = view.revision();
     if record.is_some() {
         turn.touch(key);
     }

@@ -7,6 +7,7 @@
 
 pub(super) mod load;
 mod merge;
+mod misses;
 mod offload;
 mod reads;
 mod split;
@@ -17,11 +18,11 @@ mod waiters;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringwood_lsm::ReadTier;
+use ringwood_lsm::{Fetch, ReadTier};
 use ringwood_protocol::Time;
 
 use super::draft::{Changes, Draft, Evaluated};
-use super::interface::{Barrier, Output};
+use super::interface::Barrier;
 use super::job::{Done, Job, JobResult};
 use super::meter::Meter;
 use super::request::{RequestId, ShardRequest, ShardResponse};
@@ -29,11 +30,10 @@ use super::split::Standing;
 use super::state::Through;
 use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
 use super::turn::Turn;
-use super::view::Extent;
 use super::{evaluate, expiry, plain, staging};
 use crate::commit::{self, Committer, LockSet};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, Revision, Transaction};
+use crate::model::{Error, Transaction};
 use crate::program::Halt;
 
 /// The maximum number of entries that one request appends to delete overdue keys. Beyond them the
@@ -71,12 +71,10 @@ impl Server<'_> {
             return self.turn.respond(id, Err(Error::Overloaded), Barrier::None);
         }
         self.turn.tenure.coupling.count();
-        // INVARIANT shard-3
-        if let Some(committer) = &self.committer
-            && (committer.is_unlocked() || is_planted(Plant::ShortPathIgnoresLocks))
-            && !self.turn.tenure.pacing.holds_writes()
-            && plain::serve(&mut self.turn, committer, id, &request).is_some()
-        {
+        let mut fetch = Fetch::default();
+        if self.try_short_path(&mut fetch, |turn, committer| {
+            plain::serve(turn, committer, id, &request)
+        }) {
             return;
         }
         let work = match Arc::unwrap_or_clone(request) {
@@ -107,7 +105,27 @@ impl Server<'_> {
                 return self.turn.respond(id, Err(error), Barrier::None);
             }
         };
+        if fetch.has_reads() {
+            let task = self.tasks.create(Some((id, deadline)), work);
+            self.fetch(&task, fetch);
+            return self.tasks.park(task, Wait::Load);
+        }
         self.start(Some((id, deadline)), work);
+    }
+
+    /// Runs `serve` if the shard allows the short path, and returns whether that has served the request.
+    #[inline]
+    fn try_short_path(
+        &mut self,
+        fetch: &mut Fetch,
+        serve: impl FnOnce(&mut Turn<'_>, &Committer<RequestId>) -> Option<()>,
+    ) -> bool {
+        // INVARIANT shard-3
+        self.committer.as_ref().is_some_and(|committer| {
+            (committer.is_unlocked() || is_planted(Plant::ShortPathIgnoresLocks))
+                && !self.turn.tenure.pacing.holds_writes()
+                && fetch.attempt(|| serve(&mut self.turn, committer)).is_some()
+        })
     }
 
     pub(super) fn job_done(&mut self, result: JobResult) {
@@ -116,6 +134,7 @@ impl Server<'_> {
         }
         match (self.tasks.take(result.ticket), result.done) {
             (Some((task, _)), Done::Page(page)) => self.page_read(task, page),
+            (Some((task, _)), Done::Fetched(fetch)) => self.resume(task, fetch),
             (Some((task, _)), Done::Loaded) => self.run(task, ReadTier::Disk),
             (Some((task, _)), Done::Pinned(result, revision)) => {
                 if let Some((id, _)) = task.caller {
@@ -191,7 +210,8 @@ impl Server<'_> {
 
     fn attempt(&mut self, mut task: Task, tier: ReadTier) {
         let run = self.run_of(&task, tier);
-        let outcome = match &mut task.work {
+        let mut fetch = std::mem::take(&mut task.fetch);
+        let outcome = fetch.attempt(|| match &mut task.work {
             Work::Transact(transaction) => self.transact(run, transaction),
             Work::Get { key, mode } => self.get(run, key, *mode),
             Work::Scan(work) => self.scan(run, work),
@@ -203,9 +223,10 @@ impl Server<'_> {
             Work::EndLease(lease) => self.end_lease(run, *lease),
             Work::Sweep => self.sweep(run),
             Work::Publish { number, count } => self.publish(run, *number, *count),
-        };
+        });
         let Err(wait) = outcome else { return };
         match wait {
+            Wait::Load if fetch.has_reads() => self.fetch(&task, fetch),
             Wait::Load => self.load(&task, run.budget),
             Wait::Held => return self.hold(task, tier, true),
             // The job starts at the end of the call, after the held tasks have run.
@@ -213,28 +234,6 @@ impl Server<'_> {
             Wait::Page | Wait::Locks | Wait::Turn => {}
         }
         self.tasks.park(task, wait);
-    }
-
-    fn load(&mut self, task: &Task, budget: usize) {
-        let work = task.work.clone();
-        let mut environment = self.turn.environment(false);
-        environment.seed ^= task.ticket;
-        let sweep = self.turn.tenure.timers.plan_sweep(self.turn.sharding);
-        let records = self.turn.tenure.timers.records.clone();
-        let state = self
-            .turn
-            .state
-            .freeze(Through::Applied, Extent::Engine, Revision::NONE);
-        let job = Job::load(task.ticket, state, move |state| {
-            let meter = Meter::with_budget(budget);
-            let mut view = state.view();
-            view.meter = Some(&meter);
-            // An error occurs again when the shard repeats the evaluation.
-            let _ = Draft::evaluate(&view, environment, |draft| {
-                work.load(draft, &sweep, &records)
-            });
-        });
-        self.turn.out.push(Output::Run(job));
     }
 
     fn transact(&mut self, run: Run, transaction: &mut Transaction) -> Result<(), Wait> {

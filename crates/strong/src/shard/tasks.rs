@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
+use ringwood_lsm::Fetch;
 use ringwood_protocol::Time;
 
 use super::draft::Draft;
@@ -27,6 +28,8 @@ pub(super) struct Task {
     pub(super) work: Work,
     /// Set once the task has exceeded its budget. It is not evaluated on the lane again.
     pub(super) long: Option<Box<LongTask>>,
+    /// The blocks that were read for the next evaluation.
+    pub(super) fetch: Fetch,
 }
 
 #[derive(Clone, Debug)]
@@ -146,12 +149,13 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    pub(super) const fn create(&mut self, caller: Option<(RequestId, Time)>, work: Work) -> Task {
+    pub(super) fn create(&mut self, caller: Option<(RequestId, Time)>, work: Work) -> Task {
         Task {
             ticket: self.new_ticket(),
             caller,
             work,
             long: None,
+            fetch: Fetch::default(),
         }
     }
 

@@ -9,6 +9,7 @@ use std::iter;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
+use ringwood_env::UnixMillis;
 use ringwood_lsm::{Iter, Keyspace, ReadOptions, ReadTier, Slice, Snapshot};
 use ringwood_wire::Encoded;
 
@@ -132,6 +133,21 @@ impl<'a> View<'a> {
         let row = Bytes::from_owner(row);
         let record = decode_record(&row, |value| row.slice_ref(value));
         Ok(Some(record.ok_or_else(|| malformed(Table::Keys))?))
+    }
+
+    /// Reads the record of `key`, or its absence, for a get that skips the general evaluation. Returns `None`
+    /// if the read fails, or if the key is chunked or overdue.
+    #[inline]
+    pub(super) fn get_plain_record(
+        &self,
+        key: &[u8],
+        now: impl Fn() -> UnixMillis,
+    ) -> Option<Option<Record>> {
+        let record = self.record(key).ok()?;
+        let needs_evaluation = record.as_ref().is_some_and(|record| {
+            record.is_chunked() || record.expires_at.is_some() && record.is_overdue(now())
+        });
+        (!needs_evaluation).then_some(record)
     }
 
     /// Passes the metadata and the value of `key` to `look`, if the key exists. This is cheaper than

@@ -83,6 +83,7 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
             ),
         ),
     ];
+    items.extend(reads(now).map(|text| item("disk reads", text)));
     // The cluster section describes the shards of a member.
     let shards = now.cluster.summary.shards.count as u64;
     if shards > 0 && now.members.is_empty() {
@@ -202,6 +203,21 @@ fn cache(figures: &Figures) -> String {
         return "no table reads yet".to_owned();
     }
     format!("{} hit rate", human::percent(figures.hits, all))
+}
+
+/// Describes how the node reads its disk. Earlier releases do not report that.
+fn reads(now: &Reading) -> Option<String> {
+    let uses_ring = *now.metrics.get("ringwood_io_uring")? > 0.0;
+    let way = if uses_ring { "io_uring" } else { "threads" };
+    let mut parts = vec![format!("through {way}")];
+    for state in ["ready", "building"] {
+        match now.integer(&format!("ringwood_key_indexes{{state=\"{state}\"}}")) {
+            0 => {}
+            1 => parts.push(format!("1 key index {state}")),
+            count => parts.push(format!("{count} key indexes {state}")),
+        }
+    }
+    Some(parts.join("; "))
 }
 
 fn levels_text(levels: &[(u64, u64)], now: &Reading) -> String {

@@ -89,8 +89,9 @@ impl QuorumScan {
         partitions: impl IntoIterator<Item = (PartitionId, ReplicaTargets)>,
         now: Time,
     ) -> Self {
+        let mut partitions = partitions.into_iter();
         let mut scan = Self {
-            cover: Cover::new(page.me, page.level),
+            cover: Cover::new(page.me, page.level, partitions.size_hint().0),
             wrap_up_at: page.halfway(now),
             page,
             sources: Vec::new(),
@@ -108,7 +109,6 @@ impl QuorumScan {
             effects: VecDeque::new(),
             is_finished: false,
         };
-        let mut partitions = partitions.into_iter();
         match partitions.try_for_each(|(partition, targets)| scan.cover.add(partition, targets)) {
             Ok(()) => scan.advance(now),
             Err(gap) => scan.end(RangeOutcome::Refused(gap)),

@@ -253,12 +253,27 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
         let Lane { local, slots, .. } = &mut *self.lane;
         // Stores and hints are needed even if their coordinator has ended.
         local.retain(|(call, one)| slots.contains(call.slot) || !(one.is_read() || one.is_mint()));
-        let (calls, requests): (Vec<_>, Vec<_>) = local.drain(..).unzip();
-        let node = self.node;
-        let executions = node.replica().serve_all(node.now(), requests, usize::MAX);
+        let replica = self.node.replica();
+        let now = self.node.now();
+        let mut calls = Vec::with_capacity(local.len());
+        let mut reads = Vec::new();
+        let mut writes = Vec::with_capacity(local.len());
+        // Writes share an engine batch. Each read starts alone, so that it names its own blocks.
+        for (call, request) in local.drain(..) {
+            calls.push((call, request.is_read()));
+            if request.is_read() {
+                reads.push(replica.serve(now, request));
+            } else {
+                writes.push(request);
+            }
+        }
+        let mut reads = reads.into_iter();
+        let mut writes = replica.serve_all(now, writes, usize::MAX);
         // INVARIANT lane-3.
         self.now = self.io.now();
-        for (call, execution) in calls.into_iter().zip(executions) {
+        for (call, is_read) in calls {
+            let execution = if is_read { reads.next() } else { writes.next() };
+            let execution = execution.expect("each request was started");
             self.io.inspect_execution(call, &execution);
             match execution {
                 ReplicaExecution::Pending(ticket, reply)

@@ -9,6 +9,8 @@
 //! - `range-read-1` (23): the response contains every key up to its last key that is stored in the
 //!   partitions it covers, as of one snapshot taken after the request arrived.
 
+use std::ptr;
+
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{MAX_VALUE_LEN, ReadTier};
@@ -92,6 +94,7 @@ pub(super) fn read(
     }
     let range = Range {
         namespace: namespace.id(),
+        routing: namespace.policy().routing,
         partitions: partitions.clone(),
         bounds,
         shown: match request.keys_only {
@@ -103,9 +106,12 @@ pub(super) fn read(
     };
     let merge = Merge::start(&shared.store, range, None, now)?;
     fill_part(shared, &namespace, &mut part, merge, request, now)?;
-    partitions
-        .into_iter()
-        .try_for_each(|one| shared.check_still_readable(one))?;
+    // The fences above have made these checks for the view in which the read began.
+    if shared.view.load().as_deref().map(ptr::from_ref) != view.map(ptr::from_ref) {
+        partitions
+            .into_iter()
+            .try_for_each(|one| shared.check_still_readable(one))?;
+    }
     Ok(part)
 }
 

@@ -1,13 +1,13 @@
 //! The entry point for requests from coordinators to this replica.
 //!
 //! A request runs on the caller's thread as far as memory allows. The returned [`ReplicaExecution`]
-//! tells the caller how to complete it: wait for the log, move to a blocking thread, or retry once
+//! tells the caller how to complete it: wait for the log, read from the disk, or retry once
 //! this node has learned the request's epoch.
 
 use std::time::Duration;
 
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{Error, ReadTier, Ticket};
+use ringwood_lsm::{Error, Fetch, ReadTier, Ticket};
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::scheduling::Work;
 
@@ -36,7 +36,20 @@ impl Node {
 impl ReplicaHandler<'_> {
     /// Starts a coordinator's request. Never waits for the disk.
     pub fn serve(self, now: UnixMillis, request: PeerRequest) -> ReplicaExecution {
-        self.serve_from(now, request, ReadTier::Memory)
+        self.serve_with(now, request, Fetch::default())
+    }
+
+    fn serve_with(
+        self,
+        now: UnixMillis,
+        request: PeerRequest,
+        mut fetch: Fetch,
+    ) -> ReplicaExecution {
+        let mut execution = fetch.attempt(|| self.serve_from(now, request, ReadTier::Memory));
+        if let ReplicaExecution::Blocking(deferred) = &mut execution {
+            deferred.fetch = fetch;
+        }
+        execution
     }
 
     /// Starts a coordinator's request and waits for disk reads if `tier` allows it.
@@ -75,6 +88,7 @@ impl ReplicaHandler<'_> {
             node: self.node.clone(),
             request,
             retries: 0,
+            fetch: Fetch::default(),
         };
         match result {
             Ok(Executed::Reply(reply)) => ReplicaExecution::Reply(reply),
@@ -131,7 +145,7 @@ pub enum ReplicaExecution {
     /// A pending write is in the way. Run the request again when the ticket completes, whether it
     /// succeeds or fails.
     Behind(Ticket, Deferred),
-    /// Run the request on a thread that may wait for the disk.
+    /// Perform the reads of [`Deferred::fetch`] and resume the request, or run it on a thread that may wait.
     Blocking(Deferred),
     /// The coordinator knows a later epoch or a new namespace, which this node should learn
     /// shortly. Run the request again after [`ReplicaExecution::EARLY`].
@@ -162,9 +176,10 @@ const EARLY_RETRIES_MAX: u32 = 500;
 #[derive(Debug)]
 pub struct Deferred {
     node: Node,
-    request: PeerRequest,
+    pub(super) request: PeerRequest,
     /// The number of retries so far because the request's epoch was not yet applied.
     retries: u32,
+    fetch: Fetch,
 }
 
 impl Deferred {
@@ -172,6 +187,18 @@ impl Deferred {
     #[must_use]
     pub fn bulk_read(&self) -> Option<Work> {
         self.request.bulk_work().filter(|_| self.request.is_read())
+    }
+
+    /// Returns the reads with which the request can proceed, if there are any.
+    pub fn fetch(&mut self) -> Option<&mut Fetch> {
+        self.fetch.has_reads().then_some(&mut self.fetch)
+    }
+
+    /// Continues the request with the blocks that were read. Never waits.
+    pub fn resume(self, now: UnixMillis) -> ReplicaExecution {
+        self.node
+            .replica()
+            .serve_with(now, self.request, self.fetch)
     }
 
     /// Runs the request again and may wait for the disk. Never returns

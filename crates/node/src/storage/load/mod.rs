@@ -41,6 +41,13 @@ use crate::namespace::Namespace;
 use slots::{Load, Slot};
 
 impl PartitionStore {
+    /// Returns whether all further writes and loads of a partition update the indexes that exist now.
+    /// Taking the lock waits for a writer that has not seen them.
+    pub(crate) fn updates_key_indexes(&self, partition: PartitionId) -> bool {
+        let mut guard = self.allocator.lock(&[partition]);
+        guard.seen_unrefreshed(partition).load().is_none()
+    }
+
     /// Opens a load of a locked partition, whose slot must be empty.
     fn begin_load(
         &self,
@@ -77,11 +84,14 @@ impl PartitionStore {
             rows.iter().map(|row| (row.key, row.record, row.deadline)),
         ))?;
         let keeps_siblings = load.namespace.policy().conflicts.keeps_siblings();
-        for (_, row) in rows
+        let staged = rows
             .iter()
             .enumerate()
-            .filter(|(index, _)| skipped.binary_search(index).is_err())
-        {
+            .filter(|(index, _)| skipped.binary_search(index).is_err());
+        // INVARIANT key-index-2: the commit makes these rows durable first.
+        self.key_indexes
+            .put_staged(load.namespace.id(), staged.clone().map(|(_, row)| row.key))?;
+        for (_, row) in staged {
             let len = PREFIX_LEN + row.key.len() + row.record.len();
             let lifetime = if keeps_siblings {
                 let object = row.object(load.partition)?;

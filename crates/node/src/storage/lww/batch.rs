@@ -222,7 +222,7 @@ impl Staged<'_> {
                 record, deadline, ..
             }) => {
                 let key = self.stored_key();
-                batch.put_parts(store.data.id(), key.as_ref(), &[record], deadline)?;
+                store.put_record(batch, &key, &[record], deadline)?;
             }
             Effect::Discard | Effect::Skip | Effect::Sync => {}
         }

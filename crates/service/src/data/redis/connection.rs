@@ -1,9 +1,10 @@
 //! [`Connection`]: runs the requests of one Redis client, in order.
 //!
 //! Consecutive data commands that the client may send run as one program, so a pipeline costs one
-//! log entry and one sync. A batch of `GET`s on a sole voter usually needs no program. Every other
+//! log entry and one sync. A batch of `GET`s on a sole voter usually needs no program (`direct`). Every other
 //! request goes to `step`, and through the [`Session`].
 
+mod direct;
 mod pubsub;
 mod scripting;
 mod shedding;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use bytes::Buf;
 use ringwood_api::error::Code;
+use ringwood_lsm::Fetch;
 use ringwood_redis::command::{Command, Id, Spec};
 use ringwood_redis::resp::{Output, Protocol, Reply};
 use ringwood_redis::script;
@@ -213,7 +215,11 @@ impl<'a> Connection<'a> {
             if self.redis.state.clients.monitors.is_active() {
                 self.show_batch();
             }
-            let direct = self.get_directly(&caller, output);
+            let mut fetch = Fetch::default();
+            let mut direct = fetch.attempt(|| self.get_directly(&caller, output));
+            if direct == 0 && fetch.has_reads() {
+                direct = Box::pin(self.get_from_disk(context, fetch, output)).await;
+            }
             let done = match direct {
                 0 if self.batch.iter().any(script::is_call) => {
                     Box::pin(self.pipeline_with_scripts(context, output)).await
@@ -426,53 +432,6 @@ impl<'a> Connection<'a> {
 
     fn caller_of(&self, principal: Principal) -> Caller {
         Caller::new(principal, Some(self.address), context::Protocol::Redis)
-    }
-
-    /// Answers the first commands of a batch of `GET`s from the engine's memory, and returns how many
-    /// have a reply. Errors and the audit log are left to [`Connection::pipeline`].
-    fn get_directly(&mut self, caller: &Caller, output: &mut Output) -> usize {
-        let backend = self.redis.backend;
-        let are_gets = self
-            .batch
-            .iter()
-            .all(|command| command.spec().id == Id::Get);
-        if !are_gets || self.alone > 0 || self.redis.gate.has_audit_log() {
-            return 0;
-        }
-        let Ok(_permit) = self.admit(RequestKind::Data) else {
-            return 0;
-        };
-        let (mut left, protocol) = (self.batch.len(), self.protocol());
-        let mut misses = 0;
-        let answer = |value: Option<&[u8]>| {
-            match value {
-                // A program waits for the memory instead.
-                Some(value) if !self.memory.try_cover(output.remaining() + value.len()) => {
-                    return false;
-                }
-                Some(value) => output.push_bulk(value, left),
-                None => output.push(Reply::Null, protocol),
-            }
-            left -= 1;
-            misses += u64::from(value.is_none());
-            output.remaining() < DIRECT_OUTPUT_LEN
-        };
-        let keys = self.batch.iter().map(|command| &command.args()[1][..]);
-        let (strong, name) = (
-            &backend.replication.strong,
-            self.session.database().namespace(),
-        );
-        let done = (backend.node).in_namespace(name, |one| {
-            caller.set_namespace(one.id());
-            strong.read_values(one, keys, answer)
-        });
-        let hits = (self.batch.len() - left) as u64 - misses;
-        self.redis
-            .state
-            .clients
-            .statistics
-            .count_lookups(hits, misses);
-        done.map_or(0, |_| self.batch.len() - left)
     }
 
     /// Runs the first commands of the batch, and returns how many have a reply.

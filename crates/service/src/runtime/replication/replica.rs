@@ -1,7 +1,7 @@
 //! Serves the replica requests of other nodes, and drops queued work that is not needed any more.
 //!
 //! Most requests complete without a queue and never reach the code for deadlines. The others wait
-//! for a disk thread, for another write or for a new epoch, and have had no effect yet.
+//! for the disk, for another write or for a new epoch, and have had no effect yet.
 //!
 //! # Invariants
 //! - `replica-1` (18): a request is dropped only before it has had an effect, and its response says
@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ringwood_node::{
-    CancelReads, PeerReply, PeerRequest, ReplicaCall, ReplicaExecution, ReplyBatch, RequestBatch,
-    RequestTerms, TimedBatch, TimedRequest,
+    BatchExecution, CancelReads, PeerReply, PeerRequest, ReplicaCall, ReplicaExecution, ReplyBatch,
+    RequestBatch, RequestTerms, TimedBatch, TimedRequest,
 };
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::scheduling::Work;
@@ -28,10 +28,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{Overdue, ReplicationDriver};
+use crate::admission::Deadline;
 use crate::telemetry::{Page, label};
 
 /// How long a request may stay queued if its coordinator's deadline is unknown or does not apply.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a batch waits for the blocks that some of its requests need.
+const BATCH_READ_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// A coordinator, with its node.
 type CoordinatorId = (NodeId, u64);
@@ -83,9 +86,39 @@ impl ReplicationDriver {
     pub(super) async fn complete_local(
         &self,
         call: ReplicaCall,
-        serving: ReplicaExecution,
+        mut serving: ReplicaExecution,
     ) -> PeerReply {
         let is_read = serving.queued_request().is_some_and(PeerRequest::is_read);
+        // A read on a ring needs no timer: its coordinator has one, and the ring bounds its memory.
+        while is_read && let ReplicaExecution::Blocking(mut deferred) = serving {
+            if let Some(fetch) = deferred.fetch()
+                && let Some(started) = self.rings.start(fetch)
+            {
+                fetch.supply(started.await.unwrap_or_default());
+                // The read of a key does not use the wall-clock time.
+                serving = deferred.resume(0);
+            } else {
+                serving = ReplicaExecution::Blocking(deferred);
+                break;
+            }
+        }
+        // A write has shared its first attempt with others, so it has not named its blocks yet.
+        if !is_read && let ReplicaExecution::Blocking(deferred) = serving {
+            serving = deferred.resume(self.node.now());
+        }
+        match serving {
+            ReplicaExecution::Reply(reply) => reply,
+            // The box keeps the future of a read on a ring small.
+            _ => Box::pin(self.queue_local(call, serving, is_read)).await,
+        }
+    }
+
+    async fn queue_local(
+        &self,
+        call: ReplicaCall,
+        serving: ReplicaExecution,
+        is_read: bool,
+    ) -> PeerReply {
         let coordinator = (self.node.identity().node, call.coordinator());
         let until = self.instant(call.until);
         let mut read = is_read.then(|| self.queued.register(coordinator));
@@ -132,6 +165,9 @@ impl ReplicationDriver {
     ) -> ReplyBatch {
         let replica = self.node.replica();
         let mut execution = replica.serve_batch(self.node.now(), batch);
+        if execution.fetch().is_some() {
+            self.read_blocks(&mut execution).await;
+        }
         let deferred = execution.take_deferred().into_iter();
         let deferred = deferred.map(async |(index, one): (usize, _)| {
             let terms = terms.get(index).copied();
@@ -145,6 +181,17 @@ impl ReplicationDriver {
             let _ = ticket.await;
         }
         replica.finish_batch(execution)
+    }
+
+    /// Reads the blocks that the requests of a batch have missed, and resumes those requests.
+    async fn read_blocks(&self, execution: &mut BatchExecution) {
+        let deadline = Deadline::after(BATCH_READ_TIMEOUT);
+        while let Some(fetch) = execution.fetch() {
+            if self.fetch(fetch, &deadline).await.is_err() {
+                return execution.give_up_reads();
+            }
+            self.node.replica().resume_batch(self.node.now(), execution);
+        }
     }
 
     /// Completes a request that has been started, unless it is dropped (INVARIANT replica-2).

@@ -4,23 +4,20 @@
 //! new ones start from the disk. To the groups, that is a crash of this node.
 
 use std::num::NonZeroUsize;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use ringwood_node::{Node, Strong, StrongReceiver};
+use ringwood_node::{Strong, StrongReceiver};
 use ringwood_redis::interpreter::RedisWith;
 use ringwood_strong::driver::Settings;
-use ringwood_strong::group::DirectReads;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
-use super::ClusterLink;
+use super::StrongRuntime;
 use super::queue::{self, Sender};
 use super::task::{End, Task};
-use crate::admission::Scheduler;
 use crate::runtime::lane_use::LaneUse;
-use crate::runtime::pubsub::HubAudience;
 use crate::threads::movable;
 
 /// More lanes would only make the batches and the frames smaller.
@@ -39,15 +36,11 @@ pub(super) struct LaneHandles {
 
 /// Starts one lane for each worker thread of the current runtime but one. A turn can wait for the disk,
 /// so one thread must remain for health checks and connections.
-pub(super) fn start(
-    node: Node,
-    direct_reads: DirectReads,
-    scheduler: &Arc<Scheduler>,
-    cluster: &Arc<OnceLock<ClusterLink>>,
-    started: Instant,
-    queue_bytes: usize,
-    audience: HubAudience,
-) -> LaneHandles {
+pub(super) fn start(runtime: &StrongRuntime) -> LaneHandles {
+    let node = runtime.node.clone();
+    let direct_reads = runtime.direct_reads.clone();
+    let queue_bytes = runtime.queue_bytes;
+    let audience = runtime.audience.clone();
     // The lanes need a static interpreter. A node creates only this one.
     let interpreter: &RedisWith = Box::leak(Box::new(RedisWith(Box::new(audience))));
     let workers = Handle::current().metrics().num_workers();
@@ -65,14 +58,7 @@ pub(super) fn start(
         lanes
     };
     let (queues, receivers) = queue::queues(count.get(), queue_bytes);
-    let task = |receiver| {
-        Task::new(
-            receiver,
-            Arc::clone(scheduler),
-            Arc::clone(cluster),
-            started,
-        )
-    };
+    let task = |receiver| Task::new(receiver, runtime);
     let (tasks, lanes) = (Vec::from_iter(receivers.into_iter().map(task)), create());
     let busy = tasks.iter().map(|task| task.busy.clone()).collect();
     let frames = Arc::new(ArcSwap::from_pointee(lanes[0].receiver()));

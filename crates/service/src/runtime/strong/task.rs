@@ -8,6 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 use ringwood_lsm::Ticket;
 use ringwood_node::Strong;
 use ringwood_protocol::Time;
@@ -20,11 +23,12 @@ use tokio::task::coop::consume_budget;
 use tokio::task::{JoinError, JoinSet, spawn_blocking, yield_now};
 use tokio::time::{Instant, Sleep, timeout};
 
-use super::ClusterLink;
 use super::queue::{Message, Receiver};
 use super::sampler::Sampler;
+use super::{ClusterLink, StrongRuntime};
 use crate::admission::Scheduler;
 use crate::runtime::lane_use::LaneUse;
+use crate::runtime::read_rings::ReadRings;
 use crate::task::spawn_blocking_on;
 use crate::threads::MovableTimer;
 
@@ -59,6 +63,9 @@ pub(super) struct Task {
     /// The engine batch in flight.
     ticket: Option<Ticket>,
     jobs: JoinSet<Result<JobResult, JoinError>>,
+    /// The jobs that wait for a ring.
+    fetches: FuturesUnordered<BoxFuture<'static, JobResult>>,
+    rings: Arc<ReadRings>,
     scheduler: Arc<Scheduler>,
     cluster: Arc<OnceLock<ClusterLink>>,
     started: Instant,
@@ -66,12 +73,8 @@ pub(super) struct Task {
 }
 
 impl Task {
-    pub(super) fn new(
-        messages: Receiver,
-        scheduler: Arc<Scheduler>,
-        cluster: Arc<OnceLock<ClusterLink>>,
-        started: Instant,
-    ) -> Self {
+    pub(super) fn new(messages: Receiver, runtime: &StrongRuntime) -> Self {
+        let started = runtime.started;
         Self {
             messages,
             received: Vec::new(),
@@ -79,8 +82,10 @@ impl Task {
             sampler: Sampler::new(started),
             ticket: None,
             jobs: JoinSet::new(),
-            scheduler,
-            cluster,
+            fetches: FuturesUnordered::new(),
+            rings: Arc::clone(&runtime.rings),
+            scheduler: Arc::clone(&runtime.scheduler),
+            cluster: Arc::clone(&runtime.cluster),
             started,
             busy: LaneUse::default(),
         }
@@ -93,6 +98,7 @@ impl Task {
         // The callers of these requests report an unknown outcome.
         self.replies.clear();
         self.jobs = JoinSet::new();
+        self.fetches.clear();
         // The next driver can still take the requests that this one has not seen.
         (self.received).retain(|one| !matches!(one, Message::Input(_)));
         if let Some(ticket) = self.ticket.take() {
@@ -165,6 +171,12 @@ impl Task {
             let done = Input::JobDone(result??);
             self.received.push(Message::Input(Box::new(done)));
         }
+        while !self.fetches.is_empty()
+            && let Poll::Ready(Some(result)) = self.fetches.poll_next_unpin(context)
+        {
+            self.received
+                .push(Message::Input(Box::new(Input::JobDone(result))));
+        }
         if self.messages.poll_take(context, &mut self.received) == Poll::Ready(false) {
             return Poll::Ready(Err(End::Closed));
         }
@@ -224,6 +236,12 @@ impl Task {
     }
 
     fn start_job(&mut self, mut job: Job) {
+        if let Some(started) = self.rings.start(job.fetch()) {
+            return self.fetches.push(Box::pin(async move {
+                job.fetch().supply(started.await.unwrap_or_default());
+                job.run()
+            }));
+        }
         let Some(work) = job.bulk_work() else {
             self.jobs.spawn_blocking(move || Ok(job.run()));
             return;

@@ -21,6 +21,7 @@ async fn all_lanes_restart_with_their_data_after_a_panic() {
     let runtime = StrongRuntime::new(
         node,
         Arc::new(Scheduler::new(1, 100)),
+        Arc::default(),
         1 << 20,
         Default::default(),
     );

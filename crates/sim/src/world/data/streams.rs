@@ -17,6 +17,7 @@ use super::lanes::{LaneId, call_id};
 use crate::member::{CallId, Waiting};
 use crate::mix::Aim;
 use crate::world::checks::epochs::is_fenced;
+use crate::world::cold_data::complete_reads;
 use crate::world::state::Sim;
 use crate::world::{CALL_TIMEOUT, Event, Message, OLD_PEER};
 
@@ -134,10 +135,10 @@ impl DataPlane {
         calls: Vec<CallId>,
         batch: RequestBatch,
     ) {
-        let (from, at) = link;
+        let (_, at) = link;
         let Some(node) = sim.node(at) else { return };
         let fenced: Vec<_> = batch.0.iter().map(|one| is_fenced(&node, one)).collect();
-        let mut execution = node.replica().serve_batch(node.now(), batch);
+        let execution = node.replica().serve_batch(node.now(), batch);
         for ((&call, reply), is_fenced) in calls.iter().zip(execution.replies()).zip(fenced) {
             if is_fenced && matches!(reply, Some(PeerReply::Minted(_) | PeerReply::Stored(_))) {
                 let what = format!("n{at} answers {reply:?} for an earlier epoch");
@@ -148,15 +149,56 @@ impl DataPlane {
                 sim.aim_crash(Aim::CrashBeforeSync, at);
             }
         }
-        let deferred = execution.take_deferred();
-        let positions = deferred.iter().map(|&(index, _)| (calls[index], index));
         let received = Received {
             link,
-            deferred: positions.collect(),
-            calls: calls.clone(),
+            deferred: BTreeMap::new(),
+            calls,
             execution,
         };
-        self.streams.received.insert(number, received);
+        self.continue_batch(sim, number, received);
+    }
+
+    /// Resumes a batch with the blocks that it has named, unless the replica has stopped waiting for them.
+    pub(crate) fn on_batch_read(&mut self, sim: &mut Sim, number: u64) {
+        let Some(mut batch) = self.streams.received.remove(&number) else {
+            return;
+        };
+        let at = batch.link.1;
+        let Some(node) = sim.node(at) else { return };
+        let fetch = batch.execution.fetch().expect("the batch waits for reads");
+        if sim.random.chance(0.1) {
+            fetch.take_reads();
+            batch.execution.give_up_reads();
+        } else {
+            complete_reads(sim, fetch);
+            let before = batch.execution.replies().to_vec();
+            node.replica()
+                .resume_batch(node.now(), &mut batch.execution);
+            for (index, reply) in batch.execution.replies().iter().enumerate() {
+                if let Some(PeerReply::Minted(version)) = *reply
+                    && *reply != before[index]
+                {
+                    self.record_minted(sim, at, batch.calls[index], version);
+                }
+            }
+        }
+        self.continue_batch(sim, number, batch);
+    }
+
+    /// Waits for the reads of a batch, or else starts its deferred requests.
+    fn continue_batch(&mut self, sim: &mut Sim, number: u64, mut batch: Received) {
+        if sim.mix.cold_data && batch.execution.fetch().is_some() {
+            self.streams.received.insert(number, batch);
+            let delay = sim.random.below(sim.mix.disk_max);
+            return sim.schedule(delay, Event::BatchRead(number));
+        }
+        let (from, at) = batch.link;
+        let calls = batch.calls.clone();
+        let deferred = batch.execution.take_deferred();
+        batch
+            .deferred
+            .extend(deferred.iter().map(|&(index, _)| (calls[index], index)));
+        self.streams.received.insert(number, batch);
         for (index, serving) in deferred {
             self.continue_execution(sim, at, from, calls[index], serving);
         }

@@ -64,6 +64,9 @@ impl Nodes {
             if mix.damage.is_some() {
                 member.prepare_for_damage(random);
             }
+            if mix.cold_data {
+                member.prepare_for_cold_data(random);
+            }
             let has_wan = mix.regions.is_some();
             member.strong_settings = mix.strong.map(|strong| strong.settings(at, has_wan));
             member.threads = mix.threads;

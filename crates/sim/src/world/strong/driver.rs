@@ -115,12 +115,15 @@ pub(super) fn run_job(sim: &mut Sim, member: usize, life: u64) {
     let jobs = sim.nodes.host(member).map_or(0, |host| host.jobs.len());
     if sim.nodes[member].life == life && jobs > 0 {
         let index = sim.random.index(jobs);
-        let job = sim
+        let mut job = sim
             .nodes
             .host(member)
             .expect("it has jobs")
             .jobs
             .swap_remove(index);
+        if sim.mix.cold_data {
+            crate::world::cold_data::complete_reads(sim, job.fetch());
+        }
         let (delay, result) = (sim.random.below(sim.mix.disk_max), job.run());
         schedule_strong(sim, delay, Step::JobDone(member, life, result));
     }

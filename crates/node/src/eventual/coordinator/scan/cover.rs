@@ -18,6 +18,8 @@ pub(super) struct Cover {
     level: Level,
     /// In ascending order of partition.
     parts: Vec<Part>,
+    /// Whether all partitions are known to be covered. This saves a pass over them for each response.
+    is_complete: bool,
 }
 
 #[derive(Debug)]
@@ -166,10 +168,15 @@ impl Part {
 }
 
 impl Cover {
-    /// Creates a cover without partitions.
-    pub(super) const fn new(me: NodeId, level: Level) -> Self {
-        let parts = Vec::new();
-        Self { me, level, parts }
+    /// Creates an empty cover with room for this many partitions.
+    pub(super) fn new(me: NodeId, level: Level, partitions: usize) -> Self {
+        let parts = Vec::with_capacity(partitions);
+        Self {
+            me,
+            level,
+            parts,
+            is_complete: false,
+        }
     }
 
     /// Appends a partition, which must be greater than those already added.
@@ -186,6 +193,7 @@ impl Cover {
                 .last()
                 .is_none_or(|last| last.partition < partition)
         );
+        self.is_complete = false;
         self.parts.push(Part::new(partition, targets, self.level)?);
         Ok(())
     }
@@ -228,13 +236,15 @@ impl Cover {
         let mut choices = Vec::new();
         // A replica that timed out becomes a candidate only when the others are in use, so one pass
         // may not suffice.
-        loop {
+        while !self.is_complete {
             let offers = self.offers();
             if offers.is_empty() {
-                return choices;
+                break;
             }
             self.accept(offers, &mut choices);
+            self.is_complete = !self.parts.iter().any(Part::is_uncovered);
         }
+        choices
     }
 
     fn offers(&self) -> BTreeMap<NodeId, Offer> {
@@ -293,6 +303,9 @@ impl Cover {
 
     /// Returns the reason why a partition is still uncovered after [`Cover::choose`].
     pub(super) fn shortfall(&self) -> Option<Shortfall> {
+        if self.is_complete {
+            return None;
+        }
         let part = self.parts.iter().find(|part| part.is_uncovered())?;
         Some(match part.fenced {
             Some(epoch) => Shortfall::Epoch(part.partition, epoch),
@@ -338,6 +351,7 @@ impl Cover {
         };
         let part = &mut self.parts[at];
         if let Some(index) = part.index(node) {
+            self.is_complete = false;
             part.reading.remove(index);
             match why == Failure::NoResponse && !part.timed_out.contains(index) {
                 true => part.timed_out.insert(index),
@@ -359,6 +373,7 @@ impl Cover {
         targets: ReplicaTargets,
     ) -> Result<(), CoverageGap> {
         if let Some(at) = self.index(partition) {
+            self.is_complete = false;
             self.parts[at] = Part::new(partition, targets, self.level)?;
         }
         Ok(())
@@ -370,6 +385,14 @@ impl Cover {
     }
 
     fn index(&self, partition: PartitionId) -> Option<usize> {
+        // Most scans have all partitions.
+        if self
+            .parts
+            .get(partition.index())
+            .is_some_and(|part| part.partition == partition)
+        {
+            return Some(partition.index());
+        }
         let found = self
             .parts
             .binary_search_by_key(&partition, |part| part.partition);

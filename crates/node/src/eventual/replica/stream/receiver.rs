@@ -3,12 +3,13 @@
 use std::mem;
 
 use ringwood_env::UnixMillis;
-use ringwood_lsm::Ticket;
+use ringwood_lsm::{Fetch, Ticket};
 use ringwood_protocol::quorum::Failure;
 
 use super::super::message::PeerReply;
 use super::super::serve::{ReplicaExecution, ReplicaHandler};
 use super::message::{ReplyBatch, RequestBatch};
+use crate::coverage::sometimes;
 use crate::injected_bugs::{Plant, is_planted};
 
 /// A response takes no further value once it has this many bytes of values.
@@ -18,8 +19,9 @@ const DEFERRED_MAX: usize = 8;
 
 /// A batch of requests that has been started.
 ///
-/// The caller completes the requests of [`Self::take_deferred`], waits until
-/// [`Self::pending_write`] returns `None`, and then calls [`ReplicaHandler::finish_batch`].
+/// While [`Self::fetch`] has reads, the caller may perform them and call [`ReplicaHandler::resume_batch`].
+/// It then completes the requests of [`Self::take_deferred`], waits until
+/// [`Self::pending_write`] returns `None`, and calls [`ReplicaHandler::finish_batch`].
 #[derive(Debug)]
 #[must_use = "the coordinators are not answered yet"]
 pub struct BatchExecution {
@@ -29,6 +31,9 @@ pub struct BatchExecution {
     deferred: Vec<(usize, ReplicaExecution)>,
     /// The bytes of values in `replies`.
     values_len: usize,
+    /// The blocks that the requests have missed.
+    fetch: Fetch,
+    has_given_up: bool,
 }
 
 impl ReplicaHandler<'_> {
@@ -40,19 +45,37 @@ impl ReplicaHandler<'_> {
             writes: Vec::new(),
             deferred: Vec::new(),
             values_len: 0,
+            fetch: Fetch::default(),
+            has_given_up: false,
         };
-        for started in self.serve_all(now, batch.0, VALUES_LEN) {
-            execution.push(started);
-        }
-        // A request that waits for the disk or for another write must not delay those that do not.
-        // It has had no effect yet, so its coordinator can send it alone.
-        let deferred = execution.deferred.len();
-        if deferred < execution.replies.len() || deferred > DEFERRED_MAX {
-            for (index, _) in execution.deferred.drain(..) {
-                execution.replies[index] = None;
-            }
+        let serve = || self.serve_all(now, batch.0, VALUES_LEN);
+        for started in execution.fetch.attempt(serve) {
+            let reply = execution.track(execution.replies.len(), started);
+            execution.replies.push(reply);
         }
         execution
+    }
+
+    /// Continues the requests that need the disk, with the blocks that were read. Never waits.
+    pub fn resume_batch(self, now: UnixMillis, execution: &mut BatchExecution) {
+        sometimes!(BatchResumed);
+        let mut positions = Vec::with_capacity(execution.deferred.len());
+        let mut requests = Vec::with_capacity(execution.deferred.len());
+        for (index, waiting) in mem::take(&mut execution.deferred) {
+            if let ReplicaExecution::Blocking(deferred) = waiting {
+                positions.push(index);
+                requests.push(deferred.request);
+            } else {
+                execution.deferred.push((index, waiting));
+            }
+        }
+        let room = VALUES_LEN.saturating_sub(execution.values_len);
+        let resumed = execution
+            .fetch
+            .attempt(|| self.serve_all(now, requests, room));
+        for (index, state) in positions.into_iter().zip(resumed) {
+            execution.replies[index] = execution.track(index, state);
+        }
     }
 
     /// Builds the response to a batch. A write that has not completed is reported as unknown.
@@ -81,9 +104,10 @@ impl ReplicaHandler<'_> {
 }
 
 impl BatchExecution {
-    fn push(&mut self, execution: ReplicaExecution) {
-        let index = self.replies.len();
-        self.replies.push(match execution {
+    /// Records the state of the request at position `index`, and returns its response so far.
+    #[inline]
+    fn track(&mut self, index: usize, execution: ReplicaExecution) -> Option<PeerReply> {
+        match execution {
             ReplicaExecution::Reply(reply) => {
                 self.values_len += reply.found_len();
                 Some(reply)
@@ -98,12 +122,31 @@ impl BatchExecution {
                 self.deferred.push((index, execution));
                 Some(PeerReply::Failed(Failure::NoResponse))
             }
-        });
+        }
+    }
+
+    /// Returns the reads with which some requests can proceed, if there are any.
+    pub fn fetch(&mut self) -> Option<&mut Fetch> {
+        self.fetch.has_reads().then_some(&mut self.fetch)
+    }
+
+    /// Stops waiting for reads that take too long. One of them may hang, so their requests are separated.
+    pub fn give_up_reads(&mut self) {
+        self.has_given_up = true;
     }
 
     /// Returns the requests that must run again, with their positions. The caller completes them
     /// like single requests, in any order, and passes each response to [`Self::complete`].
     pub fn take_deferred(&mut self) -> Vec<(usize, ReplicaExecution)> {
+        self.fetch = Fetch::default();
+        // A request that waits for a thread or for another write must not delay those that do not.
+        // It has had no effect yet, so its coordinator can send it alone.
+        let limit = if self.has_given_up { 1 } else { DEFERRED_MAX };
+        if self.deferred.len() < self.replies.len() || self.deferred.len() > limit {
+            for (index, _) in self.deferred.drain(..) {
+                self.replies[index] = None;
+            }
+        }
         mem::take(&mut self.deferred)
     }
 

@@ -29,6 +29,7 @@ impl BusyReplica {
         let mut config = NodeConfig::new("store");
         config.engine.disk = Arc::new(FaultyDisk::new(1));
         config.engine.log_segment_len = 256 << 10;
+        config.engine.cache_len_max = Some(0);
         let limits = Limits {
             blocking_reads: 1,
             ..Limits::default()
@@ -181,4 +182,52 @@ async fn each_request_of_a_batch_has_its_own_deadline() {
     let (reply, ()) = tokio::join!(serve, resume);
     let replies = ReplyBatch::decode(&reply.unwrap()).unwrap().replies;
     assert_eq!(replies, [Some(DROPPED), Some(PeerReply::Found(None))]);
+}
+
+#[tokio::test]
+async fn batch_answers_its_hits_although_a_miss_cannot_read_the_disk() {
+    let replica = BusyReplica::start().await;
+    let node = &replica.driver.node;
+    node.namespace_admin()
+        .create("cold", Policy::default())
+        .unwrap();
+    replica
+        .send(PEER, replica.mint(), RequestTerms::new(LONG, 1))
+        .await
+        .unwrap();
+    node.engine().flush().unwrap();
+    // This opens the table, so that later reads can name their blocks.
+    let miss = on_key(ReplicaRequest::Read);
+    let ReplicaExecution::Blocking(first) = node.replica().serve(0, miss.clone()) else {
+        panic!("the table is open");
+    };
+    drop(first.run(0));
+    let mut hit = miss.clone();
+    if let PeerRequest::Key(request) = &mut hit {
+        request.key = "absent".into();
+    }
+    let serve = async |requests: [&PeerRequest; 2]| {
+        let batch = RequestBatch(requests.map(Clone::clone).into());
+        replica.driver.serve_batch(PEER, batch, &[]).await.replies
+    };
+    assert_eq!(
+        serve([&miss, &hit]).await,
+        [None, Some(PeerReply::Found(None))]
+    );
+    assert_eq!(serve([&miss, &miss]).await, [None, None]);
+    let alone = replica.send(
+        PEER,
+        ReplicaRequest::Read,
+        RequestTerms::new(Duration::from_millis(5), 1),
+    );
+    assert_eq!(alone.await.unwrap(), DROPPED);
+
+    replica.resume();
+    // A slow machine can exceed the patience of a batch.
+    for _ in 0..1000 {
+        if let [Some(PeerReply::Found(Some(_))), Some(_)] = serve([&miss, &hit]).await[..] {
+            return;
+        }
+    }
+    panic!("the miss is always sent back");
 }

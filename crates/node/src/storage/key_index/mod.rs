@@ -1,0 +1,258 @@
+//! Key indexes: the keys that this node stores of a namespace, in key order and without values.
+//!
+//! The data is ordered by partition first, so a scan of it must seek in every partition. With an index, a
+//! page takes one seek and a lookup for each key. This module keeps the indexes current. `lifecycle`
+//! creates and removes them, `KeyIndexer` fills them, and `scan` reads them.
+//! `docs/internals/key-index.md` has the reasons.
+//!
+//! # Invariants
+//! - `key-index-1`: a ready index lists every key that has a record, unless that record has expired after
+//!   it was written to a sole replica. It may list other keys too.
+//! - `key-index-2`: every change of a record has its change of the index in the same batch, for as long as
+//!   the index has a stored state. The rows of a table load precede its commit.
+//! - `key-index-3`: an index is discarded before old records can reappear through healing, a repair or a
+//!   reset of the clock.
+//!
+//! # Format
+//! ```text
+//! row    generation u64 | user key           no value            (big-endian)
+//! state  0 u64 | namespace u32               JSON, see `State`
+//! ```
+
+mod lifecycle;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use arc_swap::ArcSwap;
+use ringwood_env::{Counter, UnixMillis};
+use ringwood_lsm::{
+    Backfill, Batch, Db, Durability, ExpiryFilter, Iter, Keyspace, ReadOptions, Result, Snapshot,
+};
+use ringwood_types::{NamespaceId, PartitionId};
+use serde::{Deserialize, Serialize};
+
+use super::expiry::ReplicatedPartitions;
+use super::stored_key::{StoredKey, split};
+use crate::injected_bugs::{Plant, is_planted};
+
+/// The keyspace of all indexes. A store has it only from its first index on.
+pub(crate) const KEYSPACE: &str = "key-index";
+/// The bytes before the user key of a row.
+pub(crate) const GENERATION_LEN: usize = 8;
+
+/// The eventual namespaces for which a node keeps a key index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum KeyIndexMode {
+    /// Those that are scanned often.
+    #[default]
+    Auto,
+    /// All of them.
+    Always,
+    /// None. Existing indexes are deleted.
+    Never,
+}
+
+/// The key indexes of a node.
+#[derive(Debug)]
+pub(crate) struct KeyIndexes {
+    pub(crate) mode: KeyIndexMode,
+    db: Db,
+    replicated: Arc<ReplicatedPartitions>,
+    keyspace: OnceLock<Keyspace>,
+    expiry_filter: Arc<dyn ExpiryFilter>,
+    /// The indexes that writes must update.
+    maintained: ArcSwap<BTreeMap<NamespaceId, Arc<KeyIndex>>>,
+    /// Serialises the changes of `maintained` and of the stored states.
+    lifecycle: Mutex<()>,
+    /// The recent seeks that an index would have saved.
+    demand: Mutex<BTreeMap<NamespaceId, u64>>,
+    /// The scans that have used an index.
+    pub(crate) scans: Counter,
+}
+
+/// The index of one namespace.
+#[derive(Debug)]
+pub(crate) struct KeyIndex {
+    pub(crate) namespace: NamespaceId,
+    keyspace: Keyspace,
+    generation: u64,
+    is_ready: AtomicBool,
+    /// Set when the removal starts. The index never becomes ready afterwards.
+    is_being_removed: AtomicBool,
+    /// The state that was stored last.
+    state: Mutex<State>,
+    /// The partitions that have left this node. Their rows remain.
+    pub(crate) dropped_partitions: AtomicU64,
+    /// The rows without a record that scans have met since the node started.
+    pub(crate) stale_rows: AtomicU64,
+}
+
+/// The stored state of an index.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct State {
+    /// The engine's identity, which a repair or a checkpoint changes.
+    store: u128,
+    /// The prefix of the rows. No earlier index of this store had it.
+    generation: u64,
+    pub(crate) dropped_partitions: u64,
+    pub(crate) progress: Progress,
+}
+
+/// How far the build has listed the keys that are older than the index.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Progress {
+    Empty,
+    UpTo(Vec<u8>),
+    Complete,
+}
+
+impl KeyIndexes {
+    /// Adds the row of a record to the batch that puts the record.
+    #[inline]
+    pub(super) fn put(
+        &self,
+        batch: &mut Batch,
+        key: &StoredKey,
+        deadline: Option<UnixMillis>,
+    ) -> Result<()> {
+        self.with_row(key, |index, partition, row| {
+            if index.is_ready() && is_planted(Plant::KeyNotIndexed) {
+                return Ok(());
+            }
+            let deadline = self.row_deadline(partition, deadline);
+            batch.put_parts(index.keyspace.id(), row, &[], deadline)
+        })
+    }
+
+    /// Deletes the row of a record in the batch that removes the record.
+    #[inline]
+    pub(super) fn delete(&self, batch: &mut Batch, key: &StoredKey) -> Result<()> {
+        self.with_row(key, |index, _, row| batch.delete(index.keyspace.id(), row))
+    }
+
+    /// Lists keys that a table load has staged. The rows never expire, because they may replace those of
+    /// later writes.
+    pub(super) fn put_staged<'k>(
+        &self,
+        namespace: NamespaceId,
+        keys: impl Iterator<Item = &'k [u8]>,
+    ) -> Result<()> {
+        /// The rows of a whole page could exceed a small log segment.
+        const BATCH_LEN: usize = 16 << 10;
+        let Some(index) = self.get(namespace) else {
+            return Ok(());
+        };
+        let mut batch = Batch::new();
+        for key in keys {
+            batch.put(index.keyspace.id(), &index.row(key), &[])?;
+            if batch.encoded_len() >= BATCH_LEN {
+                self.db.write(&batch, Durability::Buffered)?;
+                batch.clear();
+            }
+        }
+        self.db.write(&batch, Durability::Buffered).map(drop)
+    }
+
+    /// Returns the expiry time of the row for a record. A sole replica leaves expired records to
+    /// compaction. Elsewhere they stay until tombstone GC, which also deletes their rows.
+    pub(crate) fn row_deadline(
+        &self,
+        partition: PartitionId,
+        deadline: Option<UnixMillis>,
+    ) -> Option<UnixMillis> {
+        deadline.filter(|_| !self.replicated.get(partition))
+    }
+
+    pub(crate) fn get(&self, namespace: NamespaceId) -> Option<Arc<KeyIndex>> {
+        self.maintained.load().get(&namespace).cloned()
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<KeyIndex>> {
+        self.maintained.load().values().cloned().collect()
+    }
+
+    pub(crate) fn demand(&self) -> MutexGuard<'_, BTreeMap<NamespaceId, u64>> {
+        lock(&self.demand)
+    }
+
+    pub(super) fn on_partition_dropped(&self) {
+        for index in self.all() {
+            index.dropped_partitions.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Passes the key of a record's row to `change`, if its namespace has an index.
+    #[inline]
+    fn with_row(
+        &self,
+        key: &StoredKey,
+        change: impl FnOnce(&KeyIndex, PartitionId, &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        if self.keyspace.get().is_some()
+            && let Some((namespace, partition, key)) = split(key.as_ref())
+            && let Some(index) = self.maintained.load().get(&namespace)
+        {
+            change(index, partition, &index.row(key))?;
+        }
+        Ok(())
+    }
+}
+
+impl KeyIndex {
+    /// Returns whether scans may use the index.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.is_ready.load(Ordering::SeqCst) && !self.is_being_removed()
+    }
+
+    pub(crate) fn is_being_removed(&self) -> bool {
+        self.is_being_removed.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn state(&self) -> State {
+        lock(&self.state).clone()
+    }
+
+    /// Returns the rows from `lower` to before `upper`, including the deleted ones. The index must have
+    /// been ready before `snapshot` was taken. Returns `None` if it is not usable any more.
+    pub(crate) fn rows(
+        &self,
+        lower: &[u8],
+        upper: Option<&[u8]>,
+        snapshot: &Snapshot,
+        show_expired: bool,
+    ) -> Option<Iter> {
+        let start = self.row(lower);
+        let end = upper.map_or_else(|| self.end().to_vec(), |upper| self.row(upper));
+        let options = ReadOptions {
+            snapshot: Some(snapshot),
+            show_expired,
+            ..ReadOptions::default()
+        };
+        let range = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
+        let rows = self.keyspace.range(range, &options).ok()?;
+        // ORDER: a removal that starts after this check cannot affect the iterator.
+        self.is_ready().then(|| rows.with_hidden_keys())
+    }
+
+    /// Starts to add rows that are older than all those that writes have added or deleted.
+    pub(crate) fn backfill(&self) -> Result<Backfill> {
+        self.keyspace.backfill(&self.row(&[]))
+    }
+
+    fn row(&self, key: &[u8]) -> Vec<u8> {
+        [&self.generation.to_be_bytes(), key].concat()
+    }
+
+    const fn end(&self) -> [u8; GENERATION_LEN] {
+        self.generation.saturating_add(1).to_be_bytes()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
