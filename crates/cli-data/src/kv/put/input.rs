@@ -3,15 +3,26 @@
 //! A pipe can pause for any time, but servers and proxies end a request that does. A pipe is therefore
 //! read to its end before the upload starts, into memory or a temporary file. The upload can then also
 //! be repeated. Only the part of a pipe that finds no room is sent as it arrives.
+//!
+//! The temporary file may share its disk with a node. Writing back or discarding a large file at once
+//! blocks that node's syncs for hundreds of milliseconds, so the file is synced and freed in steps.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
 
 /// The size from which a regular file is not loaded into memory.
 const FILE_LEN_MIN: u64 = 1 << 20;
 /// The bytes of a pipe that stay in memory.
 const HEAD_LEN: u64 = 16 << 20;
+/// The bytes that are written to the temporary file between two syncs.
+const SYNC_LEN: u64 = 1 << 20;
+/// The bytes of the temporary file that are freed in one step.
+const FREE_LEN: u64 = 2 << 20;
+/// The shortest pause after such a step. A file system with a journal discards the blocks later.
+const FREE_PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// A value, which consists of `head`, `file` and `pipe` in that order.
 #[derive(Default)]
@@ -21,7 +32,12 @@ pub(super) struct Input {
     file: Option<(File, u64)>,
     /// The unread rest of a pipe.
     pipe: Option<Box<dyn Read + Send>>,
+    /// A second handle of `file`, if that is a temporary file.
+    spool: Option<Spool>,
 }
+
+/// A temporary file that is truncated in steps when this value is dropped.
+struct Spool(File);
 
 impl Input {
     pub(super) fn of_bytes(head: Vec<u8>) -> Self {
@@ -57,12 +73,13 @@ impl Input {
     /// Moves up to `len_max` bytes of the pipe to a file without a name in `directory`. It uses at
     /// most half of the free space, and does nothing if the directory cannot be written.
     pub(super) fn spool(&mut self, directory: &Path, len_max: u64) -> io::Result<()> {
-        let (Some(pipe), Ok(mut file)) = (&mut self.pipe, tempfile::tempfile_in(directory)) else {
+        let (Some(pipe), Ok(file)) = (&mut self.pipe, tempfile::tempfile_in(directory)) else {
             return Ok(());
         };
         let disk = rustix::fs::fstatvfs(&file)?;
         let room = len_max.min(disk.f_bavail.saturating_mul(disk.f_frsize) / 2);
-        let len = io::copy(&mut Read::take(pipe, room), &mut file)?;
+        let spool = self.spool.insert(Spool(file.try_clone()?));
+        let len = spool.fill(Read::take(pipe, room))?;
         self.file = Some((file, len));
         if len < room {
             self.pipe = None;
@@ -92,9 +109,51 @@ impl Input {
     }
 }
 
+impl Spool {
+    /// Copies `source` to the file, and returns the number of bytes.
+    fn fill(&mut self, mut source: impl Read) -> io::Result<u64> {
+        let mut len = 0;
+        loop {
+            let copied = io::copy(&mut source.by_ref().take(SYNC_LEN), &mut self.0)?;
+            len += copied;
+            if copied < SYNC_LEN {
+                return Ok(len);
+            }
+            // On macOS, `sync_data` would also flush the drive's cache, which is slow.
+            rustix::fs::fsync(&self.0)?;
+        }
+    }
+}
+
+impl Drop for Spool {
+    fn drop(&mut self) {
+        let len = self.0.metadata().map_or(0, |metadata| metadata.len());
+        // Closing the file frees the last step, or all that remains after an error.
+        for steps in (1..len.div_ceil(FREE_LEN)).rev() {
+            let began = Instant::now();
+            if self.0.set_len(steps * FREE_LEN).is_err() {
+                return;
+            }
+            thread::sleep(began.elapsed().max(FREE_PAUSE_MIN));
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn spool_copies_all_steps_and_shrinks_when_dropped() {
+        for len in [0, SYNC_LEN, 2 * FREE_LEN + 1] {
+            let file = tempfile::tempfile().unwrap();
+            let mut spool = Spool(file.try_clone().unwrap());
+            assert_eq!(spool.fill(io::repeat(7).take(len)).unwrap(), len);
+            assert_eq!(file.metadata().unwrap().len(), len);
+            drop(spool);
+            assert_eq!(file.metadata().unwrap().len(), len.min(FREE_LEN));
+        }
+    }
 
     #[test]
     fn pipe_keeps_its_bytes_however_much_of_it_is_spooled() {
