@@ -137,6 +137,7 @@ impl KeyIndexer {
                 || self.is_worth_a_build(index.namespace, index.stale_rows.load(Relaxed))
             {
                 store.key_indexes.remove(&index)?;
+                tracing::info!(namespace_id = %index.namespace, "removed a key index");
             } else if has_dropped_more && !store.db().is_disk_full() {
                 store.key_indexes.save(&index, state.progress)?;
             }
@@ -169,7 +170,8 @@ impl KeyIndexer {
                 indexes.demand().remove(&id);
                 tracing::info!(
                     namespace = namespace.name(),
-                    "building a key index for scans"
+                    namespace_id = %id,
+                    "building a key index for scans; releases before 0.18.0 cannot open this data directory"
                 );
             }
         }
@@ -236,6 +238,9 @@ impl Build {
         if progress == Progress::Complete || run.steps >= run_steps {
             run.rows.commit()?;
             store.key_indexes.save(&self.index, progress)?;
+            if self.index.is_ready() {
+                tracing::info!(namespace_id = %self.index.namespace, "the key index is ready");
+            }
         } else {
             self.run = Some(run);
         }
