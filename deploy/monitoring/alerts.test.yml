@@ -76,6 +76,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'ringwood_cluster_doubtful_ranges{job="ringwood", instance="n1"}', values: 0x30 2x30}
+    alert_rule_test:
+      - {alertname: RingwoodDoubtfulKeys, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodDoubtfulKeys
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood}
+            exp_annotations:
+              summary: "Key ranges that may have lost writes: 2."
+              runbook: docs/operations/alerts.md#ringwooddoubtfulkeys
+
+  - interval: 1m
+    input_series:
       - {series: 'ringwood_cluster_has_leader{job="ringwood", instance="n1"}', values: 1x29 0 1 0x28}
     alert_rule_test:
       - {alertname: RingwoodNoLeader, eval_time: 30m, exp_alerts: []}

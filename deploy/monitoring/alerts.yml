@@ -53,6 +53,14 @@ groups:
           summary: "Partitions that have lost most of their replicas: {{ $value }}."
           runbook: docs/operations/alerts.md#ringwoodpartitionsstuck
 
+      - alert: RingwoodDoubtfulKeys
+        expr: max by (job) (ringwood_cluster_doubtful_ranges) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Key ranges that may have lost writes: {{ $value }}."
+          runbook: docs/operations/alerts.md#ringwooddoubtfulkeys
+
       - alert: RingwoodNoLeader
         expr: ringwood_cluster_has_leader == 0
         for: 2m

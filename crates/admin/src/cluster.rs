@@ -1,6 +1,7 @@
 //! Reports on the cluster ([`ClusterView`]), and an operator's changes to it ([`ClusterControl`]).
 
 mod control;
+mod doubts;
 pub(crate) mod faults;
 mod locate;
 mod plan;

@@ -40,8 +40,8 @@ pub use backup::{
 };
 pub use batch::{BatchBody, BatchReply, Item, ItemFailure, ItemReply, Operation};
 pub use cluster::{
-    ClusterReply, KeyReplica, MoveRow, MovesReply, NodeRow, NodesReply, PartitionRow,
-    PartitionsReply, Progress, StoredVersion, WhereReply,
+    ClusterReply, DoubtfulRange, KeyReplica, MoveRow, MovesReply, NodeRow, NodesReply,
+    PartitionRow, PartitionsReply, Progress, StoredVersion, WhereReply,
 };
 pub use cluster_change::{
     ApplyBody, ChangeReply, LoadRow, NodeBody, PlanReply, PlannedMove, RepairReply, ReplaceBody,

@@ -19,5 +19,6 @@ pub(crate) use scrub::history as scrub_history;
 pub use scrub::{Scrub, ScrubOutcome, ScrubRequest, ScrubResponse, ScrubSession, ScrubStep};
 pub use streaming::{
     BegunPull, Fingerprints, PackedRows, PullRequest, PullResponse, PulledChunk, PushRequest,
-    PushResponse, Pusher, ReplicaStatus, StatusRequest, StatusResponse, StreamEntry, Streaming,
+    PushResponse, Pusher, RefillPass, RefillRequest, RefillResponse, ReplicaStatus, StatusRequest,
+    StatusResponse, StreamEntry, Streaming,
 };

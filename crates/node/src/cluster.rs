@@ -109,6 +109,7 @@ pub struct Cluster {
     view_publisher: ViewPublisher,
     moves: Moves,
     renewals: moves::Renewals,
+    refills: moves::Refills,
     pacer: Pacer,
     admission: Admission,
     reconciler: Reconciler,
@@ -180,6 +181,7 @@ impl Cluster {
                 self.schedule(now, scheduler::Input::HintsReceived { partition, is_gap });
             }
             Input::Scrubbed(result) => self.schedule(now, scheduler::Input::Scrubbed(result)),
+            Input::Refilled(doubts) => self.refills.on_end(cx, now, doubts),
             Input::Purged(span) => self.schedule(now, scheduler::Input::Purged(span)),
             Input::CleanedUp { partition, applied } => {
                 self.moves.on_cleaned_up(cx, now, partition, applied);
@@ -264,6 +266,7 @@ impl Cluster {
             .tick(cx, now, self.registration.is_leader(cx));
         if self.registration.is_registered() {
             FeatureGate::propose_configured_hold(cx, now);
+            self.refills.tick(cx, now);
             self.renewals
                 .tick(cx, now, self.registration.boot_ids().current());
         }

@@ -119,6 +119,9 @@ pub struct NodeConfig {
     /// The time in which the [`Healer`](crate::Healer) checks all stored data once. Zero turns the check
     /// off. Default: 7 days.
     pub check_interval: Duration,
+    /// The bytes in the damaged key ranges of a file from which the node prefers to rebuild the affected
+    /// replicas. A refill writes all those bytes again while the file blocks compactions. Default: 1 GiB.
+    pub refill_len_max: u64,
     /// The namespaces for which a [`KeyIndexer`](crate::KeyIndexer) keeps an index. Default: those that are
     /// scanned often.
     pub key_index: KeyIndexMode,
@@ -160,6 +163,7 @@ impl NodeConfig {
             on_idle: || {},
             clock_skew_max: Duration::from_millis(500),
             check_interval: Duration::from_hours(7 * 24),
+            refill_len_max: 1 << 30,
         }
     }
 

@@ -232,7 +232,10 @@ impl Path {
             return Self::Eventual;
         }
         let holds_alone = |key| shared.is_sole_replica(shared.store.partition(namespace, key));
-        match shared.is_standalone() || key.is_some_and(holds_alone) {
+        // Only a coordinator refuses doubtful keys.
+        let has_doubts =
+            || (shared.view.load().as_ref()).is_some_and(|view| !view.doubts().is_empty());
+        match shared.is_standalone() || (key.is_some_and(holds_alone) && !has_doubts()) {
             true => Self::Standalone,
             false => Self::Eventual,
         }

@@ -300,6 +300,16 @@ pub enum NodeError {
         name: String,
     },
 
+    /// Damage may have destroyed the last copy of an acknowledged write to the keys that were read.
+    #[error(
+        "damage on several nodes may have destroyed writes to this range of keys in partition \
+         {partition}; read it at the level `one`, or see `ringwood cluster accept-loss`"
+    )]
+    DoubtfulKeys {
+        /// The partition of the keys.
+        partition: PartitionId,
+    },
+
     /// A stored record is corrupt. Other keys remain readable, and `ringwood verify` reports
     /// details.
     #[error("a record of partition {partition} is corrupt: {cause}")]

@@ -5,7 +5,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringwood_types::NamespaceId;
 use ringwood_wire::{Encoded, Kind};
 
-use crate::anti_entropy::{PackedRows, PullResponse, PushRequest, PushResponse};
+use crate::anti_entropy::{
+    PackedRows, PullResponse, PushRequest, PushResponse, RefillRequest, RefillResponse,
+};
 use crate::cursor::{CursorError, Position, Secret, sign};
 use crate::large::{UploadProbe, UploadReport};
 use crate::offline::recovery_plan::{RecoveryPlan, seal_plan};
@@ -68,6 +70,8 @@ pub fn sorted_rows(bytes: &[u8]) {
         PullResponse::decode(bytes),
         PushRequest::decode(bytes),
         PushResponse::decode(bytes),
+        RefillRequest::decode(bytes),
+        RefillResponse::decode(bytes),
     );
     let _ = PackedRows::decode(bytes).map(|rows| rows.unpack());
     let _ = PackedRows::of_encoded(bytes).unpack();

@@ -112,6 +112,12 @@ pub enum Plant {
     StableClockOfOneRegion,
     /// The last-write-wins horizon covers only the origins of this node's region.
     HorizonOfOneRegion,
+    /// The source of a refill presents its own unreadable keys as deleted.
+    GapTakenAsDeleted,
+    /// A refill takes its proof from a clock that is older than the damaged file.
+    ProofFromOldClock,
+    /// A refill counts a replica that has lost the same range as a holder of its writes.
+    RangeGivenUpTogether,
     /// A put leaves its key out of a ready key index.
     KeyNotIndexed,
     /// A bug in the topology state machine.

@@ -117,6 +117,7 @@ pub(crate) struct NodeInner {
     pub(crate) intents: IntentState,
     pub(crate) healing: healing_state::HealingState,
     check_interval: Duration,
+    pub(crate) refill_len_max: u64,
     pub(crate) arrivals: Arrivals,
     /// The latest known topology. `None` without a cluster, or until the first view arrives.
     pub(crate) view: ArcSwapOption<View>,

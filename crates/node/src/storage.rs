@@ -12,7 +12,7 @@
 //!   `siblings` (multi-value keys, counters and sets), `increment_ids`, `mint_intent` (ownerless
 //!   writes).
 //! - Anti-entropy: `export` (source side), `import` and `stream_session` (destination side),
-//!   `reconcile_clock`, and `restore` (versions that a scrub found missing).
+//!   `reconcile_clock`, `restore` (versions that a scrub found missing) and `refill` (damaged ranges).
 //! - Bulk data: `load` (streamed and restored rows that go straight to tables).
 //! - Tombstone GC: `purge`, `expiry`, and `garbage_forecast` (when a purge is worthwhile).
 //! - Large values: `large` (manifests, chunks and upload records).
@@ -39,6 +39,7 @@ mod mint_intent;
 mod partition_store;
 mod purge;
 mod reconcile_clock;
+pub(crate) mod refill;
 mod replica_write;
 mod restore;
 mod seen_clock;
@@ -63,7 +64,7 @@ pub(crate) use replica_write::{EncodeStore, Rejection, ReplicatedVersion, StoreO
 pub use siblings::Draft;
 pub(crate) use siblings::LEN_MAX as SIBLINGS_LEN_MAX;
 pub(crate) use siblings::{DraftOutcome, RECEIPTS_MAX};
-pub(crate) use stored_key::{PREFIX_LEN, StoredKey, split};
+pub(crate) use stored_key::{PREFIX_LEN, StoredKey, namespace_range, split};
 pub use stream_session::PartitionKey;
 pub(crate) use stream_session::StreamSession;
 #[cfg(fuzzing)]

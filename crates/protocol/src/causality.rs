@@ -39,6 +39,7 @@ mod injected_bugs;
 pub mod mint;
 pub mod purge;
 pub mod receipts;
+pub mod refill;
 pub mod scrub;
 pub mod settle;
 pub mod start;

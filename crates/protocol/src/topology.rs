@@ -36,6 +36,7 @@
 
 pub mod command;
 mod dedup;
+mod doubt;
 mod encode;
 mod feature;
 #[cfg(feature = "testing")]
@@ -65,6 +66,7 @@ pub use command::{
     TargetPlacement,
 };
 pub use dedup::REMEMBERED_MAX;
+pub use doubt::{Doubt, KeyRange};
 pub use encode::Unreadable;
 pub use feature::{BASELINE_PROTOCOL, Feature};
 #[cfg(feature = "testing")]

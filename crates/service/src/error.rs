@@ -249,7 +249,9 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::NotUpgraded { .. } => Code::UpgradeRequired,
         NodeError::HasReplicas | NodeError::TooFewReplicas => Code::InsufficientReplicas,
         NodeError::Replicas(error) => code_of_replicas(error.why),
-        NodeError::DamagedRecord { .. } | NodeError::DamagedLargeValue { .. } => Code::CorruptData,
+        NodeError::DamagedRecord { .. }
+        | NodeError::DoubtfulKeys { .. }
+        | NodeError::DamagedLargeValue { .. } => Code::CorruptData,
         NodeError::Engine(error) => code_of_engine(error),
         NodeError::TooManySiblings => Code::TooManySiblings,
         NodeError::RegionLagging { .. } => Code::RegionLagging,

@@ -150,7 +150,7 @@ fn main() -> ExitCode {
     let Arguments { seed, count, .. } = arguments;
     let (mut failed, mut lived) = (Vec::new(), 0);
     let (mut splits, mut merges, mut aborted) = (0, 0, 0);
-    let (mut damaged, mut healed, mut rebuilt) = (0, 0, 0);
+    let (mut damaged, mut healed, mut rebuilt, mut doubted) = (0, 0, 0, 0);
     let mut reached = [0; CoverageProbe::ALL.len()];
     for seed in seed..seed + count {
         let lived_through = catch_unwind(|| arguments.world(seed).live());
@@ -165,6 +165,7 @@ fn main() -> ExitCode {
                 lived += report.lived;
                 splits += report.splits;
                 damaged += report.files_damaged;
+                doubted += report.keys_doubted;
                 healed += report.files_healed;
                 rebuilt += report.rebuilt;
                 merges += report.merges;
@@ -184,7 +185,9 @@ fn main() -> ExitCode {
         println!("{splits} splits and {merges} merges finished, {aborted} aborted");
     }
     if arguments.damage {
-        println!("{damaged} files damaged, {healed} healed, {rebuilt} nodes rebuilt");
+        println!(
+            "{damaged} files damaged, {healed} healed, {rebuilt} nodes rebuilt, {doubted} keys doubted"
+        );
     }
     if !failed.is_empty() {
         println!("seeds that fail: {failed:?}");

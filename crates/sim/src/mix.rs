@@ -155,6 +155,8 @@ pub struct Mix {
     pub large: bool,
     /// The damage that nodes must heal, if any. See [`Mix::with_damage`].
     pub damage: Option<DamageMix>,
+    /// Whether all damage counts as too wide for a refill, so that replicas prefer a rebuild.
+    pub has_wide_damage: bool,
     /// The regions, if any. They are never drawn from the seed; see [`Mix::with_regions`].
     pub regions: Option<RegionMix>,
     /// A rare event to provoke. Only tests set it; it is never drawn from the seed.
@@ -440,6 +442,7 @@ impl Mix {
             strong: None,
             large: false,
             damage: None,
+            has_wide_damage: false,
             regions: None,
             aim: None,
             #[cfg(feature = "plant")]

@@ -8,7 +8,10 @@
 //! With regions, all counts apply to one region. Two requests can intersect only if they ran in the
 //! same region, or if one of them needed every region.
 
-use crate::history::{Op, Told};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use crate::history::{Op, OpId, Told};
 use crate::queue::Moment;
 
 /// The number of replicas of a partition in a region. With only two replicas, each level requires at least as
@@ -29,6 +32,20 @@ pub(crate) struct Promises {
     pub(crate) repair_began: Option<Moment>,
     /// When recovery and repair are complete. Every later request must succeed.
     pub(crate) well: Option<Moment>,
+    /// The last time at which the topology listed each doubtful key.
+    pub(crate) doubted: BTreeMap<u64, Moment>,
+    /// When the operator first accepted the loss of doubtful keys.
+    pub(crate) loss_accepted: Option<Moment>,
+    /// The keys that lacked an intact majority, with the times.
+    pub(crate) outages: BTreeSet<(u64, Moment)>,
+    /// The times at which some member did not serve.
+    pub(crate) absences: BTreeSet<Moment>,
+    /// The last time at which no node held a hint or an intent.
+    pub(crate) drained: Moment,
+    /// Each possible loss of a node's hints and intents: the node, and the period in which it received them.
+    pub(crate) hint_losses: Vec<(usize, RangeInclusive<Moment>)>,
+    /// The writes of siblings that needed hints for their quorum, in a run with several faults at once.
+    pub(crate) hinted: Vec<OpId>,
 }
 
 impl Op {
@@ -80,13 +97,37 @@ impl Promises {
             return write.is_before(read) && self.meets(write, copies, read);
         }
         let is_kept = write.copies() >= QUORUM || self.first_upset.is_none();
-        is_kept && self.is_repaired(write, read) && read.is_strict()
+        is_kept
+            && !self.is_given_up(write, read)
+            && self.hint_holders_lost(write) < write.copies()
+            && self.is_repaired(write, read)
+            && read.is_strict()
     }
 
     /// Whether the intent of an acknowledged ownerless write must reach a replica (rule 24). It may
-    /// be lost with all its holders, but a run loses at most one disk while intents are waiting.
+    /// be lost with all its holders.
     pub(crate) fn must_deliver(&self, write: &Op) -> bool {
-        write.copies() > 1 || !self.has_lost_disk
+        write.copies() > self.hint_holders_lost(write).max(self.has_lost_disk.into())
+    }
+
+    /// Returns the number of nodes that may have lost a hint or an intent of `write` to damage.
+    pub(crate) fn hint_holders_lost(&self, write: &Op) -> usize {
+        let ended = write.ended.unwrap_or(Moment::MAX);
+        let losses = self.hint_losses.iter();
+        let losses =
+            losses.filter(|(_, held)| *held.start() <= ended && write.began <= *held.end());
+        BTreeSet::from_iter(losses.map(|(node, _)| node)).len()
+    }
+
+    /// Whether the cluster has reported that the result of `op` for `key` may be lost.
+    fn is_doubted(&self, op: &Op, key: u64) -> bool {
+        self.doubted.get(&key).is_some_and(|&at| op.began <= at)
+    }
+
+    /// Whether `read` may miss the result of `op`. A quorum read may not until the loss is accepted.
+    fn is_given_up(&self, op: &Op, read: &Op) -> bool {
+        let is_accepted = self.loss_accepted.is_some_and(|at| Some(at) <= read.ended);
+        self.is_doubted(op, read.key) && (is_accepted || !read.is_strict())
     }
 
     /// Invariant 16: whether `read` must return the result of `earlier` or a successor (`read-3`).
@@ -99,7 +140,7 @@ impl Promises {
 
     /// Whether an acknowledged write must have survived all faults up to `now`.
     pub(crate) fn is_kept(&self, write: &Op, now: Moment) -> bool {
-        write.is_strict() || self.is_calm(write, now)
+        (write.is_strict() || self.is_calm(write, now)) && !self.is_doubted(write, write.key)
     }
 
     /// Whether `read` must reach one of the `copies` replicas that hold the result of `op`.
@@ -108,6 +149,7 @@ impl Promises {
         let is_calm = self.is_calm(op, read.ended.unwrap_or(Moment::MAX));
         let is_repaired = self.is_repaired(op, read);
         match copies >= QUORUM {
+            _ if self.is_given_up(op, read) => false,
             true if is_reached && read.is_strict() || is_repaired => true,
             _ => is_calm && (is_repaired || is_reached && copies + read.heard() > REPLICAS),
         }

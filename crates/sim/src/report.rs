@@ -41,6 +41,8 @@ pub struct Report {
     pub rotten: u64,
     /// Files that were damaged for a node to heal.
     pub files_damaged: u64,
+    /// Keys that the cluster reported as possibly lost.
+    pub keys_doubted: u64,
     /// Tables and value logs that a node has healed.
     pub files_healed: u64,
     /// Nodes that have set their store aside and were rebuilt.

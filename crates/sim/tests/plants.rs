@@ -330,14 +330,17 @@ fn bugs_under_partial_faults_are_detected() {
 fn bugs_in_healing_are_detected() {
     let cases: &[Case<_>] = &[
         (Plant::Node(Node::DamageDroppedEarly), ANY, 30, 0),
-        (Plant::Node(Node::ClockOutlivesDamage), ANY, 30, 0),
+        (Plant::Node(Node::ClockOutlivesDamage), ANY, 30, 6),
         (Plant::Node(Node::DamagedSourceOmitsKeys), ANY, 30, 0),
+        (Plant::Node(Node::GapTakenAsDeleted), ANY, 60, 0),
+        (Plant::Node(Node::ProofFromOldClock), ANY, 60, 0),
+        (Plant::Node(Node::RangeGivenUpTogether), ANY, 60, 0),
         (Plant::Node(Node::VotesAfterKnownLoss), &[46], 60, 5),
         (
             Plant::Node(Node::Topology(Topology::ReplicasGiveUpTogether)),
             ANY,
             30,
-            0,
+            1,
         ),
         (Plant::Strong(Strong::HealingDropsEntries), ANY, 30, 0),
         (Plant::Strong(Strong::DamageReachesClient), &[27], 30, 1),

@@ -144,6 +144,19 @@ impl DotSet {
         }
     }
 
+    /// Returns the dots that are not in `other`.
+    #[must_use]
+    pub fn difference(&self, other: &Self) -> Self {
+        let mut rest = self.clone();
+        rest.entries.retain_mut(|(incarnation, mine)| {
+            if let Some(theirs) = other.counters(*incarnation) {
+                *mine = mine.intersection(&theirs.complement());
+            }
+            !mine.ranges.is_empty()
+        });
+        rest
+    }
+
     /// Returns whether the set has every dot of `other`.
     #[must_use]
     pub fn contains(&self, other: &Self) -> bool {
@@ -269,6 +282,16 @@ impl Counters {
         );
     }
 
+    fn complement(&self) -> Self {
+        let firsts = (self.ranges.iter()).filter_map(|range| range.last.checked_add(1));
+        let lasts = self.ranges.iter().map(|range| range.first - 1);
+        let gaps = [1].into_iter().chain(firsts).zip(lasts.chain([u64::MAX]));
+        let gaps = gaps.filter(|(first, last)| first <= last);
+        Self {
+            ranges: gaps.map(|(first, last)| Range { first, last }).collect(),
+        }
+    }
+
     fn intersection(&self, other: &Self) -> Self {
         let mut ranges = Vec::new();
         let (mut mine, mut theirs) = (
@@ -368,6 +391,7 @@ mod tests {
             merged.merge(&y);
             prop_assert_eq!(&merged, &clock(&(&a | &b)));
             prop_assert_eq!(x.intersection(&y), clock(&(&a & &b)));
+            prop_assert_eq!(x.difference(&y), clock(&(&a - &b)));
             prop_assert_eq!(x.contains(&y), a.is_superset(&b));
             prop_assert_eq!(x == y, a == b);
             prop_assert_eq!(x.is_empty(), a.is_empty());

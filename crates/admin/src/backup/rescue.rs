@@ -61,7 +61,7 @@ pub struct Rescued {
 /// # Errors
 /// Fails if the directories are not those of one cluster, or the target cannot be written. Unless
 /// `allow_missing` is set, it also fails if a partition or a shard has no replica among the directories,
-/// a large value lacks a chunk, or the directory has lost its identity.
+/// a large value lacks a chunk, keys are doubtful, or the directory has lost its identity.
 pub fn rescue<'a>(
     directories: &'a [Options],
     url: &'a str,
@@ -92,6 +92,14 @@ async fn run(
     if is_identity_lost && !allow_missing {
         let detail = "the directory has lost the node's identity or its list of namespaces, so it \
                       may lack data; save its keys with --allow-missing";
+        return Err(ServiceError::new(Code::LastCopy, detail.to_owned()));
+    }
+    let has_doubts = cluster
+        .topology()
+        .is_some_and(|all| !all.doubts().is_empty());
+    if has_doubts && !allow_missing {
+        let detail = "damage has made some keys doubtful, so they may be missing or outdated; accept \
+                      the loss with --allow-missing";
         return Err(ServiceError::new(Code::LastCopy, detail.to_owned()));
     }
     let (ring, now) = (cluster.ring(), SystemClock.wall());
@@ -129,7 +137,7 @@ async fn run(
     }
     let given_up = source.given_up.as_ref().and_then(|all| all.lock().ok());
     let large_values_missing = given_up.map_or(0, |all| all.len());
-    if (large_values_missing > 0 || is_identity_lost) && lost == 0 {
+    if (large_values_missing > 0 || is_identity_lost || has_doubts) && lost == 0 {
         // Mark the backup as partial before it is committed.
         plan = catalog::begin_offline(&target, plan.id, ring, cut, 1).await?;
     }

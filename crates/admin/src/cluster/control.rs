@@ -15,7 +15,7 @@ use ringwood_api::json::{
     ChangeReply, PlanReply, RepairReply, SettingsBody, SettingsReply, UpgradeReply,
 };
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::{self, Command, CommandId, Refused, Request, Topology};
+use ringwood_protocol::topology::{self, Command, CommandId, Doubt, Refused, Request, Topology};
 use ringwood_service::admin::{ClusterSnapshot, ShardReports, commit, is_departing};
 use ringwood_service::internals::Backend;
 use ringwood_service::{RequestContext, Result, ServiceError};
@@ -208,8 +208,8 @@ impl<'a> ClusterControl<'a> {
         self.execute(context, &snapshot, commands).await
     }
 
-    /// Lets all stuck partitions and shards continue with their remaining data, which may lose
-    /// writes.
+    /// Lets all stuck partitions and shards, and all doubtful keys, continue with their remaining
+    /// data, which may lose writes.
     ///
     /// # Errors
     /// `UNAVAILABLE` if this node has no topology, or a node with a copy of a stuck shard does not
@@ -223,6 +223,10 @@ impl<'a> ClusterControl<'a> {
         let shards = ShardReports::collect(self.backend, &snapshot).await;
         let mut commands = shards.force_stuck()?;
         commands.push(Command::AcceptLoss { partitions });
+        for doubts in snapshot.topology.doubts().chunks(Doubt::PER_COMMAND_MAX) {
+            let doubts = doubts.to_vec();
+            commands.push(Command::AcceptDoubts { doubts });
+        }
         self.execute(context, &snapshot, commands).await
     }
 

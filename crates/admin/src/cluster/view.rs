@@ -20,7 +20,7 @@ use ringwood_service::{RequestContext, Result};
 use ringwood_types::{NodeId, PartitionId};
 
 use super::control::upgrade;
-use super::{faults, locate, progress, regions, ring, settings};
+use super::{doubts, faults, locate, progress, regions, ring, settings};
 
 /// The operations that report the state of the cluster, as this node sees it.
 ///
@@ -41,7 +41,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Summarizes the cluster, with the hint and repair figures of all healthy nodes.
-    pub async fn summary(self, _context: &RequestContext<'_>) -> Result<ClusterReply> {
+    pub async fn summary(self, context: &RequestContext<'_>) -> Result<ClusterReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
         let (reports, shipping, shards, faults, upgrade_blocked_by) = tokio::join!(
             snapshot.reports(self.backend),
@@ -63,6 +63,7 @@ impl<'a> ClusterView<'a> {
             .reduce(RepairBacklog::and)
             .unwrap_or(snapshot.backlog);
         Ok(ClusterReply {
+            doubtful_ranges: doubts::rows(&snapshot.topology, may_see_keys(context)),
             partitions_unavailable: count_unavailable(self.backend, &snapshot, &reports),
             regions: regions::rows(self.backend, &snapshot, &reports, &shipping),
             shards: shards.summary(),
@@ -124,8 +125,7 @@ impl<'a> ClusterView<'a> {
     pub async fn shards(self, context: &RequestContext<'_>) -> Result<ShardsReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
         let mut reply = ShardReports::collect(self.backend, &snapshot).await.list();
-        let principal = context.principal();
-        if principal.role() != Some(Role::Admin) || principal.scope().is_some() {
+        if !may_see_keys(context) {
             reply.shards.iter_mut().for_each(|row| row.bounds = None);
         }
         Ok(reply)
@@ -159,6 +159,11 @@ impl<'a> ClusterView<'a> {
     }
 }
 
+fn may_see_keys(context: &RequestContext<'_>) -> bool {
+    let principal = context.principal();
+    principal.role() == Some(Role::Admin) && principal.scope().is_none()
+}
+
 /// Builds the summary from a `backlog` that covers `nodes_reporting` nodes. The unavailable
 /// partitions, the shards, the faults, the blocked work, the regions and the members that block an
 /// upgrade need the nodes' reports, and are left empty.
@@ -186,6 +191,7 @@ pub(crate) fn summarize(
             .filter(|partition| topology.is_stuck(partition))
             .count(),
         partitions_unavailable: 0,
+        doubtful_ranges: doubts::rows(topology, false),
         shards: ShardsSummary::default(),
         faults: Vec::new(),
         blocked: Vec::new(),

@@ -139,6 +139,11 @@ fn render_topology(summary: &ClusterReply, page: &mut Page) {
             summary.partitions_stuck,
         ),
         (
+            "ringwood_cluster_doubtful_ranges",
+            "Key ranges in which damage may have destroyed acknowledged writes, until an operator accepts the loss.",
+            summary.doubtful_ranges.len(),
+        ),
+        (
             "ringwood_cluster_moves",
             "Partitions that are moving or waiting to move.",
             summary.moves,

@@ -31,6 +31,9 @@ pub struct ClusterReply {
     /// Partitions without a quorum of in-sync replicas on nodes that responded within 0.5 s. With
     /// regions, only the replicas that serve the responding node's region count.
     pub partitions_unavailable: usize,
+    /// The key ranges in which damage may have destroyed acknowledged writes. Reads above the level
+    /// `one` fail there until an operator accepts the loss.
+    pub doubtful_ranges: Vec<DoubtfulRange>,
     /// The faults of running nodes and of their links, the most serious first.
     pub faults: Vec<FaultRow>,
     /// The work that cannot finish, with its causes. The most urgent comes first.
@@ -257,4 +260,34 @@ pub struct StoredVersion {
     /// The reason why the replica could not be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+}
+
+/// Consecutive keys of one partition that may have lost acknowledged writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct DoubtfulRange {
+    /// The name of the namespace.
+    pub namespace: String,
+    /// The partition. Keys of other partitions are not affected, even between the same bounds.
+    pub partition: u16,
+    /// Whether the range holds chunks of large values instead of keys.
+    pub chunks: bool,
+    /// The bounds in words. Only an administrator of the whole cluster gets them, and chunks have none.
+    pub keys: Option<String>,
+}
+
+impl std::fmt::Display for DoubtfulRange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let fallback = if self.chunks {
+            "chunks of large values"
+        } else {
+            "some keys"
+        };
+        let keys = self.keys.as_deref().unwrap_or(fallback);
+        write!(
+            f,
+            "namespace {}, partition {}: {keys}",
+            self.namespace, self.partition
+        )
+    }
 }

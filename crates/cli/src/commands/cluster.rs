@@ -82,7 +82,7 @@ pub(crate) enum Cluster {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Resume partitions and shards that lost too many replicas to be rebuilt safely.
+    /// Resume the partitions, shards and damaged keys that lost too many replicas.
     ///
     /// Data that only the lost disks held is lost for good, including acknowledged writes. First
     /// start every node whose disk still exists. The command asks for confirmation on a terminal
@@ -175,9 +175,14 @@ impl Cluster {
             }
             Self::AcceptLoss { yes, wait } => {
                 let cluster = client.admin().cluster().wait()?;
-                if cluster.partitions_stuck + cluster.shards.stuck == 0 {
+                if cluster.partitions_stuck + cluster.shards.stuck + cluster.doubtful_ranges.len()
+                    == 0
+                {
                     output::error(format, &anyhow!(NOTHING_STUCK));
                     return Ok(Outcome::Precondition);
+                }
+                for range in &cluster.doubtful_ranges {
+                    output::warn(format, &format!("writes may be lost in {range}"));
                 }
                 if !yes && !confirm_loss(&cluster)? {
                     output::info(format, "nothing was changed");
@@ -188,6 +193,14 @@ impl Cluster {
                     if let Some(warning) = rows::lost_shards(&listed.shards) {
                         output::warn(format, &warning);
                     }
+                }
+                if !yes
+                    && client.admin().cluster().wait()?.doubtful_ranges != cluster.doubtful_ranges
+                {
+                    let changed = "the doubtful keys have changed meanwhile, so nothing was accepted; \
+                                   run the command again";
+                    output::error(format, &anyhow!(changed));
+                    return Ok(Outcome::Precondition);
                 }
                 change(admin.accept_loss(), wait.wait).run(client, format)?;
             }
@@ -236,6 +249,12 @@ fn confirm_loss(cluster: &ClusterReply) -> Result<bool> {
          acknowledged writes that only the lost disks held",
         rows::stuck(cluster)
     );
+    if cluster.partitions_stuck + cluster.shards.stuck == 0 {
+        lost = "damage may have destroyed acknowledged writes".to_owned();
+    }
+    if !cluster.doubtful_ranges.is_empty() {
+        lost += ". In the ranges above, keys can be missing, and older values and deleted keys can return";
+    }
     if cluster.shards.stuck > 0 {
         lost += ". Transactions across shards may be left partial, and the lost nodes must stay \
                  stopped, because they could still serve their shards";

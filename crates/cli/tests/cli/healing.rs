@@ -1,5 +1,7 @@
 //! Real processes whose files are damaged, and that heal without a command.
 
+mod second_fault;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::ops::Bound::Unbounded;
@@ -282,7 +284,7 @@ fn backup_and_export_succeed_when_they_find_the_damage() {
 
 #[test]
 #[ignore = "slow"]
-fn healing_waits_for_an_absent_node_and_is_reported_everywhere() {
+fn damage_beside_an_absent_node_heals_and_is_reported_everywhere() {
     let mut site = Site::start(false, "storage.check_interval=4s");
     let (at, absent) = (site.victim(true), site.victim(false));
     let other = 3 - at - absent;
@@ -290,12 +292,8 @@ fn healing_waits_for_an_absent_node_and_is_reported_everywhere() {
     // These writes also leave hints, which are damaged too.
     site.write(at, 1);
     site.damage_user_data(at);
-    let waiting = format!("of n{at} is damaged; the node waits");
-    wait_until("another node reports the damage", || {
-        let page = site.nodes[other].run(&["status"]).out;
-        Vec::from_iter(page.split_whitespace())
-            .join(" ")
-            .contains(&waiting)
+    wait_until("the node finds the damage", || {
+        site.nodes[at].log().contains("has found damage")
     });
     site.nodes[absent].restart();
     site.wait_until_intact(at);

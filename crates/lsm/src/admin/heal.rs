@@ -15,6 +15,7 @@
 //! - `heal-3`: a snapshot that predates a removal still fails to read those keys.
 
 mod examine;
+mod keys;
 mod remove;
 
 use std::collections::BTreeMap;
@@ -68,6 +69,10 @@ impl Store {
                 tracing::debug!(%error, "cannot examine a file; its next failed read repeats that");
             }
         }
+        self.known_damage()
+    }
+
+    pub(crate) fn known_damage(&self) -> Vec<Damage> {
         let known = lock(&self.damage.files);
         known.values().map(|(damage, _)| damage.clone()).collect()
     }

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use super::Db;
+use super::{Db, Keyspace};
 use crate::damage::{CheckProgress, Damage};
-use crate::error::{Corruption, Result};
+use crate::error::{Corruption, Error, Result};
 use crate::files::DataFile;
 use crate::util::locks::lock;
 
@@ -26,6 +26,12 @@ impl Db {
             true => self.inner.store.examine_damage(),
             false => Vec::new(),
         }
+    }
+
+    /// Returns the damage that earlier examinations have found. No I/O is done.
+    #[must_use]
+    pub fn known_damage(&self) -> Vec<Damage> {
+        self.inner.store.known_damage()
     }
 
     /// Makes [`Db::examine_damage`] examine the table or value log with this file name. A store
@@ -62,8 +68,8 @@ impl Db {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Stalled`](crate::Error::Stalled) while a compaction uses the file,
-    /// [`Error::Corruption`](crate::Error::Corruption) if the damage has spread and must be examined
+    /// [`Error::Stalled`] while a compaction uses the file,
+    /// [`Error::Corruption`] if the damage has spread and must be examined
     /// again, or an error of [`Db::flush`]. Some values of a value log may already be removed.
     pub fn remove_damage(&self, damage: &Damage) -> Result<()> {
         self.inner.store.remove_damage(damage)
@@ -73,7 +79,7 @@ impl Db {
     /// the findings. A pass starts at the position [`u64::MAX`], and ends with the result `None`.
     ///
     /// # Errors
-    /// [`Error::Io`](crate::Error::Io) if a permission or a file descriptor is missing.
+    /// [`Error::Io`] if a permission or a file descriptor is missing.
     pub fn check_next(&self, position: u64) -> Result<Option<CheckProgress>> {
         self.inner.store.check_next(position)
     }
@@ -85,5 +91,22 @@ impl Db {
     /// An error of [`Db::verify`] or [`Db::flush`].
     pub fn heal_metadata(&self) -> Result<Vec<Corruption>> {
         self.inner.store.heal_metadata()
+    }
+}
+
+impl Keyspace {
+    /// Returns the first `limit` keys from `start` to before `end` that have any intact change, even a
+    /// delete or an overwritten value. Unlike an iterator, this passes over [known damage](Db::known_damage).
+    ///
+    /// Only these keys can show an older value after [`Db::remove_damage`], so overwriting or deleting
+    /// each of them makes the removal safe. Every damaged table in the range is read in full.
+    ///
+    /// # Errors
+    /// [`Error::InvertedRange`] if `start > end`, or an error of [`Keyspace::get`].
+    pub fn surviving_keys(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<Vec<u8>>> {
+        if start > end {
+            return Err(Error::InvertedRange);
+        }
+        (self.inner.store).surviving_keys(&self.keyspace, start..end, limit)
     }
 }

@@ -99,6 +99,20 @@ fn store_with_damage_over_older_values() -> (FaultyDisk, Db, String) {
     (disk, db, path)
 }
 
+#[test]
+fn surviving_keys_include_those_below_and_above_known_damage() {
+    let (_disk, db, _) = store_with_damage_over_older_values();
+    let data = db.keyspace("data").unwrap();
+    assert!(data.surviving_keys(&key(0), &key(9), 9).is_err());
+    assert_eq!(db.examine_damage(), db.known_damage());
+    let added = [&key(1)[..], b"+"].concat();
+    data.delete(&added, Durability::Buffered).unwrap();
+    let listed = |end, limit| data.surviving_keys(&key(1), &key(end), limit).unwrap();
+    assert_eq!(listed(3, 9), [&key(1)[..], &added, &key(2)]);
+    assert_eq!(listed(3000, 3), listed(3, 9));
+    assert_eq!(listed(3000, 9999).len(), 3000);
+}
+
 /// INVARIANT heal-3
 #[test]
 fn snapshot_does_not_see_the_older_value_under_removed_damage() {

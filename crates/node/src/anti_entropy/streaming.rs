@@ -7,7 +7,8 @@
 //! time, and the session resumes after the last chunk. Client writes continue meanwhile. A joining or
 //! rebuilding replica writes the chunks straight to tables, and stores its position after each table.
 //!
-//! A restore pushes the same kind of rows to all replicas of a partition ([`Pusher`]).
+//! A restore pushes the same kind of rows to all replicas of a partition ([`Pusher`]). A damaged
+//! replica pulls only the key ranges that it cannot read ([`RefillPass`]).
 //!
 //! Replicas also exchange their status ([`Streaming::status`]), from which each one learns which
 //! tombstones it may purge ([`Streaming::purge`]).
@@ -23,6 +24,7 @@ mod fingerprints;
 mod message;
 mod push;
 mod pusher;
+mod refill;
 mod rows;
 mod source;
 mod status;
@@ -37,6 +39,7 @@ pub use fingerprints::Fingerprints;
 pub use message::{PullRequest, PullResponse, PulledChunk};
 pub use push::{PushRequest, PushResponse};
 pub use pusher::Pusher;
+pub use refill::{RefillPass, RefillRequest, RefillResponse};
 pub use rows::{PackedRows, StreamEntry};
 pub use source::BegunPull;
 pub use status::{ReplicaStatus, StatusRequest, StatusResponse};

@@ -207,6 +207,7 @@ impl Cluster {
             view_publisher: ViewPublisher::default(),
             moves: Moves::new(node),
             renewals: Default::default(),
+            refills: Default::default(),
             pacer: Pacer::new(node.identity().ring.partitions()),
             admission: Admission::default(),
             reconciler: Reconciler::default(),

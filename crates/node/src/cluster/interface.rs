@@ -12,12 +12,14 @@ use ringwood_protocol::quorum::Health;
 use ringwood_protocol::raft::{self, Change};
 use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_protocol::swim;
-use ringwood_protocol::topology::{Command, Namespace, NodeRole, Outcome, Plan, Topology, View};
+use ringwood_protocol::topology::{
+    Command, Doubt, Namespace, NodeRole, Outcome, Plan, Topology, View,
+};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::message::{JoinRequest, JoinResponse, ProposeRequest, ProposeResponse, VersionReport};
 use crate::anti_entropy::scrub::ScrubOutcome;
-use crate::anti_entropy::streaming::{StatusRequest, StatusResponse};
+use crate::anti_entropy::streaming::{RefillPass, StatusRequest, StatusResponse};
 use crate::eventual::handoff::{HintDelivery, HintDeliveryResponse};
 use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
 
@@ -142,6 +144,8 @@ pub enum Input {
     },
     /// The result of an [`Effect::Scrub`].
     Scrubbed(Result<ScrubOutcome, Failure>),
+    /// The result of an [`Effect::Refill`]: the doubts that the topology must record.
+    Refilled(Vec<Doubt>),
     /// The result of an [`Effect::Purge`]. Pass the default value if the purge failed.
     Purged(PurgeProgress),
     /// The result of an [`Effect::CleanUp`].
@@ -235,6 +239,8 @@ pub enum Effect {
         /// The hint queue.
         queue: HintQueue,
     },
+    /// Copy the damaged key ranges of this node from other replicas. Answered by [`Input::Refilled`].
+    Refill(Box<RefillPass>),
     /// Scrub one span of a partition, starting with [`Scrub::begin`](crate::Scrub::begin). Answered
     /// by [`Input::Scrubbed`]. Only one scrub runs at a time.
     Scrub {

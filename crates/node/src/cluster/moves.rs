@@ -9,6 +9,7 @@
 
 mod next_step;
 mod pacer;
+mod refills;
 mod renewal;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,7 @@ use crate::anti_entropy::streaming::ReplicaStatus;
 use crate::node::Node;
 
 pub(super) use pacer::Pacer;
+pub(super) use refills::Refills;
 pub(super) use renewal::Renewals;
 
 use next_step::{NextStep, Planner, Statuses};

@@ -92,6 +92,7 @@ pub fn run_effect(host: &mut impl Host, effect: Effect) {
         } => host.spawn(task::request_status(to, number, request)),
         Effect::RequestVersion { to, number } => host.spawn(task::request_version(to, number)),
         Effect::PlanRebalance(topology) => host.spawn(task::plan_rebalance(topology)),
+        Effect::Refill(pass) => host.spawn_transfer(task::refill(pass)),
         Effect::CleanUp { partition } => host.spawn(task::clean_up(partition)),
         Effect::Purge {
             partition,

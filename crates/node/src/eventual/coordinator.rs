@@ -11,6 +11,7 @@
 //! client's reply.
 
 mod batch;
+mod doubts;
 mod intent_task;
 mod key;
 mod read;

@@ -7,7 +7,7 @@
 //!
 //! | Keyspace | Preparation |
 //! |---|---|
-//! | User keys and chunks | The replicas get new incarnations and are rebuilt (`partitions`) |
+//! | User keys and chunks | The ranges are copied from other replicas, or the replicas are rebuilt (`partitions`) |
 //! | The state and the logs of shards | The copies move to fresh slots |
 //! | Hints and the queues for other regions | They are dropped and flagged for repair |
 //! | Key indexes | They are dropped, also after damage in user keys, and built again |
@@ -21,7 +21,7 @@ mod partitions;
 mod rebuild;
 mod record;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -32,10 +32,9 @@ use ringwood_lsm::{CorruptionKind, Error};
 use ringwood_protocol::topology::Feature;
 use ringwood_strong::format::STATE_KEYSPACE;
 use ringwood_strong::log::{DamagedSlots, LOG_KEYSPACE};
-use ringwood_types::PartitionId;
 
 use self::check::Check;
-use self::partitions::Round;
+use self::partitions::{Plan, Round};
 pub use self::rebuild::{Witnesses, rebuild_obstacle};
 use self::record::Record;
 use crate::node::healing_state::{DamageReport, HealingStage};
@@ -78,7 +77,7 @@ struct Case {
     /// `None` once the file is gone.
     damage: Option<Damage>,
     stage: HealingStage,
-    partitions: BTreeSet<PartitionId>,
+    partitions: Plan,
     slots: Option<DamagedSlots>,
     /// The monotonic times of the finding and of the last change of `stage`.
     found_at: Duration,
@@ -151,6 +150,7 @@ impl Healer {
         for (name, case) in &mut self.cases {
             if case.damage.as_ref() != known.get(name) {
                 (case.damage, case.slots) = (known.get(name).cloned(), None);
+                case.partitions.restart();
             }
         }
         for (name, damage) in known {
@@ -163,7 +163,7 @@ impl Healer {
             self.cases.entry(name).or_insert(Case {
                 damage: Some(damage),
                 stage: HealingStage::Waiting,
-                partitions: BTreeSet::new(),
+                partitions: Plan::default(),
                 slots: None,
                 found_at: now,
                 advanced_at: now,
@@ -185,7 +185,9 @@ impl Healer {
             }
             if !matches!(removed, Some(Ok(()))) {
                 // Further damage may need other partitions, and those wait for the end of this grant.
-                if !matches!(removed, Some(Err(Error::Corruption(_)))) {
+                if case.stage == HealingStage::Rewriting
+                    && !matches!(removed, Some(Err(Error::Corruption(_))))
+                {
                     round.keep(&case.partitions);
                 }
                 case.damage = Some(damage);
@@ -193,7 +195,7 @@ impl Healer {
             }
             case.slots = None;
         }
-        let left = partitions::rebuilding(&self.node, &case.partitions);
+        let left = partitions::rebuilding(&self.node, &case.partitions.rebuilt);
         case.stage = HealingStage::Copying { left };
         left > 0
     }
@@ -209,10 +211,7 @@ impl Healer {
             }
             _ if damage.keys.is_empty() => HealingStage::Rewriting,
             (HINTS | regions::KEYSPACE | key_index::KEYSPACE, _) => HealingStage::Rewriting,
-            (DATA, _) => {
-                case.partitions = partitions::affected(node, damage);
-                round.ask(node, &case.partitions)
-            }
+            (DATA, _) => round.ask(node, damage, &mut case.partitions),
             (STATE_KEYSPACE | LOG_KEYSPACE, Some(store)) => {
                 match store.copies_in(case.slots.get_or_insert_with(|| store.slots_of(damage))) {
                     0 => HealingStage::Rewriting,
@@ -245,7 +244,7 @@ impl Healer {
         let (shared, mut may_lose_intents) = (&self.node.shared, false);
         match (&*damage.keyspace, shared.store.region_hints.queues()) {
             _ if damage.keys.is_empty() => {}
-            (DATA, _) => partitions::reset_clocks(&self.node, &case.partitions)?,
+            (DATA, _) => partitions::reset_clocks(&self.node, &case.partitions.rebuilt)?,
             (HINTS, _) => may_lose_intents = shared.hints.give_up(&damage.keys)?,
             (regions::KEYSPACE, Some(queues)) => queues.give_up(&damage.keys)?,
             _ => {}

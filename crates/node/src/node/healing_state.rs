@@ -1,15 +1,19 @@
 //! The state that the [`Healer`](crate::Healer) shares with the control plane, the lanes and the
 //! reports for operators.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ringwood_env::UnixMillis;
+use ringwood_protocol::topology::KeyRange;
 use ringwood_strong::log::Store;
-use ringwood_types::{Epoch, PartitionId};
+use ringwood_types::{DotSet, Epoch, PartitionId};
 use ringwood_wire::encoded_variants;
+
+use crate::storage::refill::RefillScope;
 
 /// The damage on a node's disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,18 +63,56 @@ encoded_variants!(HealingStage {
 /// The steps by which damaged replicas get new incarnations. See `healing::partitions`.
 #[derive(Debug)]
 pub(crate) enum Renewal {
-    /// The healer lists the partitions of each damaged file.
-    Wanted(Vec<BTreeSet<PartitionId>>),
+    /// The healer lists sets of partitions, each of which must be renewed together.
+    Wanted(Vec<(Remedy, BTreeSet<PartitionId>)>),
     /// The control plane has quarantined these replicas, each after the given epoch.
-    Proposed(BTreeMap<PartitionId, Epoch>),
-    /// These replicas are quarantined, and their incarnations are new. The healer may drop rows.
-    Granted(BTreeSet<PartitionId>),
+    Proposed(Remedy, BTreeMap<PartitionId, Epoch>),
+    /// These replicas are quarantined, and their incarnations are new. The healer may reduce their clocks.
+    Granted(Remedy, BTreeSet<PartitionId>),
+}
+
+/// The purpose of a new incarnation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Remedy {
+    /// The replica drops its damaged rows and its clocks, and is not read until it is rebuilt.
+    Rebuild,
+    /// The replica stays in sync, and retracts the dots that a refill cannot recover.
+    Retract,
+}
+
+/// The refill of one partition's keys in one damaged file. The healer plans it, and a
+/// [`RefillPass`](crate::RefillPass) carries it out.
+#[derive(Debug)]
+pub(crate) struct Refill {
+    progress: Mutex<RefillProgress>,
+    claims: Mutex<DotSet>,
+    /// Whether the last pass had to leave a range unfinished.
+    pub(crate) is_waiting: AtomicBool,
+    /// Whether all ranges are durably overwritten.
+    pub(crate) is_done: AtomicBool,
+}
+
+#[derive(Debug)]
+pub(crate) struct RefillProgress {
+    /// The ranges that remain.
+    pub(crate) ranges: VecDeque<KeyRange>,
+    pub(crate) scope: RefillScope,
+    /// The dots whose versions the damage may hide.
+    pub(crate) dots: DotSet,
+    /// The monotonic time of the plan.
+    pub(crate) began: Duration,
+    /// Whether a scan has taken the readable versions out of `dots`.
+    pub(crate) has_scanned: bool,
+    /// The doubts that the topology has listed for these ranges, even if they have been accepted since.
+    pub(crate) doubted: Vec<KeyRange>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct HealingState {
     pub(crate) report: ArcSwap<DamageReport>,
     renewal: Mutex<Renewal>,
+    /// The unfinished refills.
+    pub(crate) refills: ArcSwap<Vec<Arc<Refill>>>,
     /// Whether a replica has dropped damaged rows since the node started.
     pub(crate) has_dropped_rows: AtomicBool,
     has_store_aside: AtomicBool,
@@ -120,6 +162,27 @@ impl Default for Renewal {
     }
 }
 
+impl Refill {
+    pub(crate) fn new(progress: RefillProgress) -> Self {
+        Self {
+            progress: Mutex::new(progress),
+            claims: Mutex::default(),
+            is_waiting: AtomicBool::new(false),
+            is_done: AtomicBool::new(false),
+        }
+    }
+
+    /// Locks the progress. Only the running pass may do so, because it waits for the disk meanwhile.
+    pub(crate) fn progress(&self) -> MutexGuard<'_, RefillProgress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks the dots that the healer must retract before the refill can continue.
+    pub(crate) fn claims(&self) -> MutexGuard<'_, DotSet> {
+        self.claims.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl HealingState {
     /// Locks the renewal. The holder must not write to the disk, because the control plane waits.
     pub(crate) fn renewal(&self) -> MutexGuard<'_, Renewal> {
@@ -154,7 +217,7 @@ impl super::Node {
 
     /// Returns the time in which the [`Healer`](crate::Healer) checks all data once, or zero for never.
     #[must_use]
-    pub fn check_interval(&self) -> std::time::Duration {
+    pub fn check_interval(&self) -> Duration {
         self.shared.check_interval
     }
 }

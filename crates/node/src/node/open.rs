@@ -132,6 +132,7 @@ impl Node {
                 intents: IntentState::default(),
                 healing: Default::default(),
                 check_interval: config.check_interval,
+                refill_len_max: config.refill_len_max,
                 arrivals: Arrivals::default(),
                 store: PartitionStore::new(
                     db,

@@ -12,10 +12,11 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, TryLockError};
 
 use bytes::Bytes;
-use ringwood_lsm::{Batch, Durability, Iter};
+use ringwood_lsm::{Batch, Damage, Durability, Iter};
 use ringwood_types::{Dot, DotSet, Object, PartitionId, RecordHead};
 
 use super::partition_store::PartitionStore;
+use super::refill::damaged_ranges;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 
@@ -39,6 +40,14 @@ impl PartitionStore {
         // Skip the scan on a joining or rebuilding replica: it receives nearly all of the missing
         // clock entries from its sources.
         if unreconciled.is_empty() || !replica.is_in_sync {
+            return Ok(());
+        }
+        // The scan would fail. The status is still true, and its incarnations are settled after the refill.
+        let is_affected = |damage: &Damage| {
+            (namespaces.iter())
+                .any(|one| damaged_ranges(damage, one.id(), partition).next().is_some())
+        };
+        if self.known_damage().iter().any(is_affected) {
             return Ok(());
         }
         let _alone = match self.reconciling.try_lock() {

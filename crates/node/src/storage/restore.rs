@@ -1,8 +1,8 @@
 //! Restores versions that this replica has lost, silently or in a damaged file.
 //!
 //! Normal replication skips a version whose dot is in the seen-clock, so it cannot repair a version
-//! that was seen and then lost. This module is the only path that writes such a version again
-//! (`docs/internals/causality.md`, rule 23). After damage it resets the seen-clock instead (rule 12).
+//! that was seen and then lost. This module writes such a version again
+//! (`docs/internals/causality.md`, rule 23), or takes its dot out of the seen-clock (rules 12 and 27).
 //!
 //! # Invariants
 //! - `mend-1` (10): a version is not restored if the replica has purged anything since the scrub
@@ -10,11 +10,12 @@
 
 use bytes::Bytes;
 use ringwood_lsm::{Batch, Durability, ReadTier};
-use ringwood_types::Epoch;
-use ringwood_types::{Object, PartitionId, Record};
+use ringwood_types::{DotSet, Epoch, Object, PartitionId, Record};
 
 use super::export::PartitionStatus;
+use super::garbage_forecast::Lifetime;
 use super::partition_store::PartitionStore;
+use super::seen_clock::KnownClocks;
 use super::stored_key::StoredKey;
 use super::stream_session::PartitionKey;
 use crate::error::NodeError;
@@ -31,9 +32,26 @@ impl PartitionStore {
 
     /// Makes a quarantined replica forget which dots it has seen. Durable after the next sync.
     pub(crate) fn reset_clocks(&self, partition: PartitionId) -> ringwood_lsm::Result<()> {
+        self.change_clocks(partition, &KnownClocks::after_damage)
+    }
+
+    /// Makes a quarantined replica forget that it has seen `dots`. Durable after the next sync.
+    pub(crate) fn retract_dots(
+        &self,
+        partition: PartitionId,
+        dots: &DotSet,
+    ) -> ringwood_lsm::Result<()> {
+        self.change_clocks(partition, &|known| known.retracted(dots))
+    }
+
+    fn change_clocks(
+        &self,
+        partition: PartitionId,
+        change: &dyn Fn(&KnownClocks) -> KnownClocks,
+    ) -> ringwood_lsm::Result<()> {
         let (mut guard, mut batch) = (self.allocator.lock(&[partition]), Batch::new());
         let seen = guard.seen(partition);
-        let known = seen.known().after_damage();
+        let known = change(seen.known());
         known.write(&self.system, partition, &mut batch)?;
         seen.set_known(known);
         let ticket = guard.submit(&self.db, &mut batch, Durability::Buffered)?;
@@ -81,12 +99,8 @@ impl PartitionStore {
         let Some(latest) = mended.latest() else {
             return Ok(false);
         };
-        let record = match namespace.policy().conflicts.keeps_siblings() {
-            true => mended.to_vec(),
-            false => Record::of(latest),
-        };
         let mut batch = Batch::new();
-        self.put_record(&mut batch, &key, &[&record], mended.deadline())?;
+        self.put_versions(&mut batch, namespace, (partition, &key), &mended)?;
         guard.observe_stored(latest.version.time, self.db.now());
         let ticket = guard.submit(&self.db, &mut batch, Durability::Buffered)?;
         let seen = guard.seen(partition);
@@ -94,5 +108,23 @@ impl PartitionStore {
         drop(guard);
         self.db.wait_for(ticket)?;
         Ok(true)
+    }
+
+    /// Adds the change that makes `versions` the contents of a key, in the format of its namespace.
+    pub(super) fn put_versions(
+        &self,
+        batch: &mut Batch,
+        namespace: &Namespace,
+        (partition, key): (PartitionId, &StoredKey),
+        versions: &Object,
+    ) -> Result<(), NodeError> {
+        let is_lww = !namespace.policy().conflicts.keeps_siblings();
+        let Some(latest) = versions.latest().filter(|_| is_lww) else {
+            return self.put_object(key, versions, batch);
+        };
+        let record = Record::of(latest);
+        let len = key.as_ref().len() + record.len();
+        self.forecast(partition, len, Lifetime::of_object(versions));
+        Ok(self.put_record(batch, key, &[&record], versions.deadline())?)
     }
 }

@@ -409,6 +409,21 @@ impl KnownClocks {
         reset
     }
 
+    /// Stops claiming `dots`, although some of their versions may still be stored (rule 27).
+    pub(super) fn retracted(&self, dots: &DotSet) -> Self {
+        let mut retracted = self.expecting(dots);
+        retracted.clocks.retract(dots);
+        retracted
+    }
+
+    /// Returns the dots that are seen, may be stored, or are being written.
+    pub(super) fn all_dots(&self) -> DotSet {
+        let mut all = DotSet::from_iter(self.arriving.iter().copied());
+        all.merge(self.clocks.seen());
+        all.merge(&self.maybe_stored);
+        all
+    }
+
     /// Starts a stream session whose first page came with the clocks in `first`.
     pub(super) fn begin_stream(&self, first: &Session) -> Self {
         let mut beginning = self.clone();

@@ -296,7 +296,7 @@ impl PartitionStore {
         }
     }
 
-    fn put_object(
+    pub(super) fn put_object(
         &self,
         key: &StoredKey,
         object: &Object,

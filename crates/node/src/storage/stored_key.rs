@@ -17,7 +17,7 @@ use crate::namespace::owner_id;
 pub(crate) const PREFIX_LEN: usize = 6;
 
 /// Returns the range of engine keys that belong to a namespace.
-pub(super) fn namespace_range(namespace: NamespaceId) -> Range<[u8; 4]> {
+pub(crate) fn namespace_range(namespace: NamespaceId) -> Range<[u8; 4]> {
     let next = namespace.get() + 1; // never overflows: ids end at NamespaceId::MAX
     namespace.get().to_be_bytes()..next.to_be_bytes()
 }

@@ -46,7 +46,7 @@ use ringwood_env::{Clock, UnixMillis};
 use ringwood_lsm::{Batch, CLOCK_LEAD_TOLERANCE, Db, Durability, Keyspace, Ticket};
 use ringwood_protocol::topology::RetiredIncarnation;
 use ringwood_types::{
-    Dot, Epoch, Hlc, HybridClock, Incarnation, PartitionCount, PartitionId, Version,
+    Dot, DotSet, Epoch, Hlc, HybridClock, Incarnation, PartitionCount, PartitionId, Version,
 };
 
 use super::clock_skew::PeerTime;
@@ -102,6 +102,8 @@ struct PartitionState {
     last: u64,
     /// The last local dot that the log contained at start-up.
     logged: Dot,
+    /// The counter mark at start-up.
+    resumed_at: u64,
     mark: HighWaterMark,
     max_timestamps: MaxTimestamps,
     /// Also holds the incarnation under which this node assigns dots.
@@ -220,6 +222,7 @@ impl VersionAllocator {
                         false => mark,
                     },
                     logged,
+                    resumed_at: mark,
                     mark: HighWaterMark::at(mark),
                     max_timestamps: MaxTimestamps::at(time_mark),
                     seen,
@@ -257,6 +260,16 @@ impl VersionAllocator {
     pub(crate) fn last_logged_dot(&self, partition: PartitionId) -> Dot {
         let state = self.states[partition.index()].lock();
         state.unwrap_or_else(PoisonError::into_inner).logged
+    }
+
+    /// Returns the local dots of a partition that this start has skipped. No other node has a version of them.
+    pub(super) fn skipped_dots(&self, partition: PartitionId) -> DotSet {
+        let state = self.states[partition.index()].lock();
+        let state = state.unwrap_or_else(PoisonError::into_inner);
+        let mut skipped = DotSet::new();
+        let first = state.logged.counter.saturating_add(1);
+        skipped.add_range(state.logged.incarnation, first, state.resumed_at);
+        skipped
     }
 
     /// Starts to use the dot journal. The store must have a node format that includes it.

@@ -282,6 +282,9 @@ impl World {
                 is_current.then(|| Response::Version(cluster.version_report()))
             }
             Request::Pull(pull) => Some(Response::Pull(node?.streaming().pull(&pull))),
+            Request::Refill(request) => {
+                Some(Response::Refill(node?.streaming().serve_refill(&request)))
+            }
             Request::Scrub(request) => Some(Response::Scrub(node?.scrub().respond(&request))),
             Request::Hints(hints) => {
                 let node = node?;

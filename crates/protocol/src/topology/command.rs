@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
+use super::doubt::Doubt;
 use super::group::{Generation, Group, GroupId, GroupMember, Survivor};
 use super::home::Home;
 use super::model::Settings;
@@ -183,6 +184,25 @@ pub enum Command {
         start: u64,
         /// The partitions.
         partitions: Vec<PartitionId>,
+    },
+    /// Gives a node's replicas new incarnations, so that they can retract dots (rule 27). They stay in sync.
+    ReissueReplicas {
+        /// The node.
+        node: NodeId,
+        /// The current boot id.
+        start: u64,
+        /// The partitions.
+        partitions: Vec<PartitionId>,
+    },
+    /// Records that damage may have destroyed acknowledged writes to some keys (rule 27).
+    AddDoubts {
+        /// The ranges of those keys.
+        doubts: Vec<Doubt>,
+    },
+    /// Lets doubtful keys be read again, with the versions that remain.
+    AcceptDoubts {
+        /// The ranges, exactly as the topology lists them.
+        doubts: Vec<Doubt>,
     },
     /// Marks a rebuilding replica as in sync (rule 11).
     Rebuilt {

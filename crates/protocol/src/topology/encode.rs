@@ -16,7 +16,8 @@
 //! protocol 7. It adds the commands for tokens, and appends `tokens` to a snapshot. Format 7 begins
 //! with protocol 8. It adds the commands for regions, and appends `regions | homes`. Format 11 begins
 //! with protocol 13. It adds the commands for splits, and appends `leaders | tables`. Format 12 begins
-//! with protocol 14, and adds merges to the commands and the tables. Each command and
+//! with protocol 14, and adds merges to the commands and the tables. Format 14 begins with protocol 16.
+//! It adds the commands for refills, and appends `doubts`. Each command and
 //! snapshot is written in the lowest format that can hold it, so that earlier releases can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
@@ -63,6 +64,7 @@ const FORMAT_WITH_TOKENS: u8 = 6;
 const FORMAT_WITH_REGIONS: u8 = 7;
 const FORMAT_WITH_SPLITS: u8 = 11;
 const FORMAT_WITH_MERGES: u8 = 12;
+const FORMAT_WITH_DOUBTS: u8 = 14;
 const NEWEST_FORMAT: u8 = Release::NEWEST.metadata_format;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
@@ -123,6 +125,9 @@ impl Command {
             | Self::RemoveShard { .. }
             | Self::PlaceGroup { .. } => FORMAT_WITH_SPLITS,
             Self::BeginMerge { .. } | Self::ReadyToMerge { .. } => FORMAT_WITH_MERGES,
+            Self::ReissueReplicas { .. } | Self::AddDoubts { .. } | Self::AcceptDoubts { .. } => {
+                FORMAT_WITH_DOUBTS
+            }
             Self::RaiseProtocol { version } => Release::of(*version).metadata_format,
             Self::Stage { .. } | Self::DropUnchangedNamespace { .. } => {
                 Release::of(Feature::StagedRestores.protocol()).metadata_format
@@ -191,6 +196,9 @@ impl Topology {
         }
         if format >= FORMAT_WITH_SPLITS {
             self.write_splits(&mut to);
+        }
+        if format >= FORMAT_WITH_DOUBTS {
+            self.doubts.write(&mut to);
         }
         to.into_vec()
     }
@@ -269,6 +277,7 @@ impl Topology {
                 FORMAT_WITH_TOKENS.. => read_tokens(from)?,
                 _ => Tokens::default(),
             }),
+            doubts: Vec::new(),
             planted: Planted::default(),
         };
         match format {
@@ -280,6 +289,9 @@ impl Topology {
         }
         if format >= FORMAT_WITH_SPLITS {
             topology.read_splits(from)?;
+        }
+        if format >= FORMAT_WITH_DOUBTS {
+            topology.doubts = Encoded::read(from)?;
         }
         Some(topology)
     }
@@ -345,6 +357,9 @@ encoded_variants!(Command {
     10 => UncleanStart { node, previous, start },
     11 => NewIncarnation { node, start, partitions },
     120 => RenewReplicas { node, start, partitions },
+    121 => ReissueReplicas { node, start, partitions },
+    122 => AddDoubts { doubts },
+    123 => AcceptDoubts { doubts },
     12 => Rebuilt { partition, incarnation, compared, fence },
     13 => AcceptLoss { partitions },
     14 => ApplyPlan { based_on, wanted },
@@ -609,11 +624,11 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[14, 0]), Err(Unreadable::Format(14)));
+        assert_eq!(Request::from_bytes(&[15, 0]), Err(Unreadable::Format(15)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
-            Topology::from_snapshot(&[14]).err(),
-            Some(Unreadable::Format(14))
+            Topology::from_snapshot(&[15]).err(),
+            Some(Unreadable::Format(15))
         );
         assert_eq!(Request::from_bytes(&[1; 3]), Err(Unreadable::Malformed));
     }

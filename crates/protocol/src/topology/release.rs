@@ -19,7 +19,7 @@ const RELEASES: &[Release] = &[
     Release::new("0.15.0", 13, 11, 10),
     Release::new("0.16.0", 14, 12, 11),
     Release::new("0.17.0", 15, 13, 12),
-    Release::new("0.18.0", 16, 13, 13),
+    Release::new("0.18.0", 16, 14, 13),
 ];
 
 const _: () = assert!(Release::NEWEST.protocol == Versions::OURS.newest());

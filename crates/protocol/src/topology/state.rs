@@ -13,6 +13,7 @@ use ringwood_wire::Versions;
 
 use super::command::{Applied, Attestation, Command, NewNode, Outcome, Refused, Request};
 use super::dedup::DedupTable;
+use super::doubt::Doubt;
 use super::group::Groups;
 use super::injected_bugs::{Plant, Planted};
 use super::model::{
@@ -24,6 +25,7 @@ use crate::region::RegionId;
 
 mod auto_rebalance;
 mod check;
+mod doubts;
 mod filling;
 mod force_new_cluster;
 mod founding;
@@ -43,6 +45,8 @@ mod splits;
 mod staging;
 mod survivors;
 mod tokens;
+
+use restarts::Kept;
 
 pub use check::Violation;
 pub use namespaces::DEFAULT_NAMESPACE;
@@ -95,6 +99,7 @@ pub struct Topology {
     pub(super) groups: Arc<Groups>,
     /// Shared with the request path until a token changes.
     pub(super) tokens: Arc<Tokens>,
+    pub(super) doubts: Vec<Doubt>,
     pub(super) dedup: DedupTable,
     pub(super) planted: Planted,
 }
@@ -157,6 +162,7 @@ impl Topology {
             auto_rebalance: AutoRebalance::Idle,
             groups: Arc::default(),
             tokens: Arc::default(),
+            doubts: Vec::new(),
             dedup: DedupTable::default(),
             planted: Planted::default(),
         };
@@ -235,6 +241,13 @@ impl Topology {
                 start,
                 partitions,
             } => self.renew_replicas(*node, *start, partitions),
+            Command::ReissueReplicas {
+                node,
+                start,
+                partitions,
+            } => self.reissue_replicas(*node, *start, partitions, Kept::All),
+            Command::AddDoubts { doubts } => self.add_doubts(doubts),
+            Command::AcceptDoubts { doubts } => self.accept_doubts(doubts),
             Command::NewIncarnation {
                 node,
                 start,

@@ -11,6 +11,7 @@ use core::mem::size_of;
 
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId, Ring, Routing};
 
+use super::doubt::Doubt;
 use super::feature::Feature;
 use super::group::{GroupMember, GroupView, Groups};
 use super::model::{self, NodeRole, NodeState, Partition, RetiredIncarnation, RetirementStage};
@@ -70,6 +71,7 @@ pub struct View {
     /// A sparse map, because few partitions have retired incarnations at any time.
     gone: BTreeMap<PartitionId, Vec<RetiredIncarnation>>,
     groups: Arc<Groups>,
+    doubts: Vec<Doubt>,
 }
 
 impl View {
@@ -108,6 +110,7 @@ impl View {
                 .map(|(id, partition)| (id, partition.gone.clone()))
                 .collect(),
             groups: Arc::clone(&topology.groups),
+            doubts: topology.doubts.clone(),
         }
     }
 
@@ -247,6 +250,13 @@ impl View {
     #[must_use]
     pub fn nodes(&self) -> &[ViewNode] {
         &self.nodes
+    }
+
+    /// Returns [`Topology::doubts`].
+    #[must_use]
+    #[inline]
+    pub fn doubts(&self) -> &[Doubt] {
+        &self.doubts
     }
 
     /// Returns the regions.

@@ -5,6 +5,7 @@
 
 pub mod cluster;
 mod commands;
+mod doubts;
 mod features;
 mod groups;
 mod histories;

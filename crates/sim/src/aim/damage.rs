@@ -19,7 +19,11 @@ pub(super) fn aimed_at(bug: Plant, seed: u64) -> Option<Mix> {
             sloppy: false,
             ..Mix::draw(seed)
         };
-        Some(mix.with_damage_of(extent))
+        mix.with_damage_of(extent)
+    };
+    let rebuilding = |extent| Mix {
+        has_wide_damage: true,
+        ..eventual(extent)
     };
     let strong = |extent| {
         let (mix, strong) = quiet_run(seed);
@@ -39,11 +43,23 @@ pub(super) fn aimed_at(bug: Plant, seed: u64) -> Option<Mix> {
     };
     match bug {
         Plant::Node(Node::DamageDroppedEarly | Node::ClockOutlivesDamage) => {
-            eventual(DamageMix::Minority)
+            Some(rebuilding(DamageMix::Minority))
         }
         Plant::Node(
             Node::DamagedSourceOmitsKeys | Node::Topology(Topology::ReplicasGiveUpTogether),
-        ) => eventual(DamageMix::Majority),
+        ) => Some(rebuilding(DamageMix::Majority)),
+        Plant::Node(Node::GapTakenAsDeleted) => Some(eventual(DamageMix::Majority)),
+        // With many keys, a write is still the latest one when its table is damaged.
+        Plant::Node(Node::RangeGivenUpTogether) => Some(Mix {
+            keys: 32,
+            ..eventual(DamageMix::Majority)
+        }),
+        Plant::Node(Node::ProofFromOldClock) => Some(Mix {
+            keys: 64,
+            drop: 0.15,
+            cut_every: 4 * SECOND,
+            ..eventual(DamageMix::SecondFault { is_alone: false }).without_faults()
+        }),
         Plant::Node(Node::VotesAfterKnownLoss) => strong(DamageMix::ErasedLog),
         Plant::Strong(Strong::DamageReachesClient | Strong::HealingDropsEntries) => {
             strong(DamageMix::Alone)

@@ -22,6 +22,10 @@ pub(crate) struct Injected {
     pub(crate) cannot_open: bool,
     /// The identity under which the node had acknowledged the frame that was erased from its log.
     pub(crate) erased_under: Option<GroupMember>,
+    /// Whether the disk was emptied as a second fault.
+    pub(crate) was_wiped: bool,
+    /// Whether a file of hints and intents may be damaged.
+    pub(crate) has_hit_hints: bool,
     flips: Vec<(String, usize)>,
     bad_sectors: Vec<BadSector>,
 }
@@ -38,8 +42,11 @@ impl Injected {
 
 impl Member {
     /// Configures small blocks, value logs and a frequent check, so that little data has many kinds of damage.
-    pub(crate) fn prepare_for_damage(&mut self, random: &SeededRandom) {
+    pub(crate) fn prepare_for_damage(&mut self, random: &SeededRandom, is_wide: bool) {
         self.heals = true;
+        if is_wide {
+            self.config.refill_len_max = 0;
+        }
         self.config.check_interval = Duration::from_secs(4 + random.below(8));
         self.config.engine.cache_len_max = random.chance(0.7).then_some(0);
         self.config.data.block_len = 1024;
@@ -69,6 +76,7 @@ impl Member {
             used_len(bytes) > 0 && (is_any_file || !bytes.windows(6).any(|one| one == b"system"))
         });
         let (bytes, path) = (!files.is_empty()).then(|| random.pick(&files))?;
+        self.injected.has_hit_hints |= bytes.windows(5).any(|one| one == b"hints");
         // The rows come first in a table, and only their loss needs other nodes.
         let offset = random.index(1 + random.index(used_len(bytes)));
         (self.injected.remains, self.may_fail) = (true, true);

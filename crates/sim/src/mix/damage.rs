@@ -16,6 +16,19 @@ pub enum DamageMix {
     /// Several nodes have damaged tables at once, so requests may fail. The remaining damage is undone
     /// at the end of the faults.
     Majority,
+    /// While one node has damage, another one is damaged too or loses its disk. Only damage that may keep
+    /// a node from starting is undone at the end.
+    SecondFault {
+        /// Whether the run has no other faults, so that every key with an intact majority must be served.
+        is_alone: bool,
+    },
+}
+
+impl DamageMix {
+    /// Whether several nodes can lose data at once.
+    pub(crate) const fn spreads(self) -> bool {
+        matches!(self, Self::Majority | Self::SecondFault { .. })
+    }
 }
 
 impl Mix {
@@ -28,15 +41,25 @@ impl Mix {
         let extent = match self.seed % 4 {
             0 if !brings_faults => DamageMix::Alone,
             1 => DamageMix::Majority,
+            3 if !(self.large || self.backups || self.strong.is_some()) => DamageMix::SecondFault {
+                is_alone: !brings_faults && self.seed % 8 == 3,
+            },
             _ => DamageMix::Minority,
         };
-        self.with_damage_of(extent)
+        Self {
+            has_wide_damage: self.seed % 5 == 2
+                && extent != DamageMix::SecondFault { is_alone: true },
+            ..self.with_damage_of(extent)
+        }
     }
 
     /// Like [`Self::with_damage`], with a given extent.
     #[must_use]
     pub fn with_damage_of(mut self, extent: DamageMix) -> Self {
-        if extent == DamageMix::Alone {
+        if matches!(
+            extent,
+            DamageMix::Alone | DamageMix::SecondFault { is_alone: true }
+        ) {
             self = Self {
                 batches: self.batches,
                 streams: self.streams,

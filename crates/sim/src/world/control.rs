@@ -253,6 +253,10 @@ impl ControlPlane {
                 let response = Response::Pull(node.streaming().compress(pulled));
                 self.reply(sim, at, call_id, response);
             }
+            Request::Refill(request) => {
+                let response = node.streaming().serve_refill(&request);
+                self.reply(sim, at, call_id, Response::Refill(response));
+            }
             Request::Scrub(request) => {
                 let response = node.scrub().respond(&request);
                 self.reply(sim, at, call_id, Response::Scrub(response));
@@ -301,7 +305,12 @@ impl ControlPlane {
         };
         let Some(node) = sim.node(at) else { return };
         let is_scrub = matches!(answer, Some(Response::Scrub(_)));
-        let Some(input) = self.advance(sim, at, resume(answer)) else {
+        let is_refill = matches!(answer, Some(Response::Refill(_)));
+        let input = self.advance(sim, at, resume(answer));
+        if is_refill {
+            check_contents(sim, at);
+        }
+        let Some(input) = input else {
             return;
         };
         if let (Some(pull), Input::ChunkPulled { result, .. }) = (pull, &input) {

@@ -36,6 +36,10 @@ impl Store {
         }
         drop(job_state);
         if let Some(damage) = found {
+            if !damage.keys.is_empty() {
+                // A cached block would let the application rely on a change that the removal loses.
+                self.tables.forget(number);
+            }
             lock(&self.damage.files).insert(number, (damage, self.options.clock.monotonic()));
         } else if lock(&self.damage.files).remove(&number).is_some() {
             // An operator may have put back an intact copy.

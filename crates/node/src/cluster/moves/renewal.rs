@@ -10,7 +10,7 @@ use ringwood_types::{Epoch, NodeId, PartitionId};
 use super::PROPOSAL_INTERVAL;
 use crate::cluster::context::Context;
 use crate::cluster::outbox::StatusPurpose;
-use crate::node::healing_state::Renewal;
+use crate::node::healing_state::{Remedy, Renewal};
 
 /// Without a grant in this time, the replicas accept writes again for as long.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -53,34 +53,35 @@ impl Renewals {
                 }
             }
             let has_answered = |node| self.answered.contains_key(&node);
-            let is_ready = |file: &&BTreeSet<_>| {
-                file.iter()
-                    .all(|&id| may_renew(cx, topology, id, has_answered))
-            };
-            let ready = files.iter().filter(is_ready).flatten();
-            let epochs =
-                BTreeMap::from_iter(ready.map(|&id| (id, shared.store.set_quarantined(id, true))));
-            if !epochs.is_empty() {
-                (*renewal, self.give_up_at) = (Renewal::Proposed(epochs), now.after(PATIENCE));
+            let mut ready = Vec::from_iter(files);
+            ready.retain(|(remedy, file)| {
+                (file.iter()).all(|&id| may_renew(cx, topology, (*remedy, id), has_answered))
+            });
+            if let Some(&&(remedy, _)) = ready.first() {
+                let ready = ready.iter().filter(|file| file.0 == remedy);
+                let quarantine = |&id: &PartitionId| (id, shared.store.set_quarantined(id, true));
+                let epochs = ready.flat_map(|file| &file.1).map(quarantine).collect();
+                *renewal = Renewal::Proposed(remedy, epochs);
+                self.give_up_at = now.after(PATIENCE);
             }
         }
-        let Renewal::Proposed(epochs) = &*renewal else {
+        let Renewal::Proposed(remedy, ref epochs) = *renewal else {
             return;
         };
         let old = epochs
             .iter()
-            .filter(|&(&id, &after)| !is_renewed(cx, topology, id, after));
+            .filter(|&(&id, &after)| !is_renewed(cx, topology, (remedy, id), after));
         let partitions = Vec::from_iter(old.map(|(&id, _)| id));
         if partitions.is_empty() {
             if epochs.keys().all(|&id| is_applied(cx, topology, id)) {
-                *renewal = Renewal::Granted(epochs.keys().copied().collect());
+                *renewal = Renewal::Granted(remedy, epochs.keys().copied().collect());
             }
         } else if self.give_up_at <= now
             || !partitions
                 .iter()
-                .all(|&id| may_renew(cx, topology, id, |_| true))
+                .all(|&id| may_renew(cx, topology, (remedy, id), |_| true))
         {
-            // A late commit is harmless: the replica is then rebuilt without having dropped a row.
+            // A late commit is harmless: the replica has dropped no row and no dot.
             for &id in epochs.keys() {
                 shared.store.set_quarantined(id, false);
             }
@@ -88,14 +89,19 @@ impl Renewals {
         } else if self.next_proposal <= now {
             self.next_proposal = now.after(PROPOSAL_INTERVAL);
             let node = cx.me;
-            cx.outbox.propose(
-                now,
-                Command::RenewReplicas {
+            let command = match remedy {
+                Remedy::Rebuild => Command::RenewReplicas {
                     node,
                     start,
                     partitions,
                 },
-            );
+                Remedy::Retract => Command::ReissueReplicas {
+                    node,
+                    start,
+                    partitions,
+                },
+            };
+            cx.outbox.propose(now, command);
         }
     }
 }
@@ -103,17 +109,22 @@ impl Renewals {
 pub(super) fn is_quarantined(cx: &Context, id: PartitionId) -> bool {
     match &*cx.node.shared.healing.renewal() {
         Renewal::Wanted(_) => false,
-        Renewal::Proposed(epochs) => epochs.contains_key(&id),
-        Renewal::Granted(partitions) => partitions.contains(&id),
+        Renewal::Proposed(_, epochs) => epochs.contains_key(&id),
+        Renewal::Granted(_, partitions) => partitions.contains(&id),
     }
 }
 
-/// Returns the other replicas of those damaged partitions that seem ready for a renewal.
-fn sources(cx: &Context, topology: &Topology, files: &[BTreeSet<PartitionId>]) -> BTreeSet<NodeId> {
+/// Returns the other replicas of those damaged partitions that seem ready for a rebuild.
+fn sources(
+    cx: &Context,
+    topology: &Topology,
+    files: &[(Remedy, BTreeSet<PartitionId>)],
+) -> BTreeSet<NodeId> {
     let ready = files
         .iter()
-        .flatten()
-        .filter(|&&id| may_renew(cx, topology, id, |_| true));
+        .filter(|file| file.0 == Remedy::Rebuild)
+        .flat_map(|file| &file.1)
+        .filter(|&&id| may_renew(cx, topology, (Remedy::Rebuild, id), |_| true));
     let replicas = ready
         .filter_map(|&id| topology.partition(id))
         .flat_map(|at| at.members());
@@ -126,21 +137,28 @@ fn sources(cx: &Context, topology: &Topology, files: &[BTreeSet<PartitionId>]) -
 fn may_renew(
     cx: &Context,
     topology: &Topology,
-    id: PartitionId,
+    (remedy, id): (Remedy, PartitionId),
     is_running: impl Fn(NodeId) -> bool,
 ) -> bool {
     let is_healthy = |node| !cx.health.is_unhealthy(node) && is_running(node);
     let partition = topology.partition(id);
-    partition.is_some_and(|at| topology.check_dispensable(at, cx.me, is_healthy).is_ok())
+    remedy == Remedy::Retract
+        || partition.is_some_and(|at| topology.check_dispensable(at, cx.me, is_healthy).is_ok())
 }
 
 /// INVARIANT renewal-1: returns whether this node has no replica from the epoch `after` or before.
-fn is_renewed(cx: &Context, topology: &Topology, id: PartitionId, after: Epoch) -> bool {
-    let mut replicas = topology
-        .partition(id)
-        .into_iter()
-        .flat_map(|at| at.members());
-    topology.epoch() >= after && replicas.all(|one| one.node != cx.me || one.since > after)
+fn is_renewed(
+    cx: &Context,
+    topology: &Topology,
+    (remedy, id): (Remedy, PartitionId),
+    after: Epoch,
+) -> bool {
+    let partition = &topology.partitions()[id.index()];
+    // The new incarnation may come from a late commit for the other remedy.
+    let suits_remedy = remedy == Remedy::Retract || !partition.is_in_sync(cx.me);
+    suits_remedy
+        && topology.epoch() >= after
+        && (partition.members()).all(|one| one.node != cx.me || one.since > after)
 }
 
 /// Returns whether the data path has durably applied the present state of the partition.

@@ -13,7 +13,10 @@ use ringwood_protocol::topology::{Plan, Topology};
 use ringwood_types::{NodeId, PartitionId};
 
 use crate::anti_entropy::scrub::{ScrubRequest, ScrubResponse, ScrubStep};
-use crate::anti_entropy::streaming::{PullRequest, PullResponse, StatusRequest, StatusResponse};
+use crate::anti_entropy::streaming::{
+    PullRequest, PullResponse, RefillPass, RefillRequest, RefillResponse, StatusRequest,
+    StatusResponse,
+};
 use crate::cluster::interface::Input;
 use crate::cluster::message::{
     JoinRequest, JoinResponse, ProposeRequest, ProposeResponse, VersionReport, VersionRequest,
@@ -75,6 +78,8 @@ pub enum Request {
     Hints(HintDelivery),
     /// Asks for one comparison of a scrub.
     Scrub(ScrubRequest),
+    /// Asks for one page of a damaged key range.
+    Refill(RefillRequest),
 }
 
 /// The response to a [`Request`].
@@ -88,6 +93,7 @@ pub enum Response {
     Pull(PullResponse),
     Hints(HintDeliveryResponse),
     Scrub(ScrubResponse),
+    Refill(RefillResponse),
 }
 
 /// Builds a [`Step::Call`] whose continuation receives the response in the type of its `$kind`.
@@ -229,6 +235,19 @@ fn continue_scrub(step: Result<ScrubStep, Failure>) -> Step {
             continue_scrub(session.on_response(cx.node, cx.node.now(), response))
         }),
         None => Step::Done(Input::Scrubbed(Err(Failure::Unreachable))),
+    })
+}
+
+/// Runs a pass over the damaged key ranges of this node, one request at a time.
+pub(super) fn refill(mut pass: Box<RefillPass>) -> Step {
+    work(Some(Input::Refilled(Vec::new())), move |cx| {
+        let Some((source, request)) = pass.advance(cx.node) else {
+            return Step::Done(Input::Refilled(pass.into_doubts()));
+        };
+        call!(source, Refill(request), |response| {
+            pass.on_response(source, response);
+            refill(pass)
+        })
     })
 }
 

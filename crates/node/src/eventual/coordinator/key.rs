@@ -22,7 +22,9 @@ use ringwood_protocol::topology::Feature;
 use ringwood_types::{Hlc, NamespaceId, NodeId, Object, PartitionId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Coordinator, Effect, KeyLocation, QuorumRead, QuorumWrite, RequestKind, Tag, Writes};
+use super::{
+    Coordinator, Effect, KeyLocation, QuorumRead, QuorumWrite, RequestKind, Tag, Writes, doubts,
+};
 use crate::error::NodeError;
 use crate::eventual::replica::PeerReply;
 use crate::namespace::Namespace;
@@ -271,6 +273,12 @@ impl Context {
         (self.consistency.sloppy).unwrap_or(self.namespace.policy().sloppy)
     }
 
+    fn check_doubts(&self, read: &QuorumRead) -> Result<(), NodeError> {
+        doubts::check(&self.node, &self.namespace, self.consistency.read, |keys| {
+            keys.partition == self.partition && keys.contains(read.key())
+        })
+    }
+
     fn read(&self, targets: ReplicaTargets, key: Bytes, now: Time) -> Box<QuorumRead> {
         let level = self.consistency.read;
         // Monotonic reads cost nothing when the replicas agree. A client that reads from one
@@ -465,7 +473,8 @@ impl Coordinator for KeyCoordinator {
                     Effect::Reply(read::Outcome::Read { state, .. }) if next.is_some() => {
                         let next_write = next.take().expect("checked by the guard");
                         let known = state.object().cloned().unwrap_or_default();
-                        if let Err(error) = next_write.change.check_known(&cx.namespace, &known) {
+                        let checked = next_write.change.check_known(&cx.namespace, &known);
+                        if let Err(error) = cx.check_doubts(read).and(checked) {
                             return Some(Effect::Reply(Err(error)));
                         }
                         if let Some(ownerless) = cx.bypass_senior(&next_write, &known, *now) {

@@ -14,7 +14,7 @@ use ringwood_protocol::topology::Feature;
 use ringwood_types::{CausalHistory, ContextToken, NamespaceId, Object, PartitionId, Routing};
 
 use super::scan::{CoverageGap, QuorumScan, RangeOutcome, RangeQuery};
-use super::{Coordinator, Effect, Tag};
+use super::{Coordinator, Effect, Tag, doubts};
 use crate::cursor::Position;
 use crate::error::{NodeError, Outcome, QuorumError, QuorumFailure};
 use crate::eventual::replica::{PeerReply, ReplicaRecord};
@@ -118,13 +118,14 @@ impl PreparedScan {
             now: store.majority.for_reads(self.now),
             deadline,
         };
-        let scan = QuorumScan::new(page, partitions.into_iter().map(targets), now)
+        let scan = QuorumScan::new(page, partitions.iter().copied().map(targets), now)
             .with_skips_max(node.shared.limits.page_skips_max);
         ScanCoordinator {
             has_context: self.only.is_none() && namespace.policy().conflicts.has_sets(),
             node,
             namespace,
             range,
+            partitions,
             scan,
         }
     }
@@ -137,6 +138,8 @@ pub struct ScanCoordinator {
     namespace: Arc<Namespace>,
     /// Hash of the scan's bounds and direction.
     range: u64,
+    /// The partitions of the range, in ascending order.
+    partitions: Vec<PartitionId>,
     scan: QuorumScan,
     /// Whether the page gets a causal context for removing set elements.
     has_context: bool,
@@ -148,6 +151,7 @@ impl ScanCoordinator {
             RangeOutcome::Page { keys, up_to } => (keys, up_to),
             RangeOutcome::Refused(gap) => return Err(self.error(gap)),
         };
+        self.check_doubts(up_to.as_deref())?;
         let shared = &self.node.shared;
         shared.counters.entries_listed.add(keys.len() as u64);
         let context = self.context(&keys)?;
@@ -163,6 +167,20 @@ impl ScanCoordinator {
             cursor: at.map(|at| at.encode(&shared.identity.secret)),
             context,
         }))
+    }
+
+    /// Fails if the page, which ends with the key `last` or with its range, reaches doubtful keys.
+    fn check_doubts(&self, last: Option<&[u8]>) -> Result<(), NodeError> {
+        let page = self.scan.page();
+        doubts::check(&self.node, &self.namespace, page.level, |keys| {
+            let is_reached = match last {
+                Some(last) if page.reverse => keys.overlaps(last, None),
+                last => last.is_none_or(|last| *keys.start <= *last),
+            };
+            is_reached
+                && keys.overlaps(&page.lower, page.upper.as_deref())
+                && self.partitions.binary_search(&keys.partition).is_ok()
+        })
     }
 
     /// Returns the causal context of the page, if the namespace stores sets.

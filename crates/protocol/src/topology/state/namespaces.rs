@@ -87,6 +87,7 @@ impl Topology {
         let dropped = self.namespaces.remove(&id);
         dropped.ok_or(Refused::UnknownNamespace { id })?;
         self.drop_groups(id);
+        self.doubts.retain(|doubt| doubt.owner != id);
         self.revoke_orphaned_tokens();
         if self.planted.has(Plant::NamespaceIdReused) {
             self.next_namespace = Some(id);

@@ -94,6 +94,9 @@ impl Command {
             | Self::ForceGroup { .. } => Some(Feature::StrongNamespaces),
             Self::DropUnchangedNamespace { .. } => Some(Feature::ProtectedNamespaces),
             Self::RenewReplicas { .. } => Some(Feature::SelfHealing),
+            Self::ReissueReplicas { .. } | Self::AddDoubts { .. } | Self::AcceptDoubts { .. } => {
+                Some(Feature::Refills)
+            }
             Self::Stage { .. } => Some(Feature::StagedRestores),
             Self::CreateToken { .. } | Self::RevokeToken { .. } => Some(Feature::Tokens),
             Self::BeginSplit { .. }

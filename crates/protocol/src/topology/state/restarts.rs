@@ -17,6 +17,8 @@ use crate::region::RegionId;
 /// The data that survived on a disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kept {
+    /// All data survived, or its reads fail until it has been refilled.
+    All,
     /// All writes acknowledged as durable survived, but the tail of the log may be lost.
     Prefix,
     /// The disk has an older state, partial data or none.
@@ -48,21 +50,11 @@ impl Topology {
         start: u64,
         partitions: Option<&[PartitionId]>,
     ) -> Change {
-        let node = self.member(id)?;
-        if node.state == NodeState::Removing {
-            return Err(Refused::NodeDeparting { node: id });
-        }
         if let Some(partitions) = partitions {
-            if node.start != start {
-                return Err(Refused::AnotherStart);
-            }
-            for &partition in partitions {
-                self.find_partition(partition)?;
-            }
-            partitions
-                .iter()
-                .for_each(|&one| self.reissue(one, id, Kept::Less));
-            return Ok(Changed::Something);
+            return self.reissue_replicas(id, start, partitions, Kept::Less);
+        }
+        if self.member(id)?.state == NodeState::Removing {
+            return Err(Refused::NodeDeparting { node: id });
         }
         let changed = self.register(id, start);
         for partition in self.partition_ids() {
@@ -73,6 +65,27 @@ impl Topology {
             node.guest = guest;
         }
         Ok(changed)
+    }
+
+    /// Gives some replicas of a running node new incarnations.
+    pub(super) fn reissue_replicas(
+        &mut self,
+        id: NodeId,
+        start: u64,
+        partitions: &[PartitionId],
+        kept: Kept,
+    ) -> Change {
+        self.registered(id, start, start)?;
+        for &partition in partitions {
+            self.find_partition(partition)?;
+        }
+        for &partition in partitions {
+            // A joining replica would drop the dots of its old incarnation, although it may be read.
+            if kept != Kept::All || self.partitions[partition.index()].replica(id).is_some() {
+                self.reissue(partition, id, kept);
+            }
+        }
+        Ok(Changed::Something)
     }
 
     pub(super) fn renew_replicas(
@@ -98,15 +111,7 @@ impl Topology {
         node: NodeId,
         is_available: impl Fn(NodeId) -> bool,
     ) -> Result<(), Refused> {
-        // A joining replica that is still streaming is not read, so it has nothing to give up.
-        let stage = partition.transition.as_ref().map(|moves| moves.stage);
-        let is_streaming = matches!(stage, Some(Stage::Join | Stage::Streamed))
-            && partition.joiner().is_some_and(|joiner| joiner.node == node);
-        let is_in_sync = !is_streaming
-            && partition
-                .members()
-                .any(|one| one.node == node && !one.rebuilding);
-        if !is_in_sync || self.planted.has(Plant::ReplicasGiveUpTogether) {
+        if !partition.is_in_sync(node) || self.planted.has(Plant::ReplicasGiveUpTogether) {
             return Ok(());
         }
         let others = || partition.members().filter(|one| one.node != node);
@@ -209,7 +214,7 @@ impl Topology {
         (replica.incarnation, replica.since) = (next, since);
         match kept {
             Kept::Prefix => partition.reopen(old, next, since),
-            Kept::Less => partition.retire(old, None, since),
+            Kept::All | Kept::Less => partition.retire(old, None, since),
         }
     }
 
@@ -327,6 +332,15 @@ impl Topology {
 }
 
 impl Partition {
+    /// Returns whether `node` has a replica that is neither rebuilding nor still receiving its first copy.
+    #[must_use]
+    pub fn is_in_sync(&self, node: NodeId) -> bool {
+        let stage = self.transition.as_ref().map(|moves| moves.stage);
+        let is_streaming = matches!(stage, Some(Stage::Join | Stage::Streamed))
+            && self.joiner().is_some_and(|joiner| joiner.node == node);
+        !is_streaming && (self.members()).any(|one| one.node == node && !one.rebuilding)
+    }
+
     /// Returns the replica, possibly the joining one, that satisfies `wanted`.
     pub(super) fn member_mut(&mut self, wanted: impl Fn(&Replica) -> bool) -> Option<&mut Replica> {
         let joiner = self

@@ -7,7 +7,7 @@ use ringwood_env::{Clock, SystemClock};
 use ringwood_node::anti_entropy::PushRequest;
 use ringwood_node::{
     ClusterInput as Input, ClusterMessage, HintDelivery, JoinRequest, Node, ProposeRequest,
-    PullRequest, ReportRequest, ScrubRequest, ShardsRequest, StatusRequest,
+    PullRequest, RefillRequest, ReportRequest, ScrubRequest, ShardsRequest, StatusRequest,
 };
 use ringwood_protocol::scheduling::Work;
 use ringwood_protocol::topology::Feature;
@@ -71,6 +71,12 @@ impl MemberRpcHandler {
                 let node = self.node.clone();
                 let response = self.run_slice(move || node.scrub().respond(&request)).await;
                 Some(response?.to_vec())
+            }
+            Kind::RefillRequest => {
+                let request = RefillRequest::decode(&payload).ok()?;
+                let node = self.node.clone();
+                let response = spawn_blocking(move || node.streaming().serve_refill(&request));
+                Some(response.await.ok()?.to_vec())
             }
             Kind::HandOver => {
                 let hints = HintDelivery::decode(&payload).ok()?;
@@ -227,6 +233,7 @@ impl RpcHandler for MemberRpcHandler {
             | Kind::Pull
             | Kind::PushRequest
             | Kind::ScrubRequest
+            | Kind::RefillRequest
             | Kind::UploadProbe
             | Kind::HandOver
             | Kind::ShippingRequest

@@ -103,6 +103,7 @@ impl TaskDriver {
             Request::Version(one) => peers.call(to, &one, until).await.map(Response::Version),
             Request::Pull(one) => peers.call(to, &*one, until).await.map(Response::Pull),
             Request::Hints(one) => peers.call(to, &one, until).await.map(Response::Hints),
+            Request::Refill(one) => peers.call(to, &one, until).await.map(Response::Refill),
             Request::Scrub(one) => peers.call(to, &one, until).await.map(Response::Scrub),
         };
         response.ok()

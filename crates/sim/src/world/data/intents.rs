@@ -14,7 +14,6 @@ use super::DataPlane;
 use super::minting::{Minting, batch_item, note_deadline};
 use crate::history::{Op, OpId};
 use crate::member::CallId;
-use crate::mix::DamageMix;
 use crate::queue::{MILLI, Moment};
 use crate::strong::Broken;
 use crate::world::Event;
@@ -88,10 +87,6 @@ impl DataPlane {
     ///
     /// Reads would rarely show the loss, because clients overwrite the key.
     pub(crate) fn check_intents_delivered(&self, sim: &Sim) -> Result<(), Broken> {
-        if sim.mix.damage == Some(DamageMix::Majority) {
-            // The damage may have destroyed an intent on all its holders.
-            return Ok(());
-        }
         let minted: BTreeSet<_> = sim.history.dots.values().collect();
         let is_promised = |op: &&Op| op.terms.ownerless && sim.promises.must_deliver(op);
         for ((key, last, _), ids) in &self.intents.writes {

@@ -121,8 +121,13 @@ impl Eventual {
         } else {
             shown.insert(id);
         }
-        // Damage on several nodes can destroy the origin's copy together with its hints.
-        if sim.mix.damage == Some(DamageMix::Majority) && counts_hints(&reply) {
+        // Damage on several nodes can destroy the origin's copy together with its hints. The write
+        // counts as strict again at the end of the faults, if no hint was lost in its time.
+        if sim.mix.damage.is_some_and(DamageMix::spreads)
+            && counts_hints(&reply)
+            && !sim.history.op(id).terms.sloppy
+        {
+            sim.promises.hinted.push(id);
             sim.history.terms_mut(id).sloppy = true;
         }
         let client = self.waiting.iter().position(|one| *one == Some(id));

@@ -1,4 +1,7 @@
-//! Damages disks, and runs each node's healer as the server does. No operator helps.
+//! Damages disks, and runs each node's healer as the server does. An operator only accepts the loss of
+//! doubtful keys.
+
+mod keys;
 
 use ringwood_node::{Witnesses, rebuild_obstacle};
 use ringwood_protocol::topology::NodeState;
@@ -27,6 +30,7 @@ pub(in crate::world) fn tick(sim: &mut Sim, control: &mut ControlPlane) {
             rebuild_if_confirmed(sim, control, at);
         }
     }
+    keys::follow_doubts(sim, control);
     let at = sim.random.index(sim.nodes.len());
     if !sim.healing
         && let Some(node) = sim.node(at)
@@ -35,15 +39,35 @@ pub(in crate::world) fn tick(sim: &mut Sim, control: &mut ControlPlane) {
         sim.nodes[at].unless_faulty(node.engine().flush());
         sim.nodes[at].work();
         if !pauses && sim.random.chance(0.4) {
-            strike(sim, at);
+            match sim.mix.damage {
+                Some(DamageMix::SecondFault { .. }) => strike_twice(sim, control, at),
+                _ => strike(sim, at),
+            }
         }
+    }
+    if sim.mix.damage.is_some_and(DamageMix::spreads) && !sim.healing {
+        observe(sim);
     }
     sim.schedule(TICK, Event::Heal);
 }
 
 /// Ends the damage of a run that the nodes need not heal, and checks the clients of one without other faults.
 pub(super) fn end(sim: &mut Sim) {
+    for id in std::mem::take(&mut sim.promises.hinted) {
+        sim.history.terms_mut(id).sloppy = sim.promises.hint_holders_lost(sim.history.op(id)) > 0;
+    }
     match sim.mix.damage {
+        Some(DamageMix::SecondFault { is_alone: true }) => keys::check_served(sim),
+        Some(DamageMix::SecondFault { is_alone: false }) => {
+            // Damaged hints can keep a node from starting. Beside another fault, that needs an operator.
+            let stopped = sim
+                .nodes
+                .iter_mut()
+                .filter(|one| !one.is_up() || one.injected.cannot_open);
+            stopped
+                .filter(|one| one.injected.has_hit_hints)
+                .for_each(Member::undo_damage);
+        }
         Some(DamageMix::Majority) => sim.nodes.iter_mut().for_each(Member::undo_damage),
         Some(DamageMix::Alone) => {
             // The first requests may precede their namespaces.
@@ -67,11 +91,59 @@ pub(super) fn end(sim: &mut Sim) {
     }
 }
 
+/// Records the facts that can excuse a failed request or a lost hint.
+fn observe(sim: &mut Sim) {
+    for at in 0..sim.nodes.len() {
+        let injected = &mut sim.nodes[at].injected;
+        if injected.has_hit_hints {
+            // The node gives up a range of hints when it heals, which may include later ones.
+            injected.has_hit_hints = injected.remains;
+            let held = sim.promises.drained..=sim.now;
+            sim.promises.hint_losses.push((at, held));
+        }
+    }
+    let members = sim.nodes.iter().filter(|one| !one.is_spare);
+    let backlog = |one: &Member| {
+        let node = one.serving()?;
+        Some(node.hints().backlog().count + node.intents().backlog().count)
+    };
+    match members.map(backlog).sum::<Option<u64>>() {
+        Some(0) => sim.promises.drained = sim.now,
+        Some(_) => {}
+        None => _ = sim.promises.absences.insert(sim.now),
+    }
+    if sim.mix.damage == Some(DamageMix::SecondFault { is_alone: true }) {
+        keys::note_outages(sim);
+    }
+}
+
+/// Damages a node of a healthy cluster, and may empty another disk before that damage is found. While
+/// only one node has a fault, this damages a second one.
+fn strike_twice(sim: &mut Sim, control: &mut ControlPlane, at: usize) {
+    let other = sim.random.index(sim.nodes.len());
+    let wipes = other != at && can_lose(sim, other) && sim.random.chance(0.4);
+    let is_rebuilding = sim.nodes.topology().is_none_or(|topology| {
+        let mut replicas = topology.partitions().iter().flat_map(|one| &one.replicas);
+        replicas.any(|one| one.rebuilding)
+    });
+    let is_faulty = |one: &&Member| one.injected.remains || one.newcomer.is_some();
+    if sim.nodes.iter().filter(is_faulty).count() + usize::from(is_rebuilding) < 2 {
+        strike(sim, at);
+    }
+    if wipes {
+        sim.report.wiped += 1;
+        sim.lose_disk();
+        control.wipe_and_join(sim, other);
+        sim.nodes[other].injected.was_wiped = true;
+    }
+}
+
 fn strike(sim: &mut Sim, at: usize) {
     let is_minority = sim.mix.damage == Some(DamageMix::Minority);
     let spreads = sim.mix.damage == Some(DamageMix::Majority)
         && sim.nodes.iter().any(|one| one.injected.remains);
-    if !spreads && !can_lose(sim, at) {
+    let is_second = matches!(sim.mix.damage, Some(DamageMix::SecondFault { .. }));
+    if !spreads && !is_second && !can_lose(sim, at) {
         return;
     }
     let identity = sim

@@ -62,7 +62,7 @@ impl Nodes {
                 member.separate_small_values();
             }
             if mix.damage.is_some() {
-                member.prepare_for_damage(random);
+                member.prepare_for_damage(random, mix.has_wide_damage);
             }
             if mix.cold_data {
                 member.prepare_for_cold_data(random);

@@ -28,6 +28,9 @@ impl Context {
         outcome: read::Outcome<KeyState>,
         obstacle: Option<OwnerlessFailure>,
     ) -> Result<Reply, NodeError> {
+        if obstacle.is_none() {
+            self.check_doubts(read)?;
+        }
         match outcome {
             read::Outcome::Read { state, answered } => {
                 let answered = self.acks(answered, read.replicas());

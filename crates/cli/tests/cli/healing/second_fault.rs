@@ -1,0 +1,157 @@
+//! Damage in an eventual namespace that meets a second fault.
+
+use std::fs;
+
+use ringwood_testkit::http;
+use serde_json::json;
+
+use super::{OWN_RECORDS_LEN_MAX, Site, files, len_of, spoil};
+use crate::cluster::{get_when_available, start_nodes, wait_until};
+use crate::support::must;
+
+impl Site {
+    /// Starts three nodes with two partitions. Only a read finds damage.
+    fn with_eventual_keys() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let nodes = start_nodes(
+            directory.path(),
+            "2",
+            &["--set", "storage.check_interval=0"],
+        );
+        let mut site = Self {
+            nodes,
+            values: Default::default(),
+            directory,
+        };
+        site.wait_until_healthy();
+        site.write_keys(0, "all");
+        site
+    }
+
+    /// Writes 200 values that do not compress, and deletes every tenth.
+    fn write_keys(&mut self, round: u64, level: &str) {
+        let random = ringwood_env::SeededRandom::new(round);
+        let mut items = String::new();
+        for number in 0..200 {
+            let key = format!("k{number:03}");
+            let value = String::from_iter((0..32).map(|_| random.below(u64::MAX).to_string()));
+            items += &if number % 10 == round {
+                self.values.remove(&key);
+                json!({"op": "delete", "key": key})
+            } else {
+                self.values.insert(key.clone(), value.clone());
+                json!({"op": "put", "key": key, "value": value, "encoding": "utf8"})
+            }
+            .to_string();
+            items.push('\n');
+        }
+        let arguments = ["--consistency", level, "batch"];
+        self.nodes[1]
+            .run_with(&arguments, items.as_bytes())
+            .assert_ok();
+    }
+
+    /// Stops a node, and damages the block at this percentage of its table.
+    fn stop_and_damage(&mut self, at: usize, percent: u64) {
+        must(&self.nodes[at], "compact");
+        self.nodes[at].kill();
+        let mut tables = files(&self.data(at), ".sst");
+        tables.retain(|path| len_of(path) > OWN_RECORDS_LEN_MAX);
+        assert!(!tables.is_empty());
+        for table in tables {
+            spoil(&table, len_of(&table) * percent / 100);
+        }
+    }
+
+    fn stop_and_wipe(&mut self, at: usize) {
+        self.nodes[at].kill();
+        fs::remove_dir_all(self.data(at)).unwrap();
+    }
+
+    /// Reads all keys, and returns those that are refused as doubtful. All others must be right.
+    fn doubtful_keys(&self) -> Vec<String> {
+        let is_refused = |key: &String| {
+            let path = format!("/v1/namespaces/default/raw/{key}");
+            let (status, body) = http::send("GET", &self.nodes[2].url, &path, b"").unwrap();
+            let body = String::from_utf8(body).unwrap();
+            match status {
+                200 => assert_eq!(self.values.get(key), Some(&body), "{key}"),
+                404 => assert_eq!(self.values.get(key), None, "{key}"),
+                _ => assert!(body.contains("accept-loss"), "{key}: {body}"),
+            }
+            status >= 500
+        };
+        let keys = (0..200).map(|number| format!("k{number:03}"));
+        keys.filter(is_refused).collect()
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn rebuild_finishes_although_a_source_has_hidden_damage() {
+    let mut site = Site::with_eventual_keys();
+    site.stop_and_damage(0, 25);
+    site.stop_and_wipe(1);
+    site.nodes[0].restart();
+    site.nodes[1].restart();
+    site.wait_until_healthy();
+    assert_eq!(site.doubtful_keys(), [""; 0]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn different_blocks_of_two_replicas_heal_and_no_deleted_key_returns() {
+    let mut site = Site::with_eventual_keys();
+    site.write_keys(1, "all");
+    site.stop_and_damage(0, 10);
+    site.stop_and_damage(1, 30);
+    site.nodes[0].restart();
+    site.nodes[1].restart();
+    site.wait_until_intact(0);
+    site.wait_until_intact(1);
+    assert_eq!(site.doubtful_keys(), [""; 0]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn only_the_keys_that_lost_their_last_copy_wait_for_accept_loss() {
+    let mut site = Site::with_eventual_keys();
+    // The second round reaches only n0 and n1, and its hints are lost with n1.
+    site.nodes[2].kill();
+    site.write_keys(1, "quorum");
+    site.stop_and_damage(0, 25);
+    site.stop_and_wipe(1);
+    site.nodes[0].begin_restart();
+    site.nodes[2].restart();
+    // While n1 may return with its data, n0 gives nothing up.
+    wait_until("another node reports the damage", || {
+        let _ = http::call(
+            "POST",
+            &site.nodes[0].url,
+            "/v1/cluster/nodes/self/verify",
+            "",
+        );
+        let page = site.nodes[2].run(&["status"]).out;
+        let page = Vec::from_iter(page.split_whitespace()).join(" ");
+        page.contains("of n0 is damaged; the node waits")
+    });
+    site.nodes[1].restart();
+    site.wait_until_healthy();
+
+    let doubtful = site.doubtful_keys();
+    assert!((1..30).contains(&doubtful.len()), "{doubtful:?}");
+    let node = &site.nodes[2];
+    let scan = ["scan", &doubtful[0]];
+    node.run(&scan).assert_stderr("accept-loss");
+    must(node, &format!("--consistency one {}", scan.join(" ")));
+    must(node, "scan k00");
+    node.run(&["status"]).assert_stdout("accept-loss");
+    (node.run(&["cluster", "accept-loss"])).assert_stderr(&doubtful[0]);
+
+    must(node, "cluster accept-loss --yes");
+    wait_until("the keys are served again", || node.run(&scan).code == 0);
+    assert_eq!(
+        get_when_available(node, "/v1/cluster")["doubtful_ranges"],
+        json!([])
+    );
+}

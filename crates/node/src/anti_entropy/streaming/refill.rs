@@ -1,0 +1,132 @@
+//! Refills: a replica copies its unreadable key ranges from the others, and serves its other keys
+//! meanwhile (`docs/internals/causality.md`, rule 27).
+//!
+//! The healer plans one [`Refill`] for each partition of a damaged file. The control plane runs
+//! [`RefillPass`]es over them, and the healer removes the file once all are done. A pass reads each range
+//! in pages. `source` reads a page on another replica, and `page` decides whether the responses suffice.
+//! A range that has to wait delays no other range.
+
+mod page;
+mod source;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+
+use ringwood_lsm::Damage;
+use ringwood_protocol::topology::{Doubt, KeyRange, Topology};
+use ringwood_types::{NodeId, PartitionId};
+
+use super::Streaming;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::node::Node;
+use crate::node::healing_state::{Refill, RefillProgress};
+use crate::storage::refill::{RefillScope, damaged_ranges};
+
+use page::Page;
+pub use source::{RefillRequest, RefillResponse};
+
+/// One attempt at every unfinished range on a node.
+#[derive(Debug)]
+pub struct RefillPass {
+    topology: Topology,
+    /// The peers that are not asked, because they are unhealthy or have not responded in this pass.
+    silent: Vec<NodeId>,
+    /// The refills to visit, the current one last.
+    refills: Vec<Arc<Refill>>,
+    /// The number of ranges of the current refill that have to wait.
+    postponed: usize,
+    page: Option<Page>,
+    doubts: Vec<Doubt>,
+}
+
+impl Streaming<'_> {
+    /// Returns the key ranges of existing namespaces that `damage` affects in a partition.
+    pub(crate) fn damaged_ranges(&self, damage: &Damage, partition: PartitionId) -> Vec<KeyRange> {
+        let namespaces = self.catalog.by_id().into_iter();
+        Vec::from_iter(namespaces.flat_map(|one| damaged_ranges(damage, one.id(), partition)))
+    }
+
+    /// Plans the refill of the keys that `damage` affects in a partition.
+    pub(crate) fn plan_refill(&self, damage: &Damage, partition: PartitionId) -> Refill {
+        // ORDER: refill-1. The clocks are read after the files are known, so they cover all their versions.
+        let files = self.store.known_damage().into_iter();
+        let scope = RefillScope {
+            files: files.map(|damage| damage.corruption.file).collect(),
+            last_change: self.store.db().snapshot().seq(),
+        };
+        let mut dots = self.store.possible_dots(partition);
+        if is_planted(Plant::ProofFromOldClock) {
+            dots.clone_from(self.store.status(partition).known.clocks().purged());
+        }
+        Refill::new(RefillProgress {
+            ranges: self.damaged_ranges(damage, partition).into(),
+            scope,
+            dots,
+            began: self.node.shared.clock.monotonic(),
+            has_scanned: false,
+            doubted: Vec::new(),
+        })
+    }
+}
+
+impl RefillPass {
+    pub(crate) fn new(topology: &Topology, silent: Vec<NodeId>, refills: Vec<Arc<Refill>>) -> Self {
+        Self {
+            topology: topology.clone(),
+            silent,
+            refills,
+            postponed: 0,
+            page: None,
+            doubts: Vec::new(),
+        }
+    }
+
+    /// Applies the pages that are complete, and returns the next request. Blocks on disk I/O.
+    pub(crate) fn advance(&mut self, node: &Node) -> Option<(NodeId, RefillRequest)> {
+        loop {
+            let refill = Arc::clone(self.refills.last()?);
+            let mut progress = refill.progress();
+            let Some(range) = progress.ranges.get(self.postponed) else {
+                refill.is_waiting.store(self.postponed > 0, SeqCst);
+                refill.is_done.store(self.postponed == 0, SeqCst);
+                self.postponed = 0;
+                self.refills.pop();
+                continue;
+            };
+            let mut page = match self.page.take() {
+                Some(page) => page,
+                None => Page::new(&self.topology, node.identity().node, range.clone()),
+            };
+            if let Some(request) = page.next_request(&progress.dots, &self.silent) {
+                self.page = Some(page);
+                return Some(request);
+            }
+            match page.finish(node.streaming(), &self.topology, &mut progress) {
+                Ok(Some(rest)) => progress.ranges[self.postponed] = rest,
+                Ok(None) => drop(progress.ranges.remove(self.postponed)),
+                Err(obstacle) => {
+                    match obstacle {
+                        page::Obstacle::Doubt(doubt) => self.doubts.push(doubt),
+                        page::Obstacle::Claims(dots) => refill.claims().merge(&dots),
+                        page::Obstacle::NotYet => {}
+                    }
+                    self.postponed += 1;
+                }
+            }
+        }
+    }
+
+    /// Takes the response to the last request, or `None` if the call has failed.
+    pub(crate) fn on_response(&mut self, from: NodeId, response: Option<RefillResponse>) {
+        match (response, &mut self.page) {
+            (Some(RefillResponse { page: Some(copy) }), Some(page)) => page.add(from, copy),
+            (Some(_), _) => {}
+            (None, _) => self.silent.push(from),
+        }
+    }
+
+    /// Returns the doubts that the topology must record before their ranges can continue.
+    pub(crate) fn into_doubts(self) -> Vec<Doubt> {
+        self.doubts
+    }
+}

@@ -1,0 +1,30 @@
+//! Refuses to return keys that may have lost an acknowledged write, until an operator accepts the loss.
+//!
+//! A coordinator checks after the replicas have responded. Its view then has every doubt that any of
+//! them has acted on (`doubt-1`).
+
+use ringwood_protocol::quorum::{Level, REPLICAS_MAX};
+use ringwood_protocol::topology::KeyRange;
+
+use crate::error::NodeError;
+use crate::namespace::Namespace;
+use crate::node::Node;
+
+/// Fails if a read above the level `one` has touched a doubtful range of `namespace`.
+#[inline]
+pub(super) fn check(
+    node: &Node,
+    namespace: &Namespace,
+    level: Level,
+    was_read: impl Fn(&KeyRange) -> bool,
+) -> Result<(), NodeError> {
+    let view = node.shared.view.load();
+    for doubt in view.as_deref().map_or(&[][..], |view| view.doubts()) {
+        let keys = &doubt.keys;
+        if keys.namespace == namespace.id() && level.of(REPLICAS_MAX) != Ok(1) && was_read(keys) {
+            let partition = keys.partition;
+            return Err(NodeError::DoubtfulKeys { partition });
+        }
+    }
+    Ok(())
+}
