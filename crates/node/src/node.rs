@@ -134,7 +134,7 @@ pub(crate) struct NodeInner {
     /// Whether this node is the sole replica of every partition. Requests then skip the view.
     is_standalone: AtomicBool,
     /// The peers that are not healthy.
-    unhealthy: ArcSwap<BTreeMap<NodeId, Health>>,
+    pub(crate) unhealthy: ArcSwap<BTreeMap<NodeId, Health>>,
     slow_peers: SlowPeers,
     latencies: ReplicaLatencies,
     small_syncs: Arc<AtomicBool>,

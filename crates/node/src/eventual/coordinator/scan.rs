@@ -26,6 +26,7 @@
 //! - `coordinate-scan-3` (16): at a quorum or above, a page covers a key only if every later quorum
 //!   read will find the same versions of that key, or their successors.
 
+mod cached_cover;
 mod cover;
 mod query;
 mod repair;
@@ -42,6 +43,7 @@ use ringwood_types::{NodeId, PartitionId};
 use super::{Coordinator, Effect, KeyState, RequestKind, Tag};
 use crate::eventual::replica::{PeerReply, ReplicaRecord};
 use crate::injected_bugs::{Plant, is_planted};
+use crate::node::Node;
 
 pub use cover::CoverageGap;
 use cover::{Cover, Shortfall};
@@ -89,9 +91,20 @@ impl QuorumScan {
         partitions: impl IntoIterator<Item = (PartitionId, ReplicaTargets)>,
         now: Time,
     ) -> Self {
-        let mut partitions = partitions.into_iter();
+        let cover = Cover::of(page.me, page.level, partitions.into_iter());
+        Self::with_cover(page, cover, now)
+    }
+
+    /// Like [`Self::new`], with the replicas and their health as `node` knows them.
+    pub(super) fn on(node: &Node, page: RangeQuery, partitions: &[PartitionId], now: Time) -> Self {
+        let cover = cached_cover::of(node, page.level, partitions);
+        Self::with_cover(page, cover, now)
+    }
+
+    fn with_cover(page: RangeQuery, cover: Result<Cover, CoverageGap>, now: Time) -> Self {
+        let gap = cover.as_ref().err().copied();
         let mut scan = Self {
-            cover: Cover::new(page.me, page.level, partitions.size_hint().0),
+            cover: cover.unwrap_or_else(|_| Cover::empty(page.me, page.level)),
             wrap_up_at: page.halfway(now),
             page,
             sources: Vec::new(),
@@ -109,9 +122,9 @@ impl QuorumScan {
             effects: VecDeque::new(),
             is_finished: false,
         };
-        match partitions.try_for_each(|(partition, targets)| scan.cover.add(partition, targets)) {
-            Ok(()) => scan.advance(now),
-            Err(gap) => scan.end(RangeOutcome::Refused(gap)),
+        match gap {
+            None => scan.advance(now),
+            Some(gap) => scan.end(RangeOutcome::Refused(gap)),
         }
         scan
     }
@@ -122,6 +135,10 @@ impl QuorumScan {
     pub fn with_skips_max(self, skips_max: usize) -> Self {
         let skips_max = skips_max.max(1);
         Self { skips_max, ..self }
+    }
+
+    pub(super) fn includes(&self, partition: PartitionId) -> bool {
+        self.cover.includes(partition)
     }
 
     pub(super) const fn page(&self) -> &RangeQuery {

@@ -97,11 +97,6 @@ impl PreparedScan {
             None => bounds.partitions(store, &namespace),
         };
         partitions.sort_unstable();
-        let targets = |partition| {
-            let targets = node.placement().targets(partition);
-            let targets = targets.expect("the placement was known when the scan was prepared");
-            (partition, targets)
-        };
         let (lower, upper) = bounds.remaining_after(at.as_ref().map(|at| &at.last[..]));
         let page = RangeQuery {
             me: node.identity().node,
@@ -118,14 +113,13 @@ impl PreparedScan {
             now: store.majority.for_reads(self.now),
             deadline,
         };
-        let scan = QuorumScan::new(page, partitions.iter().copied().map(targets), now)
+        let scan = QuorumScan::on(&node, page, &partitions, now)
             .with_skips_max(node.shared.limits.page_skips_max);
         ScanCoordinator {
             has_context: self.only.is_none() && namespace.policy().conflicts.has_sets(),
             node,
             namespace,
             range,
-            partitions,
             scan,
         }
     }
@@ -138,8 +132,6 @@ pub struct ScanCoordinator {
     namespace: Arc<Namespace>,
     /// Hash of the scan's bounds and direction.
     range: u64,
-    /// The partitions of the range, in ascending order.
-    partitions: Vec<PartitionId>,
     scan: QuorumScan,
     /// Whether the page gets a causal context for removing set elements.
     has_context: bool,
@@ -179,7 +171,7 @@ impl ScanCoordinator {
             };
             is_reached
                 && keys.overlaps(&page.lower, page.upper.as_deref())
-                && self.partitions.binary_search(&keys.partition).is_ok()
+                && self.scan.includes(keys.partition)
         })
     }
 

@@ -3,6 +3,7 @@
 //! This is a greedy set cover: it uses few nodes, and prefers this node and then healthy nodes.
 
 use std::collections::{BTreeMap, BinaryHeap};
+use std::sync::Arc;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::read::{self, ReadFailure};
@@ -12,17 +13,19 @@ use ringwood_protocol::quorum::{
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 /// The partitions of a range and the replicas chosen to read each one.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Cover {
     me: NodeId,
     level: Level,
-    /// In ascending order of partition.
-    parts: Vec<Part>,
+    /// In ascending order of partition. Clones share them until a source fails.
+    parts: Arc<Vec<Part>>,
+    /// The first choices, until [`Cover::choose`] has returned them.
+    first_choices: Vec<Choice>,
     /// Whether all partitions are known to be covered. This saves a pass over them for each response.
     is_complete: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Part {
     partition: PartitionId,
     targets: ReplicaTargets,
@@ -42,7 +45,7 @@ struct Part {
 }
 
 /// A node that was chosen to serve some partitions.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Choice {
     pub(super) node: NodeId,
     /// In ascending order.
@@ -168,34 +171,42 @@ impl Part {
 }
 
 impl Cover {
-    /// Creates an empty cover with room for this many partitions.
-    pub(super) fn new(me: NodeId, level: Level, partitions: usize) -> Self {
-        let parts = Vec::with_capacity(partitions);
+    /// Creates a cover without partitions.
+    pub(super) fn empty(me: NodeId, level: Level) -> Self {
         Self {
             me,
             level,
-            parts,
+            parts: Arc::default(),
+            first_choices: Vec::new(),
             is_complete: false,
         }
     }
 
-    /// Appends a partition, which must be greater than those already added.
+    /// Chooses the first sources of `partitions`, which are in ascending order.
     ///
     /// # Errors
-    /// [`CoverageGap`] if too few replicas are up to read it at the level.
-    pub(super) fn add(
-        &mut self,
-        partition: PartitionId,
-        targets: ReplicaTargets,
-    ) -> Result<(), CoverageGap> {
-        debug_assert!(
-            self.parts
-                .last()
-                .is_none_or(|last| last.partition < partition)
-        );
-        self.is_complete = false;
-        self.parts.push(Part::new(partition, targets, self.level)?);
-        Ok(())
+    /// [`CoverageGap`] if too few replicas are up to read a partition at the level.
+    pub(super) fn of(
+        me: NodeId,
+        level: Level,
+        partitions: impl Iterator<Item = (PartitionId, ReplicaTargets)>,
+    ) -> Result<Self, CoverageGap> {
+        let mut parts = Vec::with_capacity(partitions.size_hint().0);
+        for (partition, targets) in partitions {
+            parts.push(Part::new(partition, targets, level)?);
+        }
+        debug_assert!(parts.is_sorted_by(|a, b| a.partition < b.partition));
+        let mut cover = Self {
+            parts: Arc::new(parts),
+            ..Self::empty(me, level)
+        };
+        cover.first_choices = cover.choose();
+        Ok(cover)
+    }
+
+    /// Returns whether the range includes a partition.
+    pub(super) fn includes(&self, partition: PartitionId) -> bool {
+        self.index(partition).is_some()
     }
 
     /// Returns the number of partitions.
@@ -233,7 +244,7 @@ impl Cover {
     /// Chooses sources until no uncovered partition has a candidate. The order of preference is
     /// this node, then healthy nodes, then the node that covers the most partitions.
     pub(super) fn choose(&mut self) -> Vec<Choice> {
-        let mut choices = Vec::new();
+        let mut choices = std::mem::take(&mut self.first_choices);
         // A replica that timed out becomes a candidate only when the others are in use, so one pass
         // may not suffice.
         while !self.is_complete {
@@ -275,7 +286,7 @@ impl Cover {
         let mut heap: BinaryHeap<_> = ranks.zip(0..offers.len()).collect();
         while let Some((ranked, number)) = heap.pop() {
             let (node, offer) = &mut offers[number];
-            let parts = &mut self.parts;
+            let parts = Arc::make_mut(&mut self.parts);
             offer
                 .places
                 .retain(|&(at, index)| parts[at].useful().contains(index));
@@ -349,7 +360,7 @@ impl Cover {
         let Some(at) = self.index(partition) else {
             return;
         };
-        let part = &mut self.parts[at];
+        let part = &mut Arc::make_mut(&mut self.parts)[at];
         if let Some(index) = part.index(node) {
             self.is_complete = false;
             part.reading.remove(index);
@@ -366,7 +377,7 @@ impl Cover {
     /// Replaces a partition's replica set with that of a later epoch and resets its sources.
     ///
     /// # Errors
-    /// The same as [`add`](Self::add).
+    /// The same as [`of`](Self::of).
     pub(super) fn renew(
         &mut self,
         partition: PartitionId,
@@ -374,7 +385,7 @@ impl Cover {
     ) -> Result<(), CoverageGap> {
         if let Some(at) = self.index(partition) {
             self.is_complete = false;
-            self.parts[at] = Part::new(partition, targets, self.level)?;
+            Arc::make_mut(&mut self.parts)[at] = Part::new(partition, targets, self.level)?;
         }
         Ok(())
     }

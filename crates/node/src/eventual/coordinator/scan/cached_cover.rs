@@ -1,0 +1,66 @@
+//! Reuses the choice of sources between the pages of scans that read all partitions.
+//!
+//! With thousands of partitions, that choice costs more than the page. It depends only on the view, the
+//! health of the peers and the level, so each thread keeps its latest one.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringwood_protocol::quorum::{Health, Level};
+use ringwood_protocol::topology::View;
+use ringwood_types::{NodeId, PartitionId};
+
+use super::cover::{Cover, CoverageGap};
+use crate::node::Node;
+
+struct Cached {
+    view: Arc<View>,
+    /// Each node has its own map, so this also identifies the coordinator.
+    unhealthy: Arc<BTreeMap<NodeId, Health>>,
+    level: Level,
+    cover: Cover,
+}
+
+thread_local! {
+    static LATEST: RefCell<Option<Cached>> = const { RefCell::new(None) };
+}
+
+/// Returns the first cover of `partitions`, which are in ascending order.
+pub(super) fn of(
+    node: &Node,
+    level: Level,
+    partitions: &[PartitionId],
+) -> Result<Cover, CoverageGap> {
+    let targets = |&partition: &PartitionId| {
+        let targets = node.placement().targets(partition);
+        (
+            partition,
+            targets.expect("the placement was known when the scan was prepared"),
+        )
+    };
+    let choose = || Cover::of(node.identity().node, level, partitions.iter().map(targets));
+    let is_whole = |view: &Arc<View>| partitions.len() == view.ring().partitions().get() as usize;
+    let Some(view) = node.view().filter(is_whole) else {
+        return choose();
+    };
+    // ORDER: these are loaded before the choice. If they change during it, the entry is never used.
+    let unhealthy = node.shared.unhealthy.load_full();
+    LATEST.with_borrow_mut(|latest| {
+        let is_current = |cached: &Cached| {
+            Arc::ptr_eq(&cached.view, &view)
+                && Arc::ptr_eq(&cached.unhealthy, &unhealthy)
+                && cached.level == level
+        };
+        let cached = match latest.take().filter(is_current) {
+            Some(cached) => cached,
+            None => Cached {
+                view,
+                unhealthy,
+                level,
+                cover: choose()?,
+            },
+        };
+        Ok(latest.insert(cached).cover.clone())
+    })
+}
