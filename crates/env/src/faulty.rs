@@ -206,6 +206,11 @@ impl FaultyDisk {
         self.shared.machine().capacity = bytes;
     }
 
+    /// Sets whether an overwrite needs free space, as it does on btrfs and ZFS. The default is `false`.
+    pub fn set_copy_on_write(&self, is_copy_on_write: bool) {
+        self.shared.machine().is_copy_on_write = is_copy_on_write;
+    }
+
     /// Like [`set_capacity`](Self::set_capacity), but simulates a user quota:
     /// [`available_space`](crate::Disk::available_space) does not reflect the limit.
     pub fn set_quota(&self, bytes: Option<u64>) {

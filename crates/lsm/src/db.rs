@@ -130,7 +130,7 @@ impl Db {
             options.threads = 0;
         }
         let threads = options.threads;
-        let (store, lock, report) = recovery::open(options, threads > 0, TimeSource::Store)?;
+        let (store, lock, report) = recovery::open(&options, threads > 0, TimeSource::Store)?;
         let pool = Pool::start(&store, threads)?;
         let running = Mutex::new(Some(Running { pool, lock }));
         let inner = Inner {

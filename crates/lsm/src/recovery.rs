@@ -133,14 +133,35 @@ const SET_BACK: u64 = u64::MAX;
 /// Opens the store that `options` describe. The directory stays locked until the returned lock is
 /// dropped.
 pub(crate) fn open(
-    options: Options,
+    options: &Options,
     has_log_thread: bool,
     time: TimeSource,
 ) -> Result<(Arc<Store>, Arc<dyn DiskLock>, OpenReport)> {
     options.validate()?;
-    let lock = enter_directory(&LatchedDisk::new(Arc::clone(&options.disk)), &options)?;
+    let lock = enter_directory(&LatchedDisk::new(Arc::clone(&options.disk)), options)?;
     let lock = Arc::<dyn DiskLock>::from(lock);
-    let mut unlocked = unlock(&options, Purpose::of(&options))?;
+    loop {
+        // Recovery rewrites the ends of the manifest and the log. On a copy-on-write file system,
+        // that needs space.
+        match open_locked(options, &lock, has_log_thread, time) {
+            Err(
+                error @ Error::Io {
+                    operation: "write", ..
+                },
+            ) if error.is_disk_full()
+                && Reserve::open(Arc::clone(&options.disk), &options.path).release_half() => {}
+            opened => return opened.map(|(store, report)| (store, lock, report)),
+        }
+    }
+}
+
+fn open_locked(
+    options: &Options,
+    lock: &Arc<dyn DiskLock>,
+    has_log_thread: bool,
+    time: TimeSource,
+) -> Result<(Arc<Store>, OpenReport)> {
+    let mut unlocked = unlock(options, Purpose::of(options))?;
     let options = unlocked.options.clone();
     let disk = Arc::new(LatchedDisk::new(Arc::clone(&options.disk)));
     let allowance = DiskAllowance::of(&disk, &options.path);
@@ -219,7 +240,7 @@ pub(crate) fn open(
         expired_until(&keyspaces, report.known_time, clock.wall())
     };
 
-    let reserve = Reserve::open(Arc::clone(&options.disk), &options.path);
+    let reserve = Arc::new(Reserve::open(Arc::clone(&options.disk), &options.path));
     if !options.read_only {
         if unlocked.needs_rewrite() {
             let _none_yet = segments.stop_recycling_below(manifest.numbers().next());
@@ -282,7 +303,7 @@ pub(crate) fn open(
             Arc::clone(&budget),
         )
         .recovered(report.last_change),
-        log: Log::new(writer, segments),
+        log: Log::new(writer.with_reserve(Arc::clone(&reserve)), segments),
         expiry: Expiry::new(Arc::clone(&clock), Arc::clone(&manifest), time_is_suspect),
         contents: Contents::new(manifest, keyspaces, obsolete),
         limits: Limits::new(&options, budget, allowance, reserve),
@@ -290,7 +311,7 @@ pub(crate) fn open(
         jobs: Jobs::new(options.threads > 0),
         counters: Counters::default(),
         damage: KnownDamage::default(),
-        lock_file: Arc::downgrade(&lock),
+        lock_file: Arc::downgrade(lock),
         checkpointing: Mutex::default(),
         rotation,
         options,
@@ -298,7 +319,7 @@ pub(crate) fn open(
         clock,
     });
     if store.options.read_only {
-        return Ok((store, lock, report));
+        return Ok((store, report));
     }
 
     store.free_logs(store.manifest(), state.all_logs());
@@ -306,7 +327,7 @@ pub(crate) fn open(
     store.check_space();
     store.flush_replayed();
     store.update_pressure();
-    Ok((store, lock, report))
+    Ok((store, report))
 }
 
 /// The manifest edits that start a new log after replay.

@@ -414,8 +414,10 @@ impl CommitTarget for Store {
             self.counters.slow_writes.begin(begin);
         }
         let frame = direct.as_mut().map_or(frame, |direct| &mut direct.frame);
+        let reserve_len = self.limits.reserve.len();
         let result = log.write(frame, first_seq, durability, now_ms);
-        if let Some(direct) = direct {
+        let is_refused = matches!(result, Err(Error::DiskFull { .. }));
+        if let Some(direct) = direct.take_if(|_| !is_refused) {
             direct.commit(first_seq);
         }
         self.ask_for_spare(&log);
@@ -426,6 +428,15 @@ impl CommitTarget for Store {
             if result.is_ok() {
                 self.note_synced(first_seq);
             }
+        }
+        drop(log);
+        if let Some(direct) = direct {
+            direct.abandon(self);
+        }
+        // INVARIANT space-1: puts must not use up the space that the writer took from the reserve.
+        if is_refused || self.limits.reserve.len() < reserve_len && !self.check_space() {
+            self.limits.space.note_full();
+            self.jobs.wake();
         }
         result
     }

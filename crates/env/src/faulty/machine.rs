@@ -86,6 +86,7 @@ pub(super) struct Machine {
     pub(super) capacity: Option<u64>,
     /// Like `capacity`, but not reflected in the reported free space.
     pub(super) quota: Option<u64>,
+    pub(super) is_copy_on_write: bool,
     pub(super) refuses_direct: bool,
     pub(super) operations: u64,
     pub(super) trace: VecDeque<TraceEntry>,
@@ -110,6 +111,7 @@ impl Machine {
             locks: BTreeSet::new(),
             capacity: None,
             quota: None,
+            is_copy_on_write: false,
             refuses_direct: false,
             operations: 0,
             trace: VecDeque::new(),
@@ -130,6 +132,7 @@ impl Machine {
             inodes: self.inodes.clone(),
             capacity: self.capacity,
             quota: self.quota,
+            is_copy_on_write: self.is_copy_on_write,
             refuses_direct: self.refuses_direct,
             files_made: self.files_made,
             power: self.power,
@@ -285,6 +288,15 @@ impl Machine {
         limit.saturating_sub(used as u64)
     }
 
+    /// The free space that a write from `start` to `end` needs in a file of `len` bytes.
+    fn space_needed(&self, start: usize, end: usize, len: usize) -> usize {
+        if self.is_copy_on_write {
+            end - start.min(len)
+        } else {
+            end.saturating_sub(len)
+        }
+    }
+
     /// Fails if `bytes` more would exceed the quota or the capacity.
     fn check_room(&self, bytes: usize) -> Result<(), Fault> {
         let bytes = bytes as u64;
@@ -328,7 +340,7 @@ impl Machine {
         let len = self.held(handle)?.len();
         let at = checked_len(offset)?;
         let end = checked_len(offset.saturating_add(bytes.len() as u64))?;
-        if let Err(refused) = self.check_room(end.saturating_sub(len)) {
+        if let Err(refused) = self.check_room(self.space_needed(at, end, len)) {
             self.write_part(handle, bytes, offset);
             return Err(refused.into());
         }
@@ -359,7 +371,7 @@ impl Machine {
         let part = &bytes[..sectors * SECTOR];
         if !part.is_empty()
             && self
-                .check_room((at + part.len()).saturating_sub(len))
+                .check_room(self.space_needed(at, at + part.len(), len))
                 .is_ok()
         {
             self.inode(handle.inode).write(at, part);
@@ -369,7 +381,8 @@ impl Machine {
     pub(super) fn set_len(&mut self, handle: &Handle, len: u64) -> io::Result<()> {
         let len = checked_len(len)?;
         let old = self.held(handle)?.len();
-        self.check_room(len.saturating_sub(old))?;
+        // A truncation rewrites the sector in which the file then ends.
+        self.check_room(self.space_needed(len - len % SECTOR, len, old))?;
         self.inode(handle.inode).set_len(len);
         Ok(())
     }

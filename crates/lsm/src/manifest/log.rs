@@ -330,6 +330,10 @@ impl Manifest {
         let chain = encode_record(&mut record, keys.as_ref(), index, chain, payload);
         if let Err(error) = self.file.write_at(&record, end) {
             let error = Error::io("write", &self.path, error);
+            // Avoid a needless truncation, which needs space on a copy-on-write file system.
+            if error.is_disk_full() && self.file.len().is_ok_and(|len| len == end) {
+                return Err(error);
+            }
             // Part of the record, or one whole copy, may have been written. It must not be
             // recovered.
             let undone = self.file.set_len(end).and_then(|()| self.file.sync());

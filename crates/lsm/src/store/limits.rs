@@ -35,7 +35,7 @@ pub(crate) struct Limits {
     pub(crate) budget: Arc<MemoryBudget>,
     pub(crate) allowance: DiskAllowance,
     pub(crate) space: SpaceMonitor,
-    pub(crate) reserve: Reserve,
+    pub(crate) reserve: Arc<Reserve>,
     pub(crate) rate: RateLimiter,
     pub(crate) throttle: WriteThrottle,
     pressure_update: Mutex<()>,
@@ -49,7 +49,7 @@ impl Limits {
         options: &Options,
         budget: Arc<MemoryBudget>,
         allowance: DiskAllowance,
-        reserve: Reserve,
+        reserve: Arc<Reserve>,
     ) -> Self {
         Self {
             budget,

@@ -93,7 +93,7 @@ impl Store {
         let end = {
             let mut log = self.log();
             log.close(self.clock.wall())?;
-            log.has_begun().then(|| log.position())
+            log.has_begun().then(|| log.end())
         };
         let next = self.contents.numbers.issue();
         let noted = if self.has_unflushed() {

@@ -1,8 +1,8 @@
 //! The encryption of log segments.
 //!
 //! Each use of a segment file is a new stream, whose label is in the segment's header. A frame's
-//! position is its offset, which the writer uses only once (`cipher-1`): it stops after a failure,
-//! and no process continues the segment of another.
+//! position is its offset, which the writer uses only once (`cipher-1`): after a failure it
+//! repeats the same bytes or leaves the segment, and no process continues the segment of another.
 //!
 //! The checksums of a frame cover its ciphertext. They decide, as in a plain segment, whether a
 //! frame is complete, torn or correctable. A complete frame that fails authentication was altered

@@ -35,6 +35,8 @@
 //! 8. `wal-8` No later frame has a watermark for the last one. The lock file therefore notes each
 //!    synced frame before its writes are acknowledged, and a torn tail below that note is corruption.
 //!    The note is not synced, so it can be too low after a power failure, but never too high.
+//! 9. `wal-9` A group that is refused for lack of space is never replayed, and no other frame is
+//!    written at its position. The manifest seals the log before it continues in a new segment.
 
 mod cipher;
 mod crc_correct;

@@ -12,11 +12,18 @@
 //! The writer has no thread of its own; the commit leader uses it. Other threads can sync
 //! concurrently through [`Dirty`].
 //!
+//! On a copy-on-write file system, such as btrfs or ZFS, even an overwrite can run out of space. The
+//! writer then repeats it with the space of the disk reserve. If that fails too and the frame is
+//! incomplete, the writer refuses the group and *abandons* the segment (`wal-9`).
+//!
 //! *Durability on return*: a group written with [`Durability::Synced`], and everything before it,
 //! survives a power failure. A group written with [`Durability::Buffered`] survives a crash of the
-//! process. After an error neither holds for that group, and the writer rejects further writes.
+//! process. After an error neither holds for that group. Any error other than a refusal makes the
+//! writer reject further writes.
 
 use std::sync::Arc;
+
+use ringwood_env::DiskFile;
 
 use super::format::{
     FIRST_FRAME, FRAME_HEADER_LEN, FrameHeader, LogPosition, PAGE_LEN, RESERVED_LEN, checksum,
@@ -28,6 +35,7 @@ use crate::error::{Error, Result};
 use crate::files::FileNumber;
 use crate::key::SeqNo;
 use crate::options::Durability;
+use crate::space::reserve::Reserve;
 
 /// Bytes zero-filled at once when buffered frames reach new pages. A larger step gains nothing, and
 /// a smaller one costs up to 0.3 µs per frame.
@@ -63,6 +71,9 @@ pub(crate) struct LogWriter {
     is_waited_for: bool,
     /// The end of the last frame known to be durable.
     durable: LogPosition,
+    /// The end of the last frame. Without one, a position before the first segment.
+    end: LogPosition,
+    reserve: Option<Arc<Reserve>>,
     next_seq: SeqNo,
     last_time_ms: u64,
     state: State,
@@ -72,6 +83,8 @@ pub(crate) struct LogWriter {
 #[derive(Clone, Debug)]
 enum State {
     Open,
+    /// The disk had no space for a frame. Nothing more is written to this segment.
+    Abandoned,
     Closed,
     /// A write or sync has failed, so the state on disk is unknown.
     Failed(Arc<Error>),
@@ -115,6 +128,7 @@ impl LogWriter {
         next_seq: SeqNo,
     ) -> Self {
         let start = LogPosition::start_of(number);
+        let before = LogPosition::start_of(FileNumber::new(number.get().saturating_sub(1)));
         Self {
             segment: None,
             number,
@@ -125,11 +139,19 @@ impl LogWriter {
 
             is_waited_for: false,
             durable: after.unwrap_or(start),
+            end: after.unwrap_or(before),
+            reserve: None,
             next_seq,
             last_time_ms: 0,
             state: State::Open,
             statistics: LogStatistics::default(),
         }
+    }
+
+    /// Lets the writer release `reserve` if the disk has no space for a frame.
+    pub(crate) fn with_reserve(mut self, reserve: Arc<Reserve>) -> Self {
+        self.reserve = Some(reserve);
+        self
     }
 
     /// Whether the frame fits in the current segment. An empty segment holds
@@ -139,7 +161,7 @@ impl LogWriter {
         self.segment.as_ref().is_some_and(|segment| {
             let len = FRAME_HEADER_LEN + segment.stored_len(frame.payload_len());
             let end = (self.offset + len as u64).next_multiple_of(PAGE_LEN as u64);
-            end + RESERVED_LEN <= segment.len()
+            end + RESERVED_LEN <= segment.len() && !self.is_abandoned()
         })
     }
 
@@ -154,16 +176,29 @@ impl LogWriter {
         segment.is_some_and(|segment| self.offset >= segment.len() / 4)
     }
 
-    /// Switches to `next`, an empty segment with a higher number.
+    /// Prepares the current segment for a successor. If the segment is abandoned, this returns the
+    /// position at which the manifest must seal the log. The log is then durable up to there.
     ///
-    /// If the current segment is empty, this first writes a marker to it. Recovery would otherwise
-    /// take it for the end of the log, or for a hole if other segments follow.
+    /// An empty segment gets a marker. Recovery would otherwise take it for the end of the log, or
+    /// for a hole if other segments follow.
+    ///
+    /// # Errors
+    /// See [`write`](Self::write).
+    pub(crate) fn finish_segment(&mut self) -> Result<Option<LogPosition>> {
+        if self.has_begun() && self.offset == FIRST_FRAME || self.is_abandoned() {
+            self.sync_with_marker(false)?;
+        }
+        Ok(self.is_abandoned().then_some(self.end))
+    }
+
+    /// [Finishes](Self::finish_segment) the current segment, and switches to `next`, an empty segment
+    /// with a higher number.
     ///
     /// # Errors
     /// See [`write`](Self::write).
     pub(crate) fn rotate(&mut self, next: Segment) -> Result<()> {
-        if self.has_begun() && self.offset == FIRST_FRAME {
-            self.append(&mut Frame::new(), Durability::Synced, false)?;
+        if self.finish_segment()?.is_some() {
+            self.state = State::Open;
         }
         assert!(next.number() > self.number, "wal-1: segment numbers ascend");
         self.number = next.number();
@@ -182,7 +217,8 @@ impl LogWriter {
     ///
     /// # Errors
     /// After [`Error::Io`], the group may or may not be in the log, and the writer rejects further
-    /// writes. After [`Error::Failed`] or [`Error::Closed`], nothing was written.
+    /// writes. After [`Error::Failed`] or [`Error::Closed`], nothing was written. After
+    /// [`Error::DiskFull`], the group is not in the log, and no frame fits until the next rotation.
     ///
     /// # Panics
     /// If the frame is empty, does not [fit](Self::fits), or leaves a gap in the sequence numbers.
@@ -212,7 +248,7 @@ impl LogWriter {
         }
         // The marker moves the log to a new page (wal-4). The watermark of the next frame then
         // covers everything up to here.
-        self.append(&mut Frame::new(), Durability::Synced, false)
+        self.sync_with_marker(false)
     }
 
     /// Syncs the log and appends an end marker, which shows the next recovery that nothing is
@@ -225,7 +261,7 @@ impl LogWriter {
         self.sync()?;
         if self.has_begun() {
             self.last_time_ms = time_ms;
-            self.append(&mut Frame::new(), Durability::Synced, true)?;
+            self.sync_with_marker(true)?;
         }
         self.state = State::Closed;
         Ok(())
@@ -243,6 +279,11 @@ impl LogWriter {
             log: self.number,
             offset: self.offset,
         }
+    }
+
+    /// The end of the last frame, which is in an earlier segment if the current one is empty.
+    pub(crate) fn end(&self) -> LogPosition {
+        self.end
     }
 
     /// The number of the current segment.
@@ -280,9 +321,32 @@ impl LogWriter {
         self.statistics
     }
 
+    fn is_abandoned(&self) -> bool {
+        matches!(self.state, State::Abandoned)
+    }
+
+    /// Syncs the log, and appends a marker if the disk has space for it. An abandoned segment needs
+    /// none, because its last page is never rewritten (`wal-4`).
+    fn sync_with_marker(&mut self, end: bool) -> Result<()> {
+        if !self.is_abandoned() {
+            match self.append(&mut Frame::new(), Durability::Synced, end) {
+                Err(Error::DiskFull { .. }) => {}
+                appended => return appended,
+            }
+        }
+        self.sync_dirty().inspect_err(|error| self.stop(error))
+    }
+
+    fn stop(&mut self, error: &Error) {
+        self.state = match error {
+            Error::DiskFull { .. } => State::Abandoned,
+            _ => State::Failed(Arc::new(error.clone())),
+        };
+    }
+
     fn check_open(&self) -> Result<()> {
         match &self.state {
-            State::Open => Ok(()),
+            State::Open | State::Abandoned => Ok(()),
             State::Closed => Err(Error::Closed),
             State::Failed(cause) => Err(Error::Failed {
                 cause: Arc::clone(cause),
@@ -292,6 +356,10 @@ impl LogWriter {
 
     fn append(&mut self, frame: &mut Frame, durability: Durability, end: bool) -> Result<()> {
         self.check_open()?;
+        debug_assert!(
+            !self.is_abandoned(),
+            "wal-9: no frame replaces a refused one"
+        );
         let (header, frame) = self.encode(frame, durability, end);
         let appended = match durability {
             Durability::Synced if !self.is_dirty() => self.write_durably(frame, &header),
@@ -300,11 +368,9 @@ impl LogWriter {
                 .and_then(|()| self.sync_dirty()),
             Durability::Buffered => self.write_to_cache(frame, &header),
         };
-        if let Err(error) = appended {
-            self.state = State::Failed(Arc::new(error.clone()));
-            return Err(error);
-        }
+        appended.inspect_err(|error| self.stop(error))?;
         self.offset = header.next_offset(self.offset);
+        self.end = self.position();
         self.next_seq = header.next_seq();
         if durability == Durability::Synced {
             debug_assert!(
@@ -370,14 +436,12 @@ impl LogWriter {
         let end = header.next_offset(self.offset);
         let segment = self.segment();
         let bytes = frame.sealed(header, segment.header.salt, to_usize(end - self.offset));
-        let written = match &segment.direct {
-            Some(direct) => direct.write_at(bytes, self.offset),
-            None => segment
-                .cached
-                .write_at(bytes, self.offset)
-                .and_then(|()| segment.cached.sync()),
-        };
-        written.map_err(|error| Error::io("write", &segment.path, error))?;
+        let file = segment.direct.as_ref().unwrap_or(&segment.cached);
+        self.write_frame(&**file, bytes, header)?;
+        if segment.direct.is_none() {
+            file.sync()
+                .map_err(|error| Error::io("write", &segment.path, error))?;
+        }
         // The direct write has evicted these pages from the page cache.
         self.filled = end;
         self.statistics.syncs += 1;
@@ -400,12 +464,44 @@ impl LogWriter {
         self.dirty = true;
         let segment = self.segment();
         let bytes = frame.sealed(header, segment.header.salt, to_usize(end - self.offset));
-        segment
-            .cached
-            .write_at(bytes, self.offset)
-            .map_err(|error| Error::io("write", &segment.path, error))?;
+        self.write_frame(&*segment.cached, bytes, header)?;
         self.count_written(header, end);
         Ok(())
+    }
+
+    /// Writes a frame with its padding. Returns [`Error::DiskFull`] only if recovery cannot replay it.
+    #[inline]
+    fn write_frame(&self, file: &dyn DiskFile, bytes: &[u8], header: &FrameHeader) -> Result<()> {
+        while let Err(error) = file.write_at(bytes, self.offset) {
+            let error = Error::io("write", &self.segment().path, error);
+            if !error.is_disk_full() {
+                return Err(error);
+            }
+            // INVARIANT reserve-1. A retry has the same bytes, so it may use the same nonce.
+            if !self.reserve.as_deref().is_some_and(Reserve::release_half) {
+                return self.resolve_short_write(&bytes[..to_usize(header.frame_len())], error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a frame back after its write has run out of space, to find out whether it is in the log.
+    #[cold]
+    fn resolve_short_write(&self, frame: &[u8], error: Error) -> Result<()> {
+        let segment = self.segment();
+        let mut stored = vec![0; frame.len()];
+        if segment.cached.read_at(&mut stored, self.offset).ok() != Some(frame.len()) {
+            return Err(error);
+        }
+        match frame.iter().zip(&stored).filter(|(a, b)| a != b).count() {
+            // A write to the page cache lacks only its padding.
+            0 if self.dirty => Ok(()),
+            // A direct write may have failed in its sync, and recovery corrects one byte (`wal-7`).
+            0 | 1 => Err(error),
+            _ => Err(Error::DiskFull {
+                path: segment.path.clone(),
+            }),
+        }
     }
 
     fn sync_dirty(&mut self) -> Result<()> {

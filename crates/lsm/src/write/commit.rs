@@ -19,7 +19,7 @@
 //!   in the log.
 //! - group-commit-2: a change becomes visible only after its frame is as durable as its group requested.
 //! - group-commit-3: only the leader writes to memtables or replaces them.
-//! - group-commit-4: after a failed log write nothing more is written, and no write is acknowledged.
+//! - group-commit-4: after a log write with an unknown outcome, nothing more is written, and no write is acknowledged.
 //! - group-commit-5: user code runs only on a thread that is not the leader and holds no lock of the
 //!   store, including key locks. Writes continue while it runs.
 //! - group-commit-6: the batches that change a keyspace take effect in the order in which they were queued.
@@ -70,7 +70,8 @@ pub(crate) trait CommitTarget {
         Self: 'a;
     /// Locks the log and ensures that its segment has space for `frame`. Does not write the frame.
     fn reserve_log(&self, frame: &Frame) -> Result<Self::Log<'_>>;
-    /// Writes the frame and, if requested, makes it and all earlier frames durable.
+    /// Writes the frame and, if requested, makes it and all earlier frames durable. After
+    /// [`Error::DiskFull`], the frame is not in the log.
     fn append(
         &self,
         log: Self::Log<'_>,
@@ -600,11 +601,14 @@ impl CommitQueue {
             "group-commit-1: a group directly follows the last published change"
         );
 
-        // ORDER: append, then sync. A failure leaves the outcome unknown and stops all writes.
+        // ORDER: append, then sync. Any failure except a refusal stops all writes.
         target
             .append(log, frame, first_seq, durability)
-            .map_err(|cause| Error::OutcomeUnknown {
-                cause: Arc::new(cause),
+            .map_err(|cause| match cause {
+                Error::DiskFull { .. } => cause,
+                _ => Error::OutcomeUnknown {
+                    cause: Arc::new(cause),
+                },
             })?;
         self.next_seq.store(next_seq.get(), Ordering::Relaxed);
         if durability == Durability::Synced {

@@ -1,6 +1,7 @@
 //! Tests that fill a small disk: deletes always free space (`space-1`, `space-2`), and no
 //! acknowledged write is lost.
 
+mod copy_on_write;
 mod crowded_disk;
 mod encrypted;
 

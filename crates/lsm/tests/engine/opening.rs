@@ -124,8 +124,8 @@ fn only_for_want_of_room_is_a_store_opened_without_a_log() {
     let files = files_after(no_room(Class::Only(Operation::Write))).unwrap();
     assert_eq!(files, closed.paths(), "a segment that is not listed goes");
     assert!(
-        files_after(no_room(Class::Writes)).is_err(),
-        "half a record may stay"
+        files_after(no_room(Class::Syncs)).is_err(),
+        "the record may or may not be on the disk"
     );
     let denied = Failure::for_good(Class::Only(Operation::Create), 1, Fault::Denied);
     assert!(files_after(denied).is_err());

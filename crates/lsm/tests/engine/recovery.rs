@@ -129,7 +129,7 @@ fn an_end_mark_whose_write_failed_is_made_durable_before_it_is_relied_upon() {
     let space = new_keyspace(&db, "data");
     space.put(b"key", b"value", Durability::Synced).unwrap();
     disk.set_plan(FaultPlan::fail(
-        Failure::once(Class::Writes, 1, Fault::NoSpace).of(".log"),
+        Failure::once(Class::Writes, 1, Fault::Io).of(".log"),
     ));
     assert!(db.close().is_err());
 

@@ -2,12 +2,14 @@
 //!
 //! After the deletes the server must soon accept writes again. No acknowledged write may be lost,
 //! even if the server is killed while the disk is full. If the store is encrypted, each kill also
-//! interrupts a key rotation.
+//! interrupts a key rotation. At the end, another program fills the disk.
 //!
 //! The file systems are mounted in a private mount namespace and disappear with it. This requires
 //! root.
 
 use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -42,7 +44,7 @@ pub(crate) struct Arguments {
     /// Maximum time after the deletes until writes succeed again, in milliseconds.
     #[arg(long, default_value_t = 10_000)]
     limit_ms: u64,
-    /// File system type: `ext4` (on a loop device) or `tmpfs`.
+    /// File system type: `ext4` or `btrfs` (on a loop device), or `tmpfs`. Btrfs needs 160 MB or more.
     #[arg(long, default_value = "ext4")]
     file_system: String,
     /// Seed for the encryption mode of each file system, and for the key rotations.
@@ -129,6 +131,7 @@ fn fill_and_empty(
         }
     }
     encryption.wait_for_rewrite(&server)?;
+    fill_from_outside(&mut client, mounted, kept[0])?;
     client.check_all()?;
     client.check_gone()?;
     server.stop()?;
@@ -149,6 +152,28 @@ fn fill_and_empty(
         "kills": server.kills(),
         "starts_slowest_ms": u64::try_from(server.slowest_start().as_millis())?,
     }))
+}
+
+/// Takes all free space again and again, as another program would. The delete of `key` must succeed,
+/// later writes may only be refused, and puts must resume without a restart.
+fn fill_from_outside(client: &mut Client, mounted: &Mounted, key: u64) -> Result<()> {
+    let path = mounted.at.join("filler");
+    let mut filler = File::create(&path)?;
+    let mut fill = || while filler.write_all(&[7; 4096]).is_ok() {};
+    fill();
+    client.delete(key)?;
+    for _ in 0..20 {
+        fill();
+        let status = client.agent.delete(client.path(key)).call()?.status();
+        ensure!(
+            status.is_success() || status == 507,
+            "a delete was answered with {status}"
+        );
+    }
+    drop(filler);
+    fs::remove_file(&path)?;
+    // Btrfs reports the space only after its next commit.
+    client.put_within(PATIENCE).map(drop)
 }
 
 /// A client that records its acknowledged writes.

@@ -44,14 +44,19 @@ impl Mounted {
                 let size = format!("size={bytes}");
                 command("mount", &["-t", "tmpfs", "-o", &size, "tmpfs"], &at)?;
             }
-            "ext4" => {
+            "ext4" | "btrfs" => {
                 let image = directory.join(format!("{megabytes}.image"));
                 fs::File::create(&image)?.set_len(bytes)?;
-                command("mkfs.ext4", &["-q", "-m", "0"], &image)?;
+                let options: &[&str] = if kind == "ext4" {
+                    &["-q", "-m", "0"]
+                } else {
+                    &["-q"]
+                };
+                command(&format!("mkfs.{kind}"), options, &image)?;
                 let image = image.to_str().context("a path in UTF-8")?;
                 command("mount", &["-o", "loop", image], &at)?;
             }
-            other => bail!("{other} is not known: ext4 or tmpfs"),
+            other => bail!("{other} is not known: ext4, btrfs or tmpfs"),
         }
         Ok(Self { at })
     }

@@ -300,6 +300,16 @@ impl Store {
     pub(super) fn rotate_log(&self, len: u64) -> Result<()> {
         let segment = self.next_segment(len)?;
         let mut log = self.log();
+        // INVARIANT wal-9: a flush can abandon the segment too, so keep the lock while it is open.
+        if let Some(end) = log.finish_segment()? {
+            drop(log);
+            self.append_log_edit(Edit::SealLogs {
+                last: end.log,
+                end: end.offset,
+                next: segment.number(),
+            })?;
+            log = self.log();
+        }
         let previous = log.has_begun().then(|| log.number());
         // ORDER: record the end before a flush can observe the rotation.
         lock(&self.log.segments).note_end(log.position());
@@ -380,19 +390,24 @@ impl Store {
             self.discard_file(&path.with_extension("log.tmp"));
         })?;
         // ORDER: list the segment before writing to it, so that recovery can detect its loss.
-        let mut manifest = self.manifest();
-        let listed = manifest.append(&[Edit::AddLog { number }]);
-        let is_unknown = manifest.has_failed();
-        drop(manifest);
-        if let Err(error) = listed {
-            if is_unknown {
-                self.commit.fail(error.clone());
-            } else if !lock(&self.log.segments).retire(number, segment.len()) {
+        if let Err(error) = self.append_log_edit(Edit::AddLog { number }) {
+            let is_unknown = self.manifest().has_failed();
+            if !is_unknown && !lock(&self.log.segments).retire(number, segment.len()) {
                 self.discard_file(&files::log_path(&self.options.path, number));
             }
             return Err(error);
         }
         Ok(segment)
+    }
+
+    /// Changes the manifest's list of segments. An unknown outcome stops all writes.
+    fn append_log_edit(&self, edit: Edit) -> Result<()> {
+        let appended = self.manifest().append(&[edit]);
+        appended.inspect_err(|error| {
+            if self.manifest().has_failed() {
+                self.commit.fail(error.clone());
+            }
+        })
     }
 
     /// If the log is too large, seals the memtables that pin its oldest segment.
