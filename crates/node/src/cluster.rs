@@ -281,6 +281,8 @@ impl Cluster {
         let store = &cx.node.shared.store;
         let due = store.review_garbage(now.since(Time::ZERO));
         let due = cx.node.intents().purgeable(due);
+        let unhealthy = cx.health.unhealthy();
+        self.schedule(now, scheduler::Input::Unhealthy(&unhealthy));
         self.schedule(now, scheduler::Input::GarbageDue(&due));
         self.report_shipping(now);
         self.schedule(now, scheduler::Input::Tick);

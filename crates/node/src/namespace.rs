@@ -23,6 +23,7 @@ pub use policy::{
     ConflictPolicy, Creator, DefaultLevel, FieldAccess, FieldChange, FieldKind, FieldScope, Mode,
     Partitioning, Policy, PolicyChange, PolicyField, TTL_SECONDS_MAX,
 };
+pub(crate) use quota::LiveData;
 use quota::{RateShare, Shortage, SizeEstimate, TokenBucket};
 
 /// The bit that is set in the id of a chunk namespace.

@@ -100,6 +100,15 @@ impl Sibling {
         }
     }
 
+    /// Returns the tombstone that may take the place of this version once it has expired.
+    #[must_use]
+    pub fn to_tombstone(&self) -> Self {
+        Self {
+            is_guest: self.is_guest,
+            ..Self::tombstone(self.version, self.past.clone())
+        }
+    }
+
     /// Returns the sibling's dot.
     #[must_use]
     pub const fn dot(&self) -> Dot {

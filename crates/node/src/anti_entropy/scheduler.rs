@@ -8,7 +8,7 @@
 //! | Streaming to a joining or rebuilding replica | `inbound` | when the control plane asks |
 //! | Anti-entropy repair | `repairs` | periodically, after an outage, and after many deletes |
 //! | Scrub | `scrubs` | daily, after a repair |
-//! | Tombstone GC | `tombstone_gc` | when a repair has the status of every replica |
+//! | Tombstone GC | `tombstone_gc` | after a repair |
 //! | Hinted handoff | `ringwood_protocol::handoff` | when the target of a hint is reachable |
 //!
 //! All of them are paced by the cluster's `streaming_throughput` setting. Inbound streams and
@@ -124,7 +124,10 @@ impl Scheduler {
                     self.repairs.cancel(partition);
                 }
             }
-            Input::Unhealthy(nodes) => self.inbound.avoid(now, nodes),
+            Input::Unhealthy(nodes) => {
+                self.inbound.avoid(now, nodes);
+                self.repairs.avoid(nodes);
+            }
             Input::PeerRecovered(node) => self.repairs.expedite(cx, Some(node)),
             Input::GarbageDue(partitions) => self.repairs.on_garbage(now, partitions),
             Input::Chunk {

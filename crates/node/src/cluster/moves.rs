@@ -111,8 +111,6 @@ impl Moves {
                 Some(NextStep::CleanUp) | None => {}
             }
         }
-        let unhealthy = cx.health.unhealthy();
-        cx.schedule(scheduler, now, scheduler::Input::Unhealthy(&unhealthy));
         for (node, partitions) in wanted {
             if self.next_request.get(&node).is_none_or(|at| *at <= now) {
                 self.next_request.insert(node, now.after(STATUS_INTERVAL));

@@ -22,6 +22,9 @@ use crate::node::Node;
 use crate::storage::catalog::DEFAULT_NAMESPACE;
 use crate::storage::hint_store::Marks;
 
+/// How long an early tombstone GC waits for the intent floor.
+const FLOOR_PATIENCE: Duration = Duration::from_secs(30);
+
 /// The intents that a node holds, and their effect on tombstone GC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -118,17 +121,21 @@ impl Intents<'_> {
 
     /// Holds back partitions that are `due` for tombstone GC until the floor has passed their
     /// present tombstones, and returns the partitions for which it has.
+    ///
+    /// A floor that has stopped holds nothing back. Expired values and most multi-value tombstones
+    /// do not depend on it.
     pub(crate) fn purgeable(self, due: Vec<PartitionId>) -> Vec<PartitionId> {
         if !self.is_enabled() {
             return due;
         }
         let shared = &self.node.shared;
         let floor = shared.hints.intents.marks().floor;
+        let has_stopped = self.backlog().gc_delay >= FLOOR_PATIENCE;
         let garbage = &mut shared.intents.schedule().garbage;
         for partition in due {
             (garbage.entry(partition)).or_insert_with(|| shared.store.latest_time());
         }
-        let passed = garbage.extract_if(.., |_, latest| *latest <= floor);
+        let passed = garbage.extract_if(.., |_, latest| has_stopped || *latest <= floor);
         passed.map(|(partition, _)| partition).collect()
     }
 

@@ -4,8 +4,12 @@
 //! background (see `report`), and requests read only local atomics. For a namespace without quotas,
 //! the only cost is a check of its policy.
 
+mod live;
+
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+
+pub(crate) use live::LiveData;
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -107,7 +111,7 @@ impl RateShare {
 }
 
 /// An estimate of a namespace's size: the last measurement of its SSTables plus the bytes written
-/// since.
+/// since, or the size of its `live` data if that is known to be smaller.
 #[derive(Debug)]
 pub(crate) struct SizeEstimate {
     measured: AtomicU64,
@@ -120,6 +124,7 @@ pub(crate) struct SizeEstimate {
     compacted_at: AtomicU64,
     /// The engine's flush count when `put` was last reset.
     since: AtomicU64,
+    live: live::Bound,
 }
 
 impl Default for SizeEstimate {
@@ -133,6 +138,7 @@ impl Default for SizeEstimate {
             written: AtomicU64::new(u64::MAX / 2),
             compacted_at: AtomicU64::new(0),
             since: AtomicU64::new(0),
+            live: live::Bound::default(),
         }
     }
 }
@@ -151,6 +157,11 @@ impl SizeEstimate {
 
     /// Returns the estimated size on this node.
     pub(crate) fn local_bytes(&self) -> u64 {
+        self.stored_bytes().min(self.live.bytes())
+    }
+
+    /// Returns the estimated size on this node, including dead records.
+    fn stored_bytes(&self) -> u64 {
         self.measured
             .load(Relaxed)
             .saturating_add(self.put.load(Relaxed))
@@ -174,7 +185,7 @@ impl SizeEstimate {
     /// Returns whether a namespace that has reached `limit` should be compacted. `now` is monotonic
     /// time.
     pub(crate) fn is_compaction_due(&self, limit: u64, now: Duration) -> bool {
-        let (written, here) = (self.written(), self.local_bytes());
+        let (written, here) = (self.written(), self.stored_bytes());
         let Some(waited) = now.as_secs().checked_sub(self.compacted_at.load(Relaxed)) else {
             return false;
         };
@@ -201,6 +212,7 @@ impl SizeEstimate {
     /// Records a write of `bytes` bytes.
     pub(crate) fn add(&self, bytes: usize) {
         self.put.fetch_add(bytes as u64, Relaxed);
+        self.live.add(bytes as u64);
         self.written.fetch_add(bytes as u64, Relaxed);
     }
 

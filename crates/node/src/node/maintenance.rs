@@ -71,7 +71,8 @@ impl Maintenance<'_> {
     }
 
     /// Reclaims space in the namespaces that are at their storage quota or have too little of it
-    /// left for an upload, by compacting their tables when that is due.
+    /// left for an upload, by compacting their tables when that is due. A cluster member first counts
+    /// their live data, because a compaction does not remove replicated tombstones.
     ///
     /// This can take a long time. Call it periodically from a dedicated thread.
     pub fn reclaim_space(self) {
@@ -79,6 +80,9 @@ impl Maintenance<'_> {
         for namespace in catalog.by_id() {
             let limit = namespace.policy().bytes_max.unwrap_or(u64::MAX);
             let (bytes, now) = (&namespace.bytes, self.shared.clock.monotonic());
+            if !self.shared.is_standalone() && !namespace.policy().is_strong() {
+                store.count_live(&namespace, now);
+            }
             let needs_space = match namespace.quota_bytes() >= limit {
                 // An estimated size includes memtables. Wait for their flush, which may free enough.
                 true => !bytes.has_unflushed_writes(),

@@ -2,7 +2,7 @@
 //!
 //! An expired version acts as a tombstone: other replicas must receive it, or an older value could
 //! come back (`docs/internals/causality.md`, rule 16). [`ReplicatedPartitions`] keeps such versions during
-//! compaction, and `purge` removes them later. [`IncrementIdRetention`] protects increment ids
+//! compaction, and `purge` later removes them or their values. [`IncrementIdRetention`] protects increment ids
 //! against a wrong clock at start-up. The engine follows only the local clock, so a running node
 //! wraps both in [`MajorityExpiry`].
 

@@ -110,7 +110,7 @@ struct Forecast {
     expiring: BTreeMap<UnixMillis, (UnixMillis, Amount)>,
     /// The monotonic time of the last request for a repair.
     requested_at: Option<Duration>,
-    /// The number of requests since a purge last removed a record.
+    /// The number of requests since a purge last removed a record or a value.
     futile_requests: u32,
     /// The `scanned_at` of the stored forecast, if there is one.
     stored_scan: Option<UnixMillis>,
@@ -191,7 +191,7 @@ impl GarbageForecast {
             amount.records = amount.records.saturating_sub(purged.records);
             amount.len = amount.len.saturating_sub(purged.len);
         }
-        if purged.records > 0 {
+        if purged.len > 0 {
             forecast.futile_requests = 0;
         }
     }

@@ -6,15 +6,18 @@
 
 mod sample;
 
-use std::ops::Range;
+use std::ops::{Bound, Range};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use ringwood_types::NamespaceId;
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_lsm::ReadOptions;
+use ringwood_types::{NamespaceId, Object};
 
 use super::partition_store::PartitionStore;
 use super::stored_key::namespace_range;
-use crate::namespace::Namespace;
+use crate::namespace::{LiveData, Namespace};
 
 pub use sample::SizeSample;
 
@@ -56,6 +59,56 @@ impl PartitionStore {
                 }
             }
         }
+    }
+
+    /// Scans a namespace for the size of its live records, if that is due. `time` is monotonic.
+    pub(crate) fn count_live(&self, namespace: &Namespace, time: Duration) {
+        let Some(limit) = namespace.policy().bytes_max else {
+            return namespace.bytes.discard_live_count();
+        };
+        // Begin below the quota, so that puts continue during the scan.
+        let is_near_quota = namespace.quota_bytes() >= limit - limit / 4;
+        let now = self.majority.for_deletion(self.db.now());
+        namespace
+            .bytes
+            .count_live(is_near_quota, time, now, |bytes_max| {
+                self.scan_live(namespace.id(), now, bytes_max).unwrap_or_else(|error| {
+                tracing::debug!(namespace = namespace.name(), %error, "cannot count the live data");
+                LiveData { bytes: bytes_max, until: now }
+            })
+            });
+    }
+
+    fn scan_live(
+        &self,
+        namespace: NamespaceId,
+        now: UnixMillis,
+        bytes_max: u64,
+    ) -> ringwood_lsm::Result<LiveData> {
+        let Range { start, end } = namespace_range(namespace);
+        let range = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
+        let options = ReadOptions {
+            fill_cache: false,
+            show_expired: true,
+            ..ReadOptions::default()
+        };
+        let mut iter = self.data.range(range, &options)?;
+        iter.seek_to_first()?;
+        let mut live = LiveData {
+            bytes: 0,
+            until: u64::MAX,
+        };
+        while iter.valid() && live.bytes < bytes_max {
+            let object = Object::decode(&Bytes::from_owner(iter.pin_value()), iter.deadline());
+            let object = object.unwrap_or_default();
+            let alive = object.siblings().iter().filter(|one| !one.is_dead(now));
+            if let Some(until) = alive.map(|one| one.deadline.unwrap_or(u64::MAX)).max() {
+                live.bytes += (iter.key().len() + iter.value().len()) as u64;
+                live.until = live.until.min(until);
+            }
+            iter.next()?;
+        }
+        Ok(live)
     }
 
     /// Flushes the memtables if that can reclaim space: a namespace has reached its quota, or a

@@ -2,13 +2,16 @@
 //!
 //! A tombstone or expired version may be removed only after every replica has seen it. Otherwise an
 //! older version could come back (`docs/internals/causality.md`, rules 7, 15 and 16). The caller supplies
-//! that knowledge as a [`StableClocks`], and `purge` scans the partition in bounded steps.
+//! that knowledge as a [`StableClocks`], and `purge` scans the partition in bounded steps. It
+//! also drops the values of the `expired` versions that must stay.
 //! `drop_partition` deletes all data of a partition once this node is no longer a replica (rule
 //! 13).
 //!
 //! # Invariants
 //! - `purge-1` (10, 11): a version is purged only if every replica of the current epoch has seen
 //!   it. The log record that removes it also adds it to the purged clock.
+
+mod expired;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -51,6 +54,35 @@ pub struct StableClocks {
     pub settled: DotSet,
 }
 
+impl StableClocks {
+    /// Returns clocks that allow no purge. A scan with them only drops expired values.
+    pub(crate) fn empty(epoch: Epoch) -> Self {
+        Self {
+            epoch,
+            seen: DotSet::new(),
+            horizon: Hlc::ZERO,
+            settled: DotSet::new(),
+        }
+    }
+}
+
+/// The kind of dead versions in a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Garbage {
+    Tombstones,
+    /// At least one expired version still has its value.
+    Values,
+}
+
+/// The keys that a scan has found and not yet processed.
+#[derive(Default)]
+struct Candidates {
+    dead: Vec<StoredKey>,
+    /// The keys among `dead` that have expired values.
+    expired: Vec<(Arc<Namespace>, StoredKey)>,
+    keys_len: usize,
+}
+
 /// The result of one step of a purge scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PurgeProgress {
@@ -58,7 +90,7 @@ pub struct PurgeProgress {
     pub keys: u64,
     /// Bytes scanned.
     pub len: u64,
-    /// The part of those bytes that belonged to purged keys.
+    /// The part of those bytes that belonged to purged keys and dropped values.
     pub purged_len: u64,
     /// The key after which the next step continues. `None` if the scan is finished.
     pub up_to: Option<PartitionKey>,
@@ -94,12 +126,15 @@ impl PartitionStore {
     }
 
     /// Scans one span of a partition, starting after `after`, and purges the versions that `stable`
-    /// allows. Skips a large partition that holds almost no garbage. Blocks on disk I/O.
+    /// allows. If `drops_values`, the other expired versions lose their values.
+    ///
+    /// Skips a large partition that holds almost no garbage. Blocks on disk I/O.
     pub(crate) fn purge(
         &self,
         partition: PartitionId,
         namespaces: &[Arc<Namespace>],
         stable: &StableClocks,
+        drops_values: bool,
         after: Option<&PartitionKey>,
         now: UnixMillis,
     ) -> Result<PurgeProgress, NodeError> {
@@ -111,21 +146,30 @@ impl PartitionStore {
             self.garbage.reset(partition);
         }
         let snapshot = self.db.snapshot();
-        let (mut dead, mut purged) = (Vec::new(), PurgeProgress::default());
+        let mut found = Candidates::default();
+        let mut purged = PurgeProgress::default();
         let mut removed = Amount::default();
-        let mut dead_len = 0;
+        let mut remove = |found: Candidates| -> Result<(), NodeError> {
+            removed.add(self.purge_keys(partition, found.dead, stable, now)?);
+            removed.len += self.drop_expired_values(partition, &found.expired, now)?;
+            Ok(())
+        };
         let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
-            let (is_candidate, lifetime) = self.inspect(partition, iter, now)?;
+            let (garbage, lifetime) = self.inspect(partition, iter, now)?;
             let len = iter.key().len() + iter.value().len();
             self.garbage.on_scan(partition, (len, lifetime), now);
             let key = &iter.key()[PREFIX_LEN..];
-            if is_candidate {
-                dead.push(StoredKey::new(namespace.id(), partition, key));
-                dead_len += key.len();
+            let stored_key = || StoredKey::new(namespace.id(), partition, key);
+            let has_values = drops_values && garbage == Some(Garbage::Values);
+            if has_values || garbage.is_some() && !stable.seen.is_empty() {
+                found.dead.push(stored_key());
+                found
+                    .expired
+                    .extend(has_values.then(|| (Arc::clone(namespace), stored_key())));
+                found.keys_len += key.len();
             }
-            if dead.len() == KEYS_PER_RECORD || dead_len >= RECORD_LEN {
-                dead_len = 0;
-                removed.add(self.purge_keys(partition, std::mem::take(&mut dead), stable, now)?);
+            if found.dead.len() == KEYS_PER_RECORD || found.keys_len >= RECORD_LEN {
+                remove(std::mem::take(&mut found))?;
             }
             purged.len += len as u64;
             if purged.len < SPAN_LEN {
@@ -140,7 +184,7 @@ impl PartitionStore {
             Ok(ControlFlow::Break(()))
         };
         self.walk(namespaces, partition, after, &snapshot, visit)?;
-        removed.add(self.purge_keys(partition, dead, stable, now)?);
+        remove(found)?;
         self.garbage.on_purge(partition, removed);
         if purged.len < SPAN_LEN {
             self.garbage.on_scan_end(partition, now);
@@ -197,21 +241,36 @@ impl PartitionStore {
         Ok(true)
     }
 
-    /// Returns whether the record at `iter` holds a dead version, and when all of it is dead.
+    /// Returns the kind of dead versions in the record at `iter`, and when all of it is dead.
     fn inspect(
         &self,
         partition: PartitionId,
         iter: &Iter,
         now: UnixMillis,
-    ) -> Result<(bool, Lifetime), NodeError> {
+    ) -> Result<(Option<Garbage>, Lifetime), NodeError> {
+        let kind = |has_values| {
+            if has_values {
+                Garbage::Values
+            } else {
+                Garbage::Tombstones
+            }
+        };
         if Object::is_stored(iter.value()) {
             let object = decode(partition, &Bytes::from_owner(iter.pin_value()))?;
             self.garbage.on_object(partition, &object);
             let has_dead = object.siblings().iter().any(|one| one.is_dead(now));
-            return Ok((has_dead, Lifetime::of_object(&object)));
+            let has_values = object
+                .siblings()
+                .iter()
+                .any(|one| expired::has_expired(one, now));
+            return Ok((
+                has_dead.then(|| kind(has_values)),
+                Lifetime::of_object(&object),
+            ));
         }
         let is_dead = (self.is_dead(partition, iter.value(), iter.deadline(), now)?).is_some();
-        Ok((is_dead, Lifetime::of_record(is_dead, iter.deadline())))
+        let garbage = is_dead.then(|| kind(iter.deadline().is_some()));
+        Ok((garbage, Lifetime::of_record(is_dead, iter.deadline())))
     }
 
     pub(super) fn purge_keys(

@@ -20,7 +20,7 @@ use crate::builders::{delete_request, increment_request, put_request};
 use crate::hints::{delete, run, set};
 use crate::ranges::everything;
 use crate::replicated::Cluster;
-use crate::world::{START, put};
+use crate::world::{START, expiring_put, put};
 
 /// Creates three replicas of a key. The first has flushed it to a table.
 fn with_a_key() -> (Cluster, PartitionId) {
@@ -118,6 +118,64 @@ fn large_partition_is_scanned_again_only_for_enough_garbage() {
         delete(&cluster, &[], key);
         assert_eq!(cluster.purge(0, partition), purged);
     }
+}
+
+#[test]
+fn dropped_expired_value_still_supersedes_the_value_on_an_absent_replica() {
+    for conflicts in [ConflictPolicy::default(), ConflictPolicy::Siblings] {
+        let cluster = Cluster::replicas(3, 0);
+        cluster.create("sessions", conflicts);
+        let partition = cluster.partition_of(b"key");
+        let write = |down, put| {
+            let request = put_request(cluster.nodes[0].namespace("sessions"), put);
+            run(&cluster, down, request).unwrap()
+        };
+        let Reply::Key(KeyReply::Stored { context, .. }) = write(&[], put("key", "<old>")) else {
+            panic!("the put failed");
+        };
+        let mut expiring = expiring_put("key", "<expiring>", 5);
+        expiring.context = Some(context.as_str().to_owned());
+        write(&[2], expiring);
+        let is_multi_value = conflicts == ConflictPolicy::Siblings;
+        if is_multi_value {
+            write(&[2], put("key", "<concurrent>"));
+        }
+        let holds = |at, text: &str| {
+            let records = cluster.content(at);
+            records
+                .iter()
+                .any(|(_, record)| String::from_utf8_lossy(record).contains(text))
+        };
+        for is_live in [true, false] {
+            assert_eq!(cluster.purge(0, partition), 0);
+            assert_eq!(holds(0, "<expiring>"), is_live);
+            cluster.nodes.iter().for_each(|node| node.pass(6));
+        }
+        assert_eq!(cluster.purge(1, partition), 0);
+        assert!(holds(2, "<old>"));
+        for at in 0..3 {
+            cluster.repair(at, partition);
+            assert!(!holds(at, "<old>"));
+            assert_eq!(holds(at, "<concurrent>"), is_multi_value);
+        }
+        assert_eq!(cluster.purge(0, partition), 1);
+    }
+}
+
+#[test]
+fn expired_value_stays_until_the_upgrade_is_complete() {
+    let cluster = Cluster::with_old_transfers(3).with_replicas(3);
+    let namespace = cluster.nodes[0].namespace(DEFAULT_NAMESPACE);
+    run(
+        &cluster,
+        &[2],
+        put_request(namespace, expiring_put("key", "value", 5)),
+    )
+    .unwrap();
+    let before = cluster.content(0);
+    cluster.nodes[0].pass(6);
+    cluster.purge(0, cluster.partition_of(b"key"));
+    assert_eq!(cluster.content(0), before);
 }
 
 /// The read cannot tell whether the key was missing before the cleanup.

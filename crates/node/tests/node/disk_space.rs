@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::{Disk, Random};
-use ringwood_node::{Payload, PeerReply, ReplicaRequest};
+use ringwood_node::{ClusterInput as Input, Payload, PeerReply, ReplicaRequest};
 use ringwood_protocol::topology::{Command, TargetPlacement};
-use ringwood_types::Hlc;
+use ringwood_types::{Hlc, PartitionId};
 
 use crate::builders::{mint_request, put_payload};
 use crate::cluster_world::{Stepped, World};
@@ -104,6 +104,38 @@ fn expired_values_release_their_space_before_the_periodic_repair() {
     let mut world = quiet_cluster();
     fill(&world, Some(now(&world) + 10_000));
     assert!(within(&mut world, 300, all_have_shrunk));
+}
+
+#[test]
+#[ignore = "slow"]
+fn expired_values_release_their_space_while_a_replica_is_down() {
+    let mut world = quiet_cluster();
+    let keys = fill(&world, Some(now(&world) + 10_000));
+    world.machines[2].up = None;
+    assert!(within(&mut world, 120, |world| has_shrunk(world, 0)
+        && has_shrunk(world, 1)));
+    assert!(
+        keys.iter().all(|key| world.found(0, key).is_some()),
+        "the versions must stay"
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn repair_does_not_wait_for_a_replica_that_is_down() {
+    let mut world = quiet_cluster();
+    world.machines[2].up = None;
+    within(&mut world, 15, |_| false);
+    let partition = PartitionId::new(0);
+    world.handle(
+        0,
+        Input::HintsReceived {
+            partition,
+            is_gap: true,
+        },
+    );
+    // The purge follows the end of the repair after 20 seconds.
+    assert!(within(&mut world, 25, |world| !world.purges.is_empty()));
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::large::{LargeIo, Upload, UploadOptions};
 use ringwood_node::{
-    BatchItem, DEFAULT_NAMESPACE as NS, Execution, Node, NodeError, Policy, PolicyChange, Put,
-    Reply, Routing,
+    BatchItem, DEFAULT_NAMESPACE as NS, Execution, Node, NodeError, Payload, Policy, PolicyChange,
+    Put, Reply, Routing,
 };
 
 use crate::builders::{get_request, put_payload, put_request};
@@ -387,6 +387,42 @@ fn cluster_quota_counts_replicated_bytes_once_on_every_node() {
         cluster.share_quotas();
         assert_eq!([0, 1, 2].map(|at| cluster.admits(at)), [has_room; 3]);
     }
+}
+
+/// The keys are large, so the tombstones alone exceed the quota.
+#[test]
+fn dead_records_free_their_quota_without_tombstone_gc() {
+    let cluster = Cluster::replicas(2, 0);
+    cluster.limit(r#"{"bytes_max":10000}"#);
+    let random = SeededRandom::new(1);
+    let key = |_| Vec::from_iter((0..100).flat_map(|_| random.next_u64().to_le_bytes()));
+    let keys = Vec::from_iter((0..20).map(key));
+    let write = |payload: Payload| {
+        for key in &keys {
+            let version = cluster.mint(0, key, payload.clone());
+            cluster.serve(1, key, store(&payload, version));
+        }
+    };
+    let admits_later = || {
+        for _ in 0..15 {
+            cluster.share_quotas();
+            cluster
+                .nodes
+                .iter()
+                .for_each(|one| one.node().maintenance().reclaim_space());
+        }
+        cluster.admits(0)
+    };
+    write(put_payload(
+        bytes("v"),
+        Some(cluster.nodes[0].node().now() + 20_000),
+    ));
+    assert!(!admits_later());
+    assert!(admits_later(), "the values have expired");
+    write(put_payload(bytes("v"), None));
+    assert!(!cluster.admits(0) && !admits_later());
+    write(Payload::Delete);
+    assert!(admits_later());
 }
 
 /// Each attempt fills the disk and pauses other compactions.

@@ -118,7 +118,12 @@ impl Cluster {
 
     /// Creates `replicas` replicas of every partition, and `others` nodes without data.
     pub(crate) fn replicas(replicas: usize, others: usize) -> Self {
-        let mut cluster = Self::new(replicas + others);
+        Self::new(replicas + others).with_replicas(replicas)
+    }
+
+    /// Makes the first `replicas` nodes the replicas of every partition.
+    pub(crate) fn with_replicas(self, replicas: usize) -> Self {
+        let mut cluster = self;
         for partition in cluster.partitions() {
             for at in 1..replicas {
                 cluster.begin_join(partition, &(0..=at).collect::<Vec<_>>());

@@ -40,6 +40,13 @@ pub fn judge(
     conflict: Conflict,
     now_ms: u64,
 ) -> Verdict {
+    let copies = Vec::from_iter(others.iter().chain([held]).flat_map(Object::siblings));
+    let held = &without_dropped_values(held, &copies);
+    let others = Vec::from_iter(
+        others
+            .iter()
+            .map(|one| without_dropped_values(one, &copies)),
+    );
     let all = || others.iter().chain([held]).flat_map(Object::siblings);
     let most_hold = |one: &Sibling| 2 * all().filter(|any| *any == one).count() > others.len() + 1;
     let forms = |one: &Sibling| {
@@ -78,6 +85,18 @@ pub fn judge(
         }
     }
     verdict
+}
+
+/// Replaces each expiring version by its tombstone if that is among `copies`. Replicas drop expired
+/// values at different times (rule 16), so such a difference is not corruption.
+fn without_dropped_values(object: &Object, copies: &[&Sibling]) -> Object {
+    let normalized = |one: &Sibling| {
+        let tombstone = one.deadline.map(|_| one.to_tombstone());
+        tombstone
+            .filter(|it| copies.contains(&it))
+            .unwrap_or_else(|| one.clone())
+    };
+    object.siblings().iter().map(normalized).collect()
 }
 
 /// Adds a [lost](Verdict::lost) version to `held` and removes the versions that it supersedes.
@@ -168,6 +187,23 @@ mod tests {
                 let differs = shown(&restored) != shown(right);
                 assert_eq!(differs, of_wrong.is_disputed || of_right.is_disputed);
                 assert!(!differs || right.is_empty() || wrong.is_empty() && count == 1);
+            }
+        }
+    }
+
+    #[test]
+    fn a_dropped_expired_value_is_neither_restored_nor_disputed() {
+        let (live, seen) = &life()[2];
+        let mut expiring = live.siblings()[0].clone();
+        expiring.deadline = Some(5);
+        let forms = [expiring.to_tombstone(), expiring].map(Object::from);
+        for (held, other) in [(&forms[0], &forms[1]), (&forms[1], &forms[0])] {
+            for count in 1..3 {
+                let others = alloc::vec![other.clone(); count];
+                assert_eq!(
+                    judge((held, seen), &others, CONFLICTS[1], 0),
+                    Verdict::default()
+                );
             }
         }
     }

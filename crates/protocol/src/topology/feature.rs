@@ -139,6 +139,9 @@ features! {
     /// A node keeps a local index of the keys of an eventual namespace, which earlier releases would
     /// not maintain. See `docs/internals/key-index.md`.
     58 => KeyIndex, protocol 16, "a key index";
+    /// A replica replaces an expired value by its tombstone, which the scrub of an earlier release
+    /// would take for corruption.
+    80 => ExpiredValueDrop, protocol 16, "dropping expired values before tombstone GC";
     /// A replica copies only its damaged key ranges, and the topology lists doubtful keys.
     59 => Refills, protocol 16, "healing a range of keys";
 }

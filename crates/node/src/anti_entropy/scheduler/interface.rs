@@ -29,7 +29,7 @@ pub(crate) enum Input<'a> {
     Moving(&'a [PartitionId]),
     /// Start or update the inbound stream of this partition, if this node's replica needs one.
     Stream(PartitionId),
-    /// These peers do not respond. Inbound streams read from other sources where they can.
+    /// These peers do not respond. Inbound streams and repairs read from other sources where they can.
     Unhealthy(&'a [NodeId]),
     /// A peer is healthy again. Either side may have missed writes.
     PeerRecovered(NodeId),

@@ -38,7 +38,8 @@ pub(super) struct Prechecks {
     lag: Duration,
 }
 
-/// The replicas of a partition that are in other regions.
+/// The replicas of a partition for which a repair does not wait: those in other regions, and
+/// unhealthy ones.
 #[derive(Debug, Default)]
 pub(super) struct RemoteReplicas {
     pub(super) all: Vec<Incarnation>,

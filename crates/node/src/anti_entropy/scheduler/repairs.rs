@@ -10,6 +10,7 @@
 //! 2. A transfer pulls the missing versions from the remaining replicas.
 //! 3. If all replicas responded, the repair requests the status of each. Tombstones that all of
 //!    them have seen become eligible for tombstone GC (`docs/internals/causality.md`, rules 7, 8, 15, 16).
+//!    If a replica did not respond, tombstone GC only drops expired values.
 //!
 //! Repairs begin in batches that share their status requests. A batch grows with the number of
 //! partitions, so a round over replicas in sync takes about the same number of messages and disk
@@ -76,6 +77,7 @@ pub(super) struct Repairs {
     views: BTreeMap<PartitionId, PeerClocks>,
     /// Since when the control plane has been waiting for the replicas of a partition to converge.
     converging: BTreeMap<PartitionId, Time>,
+    unhealthy: Vec<NodeId>,
     /// The unhealthy nodes of other regions.
     absent: Vec<NodeId>,
     /// The partition at which the search for due repairs starts. It is 0 in a single region.
@@ -90,7 +92,7 @@ pub(super) struct Repairs {
 pub(super) enum RepairEvent {
     /// The partition was repaired from all of its other replicas.
     Completed(PartitionId),
-    /// All replicas of the partition have reported that they have seen this much.
+    /// All replicas of the partition are known to have seen this much, which may be nothing.
     Stable(PartitionId, StableClocks),
 }
 
@@ -99,7 +101,7 @@ struct Repair {
     transfer: Transfer,
     /// In phase 3: the replicas whose status is outstanding, and the deadline for it.
     awaited: Option<(BTreeSet<Incarnation>, Time)>,
-    /// Whether a replica of another region is left out because it did not respond.
+    /// Whether a replica is left out because it did not respond.
     is_partial: bool,
 }
 
@@ -155,6 +157,12 @@ impl Repairs {
             let start = cx.now.after(HINTS_GRACE);
             self.expedited.entry(partition).or_insert(start);
         }
+    }
+
+    /// Sets the peers that a repair leaves out unless they respond to its precheck. Transfers that
+    /// waited for them would take all slots, and so delay the partitions of healthy nodes.
+    pub(super) fn avoid(&mut self, unhealthy: &[NodeId]) {
+        unhealthy.clone_into(&mut self.unhealthy);
     }
 
     /// Expedites partitions that hold many dead records, so that tombstone GC can follow.
@@ -311,9 +319,14 @@ impl Repairs {
         self.expedited.remove(&partition);
         self.overdue.remove(&partition);
         self.gaps.remove(&partition);
-        let remote = self.remote_replicas(cx, partition);
+        let mut remote = self.remote_replicas(cx, partition);
         if !remote.all.is_empty() {
             self.cursor = partition.get().wrapping_add(1);
+        }
+        for member in cx.members(partition).filter(|one| one.node != cx.me) {
+            if self.unhealthy.contains(&member.node) && !remote.all.contains(&member.incarnation) {
+                remote.all.push(member.incarnation);
+            }
         }
         self.prechecks.begin(cx.now, partition, remote);
         let is_asked = |node| node != cx.me && !self.absent.contains(&node);
@@ -366,6 +379,11 @@ impl Repairs {
             if repair.is_partial || sources.len() + 1 < cx.members(partition).count() {
                 // A replica did not respond. Its recovery expedites the next repair.
                 self.running.remove(&partition);
+                if let Some(at) = cx.partition(partition) {
+                    let stable = StableClocks::empty(at.epoch);
+                    self.events
+                        .push_back(RepairEvent::Stable(partition, stable));
+                }
                 return;
             }
             let awaited = cx.members(partition).map(|one| one.incarnation);

@@ -48,7 +48,7 @@ impl TombstoneGc {
         }
     }
 
-    /// Schedules a purge. All replicas of the partition have just reported `stable`.
+    /// Schedules a purge. All replicas of the partition are now known to have seen `stable`.
     pub(super) fn allow(&mut self, now: Time, partition: PartitionId, stable: StableClocks) {
         self.delayed
             .push_back((now.after(READ_GRACE), partition, stable));
@@ -59,7 +59,11 @@ impl TombstoneGc {
         let due = self.delayed.partition_point(|(from, ..)| *from <= now);
         for (_, partition, stable) in self.delayed.drain(..due) {
             let position = self.stride.wrapping_mul(partition.get().into());
-            self.ready.insert(position, (partition, stable));
+            // The empty clocks of an incomplete repair must not displace a purge that is waiting.
+            let is_waiting = |(_, old): &(_, StableClocks)| old.epoch == stable.epoch;
+            if !(stable.seen.is_empty() && self.ready.get(&position).is_some_and(is_waiting)) {
+                self.ready.insert(position, (partition, stable));
+            }
         }
         if self.is_running || now < self.paused_until {
             return None;

@@ -2,6 +2,7 @@
 //! partitions that have moved to other nodes.
 
 use ringwood_env::UnixMillis;
+use ringwood_protocol::topology::Feature;
 use ringwood_types::PartitionId;
 
 use super::Streaming;
@@ -21,8 +22,15 @@ impl Streaming<'_> {
         stable: &StableClocks,
         after: Option<&PartitionKey>,
     ) -> Result<PurgeProgress, NodeError> {
-        self.store
-            .purge(partition, &self.catalog.by_id(), stable, after, now)
+        let drops_values = self.node.supports(Feature::ExpiredValueDrop);
+        self.store.purge(
+            partition,
+            &self.catalog.by_id(),
+            stable,
+            drops_values,
+            after,
+            now,
+        )
     }
 
     /// Durably deletes this node's data of a partition, unless the node is still a replica of it.

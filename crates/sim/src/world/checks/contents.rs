@@ -23,7 +23,7 @@ use crate::world::{NAMESPACE, key_name};
 /// Checks the contents of a replica that serves reads:
 ///
 /// - Invariants 5 and 12: it holds the acknowledged writes that it has seen, or later versions.
-/// - Invariant 19: each value has its original expiry time.
+/// - Invariant 19: each value has its original expiry time, unless a tombstone has taken its place.
 /// - Invariant 15: every version was assigned to a client's write.
 pub(crate) fn check_contents(sim: &Sim, at: usize) {
     let node = sim.nodes[at].serving().filter(|_| sim.report.spoiled == 0);
@@ -49,6 +49,7 @@ fn find_loss(sim: &Sim, node: &Node, key: u64) -> Option<(u8, String)> {
     if let Some(op) = held.and_then(|held| sim.history.versions(key).get(&held))
         && let given = sim.lifetimes.deadlines.get(op).copied()
         && given != deadline
+        && !(deadline.is_none() && may_be_tombstone(node, partition, key))
     {
         return Some((
             19,
@@ -72,6 +73,12 @@ fn find_loss(sim: &Sim, node: &Node, key: u64) -> Option<(u8, String)> {
         }
     }
     None
+}
+
+fn may_be_tombstone(node: &Node, partition: PartitionId, key: u64) -> bool {
+    let data = node.engine().keyspace("data");
+    let found = data.and_then(|data| data.get(&stored_key(partition, key)));
+    !matches!(found, Ok(Some(record)) if !RecordHead::is_tombstone_stored(&record))
 }
 
 /// Invariant 11: peers purge tombstones based on a replica's reported seen-clock, so that clock
