@@ -53,6 +53,8 @@ SHUFFLED = [
     Event(faults.full_disk, "A disk is full"),
     Event(faults.damaged_disk, "A disk is damaged"),
     Event(faults.lost_disk, "A disk is lost"),
+    Event(faults.lost_and_damaged_disks, "A disk is lost, and another is damaged"),
+    Event(faults.long_outage, "A node is down while sessions with a quota expire"),
     Event(region.lost_region, "Add a region, lose it and fail over"),
 ]
 # This event checks that the space of the whole run returns.

@@ -5,7 +5,11 @@ A fault of one node lasts until `status` has named it and every application has 
 
 import math
 import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
+
+from ringwood import Client
 
 from drill.apps.storage import Bystander
 from drill.checks import eventually, require, retry
@@ -15,6 +19,12 @@ from drill.stage import Stage
 
 SECONDS_WITHOUT_QUORUM = 20
 GROWN_SHARDS = 8
+# The live sessions take at most a tenth of their quota, and all sessions four times the quota.
+SESSION_QUOTA = 1 << 20
+SESSION_LEN = 4096
+SESSION_TTL = 2
+SESSIONS_PER_SECOND = 12
+SESSIONS = 1024
 
 
 def killed_node(stage: Stage) -> None:
@@ -69,15 +79,77 @@ def full_disk(stage: Stage) -> None:
 
 
 def damaged_disk(stage: Stage) -> None:
-    cluster, node = stage.cluster, victim(stage)
+    node = undamaged_victim(stage)
     # The compaction writes all data into tables that are not in the block cache yet.
-    cluster.cli("compact", node)
+    stage.cluster.cli("compact", node)
     # A third finding would leave the advice to replace the disk in `status`.
     tables = sorted(node.data.glob("*.sst"), key=size_of)[-2:]
     require(tables, f"{node.name} has no table to damage")
     for table in tables:
-        flip_bits(table)
+        flip_bits(table, range(1000, size_of(table) // 2, 8192))
     stage.await_progress()
+    await_healing(stage, node)
+
+
+def lost_and_damaged_disks(stage: Stage) -> None:
+    """Rebuilds a node from a source with damage in data that no application reads."""
+    cluster, damaged = stage.cluster, undamaged_victim(stage)
+    lost = stage.random.choice(cluster.others(damaged))
+    values = {f"record/{number}": stage.random.randbytes(3500) for number in range(1000)}
+    with scratch_namespace(stage, "archive") as client:
+        archive = client.namespace("archive", consistency="all")
+        for key, value in values.items():
+            archive.put(key, value)
+        cluster.cli("compact", damaged)
+        lost.kill()
+        # The archive has most of the bytes, and its keys sort last.
+        table = max(damaged.data.glob("*.sst"), key=size_of)
+        flip_bits(table, [size_of(table) * tenths // 10 for tenths in range(5, 9)])
+        cluster.rebuild(lost)
+        await_healing(stage, damaged)
+        cluster.await_settled()
+        for key, value in values.items():
+            entry = archive.get(key)
+            require(entry and entry.value == value, f"{key} is lost")
+
+
+def long_outage(stage: Stage) -> None:
+    """Keeps a node down until the expired sessions of a namespace far exceed its quota."""
+    node = victim(stage)
+    with scratch_namespace(stage, "logins", f"--bytes-max {SESSION_QUOTA}") as client:
+        node.kill()
+        try:
+            endure_absence(stage, node)
+            for number in range(SESSIONS):
+                session = stage.random.randbytes(SESSION_LEN)
+                client.namespace("logins").put(f"session/{number}", session, ttl=SESSION_TTL)
+                time.sleep(1 / SESSIONS_PER_SECOND)
+        finally:
+            stage.cluster.start(node)
+        stage.cluster.await_settled()
+        first = client.namespace("logins", consistency="all").get("session/0")
+        require(first is None, "an expired session is back")
+
+
+@contextmanager
+def scratch_namespace(stage: Stage, name: str, flags: str = "") -> Iterator[Client]:
+    cluster = stage.cluster
+    cluster.cli(f"namespace create {name} {flags}")
+    urls = [node.url for node in cluster.nodes]
+    with Client(urls, token=cluster.token, ca_file=cluster.ca) as client:
+        yield client
+    cluster.cli(f"namespace drop {name} --yes")
+
+
+def undamaged_victim(stage: Stage) -> Node:
+    """Chooses a node to damage. Repeated damage would make `status` ask for a new disk."""
+    node = next(one for one in [victim(stage), *stage.cluster.nodes] if not one.was_damaged)
+    node.was_damaged = True
+    return node
+
+
+def await_healing(stage: Stage, node: Node) -> None:
+    cluster = stage.cluster
 
     def check() -> None:
         # This stands for the weekly check, in case no application reads a damaged block.
@@ -115,10 +187,9 @@ def size_of(table: Path) -> int:
         return 0
 
 
-def flip_bits(table: Path) -> None:
-    """Damages about every other block in the first half of a table."""
+def flip_bits(table: Path, offsets: Iterable[int]) -> None:
     with table.open("r+b") as file:
-        for offset in range(1000, size_of(table) // 2, 8192):
+        for offset in offsets:
             file.seek(offset)
             [byte] = file.read(1)
             file.seek(offset)

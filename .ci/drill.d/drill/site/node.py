@@ -36,6 +36,7 @@ class Node(launcher.Node):
         self.url = f"https://{self.address}:{HTTP_PORT}"
         # The number of times that the node's clients have lost it.
         self.outages = 0
+        self.was_damaged = False
 
     def launch(self, binary: Path, peers: list["Node"], flags: str = "") -> None:
         """Starts the process as in "A secured cluster in ten commands"."""
