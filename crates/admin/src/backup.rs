@@ -21,6 +21,7 @@
 //! | `rescue` | Makes a backup from the directories of stopped nodes |
 
 mod assignment;
+mod client_writes;
 mod keys;
 mod leader;
 mod members;

@@ -21,7 +21,9 @@ use crate::id::{BackupId, ClusterTag};
 use crate::manifest::Origin;
 use crate::prune::Retention;
 
-pub use job::{Ending, Job, Outcome, Phase, Restore, RestoreTarget, Staging, Work};
+pub use job::{
+    Ending, Job, Outcome, Phase, Restore, RestoreTarget, RestoredSettings, Staging, Work,
+};
 pub use schedule::Schedule;
 
 /// The number of finished jobs that the ledger keeps, apart from older unfinished restores.
@@ -109,6 +111,12 @@ impl Ledger {
         let running = self.running.get_or_insert_with(|| {
             self.last_job += 1;
             job.number = self.last_job;
+            // A restore continues in the hidden namespaces of an earlier one, or discards them.
+            for earlier in &mut self.finished {
+                if let (Work::Restore(earlier), Work::Restore(_)) = (&mut earlier.work, &job.work) {
+                    earlier.forbid_resuming();
+                }
+            }
             if let Some(schedule) = self.schedule.as_mut().filter(|_| job.is_scheduled()) {
                 schedule.is_encrypted |= job.key.is_some();
             }
@@ -227,11 +235,13 @@ impl Ledger {
     /// until their leases lapse.
     #[must_use]
     pub fn writes_interrupted_at(&self) -> Option<UnixMillis> {
-        // The namespaces of a restore that never switched are gone.
+        // The namespaces of a restore that never switched are gone, unless the running job resumes it.
+        let running = self.running().and_then(Job::restore).map(|one| one.token);
+        let is_gone = |one: &Restore| one.is_staged() && Some(one.token) != running;
         let mut jobs = self
             .finished
             .iter()
-            .filter(|job| !job.restore().is_some_and(Restore::is_staged));
+            .filter(|job| !job.restore().is_some_and(is_gone));
         let job = jobs.find(|job| job.phase.writes_keys())?;
         job.ending.as_ref().map(|ending| ending.at)
     }

@@ -118,7 +118,7 @@ pub enum NodeError {
     #[error("the default namespace cannot be dropped")]
     DefaultNamespace,
 
-    /// The policy `protected` forbids deleting all keys of the namespace.
+    /// The policy `protected` forbids the operation.
     #[error(
         "namespace {name:?} is protected, so it cannot be {action}; an administrator can lift the \
          protection with `ringwood namespace set {name} --protected false`"

@@ -81,7 +81,7 @@ pub use metadata::{
 };
 pub use namespace::{
     ConflictPolicy, Creator, DefaultLevel, FieldAccess, FieldChange, FieldKind, FieldScope, Mode,
-    Namespace, Partitioning, Policy, PolicyChange, PolicyField, TTL_SECONDS_MAX,
+    Namespace, Partitioning, Policy, PolicyChange, PolicyField, TTL_SECONDS_MAX, Weakening,
 };
 pub use node::Node;
 pub use node::healing_state::{DamageReport, HealingStage};

@@ -21,7 +21,7 @@ use crate::error::NodeError;
 
 pub use policy::{
     ConflictPolicy, Creator, DefaultLevel, FieldAccess, FieldChange, FieldKind, FieldScope, Mode,
-    Partitioning, Policy, PolicyChange, PolicyField, TTL_SECONDS_MAX,
+    Partitioning, Policy, PolicyChange, PolicyField, TTL_SECONDS_MAX, Weakening,
 };
 pub(crate) use quota::LiveData;
 use quota::{RateShare, Shortage, SizeEstimate, TokenBucket};
@@ -94,8 +94,8 @@ impl AtomicState {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    pub(crate) fn mark_replaced(&self) {
-        self.is_replaced.store(true, Ordering::Release);
+    pub(crate) fn set_replaced(&self, is_replaced: bool) {
+        self.is_replaced.store(is_replaced, Ordering::Release);
     }
 
     fn get(&self) -> State {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 pub use crate::backend::Backend;
 use crate::backup::LedgerRegister;
 pub use crate::gate::{Gate, Pass, loggable};
-pub use crate::mass_deletion::MassDeletion;
+pub use crate::guard::{Guard, Risk};
 pub use crate::task::{THREAD_KEEP_ALIVE, TaskSet, spawn, spawn_blocking};
 
 /// The state that a service shares with the administration of its node.

@@ -16,7 +16,7 @@ use ringwood_backup::{
 };
 use ringwood_node::Cluster;
 use ringwood_service::backup::job_context;
-use ringwood_service::internals::MassDeletion;
+use ringwood_service::internals::Guard;
 use ringwood_service::{Result, ServiceError};
 use ringwood_types::{NodeId, PartitionId};
 use tokio::time::{Instant, interval, interval_at, sleep, timeout};
@@ -27,7 +27,7 @@ use super::namespaces::RestoredNamespaces;
 use super::operations::Backups;
 use super::report::cluster_settings;
 use super::target::{Target, TargetUrl};
-use super::{BackupRuntime, open_target, space};
+use super::{BackupRuntime, client_writes, open_target, space};
 
 /// How often a node checks whether it leads a job.
 const TICK: Duration = Duration::from_secs(1);
@@ -112,10 +112,18 @@ impl PhaseRunner<'_> {
     /// Runs the phase. Returns the job with the results of the phase, or the cause of its failure.
     async fn run(&self) -> Result<Job, String> {
         match self.job.phase {
-            Phase::Load if self.job.restore().is_some_and(Restore::is_staged) => tokio::select! {
-                result = self.dispatch() => result,
-                error = space::exhausted(Members(self.runtime)) => Err(error.to_string()),
-            },
+            Phase::Load if self.job.restore().is_some_and(Restore::holds_both_versions) => {
+                tokio::select! {
+                    result = self.dispatch() => result,
+                    error = space::exhausted(Members(self.runtime)) => Err(error.to_string()),
+                }
+            }
+            Phase::Load if self.job.restore().is_some_and(Restore::spares_writes) => {
+                tokio::select! {
+                    result = self.dispatch() => result,
+                    error = client_writes::first(&self.runtime.backend, &self.runtime.ledger, self.job) => Err(error.to_string()),
+                }
+            }
             Phase::Upload | Phase::Clear | Phase::Load => self.dispatch().await,
             Phase::Verify => self.verify().await,
             Phase::Commit | Phase::Prune | Phase::Prepare | Phase::Finish => {
@@ -278,7 +286,7 @@ impl PhaseRunner<'_> {
             "Prune of backups in {} by job {}",
             self.job.url, self.job.number
         );
-        let deletion = MassDeletion::begin(backend, &job_context(), operation);
+        let deletion = Guard::report(backend, &job_context(), operation);
         // A prune that fails may have removed backups, so its outcome stays unknown.
         let pruned = Ok(prune(target, &retention, own, now).await?);
         deletion.finish_if(&pruned, |pruned| pruned.backups > 0);

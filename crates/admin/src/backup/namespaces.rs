@@ -3,26 +3,26 @@
 //! A namespace is restored without its quotas and its limit on value size, because its data may
 //! exceed them. They are applied after the last key.
 //!
-//! `plan` checks a request. With `overwrite`, the restore builds hidden namespaces and switches to them
-//! (`staging`). Any other restore writes directly into missing or empty namespaces, so that it can resume.
+//! `plan` checks a request, and `settings` compares the settings of the backup with the current ones. A
+//! restore builds hidden namespaces and switches to them (`staging`). It writes to visible namespaces only
+//! if it runs in place during an upgrade, or resumes a restore whose keys are visible already.
 
 mod plan;
+mod settings;
 mod staging;
 
 use std::sync::Arc;
 
 use ringwood_api::error::Code;
-use ringwood_api::json::SettingsBody;
 use ringwood_backup::ledger::{Job, Phase, Restore, RestoreTarget};
 use ringwood_backup::{ClusterTag, Manifest, NamespaceEntry, Plan};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange};
-use ringwood_protocol::topology::{Boundary, Feature, Generation, Home, NodeRole};
+use ringwood_protocol::topology::{Boundary, Generation, Home};
 use ringwood_service::admin::{Namespaces, SCRIPTS_NAMESPACE};
 use ringwood_service::backup::{LedgerRegister, job_context};
-use ringwood_service::internals::{Backend, MassDeletion};
+use ringwood_service::internals::{Backend, Guard};
 use ringwood_service::{Result, ServiceError};
 
-use crate::cluster::{ClusterControl, LatestPlan};
 use staging::StagingPhase;
 
 /// The namespaces of one backup, and their counterparts in this cluster.
@@ -105,19 +105,23 @@ impl<'a> RestoredNamespaces<'a> {
             let namespace = self.backend.node.namespace(&target.name)?;
             self.divide(target, &namespace).await;
         }
+        if restore.resumes.is_some() {
+            let names = Vec::from_iter(restore.targets.iter().map(|one| &*one.name));
+            self.begin_overwrite(&names).done();
+        }
         if restore.clears.is_some() {
             self.begin_overwrite(&[DEFAULT_NAMESPACE]).done();
         }
         Ok(())
     }
 
-    fn begin_overwrite(&self, names: &[&str]) -> MassDeletion<'a> {
+    fn begin_overwrite(&self, names: &[&str]) -> Guard<'a> {
         let operation = format!(
             "Overwrite of {} by the restore of backup {}",
             names.join(", "),
             self.manifest.id
         );
-        MassDeletion::begin(self.backend, &job_context(), operation)
+        Guard::report(self.backend, &job_context(), operation)
     }
 
     /// Gives a range namespace the shards that it had, so that its keys spread from the start. The
@@ -174,32 +178,7 @@ impl<'a> RestoredNamespaces<'a> {
             let namespace = self.backend.node.namespace(&target.name)?;
             self.apply(&namespace, self.policy(target)?).await?;
         }
-        let settings = self.manifest.settings.clone();
-        let settings =
-            settings.filter(|_| restore.with_settings && self.backend.member().is_some());
-        let (Some(settings), Some(view)) = (settings, self.backend.node.view()) else {
-            return Ok(());
-        };
-        let mut settings: SettingsBody = serde_json::from_value(settings)
-            .map_err(|cause| self.unreadable("the cluster settings", &cause))?;
-        // A smaller cluster keeps its own replication factor.
-        let nodes = view
-            .nodes()
-            .iter()
-            .filter(|node| node.state.is_active() && node.role == NodeRole::Data)
-            .count();
-        settings.replicas = settings
-            .replicas
-            .filter(|&count| usize::from(count) <= nodes);
-        // Several regions each have their own number of replicas.
-        settings.replicas = settings.replicas.filter(|_| !view.regions().is_stretched());
-        // A cluster that is being upgraded would reject this setting.
-        settings.auto_rebalance =
-            (self.manifest.auto_rebalance).filter(|_| view.supports(Feature::AutoRebalance));
-        let no_plan = LatestPlan::default();
-        let control = ClusterControl::new(self.backend, &no_plan);
-        let updated = control.update_settings(&job_context(), &settings).await;
-        updated.map(drop).map_err(|error| {
+        self.apply_settings(restore).await.map_err(|error| {
             let detail =
                 format!("all keys are restored, but applying the cluster settings failed: {error}");
             ServiceError::new(error.code(), detail)
@@ -260,12 +239,16 @@ impl<'a> RestoredNamespaces<'a> {
         }
     }
 
-    /// Returns the policy in the backup, with no more shards than this cluster has partitions.
+    /// Returns the policy in the backup, with the kept fields and no more shards than this cluster has
+    /// partitions.
     ///
     /// A copy under another name counts as created by the user, so `FLUSHALL` leaves it alone.
     fn policy(&self, target: &RestoreTarget) -> Result<Policy> {
         let entry = self.entry(target);
-        let policy = entry.map(|one| one.policy.clone());
+        let mut policy = entry.map(|one| one.policy.clone());
+        if let Some(serde_json::Value::Object(fields)) = &mut policy {
+            fields.extend(target.kept_policy.clone());
+        }
         let mut policy: Policy =
             serde_json::from_value(policy.unwrap_or_default()).map_err(|cause| {
                 self.unreadable(&format!("the policy of {:?}", target.name), &cause)

@@ -100,6 +100,7 @@ pub(super) fn job(job: &Job) -> JobReply {
     };
     let (progress, is_running) = (&job.progress, job.ending.is_none());
     let targets = restore.iter().flat_map(|restore| &restore.targets);
+    let settings = restore.map(|one| one.settings.clone()).unwrap_or_default();
     JobReply {
         number: job.number,
         kind: kind.to_owned(),
@@ -108,10 +109,16 @@ pub(super) fn job(job: &Job) -> JobReply {
         url: job.url.clone(),
         backup: job.work.backup().map(ToString::to_string),
         key_id: job.key.clone(),
+        late_writes: targets
+            .clone()
+            .filter_map(|target| target.kept_as.clone())
+            .collect(),
+        settings_changed: settings.changed,
+        settings_kept: settings.kept,
         namespaces: targets.map(|target| target.name.clone()).collect(),
         scheduled: job.is_scheduled(),
         resumed: restore.is_some_and(|restore| restore.resumes.is_some()),
-        staged: restore.is_some_and(Restore::is_staged),
+        staged: restore.is_some_and(Restore::is_invisible),
         unfinished: job.unfinished_restore().is_some(),
         started_at: job.started_at,
         finished_at: job.ending.as_ref().map(|ending| ending.at),

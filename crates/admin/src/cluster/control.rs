@@ -5,6 +5,7 @@
 //! anything changes. If the cluster changes in between and rejects a later command, the error has
 //! the outcome `unknown`.
 
+mod risk;
 pub(super) mod upgrade;
 
 use std::time::Duration;
@@ -30,12 +31,14 @@ const COMMITS_AT_ONCE: usize = 128;
 /// The operations that change the cluster. Nodes are identified by name or id.
 ///
 /// On a standalone node, a valid change that would have an effect fails with `NODE_ALONE`. A change
-/// that the metadata group does not commit in time fails with `CLUSTER_UNDECIDED`. The methods list
-/// their other errors.
+/// that the metadata group does not commit in time fails with `CLUSTER_UNDECIDED`, and one that takes
+/// replicas from a protected namespace fails with `NAMESPACE_PROTECTED`. The methods list their other errors.
 #[derive(Clone, Copy)]
 pub struct ClusterControl<'a> {
     backend: &'a Backend,
     latest_plan: &'a LatestPlan,
+    /// The namespaces of the restore that makes the change.
+    restored: &'a [String],
 }
 
 impl<'a> ClusterControl<'a> {
@@ -43,7 +46,13 @@ impl<'a> ClusterControl<'a> {
         Self {
             backend,
             latest_plan,
+            restored: &[],
         }
+    }
+
+    /// Returns the handle with which a restore applies the settings that belong to its namespaces.
+    pub(crate) fn for_restore_of(self, restored: &'a [String]) -> Self {
+        Self { restored, ..self }
     }
 
     /// Keeps the recorded protocol and the stored formats, also on a standalone node.
@@ -280,19 +289,34 @@ impl<'a> ClusterControl<'a> {
         repair::start(self.backend, context).await
     }
 
-    /// Checks `commands` against the snapshot, then commits them in order.
+    /// Checks `commands` against the snapshot and the guard, then commits them in order.
     async fn execute(
         self,
         context: &RequestContext<'_>,
         snapshot: &ClusterSnapshot,
         commands: Vec<Command>,
     ) -> Result<ChangeReply> {
+        let after = dry_run(snapshot, &commands)?;
         // A cluster member commits even a command that has no local effect, because its snapshot
         // may be stale.
-        let is_unchanged = dry_run(snapshot, &commands)?.epoch() == snapshot.topology.epoch();
+        let is_unchanged = after.epoch() == snapshot.topology.epoch();
         if is_unchanged && !snapshot.is_clustered {
             return Ok(change_reply(snapshot, "unchanged"));
         }
+        let guard = self.guard(context, snapshot, &after, &commands)?;
+        let result = self.commit_all(context, snapshot, commands).await;
+        if let Some(guard) = guard {
+            guard.finish_if(&result, |_| !is_unchanged);
+        }
+        result
+    }
+
+    async fn commit_all(
+        self,
+        context: &RequestContext<'_>,
+        snapshot: &ClusterSnapshot,
+        commands: Vec<Command>,
+    ) -> Result<ChangeReply> {
         let mut epoch = snapshot.topology.epoch();
         let mut outcome = Outcome::NotApplied;
         // Forced groups do not depend on each other, and there can be thousands of them.

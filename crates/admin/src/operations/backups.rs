@@ -78,6 +78,8 @@ impl<'a> Guarded<'a, Backups<'a>> {
             pass.note("url", url);
             let flags = [
                 ("abandon", body.abandon),
+                ("lower_settings", body.lower_settings),
+                ("dry_run", body.dry_run),
                 ("overwrite", body.overwrite),
                 ("in_place", body.in_place),
                 ("keep_tokens", body.keep_tokens),

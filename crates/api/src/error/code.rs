@@ -123,7 +123,7 @@ codes! {
     NamespacesExhausted 409 "NAMESPACES_EXHAUSTED" false "Namespace limit reached"
         "No more namespaces can be created.";
     NamespaceProtected 409 "NAMESPACE_PROTECTED" false "Namespace is protected"
-        "A namespace with the policy `protected` cannot be dropped, flushed or overwritten by a restore. The default namespace can never be dropped.";
+        "A namespace with the policy `protected` cannot be dropped, flushed, overwritten by a restore, or given a weaker policy or fewer replicas. The default namespace can never be dropped.";
     TokenExists 409 "TOKEN_EXISTS" false "Token already exists"
         "A token with this name exists and has not expired; its secret cannot be shown again.";
     TokenLimitReached 409 "TOKEN_LIMIT_REACHED" false "Token limit reached"

@@ -77,17 +77,24 @@ pub struct RestoreBody {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keep_tokens: bool,
     /// With `overwrite`: delete the current data first, so that the disks need not hold both. Clients see
-    /// partial data until the restore succeeds.
+    /// empty namespaces until the restore succeeds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_place: bool,
     /// Continue the interrupted restore of this backup, even if it stopped more than an hour ago.
-    /// It overwrites keys that clients have written since.
+    /// If its keys are already visible, it overwrites those that clients have written since.
     #[serde(default)]
     pub resume: bool,
     /// Start no job, and give up the unfinished restores from this target. Their namespaces stay as
     /// they are, and their backups can be pruned. The reply is the latest of these restores.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub abandon: bool,
+    /// Also apply the cluster settings that are lower in the backup, and the policies that acknowledge
+    /// writes sooner. By default, they keep their current values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lower_settings: bool,
+    /// Check the request and describe its job, but start nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
     /// The number of generations that a strong namespace skips, so that its revisions exceed those
     /// issued after the backup. The default is 16.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -217,7 +224,7 @@ pub struct JobReply {
     pub number: u64,
     /// `backup`, `verify`, `prune` or `restore`.
     pub kind: String,
-    /// `running`, `succeeded`, `failed` or `cancelled`.
+    /// `running`, `succeeded`, `failed` or `cancelled`. A dry run is `planned`.
     pub state: String,
     /// The current or last phase: `upload`, `commit`, `prune`, `verify`, `prepare`, `clear`, `load`
     /// or `finish`.
@@ -230,6 +237,15 @@ pub struct JobReply {
     pub key_id: Option<String>,
     /// The namespaces that a restore writes.
     pub namespaces: Vec<String>,
+    /// The cluster settings and the policies of existing namespaces that a restore changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub settings_changed: Vec<String>,
+    /// The settings and policies that differ in the backup, and that a restore does not change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub settings_kept: Vec<String>,
+    /// The new namespaces with the keys that clients wrote while a restore replaced empty namespaces.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub late_writes: Vec<String>,
     /// Whether the schedule started the job.
     pub scheduled: bool,
     /// Whether a restore continues an interrupted one.
@@ -237,8 +253,8 @@ pub struct JobReply {
     /// Whether a restore has written only to hidden namespaces, so that nothing has changed for clients.
     #[serde(default)]
     pub staged: bool,
-    /// Whether a restore stopped after it had begun to change namespaces, and has been neither
-    /// completed nor abandoned since. Its backup is not pruned.
+    /// Whether a restore stopped after it had begun to change namespaces or to write a copy that it can
+    /// resume, and has been neither completed nor abandoned since. Its backup is not pruned.
     #[serde(default)]
     pub unfinished: bool,
     /// When the job began.

@@ -80,6 +80,9 @@ pub struct Restore {
     pub targets: Vec<RestoreTarget>,
     /// Whether the cluster settings are restored too.
     pub with_settings: bool,
+    /// The effect of the restore on settings and policies.
+    #[serde(default)]
+    pub settings: Box<RestoredSettings>,
     /// Set if the restore replaces its namespaces with hidden ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub staging: Option<Staging>,
@@ -90,6 +93,17 @@ pub struct Restore {
     pub resumes: Option<Progress>,
 }
 
+/// The differences between the settings of a backup and those of the cluster at the start of a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredSettings {
+    /// Whether the operator has agreed to lower settings.
+    pub may_lower: bool,
+    /// A description of each setting that changes.
+    pub changed: Vec<String>,
+    /// A description of each setting that keeps its value.
+    pub kept: Vec<String>,
+}
+
 /// The state of a restore that uses hidden namespaces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staging {
@@ -97,6 +111,15 @@ pub struct Staging {
     pub is_in_place: bool,
     /// Whether clients use the new namespaces.
     pub has_switched: bool,
+    /// Whether a restore in place has switched to empty namespaces, and has become an atomic restore.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_emptied: bool,
+    /// Whether the hidden namespaces outlast a failure or a cancellation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_resumable: bool,
+    /// Whether the replaced namespaces may have keys that the restore must not delete (`staging-5`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spares_writes: bool,
 }
 
 /// One namespace of a restore.
@@ -111,6 +134,12 @@ pub struct RestoreTarget {
     /// Whether the tokens of the replaced namespace stay valid.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_tokens: bool,
+    /// The policy fields of the replaced namespace that override weaker ones in the backup.
+    #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
+    pub kept_policy: serde_json::Map<String, serde_json::Value>,
+    /// The new name of the replaced namespace, if a client wrote to it during the switch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_as: Option<String>,
     /// The id in this cluster, from the end of [`Phase::Prepare`].
     pub id: Option<u32>,
     /// The lowest generation with which a strong namespace is created.

@@ -1,4 +1,5 @@
-//! Tracks the restores that stopped after they had begun to change namespaces.
+//! Tracks the restores that stopped after they had begun to change namespaces, or that have left hidden
+//! namespaces in which they can resume.
 //!
 //! The backup of such an *unfinished* restore may be the only whole copy of those namespaces. The
 //! ledger keeps the job, however old it is, until each of its namespaces is
@@ -20,14 +21,14 @@ impl Job {
     pub fn unfinished_restore(&self) -> Option<&Restore> {
         let restore = self.restore()?;
         let is_unfinished = self.ending.is_some()
-            && self.has_changed_namespaces()
+            && (self.has_changed_namespaces() || self.has_resumable_copy())
             && restore.targets.iter().any(|one| !one.is_settled)
             && !is_injected(InjectedBug::UnfinishedRestoreIgnored);
         is_unfinished.then_some(restore)
     }
 
     fn has_changed_namespaces(&self) -> bool {
-        self.phase >= Phase::Prepare && self.restore().is_some_and(|one| !one.is_staged())
+        self.phase >= Phase::Prepare && self.restore().is_some_and(|one| !one.is_invisible())
     }
 
     /// Returns the hold that the job needs, if it is a running or unfinished restore.

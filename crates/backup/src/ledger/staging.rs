@@ -5,7 +5,7 @@
 
 use ringwood_node::{StagedNamespace, StagingRequest};
 
-use super::{Job, Ledger, Phase, Restore, Work};
+use super::{Job, Ledger, Phase, Restore, RestoreTarget, Work};
 use crate::injected_bugs::{InjectedBug, is_injected};
 
 impl Restore {
@@ -26,17 +26,95 @@ impl Restore {
         self.switch_phase() == Some(Phase::Finish)
     }
 
-    /// Returns whether the restore has changed only hidden namespaces so far.
+    /// Returns whether the restored keys are in hidden namespaces.
     #[must_use]
     pub fn is_staged(&self) -> bool {
         self.staging.is_some_and(|staging| !staging.has_switched)
+    }
+
+    /// Returns whether nothing has changed for clients so far.
+    #[must_use]
+    pub fn is_invisible(&self) -> bool {
+        self.staging
+            .is_some_and(|staging| !staging.has_switched && !staging.has_emptied)
+    }
+
+    /// Returns whether the disks must hold the current data and the restored data together.
+    #[must_use]
+    pub fn holds_both_versions(&self) -> bool {
+        self.is_atomic() && self.is_invisible() && !self.spares_writes()
+    }
+
+    /// Returns whether the restore must not delete the keys of the namespaces that it replaces.
+    #[must_use]
+    pub fn spares_writes(&self) -> bool {
+        self.staging.is_some_and(|staging| staging.spares_writes)
+    }
+
+    /// Returns whether the next switch only empties the namespaces, and [`restage`](Self::restage) follows.
+    #[must_use]
+    pub fn empties_first(&self) -> bool {
+        self.staging
+            .is_some_and(|staging| staging.is_in_place && staging.is_resumable)
+    }
+
+    /// Lets the hidden namespaces end with the job.
+    pub fn forbid_resuming(&mut self) {
+        if let Some(staging) = &mut self.staging {
+            staging.is_resumable = false;
+        }
     }
 
     /// Records the switch, and returns the request that must be committed with this record. Returns `None`
     /// if an earlier attempt has switched.
     pub fn switch(&mut self, namespaces: &[StagedNamespace]) -> Option<StagingRequest> {
         let had_switched = std::mem::replace(&mut self.staging.as_mut()?.has_switched, true);
-        (!had_switched).then(|| StagingRequest::Switch(namespaces.to_vec()))
+        if had_switched {
+            None
+        } else if self.spares_writes() {
+            Some(StagingRequest::SwitchEmpty(namespaces.to_vec()))
+        } else {
+            Some(StagingRequest::Switch(namespaces.to_vec()))
+        }
+    }
+
+    /// Turns a restore in place that has switched into an atomic one. Returns the request that frees the
+    /// space of the old data, or `None` if an earlier attempt has done so.
+    pub fn restage(&mut self) -> Option<StagingRequest> {
+        let staging = self
+            .staging
+            .as_mut()
+            .filter(|one| one.is_in_place && one.has_switched)?;
+        staging.is_in_place = false;
+        staging.has_switched = false;
+        staging.has_emptied = true;
+        for target in &mut self.targets {
+            // The first switch has revoked the tokens of the old data.
+            target.keeps_tokens = true;
+        }
+        Some(StagingRequest::Discard)
+    }
+
+    /// Records the replaced namespaces that `may_have_keys`, and returns the request that keeps them and
+    /// drops the others. Returns `None` unless this decision is still open after the switch.
+    pub fn keep_replaced(
+        &mut self,
+        may_have_keys: impl Fn(&RestoreTarget) -> bool,
+    ) -> Option<StagingRequest> {
+        let staging = self
+            .staging
+            .as_mut()
+            .filter(|one| one.spares_writes && one.has_switched)?;
+        staging.spares_writes = false;
+        let mut names = Vec::new();
+        for target in self.targets.iter_mut().filter(|one| may_have_keys(one)) {
+            // The random suffix makes the name unique, within the limit of 63 characters.
+            let suffix = (self.token >> 32) ^ u64::from(target.source);
+            let new_name = format!("{:.49}-kept-{suffix:08x}", target.name);
+            target.kept_as = Some(new_name.clone());
+            names.push((target.name.clone(), new_name));
+        }
+        Some(StagingRequest::Keep(names))
     }
 }
 
@@ -48,6 +126,16 @@ impl Job {
             Work::Restore(restore) => Some(restore),
             _ => None,
         }
+    }
+
+    /// Returns whether the job has written keys to hidden namespaces that outlast it.
+    pub(super) fn has_resumable_copy(&self) -> bool {
+        self.restore().is_some_and(|restore| {
+            restore
+                .staging
+                .is_some_and(|one| one.is_resumable && !one.has_switched)
+                && (self.phase >= Phase::Load || restore.resumes.is_some())
+        })
     }
 
     /// Returns whether a cancellation can still stop the job. An atomic restore that has switched is complete
@@ -72,13 +160,30 @@ impl Ledger {
     /// restore has stopped needing its hidden namespaces.
     #[must_use]
     pub fn cleanup_since(&self, earlier: &Self) -> Option<StagingRequest> {
-        let is_due = earlier.needs_hidden_namespaces() && !self.needs_hidden_namespaces();
-        (is_due && !is_injected(InjectedBug::HiddenNamespacesKept))
-            .then_some(StagingRequest::Discard)
+        let owner = earlier.owner_of_hidden_namespaces()?;
+        let is_needed = self
+            .owner_of_hidden_namespaces()
+            .is_some_and(|one| one.token == owner.token);
+        if is_needed || is_injected(InjectedBug::HiddenNamespacesKept) {
+            return None;
+        }
+        // INVARIANT staging-5: a job that fails before it has checked the replaced namespaces keeps them all.
+        owner
+            .clone()
+            .keep_replaced(|_| true)
+            .or(Some(StagingRequest::Discard))
     }
 
-    fn needs_hidden_namespaces(&self) -> bool {
-        self.running()
-            .is_some_and(|job| Some(job.phase) <= job.restore().and_then(Restore::switch_phase))
+    /// Only the latest restore can have hidden namespaces.
+    fn owner_of_hidden_namespaces(&self) -> Option<&Restore> {
+        let job = self.jobs().find(|job| job.restore().is_some())?;
+        match job.ending {
+            None => job
+                .restore()
+                .filter(|one| Some(job.phase) <= one.switch_phase()),
+            Some(_) => job
+                .unfinished_restore()
+                .filter(|_| job.has_resumable_copy()),
+        }
     }
 }

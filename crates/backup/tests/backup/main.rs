@@ -13,6 +13,7 @@ mod parallel;
 mod pruning;
 mod retention;
 mod round_trip;
+mod staging;
 mod strong;
 mod support;
 mod tables;

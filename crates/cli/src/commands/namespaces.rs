@@ -3,6 +3,7 @@
 mod flags;
 mod home;
 mod splits;
+mod weakening;
 
 use std::io;
 
@@ -30,6 +31,9 @@ pub(crate) enum Namespace {
     /// Create a namespace.
     Create(New),
     /// Change the policy of a namespace. Omitted options keep their values.
+    ///
+    /// A change that evicts more keys, expires them sooner or acknowledges writes sooner asks for
+    /// confirmation on a terminal. A script needs --yes if over nine tenths of the data would be evicted.
     Set(Change),
     /// Split each shard of a namespace with --shards auto once, and wait.
     ///
@@ -76,7 +80,7 @@ pub(crate) struct Change {
     #[arg(long, value_name = "auto", value_parser = ["auto"], hide_possible_values = true)]
     shards: Option<String>,
     /// Skip the confirmation prompt.
-    #[arg(short, long, requires = "shards")]
+    #[arg(short, long)]
     yes: bool,
 }
 
@@ -105,7 +109,10 @@ impl Namespace {
                 report(&call.with_json().wait()?, "created", format)?;
             }
             Self::Set(Change { named, shards, yes }) => {
-                if shards.is_some() && !yes && !splits::confirm_conversion(&named.name)? {
+                let is_confirmed = yes
+                    || ((shards.is_none() || splits::confirm_conversion(&named.name)?)
+                        && weakening::confirm(client, &named.name, &named.policy.0)?);
+                if !is_confirmed {
                     output::info(format, "nothing was changed");
                     return Ok(Outcome::Error);
                 }

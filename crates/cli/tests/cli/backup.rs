@@ -6,6 +6,7 @@
 mod bad_targets;
 mod cluster;
 mod collections;
+mod guard;
 mod jobs;
 mod large;
 mod lost_majority;

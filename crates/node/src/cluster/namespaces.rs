@@ -77,6 +77,7 @@ impl Cluster {
         let known = self.find_namespace(name)?;
         let old = policy_of(known)?;
         let policy = old.updated(change)?;
+        old.check_protection(name, &policy)?;
         if policy.routing != old.routing {
             // The first split raises the revision of the namespace, so this count holds at the commit.
             let shards = self

@@ -209,6 +209,11 @@ impl Upload {
         retry(io, || chunks.put_record(commit, &record, WRITE_LEVEL)).await?;
         // INVARIANT large-2: the read starts after the commit record is acknowledged.
         self.check_open(io, &chunks).await?;
+        // INVARIANT staging-5: an upload can outlast the restore's last check of a replaced namespace.
+        if self.active.namespace.is_replaced() {
+            let name = self.active.namespace.name().to_owned();
+            return Err(NodeError::NamespaceReplaced { name }.into());
+        }
         Ok(Sealed {
             namespace: Arc::new(self.active.namespace.for_manifest()),
             put: Put {

@@ -5,6 +5,7 @@
 //! values that the node computes from a policy.
 
 mod fields;
+mod protection;
 mod row;
 #[cfg(test)]
 mod tests;
@@ -15,10 +16,9 @@ use std::time::Duration;
 
 use ringwood_protocol::topology::{Feature, Generation, HASH_DEPTH_MAX};
 
-use crate::error::NodeError;
-
 use fields::{HISTORY_SECONDS_DEFAULT, SHARDS_MAX_DEFAULT, SPLIT_BYTES_DEFAULT};
 pub use fields::{Policy, PolicyChange, TTL_SECONDS_MAX};
+pub use protection::Weakening;
 pub use row::{FieldAccess, FieldChange, FieldKind, FieldScope, PolicyField};
 pub use values::{ConflictPolicy, Creator, DefaultLevel, Mode, Partitioning};
 
@@ -72,19 +72,6 @@ impl Policy {
     #[must_use]
     pub fn cache_bytes(&self) -> Option<u64> {
         self.bytes_max.filter(|_| self.evict)
-    }
-
-    /// Checks that all keys of the namespace `name` may be deleted. `action` completes the sentence
-    /// "it cannot be".
-    ///
-    /// # Errors
-    /// [`NodeError::ProtectedNamespace`].
-    pub fn check_unprotected(&self, name: &str, action: &'static str) -> Result<(), NodeError> {
-        if self.protected {
-            let name = name.to_owned();
-            return Err(NodeError::ProtectedNamespace { name, action });
-        }
-        Ok(())
     }
 
     /// Returns the features that a node needs to decode the policy.

@@ -244,7 +244,8 @@ impl NamespaceAdmin<'_> {
     /// Changes a namespace's policy.
     ///
     /// # Errors
-    /// [`NodeError::NoSuchNamespace`], [`NodeError::UnsupportedPolicy`], or the errors of a write.
+    /// [`NodeError::NoSuchNamespace`], [`NodeError::UnsupportedPolicy`],
+    /// [`NodeError::ProtectedNamespace`], or the errors of a write.
     pub fn update(self, name: &str, change: &PolicyChange) -> Result<Arc<Namespace>, NodeError> {
         let NodeInner { catalog, store, .. } = self.shared;
         let old = catalog.find(name)?;

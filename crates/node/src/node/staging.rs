@@ -22,8 +22,13 @@ pub enum StagingRequest {
     Create(Vec<StagedNamespace>),
     /// Makes them visible, in the place of any namespaces with the same names.
     Switch(Vec<StagedNamespace>),
+    /// Like `Switch`, for a restore that deletes no keys (`staging-5`). A protected namespace passes its
+    /// protection to its replacement.
+    SwitchEmpty(Vec<StagedNamespace>),
     /// Drops all hidden namespaces.
     Discard,
+    /// Like `Discard`, but the replaced namespace of each first name is kept under the second name.
+    Keep(Vec<(String, String)>),
 }
 
 /// One namespace of a [`StagingRequest`].
@@ -70,13 +75,23 @@ impl Node {
                     namespaces: namespaces.collect::<Result<_, _>>()?,
                 }
             }
-            StagingRequest::Switch(all) => {
-                let namespaces = all.iter().map(|one| replacement(topology, one));
+            StagingRequest::Switch(all) | StagingRequest::SwitchEmpty(all) => {
+                let deletes_keys = matches!(request, StagingRequest::Switch(_));
+                let namespaces = all
+                    .iter()
+                    .map(|one| replacement(topology, one, deletes_keys));
                 StagingStep::Switch {
                     namespaces: namespaces.collect::<Result<_, _>>()?,
                 }
             }
             StagingRequest::Discard => StagingStep::Discard,
+            // During an upgrade, such a restore only adds a copy under an unused name.
+            StagingRequest::Keep(_) if !self.supports(Feature::GuardedRestores) => {
+                StagingStep::Discard
+            }
+            StagingRequest::Keep(names) => StagingStep::Keep {
+                names: names.clone(),
+            },
         })
     }
 
@@ -88,6 +103,16 @@ impl Node {
     pub fn enable_staging(&self) -> Result<(), NodeError> {
         self.require(Feature::StagedRestores)?;
         self.raise_format(NodeFormat::of(Feature::StagedRestores))
+    }
+
+    /// Like [`enable_staging`](Self::enable_staging), for a restore that release 0.17.0 would continue as
+    /// an overwrite.
+    ///
+    /// # Errors
+    /// As [`enable_staging`](Self::enable_staging).
+    pub fn enable_guarded_restores(&self) -> Result<(), NodeError> {
+        self.require(Feature::GuardedRestores)?;
+        self.raise_format(NodeFormat::of(Feature::GuardedRestores))
     }
 
     /// Durably applies `request` on a standalone node, and sets a local register in the same batch. Blocks
@@ -144,16 +169,24 @@ impl Node {
     }
 }
 
-fn replacement(topology: &Topology, one: &StagedNamespace) -> Result<Replacement, NodeError> {
+fn replacement(
+    topology: &Topology,
+    one: &StagedNamespace,
+    deletes_keys: bool,
+) -> Result<Replacement, NodeError> {
     // If an earlier attempt has switched, the name already belongs to the restored namespace.
     let is_staged = topology.namespace_named(&staged_name(&one.name)).is_some();
     let replaced = topology.namespace_named(&one.name).filter(|_| is_staged);
-    if let Some(policy) = replaced.and_then(|old| catalog::decode(&old.policy)) {
-        policy.check_unprotected(&one.name, "overwritten by a restore")?;
+    let mut policy = one.policy.clone().normalized();
+    if let Some(old) = replaced.and_then(|old| catalog::decode(&old.policy)) {
+        if deletes_keys {
+            old.check_unprotected(&one.name, "overwritten by a restore")?;
+        }
+        policy.protected |= old.protected;
     }
     Ok(Replacement {
         name: one.name.clone(),
-        policy: catalog::encode(&one.policy.clone().normalized()),
+        policy: catalog::encode(&policy),
         replaces: replaced.map(|old| (old.id, old.revision)),
         keeps_tokens: one.keeps_tokens,
     })

@@ -293,6 +293,7 @@ impl Catalog {
         let old = self.find(name)?;
         old.check_alive()?;
         let policy = old.policy.updated(change)?;
+        old.policy.check_protection(name, &policy)?;
         let mut batch = Batch::new();
         let new = Arc::new(old.with_policy(policy));
         put_namespace(store.system(), &mut batch, &new)?;

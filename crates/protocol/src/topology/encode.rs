@@ -53,6 +53,7 @@ use super::model::{
 };
 use super::region::Regions;
 use super::release::Release;
+use super::staging::StagingStep;
 use super::state::Topology;
 use super::token::{Role, Token, TokenHash, TokenRefusal, TokenScope, Tokens};
 
@@ -129,6 +130,10 @@ impl Command {
                 FORMAT_WITH_DOUBTS
             }
             Self::RaiseProtocol { version } => Release::of(*version).metadata_format,
+            Self::Stage {
+                step: StagingStep::Keep { .. },
+                ..
+            } => Release::of(Feature::GuardedRestores.protocol()).metadata_format,
             Self::Stage { .. } | Self::DropUnchangedNamespace { .. } => {
                 Release::of(Feature::StagedRestores.protocol()).metadata_format
             }

@@ -100,6 +100,8 @@ features! {
     23 => IntentRecovery, protocol 14, "reporting intents apart from hints";
     /// A restore fills hidden namespaces, and replaces the visible ones in one commit.
     24 => StagedRestores, protocol 15, "a restore that keeps the old data until it ends";
+    /// Every restore fills hidden namespaces, can resume in them, and keeps the writes of clients.
+    72 => GuardedRestores, protocol 16, "a restore that keeps the writes of clients";
     /// A policy protects a namespace from being dropped, flushed or overwritten.
     25 => ProtectedNamespaces, protocol 15, "a protected namespace";
     /// A shard logs the remaining time of its leases, and a split moves a lease to its keys.

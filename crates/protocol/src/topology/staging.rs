@@ -8,10 +8,12 @@
 //! # Invariants
 //! - `staging-1`: a switch replaces all its namespaces or none, and no name is ever absent.
 //! - `staging-2`: each step is committed together with a compare-and-set of the record of the restore.
-//!   A cancelled restore therefore never switches, and hidden namespaces end with their restore.
+//!   A cancelled restore therefore never switches, and hidden namespaces end when it can no longer resume.
 //! - `staging-3`: every shard of a replacement has a later generation than every shard that it replaces.
 //! - `staging-4`: a staged namespace has every key that the restore has written to it. A loss cannot be
 //!   accepted in it, and a recovery of the cluster drops it.
+//! - `staging-5`: a restore that may not overwrite drops a replaced namespace only after it has found it
+//!   empty. Otherwise that namespace gets a visible name.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -57,6 +59,11 @@ pub enum StagingStep {
     },
     /// Drops all hidden namespaces.
     Discard,
+    /// Makes some replaced namespaces visible again, and drops the other hidden namespaces.
+    Keep {
+        /// The name before the switch, and the new name, of each namespace to keep if it exists.
+        names: Vec<(String, String)>,
+    },
 }
 
 /// A namespace to stage.
@@ -105,7 +112,7 @@ pub enum StagingRefusal {
     BeingReplaced,
     /// An accepted loss would violate `staging-4`.
     #[error(
-        "the running restore would replace the current data with an incomplete copy; run `ringwood backup cancel` first"
+        "a restore would replace the current data with an incomplete copy; run `ringwood backup cancel` first, and `ringwood restore URL --abandon` if the restore is then unfinished"
     )]
     WouldLoseKeys,
 }
@@ -114,6 +121,7 @@ encoded_variants!(StagingStep {
     1 => Create { namespaces },
     2 => Switch { namespaces },
     3 => Discard {},
+    4 => Keep { names },
 });
 
 encoded_fields!(NewNamespace {

@@ -302,6 +302,7 @@ export function data(cluster, pageTest) {
       "At the quota": { choose: "delete old keys" },
       "Drop, flush and overwrite": { choose: "refuse" },
     });
+    await submit(page, "Save and evict");
     const after = await cluster.call("GET", "v1/namespaces/tuned");
     assert.deepEqual(after.policy, {
       ...before.policy,

@@ -122,9 +122,7 @@ async fn backup_4_restore_has_whole_transactions_no_leased_keys_and_later_revisi
     }
     assert_eq!(client.get("/v1/namespaces/copy/raw/lock").await.status, 404);
 
-    let empty = json!({"name": "empty", "policy": {"mode": "strong"}});
-    post(client, "/v1/namespaces", empty).await;
-    let restore = json!({"url": url, "namespace": "bank", "new_name": "empty"});
+    let restore = json!({"url": url, "namespace": "bank", "new_name": "copy"});
     let refused = client.json("POST", "/v1/backups/restore", &restore).await;
     assert_eq!(refused.code(), "NAMESPACE_NOT_EMPTY");
 }

@@ -11,6 +11,7 @@ use super::shards::ShardReports;
 use super::snapshot::ClusterSnapshot;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
+use crate::guard::Guard;
 
 impl Namespaces<'_> {
     /// Changes the home of a strong namespace. The shards move their votes after this has returned.
@@ -35,7 +36,7 @@ impl Namespaces<'_> {
         let reports = ShardReports::collect(self.backend, &snapshot).await;
         let command = change.command(&snapshot.topology, &reports.reports);
         let command = command.map_err(|obstacle| explain(obstacle, &snapshot, name))?;
-        let forced_shards = match &command {
+        let forced_shards: Vec<_> = match &command {
             Command::SetHome { survivors, .. } => survivors.iter().map(|one| one.shard).collect(),
             _ => Vec::new(),
         };
@@ -43,8 +44,17 @@ impl Namespaces<'_> {
             deadline: context.deadline.restarted(),
             ..*context
         };
-        let outcome = commit(self.backend, &context, command).await?;
-        let applied = outcome.map_err(|refused| snapshot.rejection(&refused))?;
+        let operation = format!("Accepted loss in the failover of namespace {name}");
+        let guard = body
+            .accept_loss
+            .then(|| Guard::report(self.backend, &context, operation));
+        let outcome = commit(self.backend, &context, command).await;
+        let applied =
+            outcome.and_then(|outcome| outcome.map_err(|refused| snapshot.rejection(&refused)));
+        if let Some(guard) = guard {
+            guard.finish_if(&applied, |_| !forced_shards.is_empty());
+        }
+        let applied = applied?;
         wait_for_peers(self.backend, applied.epoch).await;
         Ok(HomeReply {
             name: name.to_owned(),

@@ -17,7 +17,7 @@ use ringwood_api::json::{NamespaceList, NamespaceReply};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{
     Cluster, ConflictPolicy, Creator, DEFAULT_NAMESPACE, Mode, Namespace, NodeError, Policy,
-    PolicyChange, Routing,
+    PolicyChange, Routing, Weakening,
 };
 use ringwood_protocol::topology::{Command, Feature, Generation, Home, Settings};
 use ringwood_redis::session::Database;
@@ -27,7 +27,7 @@ use super::commit::{commit, wait_for_namespace, wait_for_peers};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
-use crate::mass_deletion::MassDeletion;
+use crate::guard::{Guard, Risk};
 use crate::runtime::Member;
 
 /// The built-in namespace that stores Redis scripts and functions.
@@ -145,30 +145,54 @@ impl<'a> Namespaces<'a> {
     /// Changes the policy of a namespace.
     ///
     /// # Errors
-    /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_INVALID`, `CHANGED_MEANWHILE`, `UPGRADE_REQUIRED` or
-    /// `CLUSTER_UNDECIDED`.
+    /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_INVALID`, `NAMESPACE_PROTECTED`, `CHANGED_MEANWHILE`,
+    /// `UPGRADE_REQUIRED` or `CLUSTER_UNDECIDED`.
     pub async fn update(
         self,
         context: &RequestContext<'_>,
         name: &str,
         change: PolicyChange,
     ) -> Result<NamespaceReply<Policy>> {
+        let guard = self.guard_update(context, name, &change)?;
         let (node, owned_name) = (self.backend.node.clone(), name.to_owned());
-        let namespace = match self.backend.member() {
+        let updated = match self.backend.member() {
             None => {
                 self.change_locally(context, move || {
                     node.namespace_admin().update(&owned_name, &change)
                 })
-                .await?
+                .await
             }
             Some(member) => {
                 let command =
                     move |cluster: &Cluster| cluster.update_namespace(&owned_name, &change);
-                self.change_in_cluster(context, member, command).await?;
-                self.find_committed(name)?
+                let committed = self.change_in_cluster(context, member, command).await;
+                committed.and_then(|()| self.find_committed(name))
             }
         };
+        if let Some(guard) = guard {
+            guard.finish_if(&updated, |_| true);
+        }
+        let namespace = updated?;
         Ok(self.describe(context, &namespace).await)
+    }
+
+    /// Takes a change through the guard if it weakens the policy.
+    fn guard_update(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        change: &PolicyChange,
+    ) -> Result<Option<Guard<'a>>> {
+        let namespace = self.resolve(Some(name))?;
+        let weakenings = namespace
+            .policy()
+            .weakenings(&namespace.policy().updated(change)?);
+        let Some(first) = weakenings.first() else {
+            return Ok(None);
+        };
+        let risk = Risk::Namespace(&namespace, first.action());
+        let operation = format!("Namespace {name} {}", Weakening::describe(&weakenings));
+        Guard::begin(self.backend, context, risk, operation).map(Some)
     }
 
     /// Drops a namespace and all its keys.
@@ -176,8 +200,7 @@ impl<'a> Namespaces<'a> {
     /// # Errors
     /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_PROTECTED`, `CHANGED_MEANWHILE` or `CLUSTER_UNDECIDED`.
     pub async fn remove(self, context: &RequestContext<'_>, name: &str) -> Result<()> {
-        let deletion =
-            MassDeletion::begin(self.backend, context, format!("Drop of namespace {name}"));
+        let deletion = Guard::report(self.backend, context, format!("Drop of namespace {name}"));
         let (node, name) = (self.backend.node.clone(), name.to_owned());
         deletion.finish(match self.backend.member() {
             None => {

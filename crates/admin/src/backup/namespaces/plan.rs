@@ -1,26 +1,23 @@
 //! Checks the request for a restore against this cluster, and decides which namespaces it replaces.
 //!
-//! A strong namespace is always created anew, because only a new namespace can start at a later
-//! generation. Replacing one needs `overwrite` even if it is empty, because clients may write to it
-//! before the job replaces it.
-
-use std::sync::Arc;
+//! Every namespace is created anew, and replaces any namespace with its name. Without `overwrite`, that
+//! namespace must be empty.
 
 use ringwood_api::error::Code;
 use ringwood_api::json::RestoreBody;
 use ringwood_backup::ledger::{Ledger, Restore, RestoreTarget, Staging};
 use ringwood_backup::{NamespaceEntry, Plan};
 use ringwood_env::{Random, SystemRandom};
-use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, Scan};
+use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy};
 use ringwood_protocol::topology::{Feature, Generation, Refused};
-use ringwood_service::backup::job_context;
-use ringwood_service::data::{Kv, RequestedConsistency};
+use ringwood_service::internals::{Guard, Risk};
 use ringwood_service::{Result, ServiceError};
 
 use super::{RestoredNamespaces, is_same_kind, other_kind};
+use crate::backup::client_writes::has_keys;
 
-/// The time in milliseconds within which a repeated request resumes an interrupted restore. Later,
-/// clients have probably used the namespaces, and a resumed restore would overwrite their keys.
+/// The time in milliseconds within which a repeated request resumes an interrupted restore.
+/// A later request starts again, unless it asks to resume.
 const RESUME_WITHIN: u64 = 3_600_000;
 
 impl RestoredNamespaces<'_> {
@@ -38,18 +35,38 @@ impl RestoredNamespaces<'_> {
             token: SystemRandom.next_u64(),
             targets: self.targets(request)?,
             with_settings: request.namespace.is_none(),
-            staging: self.staging(request)?,
+            settings: Box::default(),
+            staging: None,
             clears: None,
             resumes: None,
         };
-        if !request.overwrite && self.resume(&mut restore, ledger, request.resume) {
-            return Ok(restore);
-        }
-        if request.resume {
+        restore.settings.may_lower = request.lower_settings;
+        let is_resumed = !request.overwrite && self.resume(&mut restore, ledger, request.resume);
+        if request.resume && !is_resumed {
             let detail = "there is nothing to resume: no unfinished restore has begun to write this \
                           backup into these namespaces, or `overwrite` is set";
             return Err(ServiceError::new(Code::BackupJobNotFound, detail));
         }
+        if !is_resumed {
+            restore.staging = self.staging(request)?;
+        }
+        if is_resumed && restore.staging.is_none() {
+            for target in &restore.targets {
+                self.check_overwrite(&*self.backend.node.namespace(&target.name)?)?;
+            }
+        } else {
+            self.plan_targets(&mut restore, request, ledger).await?;
+        }
+        self.plan_settings(&mut restore).await?;
+        Ok(restore)
+    }
+
+    async fn plan_targets(
+        &self,
+        restore: &mut Restore,
+        request: &RestoreBody,
+        ledger: &Ledger,
+    ) -> Result<()> {
         let ring = self.backend.node.identity().ring;
         let is_own = self.is_own && ledger.has_taken(&self.manifest.origin);
         for target in &mut restore.targets {
@@ -72,17 +89,34 @@ impl RestoredNamespaces<'_> {
                 _ => target.replaces = Some(existing.id().get()),
             }
         }
-        Ok(restore)
+        Ok(())
     }
 
     fn staging(&self, request: &RestoreBody) -> Result<Option<Staging>> {
-        if !request.overwrite {
-            return Ok(None);
+        let is_guarded = match self.backend.node.require(Feature::GuardedRestores) {
+            Err(NodeError::NotUpgraded { .. }) => false,
+            result => result.map(|()| true)?,
+        };
+        // No client knows the name of a new copy, so an earlier release may continue it as an overwrite.
+        let node = &self.backend.node;
+        let is_new_copy = request
+            .new_name
+            .as_ref()
+            .is_some_and(|name| node.namespace(name).is_err());
+        let is_safe = is_guarded || (is_new_copy && node.supports(Feature::StagedRestores));
+        if !request.overwrite && !is_safe {
+            let detail = "during an upgrade, a restore could replace the writes of clients, so nothing was \
+                          restored. Upgrade every node and run `ringwood cluster upgrade finish`, or \
+                          pass `--overwrite`, which deletes any keys that the namespaces have";
+            return Err(ServiceError::new(Code::UpgradeRequired, detail));
         }
         match self.backend.node.require(Feature::StagedRestores) {
             Ok(()) => Ok(Some(Staging {
                 is_in_place: request.in_place,
-                has_switched: false,
+                // A failed atomic overwrite must give its space back to the current data.
+                is_resumable: is_guarded && (request.in_place || !request.overwrite),
+                spares_writes: !request.overwrite,
+                ..Staging::default()
             })),
             Err(NodeError::NotUpgraded { .. }) if request.in_place && !request.keep_tokens => {
                 Ok(None)
@@ -122,38 +156,51 @@ impl RestoredNamespaces<'_> {
         self.check_large_values(target)
     }
 
-    /// Checks that the request may restore into an existing namespace. Returns whether that needs `overwrite`.
+    /// Checks that the request may restore into an existing namespace. Returns whether it may have data.
     async fn check_existing(
         &self,
-        existing: &Arc<Namespace>,
+        existing: &Namespace,
         policy: &Policy,
         request: &RestoreBody,
     ) -> Result<bool> {
         let name = existing.name();
         if request.overwrite {
-            existing
-                .policy()
-                .check_unprotected(name, "overwritten by a restore")?;
+            self.check_overwrite(existing)?;
         }
         // `default` can have either mode, but it always holds plain values with the usual routing.
         let layout = |policy: &Policy| (policy.conflicts, policy.routing);
         if name == DEFAULT_NAMESPACE && layout(existing.policy()) != layout(policy) {
             return Err(other_kind(name));
         }
-        let obstacle = match is_same_kind(existing.policy(), policy) {
-            false => "exists with another mode, conflict policy or routing",
-            true if policy.is_strong() => "exists and is strong",
-            true if self.has_data(existing).await? => "has data",
-            true => return Ok(false),
-        };
+        let is_default = name == DEFAULT_NAMESPACE;
+        let is_same = is_same_kind(existing.policy(), policy);
         if request.overwrite {
-            return Ok(true);
+            // The answer only spares the tokens of an empty namespace. Unreadable data, which is a reason
+            // to restore, counts as data.
+            let is_needed = is_same && !policy.is_strong() && !is_default && !request.keep_tokens;
+            return Ok(!is_needed || has_keys(self.backend, existing).await.unwrap_or(true));
         }
+        // The operator cannot drop `default`, so the restore may change its mode.
+        let may_differ = is_default && (policy.is_strong() || request.lower_settings);
+        let obstacle = if !is_same && !may_differ {
+            "exists with another mode, conflict policy or routing"
+        } else if has_keys(self.backend, existing).await? {
+            "has data"
+        } else {
+            return Ok(false);
+        };
         let detail = format!(
             "namespace {name:?} {obstacle}, so nothing was restored. Restore it under another name with \
              `-n NAME --as NEW`, or replace it with `--overwrite`. To restore only another namespace, name it with `-n`"
         );
         Err(ServiceError::new(Code::NamespaceNotEmpty, detail))
+    }
+
+    fn check_overwrite(&self, existing: &Namespace) -> Result<()> {
+        Guard::check(
+            self.backend,
+            Risk::Namespace(existing, "overwritten by a restore"),
+        )
     }
 
     fn targets(&self, request: &RestoreBody) -> Result<Vec<RestoreTarget>> {
@@ -167,7 +214,7 @@ impl RestoredNamespaces<'_> {
         let targets = all.iter().filter(is_wanted).map(|one| RestoreTarget {
             source: one.id,
             name: request.new_name.clone().unwrap_or_else(|| one.name.clone()),
-            keeps_tokens: request.keep_tokens,
+            keeps_tokens: request.keep_tokens || !request.overwrite,
             ..RestoreTarget::default()
         });
         let targets: Vec<_> = targets.collect();
@@ -217,17 +264,24 @@ impl RestoredNamespaces<'_> {
     }
 
     /// Makes `restore` continue an unfinished restore, if one was interrupted while it wrote the
-    /// same backup into the same namespaces. Unless `at_any_age` is set, it must be recent.
-    fn resume(&self, restore: &mut Restore, ledger: &Ledger, at_any_age: bool) -> bool {
-        let is_same = |(old, new): (&RestoreTarget, &RestoreTarget)| {
-            let existing = self.existing(&new.name).ok().flatten();
-            (old.source, &old.name) == (new.source, &new.name)
-                && existing.is_some_and(|one| Some(one.id().get()) == old.id)
-        };
+    /// same backup into the same namespaces. Unless the request `is_explicit`, that restore must be
+    /// recent, and its namespaces must be hidden, so that they have no keys of clients.
+    fn resume(&self, restore: &mut Restore, ledger: &Ledger, is_explicit: bool) -> bool {
+        let node = &self.backend.node;
         let found = ledger
             .resumable_restores(&self.manifest.id)
             .find(|(earlier, _, ended_at)| {
-                (at_any_age || self.backend.node.now().saturating_sub(*ended_at) <= RESUME_WITHIN)
+                let is_same = |(old, new): (&RestoreTarget, &RestoreTarget)| {
+                    let written = if earlier.is_staged() {
+                        node.namespace_admin().staged(&new.name)
+                    } else {
+                        node.namespace(&new.name).ok()
+                    };
+                    (old.source, &old.name) == (new.source, &new.name)
+                        && written.is_some_and(|one| Some(one.id().get()) == old.id)
+                };
+                let is_recent = node.now().saturating_sub(*ended_at) <= RESUME_WITHIN;
+                (is_explicit || (is_recent && earlier.is_staged()))
                     && earlier.targets.len() == restore.targets.len()
                     && earlier.targets.iter().zip(&restore.targets).all(is_same)
             });
@@ -235,33 +289,14 @@ impl RestoredNamespaces<'_> {
             return false;
         };
         (restore.token, restore.resumes) = (earlier.token, Some(progress.clone()));
+        let staging = earlier.staging.filter(|_| earlier.is_staged());
+        restore.staging = staging.map(|staging| Staging {
+            spares_writes: true,
+            ..staging
+        });
         for (new, old) in restore.targets.iter_mut().zip(&earlier.targets) {
             (new.id, new.generation) = (old.id, old.generation);
         }
         true
-    }
-
-    async fn has_data(&self, namespace: &Arc<Namespace>) -> Result<bool> {
-        let mut cursor = None;
-        loop {
-            let scan = Scan {
-                limit: 1,
-                keys_only: true,
-                cursor,
-                ..Scan::default()
-            };
-            let (kv, context) = (Kv::new(self.backend), job_context());
-            let page = kv.scan(
-                &context,
-                Arc::clone(namespace),
-                scan,
-                RequestedConsistency::EACH_QUORUM,
-            );
-            let page = page.await?.page;
-            if !page.entries.is_empty() || page.cursor.is_none() {
-                return Ok(!page.entries.is_empty());
-            }
-            cursor = page.cursor;
-        }
     }
 }

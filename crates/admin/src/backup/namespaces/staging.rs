@@ -1,20 +1,24 @@
 //! The leader's steps in a restore that replaces namespaces with hidden ones.
 //!
 //! Each step is one commit that also changes the ledger, and can be repeated by a later leader. The
-//! commit that ends the phase of the switch, or the job, drops the hidden namespaces.
+//! commit that ends the phase of the switch, or the job, drops the hidden namespaces, unless the restore
+//! can resume in them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Ledger, Phase, Restore};
-use ringwood_node::{Policy, StagedNamespace, StagingRequest};
-use ringwood_protocol::topology::Generation;
-use ringwood_service::admin::wait_for_peers;
-use ringwood_service::backup::LedgerRegister;
+use ringwood_node::{Namespace, Policy, StagedNamespace, StagingRequest};
+use ringwood_protocol::topology::{Feature, Generation, StagingRefusal, replaced_name};
+use ringwood_service::admin::{ClusterSnapshot, wait_for_peers};
+use ringwood_service::backup::{LedgerRegister, job_context};
+use ringwood_service::internals::Guard;
 use ringwood_service::{Result, ServiceError};
 use tokio::time::sleep;
 
 use super::RestoredNamespaces;
+use crate::backup::client_writes;
 
 /// How long a replaced namespace serves the requests that looked it up before the switch.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
@@ -39,6 +43,7 @@ impl StagingPhase<'_> {
         if !restore.is_staged() {
             return Ok(());
         }
+        let stays_empty = restore.empties_first();
         for target in &mut restore.targets {
             let staged = self
                 .namespaces
@@ -52,8 +57,18 @@ impl StagingPhase<'_> {
                     "this node has not stored the hidden namespaces yet",
                 )
             })?;
-            target.id = Some(staged.id().get());
-            self.namespaces.divide(target, &staged).await;
+            let id = Some(staged.id().get());
+            // INVARIANT staging-4: the progress of a resumed restore applies only to its own namespaces.
+            if restore.resumes.is_some() && target.id != id {
+                return Err(ServiceError::new(
+                    Code::NamespaceNotFound,
+                    StagingRefusal::NotStaged.to_string(),
+                ));
+            }
+            target.id = id;
+            if !stays_empty {
+                self.namespaces.divide(target, &staged).await;
+            }
         }
         Ok(())
     }
@@ -61,20 +76,94 @@ impl StagingPhase<'_> {
     /// Switches to the hidden namespaces, and waits until the replaced ones can be dropped.
     pub(super) async fn switch(&self, restore: &mut Restore) -> Result<()> {
         let (backend, all) = (self.namespaces.backend, self.describe(restore).await?);
-        let mut replaced = Vec::from_iter(all.iter().map(|one| &*one.name));
-        replaced.retain(|name| backend.node.namespace(name).is_ok());
-        let deletion = self.namespaces.begin_overwrite(&replaced);
+        let mut overwritten = Vec::from_iter(all.iter().map(|one| &*one.name));
+        overwritten.retain(|name| !restore.spares_writes() && backend.node.namespace(name).is_ok());
+        if restore.spares_writes() {
+            client_writes::check(backend, self.ledger, self.job).await?;
+        }
+        let guard =
+            (!overwritten.is_empty()).then(|| self.namespaces.begin_overwrite(&overwritten));
         let switch = |stored: &mut Restore| {
+            if !stored.is_staged() || stored.switch_phase() != Some(self.job.phase) {
+                return None;
+            }
             stored.targets.clone_from(&restore.targets);
             stored.switch(&all)
         };
         let switched = self.commit(&switch).await;
-        deletion.finish_if(&switched, |&(_, is_new)| is_new && !replaced.is_empty());
+        if let Some(guard) = guard {
+            guard.finish_if(&switched, |&(_, is_new)| is_new);
+        }
         (*restore, _) = switched?;
+        let replaced = self.drain(restore).await?;
+        if restore.spares_writes() && backend.node.supports(Feature::GuardedRestores) {
+            self.keep_late_writes(restore, &replaced).await?;
+        }
+        if restore.empties_first() {
+            (*restore, _) = self.commit(&Restore::restage).await?;
+        }
+        if restore.is_staged() {
+            self.create(restore).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until requests no longer use the replaced namespaces, and returns these.
+    async fn drain(&self, restore: &Restore) -> Result<Vec<Arc<Namespace>>> {
+        let backend = self.namespaces.backend;
+        let mut is_applied = true;
         if let Some(epoch) = self.ledger.read().await?.epoch {
-            wait_for_peers(backend, epoch).await;
+            let confirmed = wait_for_peers(backend, epoch).await;
+            let snapshot = ClusterSnapshot::take(backend).await?;
+            is_applied = snapshot
+                .healthy_nodes()
+                .all(|node| confirmed.contains(&node));
+        }
+        let admin = backend.node.namespace_admin();
+        let is_stored = restore
+            .targets
+            .iter()
+            .all(|one| admin.staged(&one.name).is_none());
+        let mut replaced = admin.all_with_hidden();
+        replaced.retain(|one| one.name().ends_with(&replaced_name("")));
+        if is_stored && replaced.is_empty() {
+            return Ok(replaced);
+        }
+        // INVARIANT staging-5: a node that has not switched could write after the last check.
+        if restore.spares_writes() && !(is_applied && is_stored) {
+            let detail = "a node has not switched to the restored namespaces yet";
+            return Err(ServiceError::new(Code::Unavailable, detail));
         }
         sleep(DRAIN_TIME).await;
+        Ok(replaced)
+    }
+
+    /// INVARIANT staging-5: drops the replaced namespaces that are empty, and makes the others visible.
+    async fn keep_late_writes(
+        &self,
+        restore: &mut Restore,
+        replaced: &[Arc<Namespace>],
+    ) -> Result<()> {
+        let backend = self.namespaces.backend;
+        let mut written = Vec::new();
+        for one in replaced {
+            if client_writes::has_keys(backend, one).await? {
+                written.push(one.name().to_owned());
+            }
+        }
+        let keep = |stored: &mut Restore| {
+            stored.keep_replaced(|target| written.contains(&replaced_name(&target.name)))
+        };
+        (*restore, _) = self.commit(&keep).await?;
+        for target in &restore.targets {
+            if let Some(kept) = &target.kept_as {
+                let name = &target.name;
+                let operation = format!(
+                    "Move of the keys that clients wrote to {name} during its restore into namespace {kept}"
+                );
+                Guard::report(backend, &job_context(), operation).done();
+            }
+        }
         Ok(())
     }
 

@@ -60,11 +60,21 @@ impl Backups<'_> {
             );
             return Err(ServiceError::new(Code::ClusterRefused, detail));
         }
-        if restore.is_atomic() {
+        if restore.holds_both_versions() {
             space::check(Members(self.runtime), &manifest, &restore).await?;
         }
-        if restore.staging.is_some() {
-            self.runtime.backend.node.enable_staging()?;
+        if body.dry_run {
+            let job = Job::new(url.to_string(), rate, Work::Restore(restore), self.now());
+            return Ok(JobReply {
+                state: "planned".to_owned(),
+                ..report::job(&job.with_key(plan.key))
+            });
+        }
+        let node = &self.runtime.backend.node;
+        match restore.staging {
+            Some(staging) if staging.is_resumable => node.enable_guarded_restores()?,
+            Some(_) => node.enable_staging()?,
+            None => {}
         }
         self.start_restore(&url, rate, restore, plan.key).await
     }
@@ -98,7 +108,12 @@ impl Backups<'_> {
     }
 
     async fn abandon(self, url: &TargetUrl, body: &RestoreBody) -> Result<JobReply> {
-        if body.id.is_some() || body.namespace.is_some() || body.overwrite || body.resume {
+        if body.id.is_some()
+            || body.namespace.is_some()
+            || body.overwrite
+            || body.resume
+            || body.dry_run
+        {
             let detail = "`abandon` applies to all unfinished restores from a target, and takes only its URL";
             return Err(invalid(detail.to_owned()));
         }

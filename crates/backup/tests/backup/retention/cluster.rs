@@ -88,6 +88,7 @@ impl<'a> Cluster<'a> {
             token: self.random.below(u64::MAX),
             targets: vec![target],
             with_settings: false,
+            settings: Box::default(),
             staging: None,
             clears: None,
             resumes: None,

@@ -100,6 +100,9 @@ pub(super) fn run(
     };
     let started = start.with_json().wait().map_err(not_started)?;
     warn_if_plain(client, &started, format);
+    for line in settings(&started) {
+        output::info(format, line);
+    }
     if detach {
         let text = format!("{} has started. {HOW_TO_FOLLOW}.", describe::name(&started));
         return print(format, &started, &text);
@@ -111,6 +114,25 @@ pub(super) fn run(
         print(format, json, &describe::job(ended.job()))?;
     }
     ended.require_success()
+}
+
+/// Returns a line for each setting that differs between the backup of a restore and the cluster.
+pub(super) fn settings(job: &JobReply) -> impl Iterator<Item = String> {
+    let changed = job.settings_changed.iter().map(|one| ("changes", one));
+    let kept = job.settings_kept.iter().map(|one| ("keeps", one));
+    changed
+        .chain(kept)
+        .map(|(verb, one)| format!("the restore {verb} {}", output::single_line(one)))
+}
+
+fn warn_of_late_writes(job: &JobReply, format: Format) {
+    for name in &job.late_writes {
+        let warning = format!(
+            "clients wrote keys just as the restore replaced an empty namespace. These keys are now in \
+             namespace {name:?}; copy the ones that you need, and drop it"
+        );
+        output::warn(format, &warning);
+    }
 }
 
 /// Warns if `job` writes a plain backup although the server is encrypted.
@@ -152,6 +174,8 @@ pub(super) fn follow(client: &Client, job: &JobReply, format: Format) -> Result<
         let missing = match client.admin().backup_status().with_json().wait() {
             Ok(status) => match status.jobs.iter().position(is_job) {
                 Some(index) if !describe::is_running(&status.jobs[index]) => {
+                    drop(progress);
+                    warn_of_late_writes(&status.jobs[index], format);
                     return Ok(Ended { status, index });
                 }
                 Some(index) => {

@@ -16,7 +16,8 @@ use super::job::{self, Detach, Throttle};
 ///
 /// The cluster may have any size. By default, all namespaces and the cluster settings are restored.
 /// With -n NAME on the command line, only that namespace is restored; RINGWOOD_NAMESPACE is
-/// ignored. The command refuses to replace a namespace that has data, unless --overwrite is given.
+/// ignored. Clients see the restored keys only when all are written. Without --overwrite, the restore
+/// fails if a namespace has data or gets a write meanwhile. It lists the settings that it changes.
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
     /// Backup target, such as s3://bucket/prefix or file:///mnt/backups.
@@ -39,18 +40,26 @@ pub(crate) struct Restore {
     /// `default` and in empty eventual namespaces.
     #[arg(long, requires = "overwrite")]
     keep_tokens: bool,
-    /// Delete the current data first, if the disks cannot hold both. Clients see partial data until the
+    /// Delete the current data first, if the disks cannot hold both. Clients see empty namespaces until the
     /// restore succeeds.
     #[arg(long, requires = "overwrite")]
     in_place: bool,
     /// Continue an unfinished restore. Within an hour, repeating the command without
-    /// --overwrite does the same. Keys that clients have written since may be overwritten.
+    /// --overwrite does the same. A restore whose keys are already visible needs this option, and may
+    /// overwrite the keys that clients have written since.
     #[arg(long, conflicts_with = "overwrite")]
     resume: bool,
     /// Give up the unfinished restores from this target, and restore nothing. Their
     /// namespaces stay as they are, and the schedule may prune their backups.
     #[arg(long, conflicts_with_all = ["id", "new_name", "overwrite", "resume"])]
     abandon: bool,
+    /// Also apply the cluster settings that are lower in the backup, such as fewer replicas, and the
+    /// policies that acknowledge writes sooner.
+    #[arg(long)]
+    lower_settings: bool,
+    /// Check the request and list its namespaces and settings, but restore nothing.
+    #[arg(long, conflicts_with = "abandon")]
+    dry_run: bool,
     /// Number of generations that strong namespaces skip, so that no fencing token is issued twice.
     /// The default is 16. Raise it if the backup was already restored into another cluster.
     #[arg(long, value_name = "N")]
@@ -75,7 +84,7 @@ impl Restore {
             let help = "add -n NAME to the command; `restore` ignores RINGWOOD_NAMESPACE";
             return Err(error.with_help(help).into());
         }
-        if self.overwrite && !self.yes && !self.confirm()? {
+        if self.overwrite && !self.yes && !self.dry_run && !self.confirm()? {
             output::info(format, "nothing was restored");
             return Ok(Outcome::Error);
         }
@@ -89,6 +98,8 @@ impl Restore {
             in_place: self.in_place,
             resume: self.resume,
             abandon: self.abandon,
+            lower_settings: self.lower_settings,
+            dry_run: self.dry_run,
             generation_margin: self.generation_margin,
             rate: self.throttle.bytes_per_second(),
         };
@@ -101,6 +112,18 @@ impl Restore {
                 &ended,
                 &format!("{} was abandoned", describe::name(&ended)),
             )?;
+        } else if self.dry_run {
+            let planned = job::send(call)?;
+            let id = planned.backup.as_deref().unwrap_or_default();
+            let names = planned.namespaces.join(", ");
+            job::print(
+                format,
+                &planned,
+                &format!("backup {id} can be restored into {names}; nothing was changed"),
+            )?;
+            for line in job::settings(&planned).filter(|_| format == Format::Table) {
+                output::text(format_args!("{line}\n"))?;
+            }
         } else {
             job::run(&client, call, self.detach, format)?;
         }

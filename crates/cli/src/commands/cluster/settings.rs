@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use ringwood_api::json::SettingsBody;
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::UsageError;
-use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::ui::{confirm, human};
 use ringwood_cli_core::units::{ByteRate, Bytes, Span};
 use ringwood_client::blocking::Wait as _;
 use ringwood_node::UNLIMITED_RATE;
@@ -62,12 +62,16 @@ pub(crate) struct Settings {
     /// on also balances the present nodes.
     #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
     auto_rebalance: Option<bool>,
+    /// Skip the confirmation that a terminal shows before the number of replicas is lowered.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl Settings {
     /// Applies the given changes, if any, and prints the settings.
     pub(super) fn run(&self, client: &Client, format: Format) -> Result<()> {
         check_distinct(self.region_replicas.as_deref().unwrap_or_default())?;
+        ensure!(self.confirm(client)?, "nothing was changed");
         let changes = self.changes();
         let call = match json!(changes) == json!({}) {
             true => client.admin().settings(),
@@ -75,6 +79,21 @@ impl Settings {
         };
         output::show(format, &call.with_json().wait()?.json, rows)?;
         Ok(())
+    }
+
+    /// Returns `false` if the change lowers a number of replicas, and an operator at a terminal declines.
+    fn confirm(&self, client: &Client) -> Result<bool> {
+        let sets_replicas = self.replicas.is_some() || self.region_replicas.is_some();
+        if self.yes || !sets_replicas || !confirm::is_possible() {
+            return Ok(true);
+        }
+        let current = client.admin().settings().wait()?;
+        let mut regions = self.region_replicas.iter().flatten();
+        let lowers = self.replicas.is_some_and(|count| count < current.replicas)
+            || regions.any(|(name, count)| Some(count) < current.region_replicas.get(name));
+        let effect =
+            "this deletes replicas of every namespace, so the data survives fewer failures";
+        Ok(!lowers || confirm::ask(&format!("{effect}. Continue?"), effect)?)
     }
 
     /// Builds the request body from the options that were given.

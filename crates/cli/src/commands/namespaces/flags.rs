@@ -26,8 +26,8 @@ const HELP: &[(&str, &str)] = &[
     ("evict", "Use a strong namespace as a cache: delete the least recently used keys above \
         --bytes-max"),
     ("evict_volatile", "With --evict, delete only keys that have a time to live"),
-    ("protected", "Refuse to drop the namespace, to delete all its keys at once, and to overwrite \
-        it in a restore"),
+    ("protected", "Refuse to drop the namespace, to delete all its keys at once, to overwrite \
+        it in a restore, and to give it a weaker policy or fewer replicas"),
     ("shards_max", "Number of shards at which splits stop. The default is 256"),
     ("split_bytes", "Size above which a shard splits. The default is 4GiB"),
     ("mode", "Consistency mode. A strong namespace is linearizable and has compare-and-set, \

@@ -12,7 +12,7 @@ const SCRIPT: &str = r#"EVAL "return redis.call('flushdb')" 0"#;
 const TRANSACTION: &str = "MULTI\r\nSET k changed\r\nFLUSHDB ASYNC\r\nEXEC";
 
 /// Starts a node, and returns it with a function that sends Redis commands.
-fn start(site: &Site) -> (Server, impl Fn(&str) -> String + use<>) {
+pub(super) fn start(site: &Site) -> (Server, impl Fn(&str) -> String + use<>) {
     let address = free_address();
     let node = Server::start_with(
         &site.path("data"),
@@ -35,7 +35,7 @@ fn delete_from(node: &Server, start: &str) -> u16 {
 }
 
 /// Returns the messages of the deletion events, newest first.
-fn deletions(node: &Server) -> Vec<String> {
+pub(super) fn deletions(node: &Server) -> Vec<String> {
     let reply = get(node, "/v1/cluster/events");
     let events = reply["events"].as_array().unwrap().iter();
     let deletions = events.filter(|event| event["kind"] == "deletion");

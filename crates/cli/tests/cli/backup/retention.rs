@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::jobs::node_with_data;
-use super::{Site, contents, files, latest_job, put_keys, status_page};
+use super::{Site, contents, entries, files, latest_job, put_keys, status_page};
 use crate::cluster::wait_until;
 use crate::support::{Server, flip};
 
@@ -11,10 +11,11 @@ use crate::support::{Server, flip};
 const SCHEDULE: &str = "backup schedule URL --every 1d --keep 1";
 
 /// Starts a slow restore, and cancels it while it writes keys.
-fn interrupt_restore(site: &Site, node: &Server, options: &str) {
+pub(super) fn interrupt_restore(site: &Site, node: &Server, options: &str) {
     site.run(node, &format!("restore URL --detach {options}"));
     wait_until("the restore writes keys", || {
-        latest_job(node)["phase"] == "load"
+        let job = latest_job(node);
+        job["phase"] == "load" && job["bytes"].as_u64() > Some(0)
     });
     site.run(node, "backup cancel");
 }
@@ -36,6 +37,7 @@ fn cancelled_restore_can_be_resumed_after_the_schedule_has_run() {
     let node = node_with_data(&site);
     let (before, source) = (contents(&node), site.back_up(&node));
     interrupt_restore(&site, &node, "--overwrite --in-place --yes --rate 256KiB");
+    assert!(entries(&node, "default").is_empty());
     site.run(&node, SCHEDULE);
     assert_eq!(site.backups(&node)[0], source);
     site.fails(&node, "restore URL --overwrite --yes", 2, "may lack keys");
@@ -69,7 +71,11 @@ fn dropped_copy_of_a_cancelled_restore_does_not_affect_later_backups() {
     let site = Site::new();
     let node = node_with_data(&site);
     site.back_up(&node);
-    interrupt_restore(&site, &node, "-n default --as copy --rate 64KiB");
+    interrupt_restore(
+        &site,
+        &node,
+        "-n default --as copy --overwrite --in-place --yes --rate 64KiB",
+    );
     let half_restored = site.back_up(&node);
     assert_eq!(
         site.json(&node, "backup verify URL")["backup"],

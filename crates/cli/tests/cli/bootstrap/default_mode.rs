@@ -92,7 +92,7 @@ fn founders_replicate_a_strong_default() {
 }
 
 #[test]
-fn restore_changes_the_mode_only_with_overwrite() {
+fn restore_changes_the_mode_of_a_default_with_data_only_with_overwrite() {
     let directory = tempfile::tempdir().unwrap();
     let target = |mode| format!("file://{}/{mode}-backup", directory.path().display());
     let [strong, eventual] = ["strong", "eventual"].map(|mode| {
@@ -106,7 +106,7 @@ fn restore_changes_the_mode_only_with_overwrite() {
     });
     for (mut node, mode) in [(eventual, "strong"), (strong, "eventual")] {
         node.run(&["restore", &target(mode)])
-            .assert_stderr("exists with another mode");
+            .assert_stderr("NAMESPACE_NOT_EMPTY");
         node.run(&["restore", &target(mode), "--overwrite", "--yes"])
             .assert_ok();
         node.kill();

@@ -5,6 +5,7 @@ use ringwood_types::Routing;
 use serde_json::json;
 
 use super::*;
+use crate::error::NodeError;
 use crate::namespace::quota::REQUESTS_PER_SECOND_MAX;
 
 #[test]

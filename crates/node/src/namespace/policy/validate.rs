@@ -35,7 +35,10 @@ impl Policy {
     }
 
     /// Applies a change, and checks that the result is valid and may follow this policy.
-    pub(crate) fn updated(&self, change: &PolicyChange) -> Result<Self, NodeError> {
+    ///
+    /// # Errors
+    /// [`NodeError::UnsupportedPolicy`].
+    pub fn updated(&self, change: &PolicyChange) -> Result<Self, NodeError> {
         if self.auto_split && change.auto_split == Some(false) {
             return Err(NodeError::UnsupportedPolicy {
                 field: "auto_split",

@@ -117,18 +117,21 @@ impl Catalog {
         }
         write(store.db(), &batch)?;
         *next = following;
-        let replaced = Vec::from_iter(
-            changed
-                .iter()
-                .filter_map(|one| self.find_id(one.predecessor?).ok()),
-        );
+        let replaced = Vec::from_iter(changed.iter().filter_map(|one| one.predecessor));
         self.replace(|names| {
-            changed
-                .into_iter()
-                .for_each(|one| names.insert(Arc::new(one)))
+            for one in changed {
+                // A restore can keep a replaced namespace under a new name.
+                if !one.is_hidden() {
+                    one.status.set_replaced(false);
+                }
+                names.remove(one.id);
+                names.insert(Arc::new(one));
+            }
         });
         // ORDER: a request that sees this mark finds the successor under the name.
-        replaced.iter().for_each(|one| one.status.mark_replaced());
+        for one in replaced.into_iter().filter_map(|id| self.find_id(id).ok()) {
+            one.status.set_replaced(one.is_hidden());
+        }
         Ok(())
     }
 

@@ -7,6 +7,7 @@ use super::super::command::{Command, Refused};
 use super::super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
 use super::super::group::Groups;
 use super::super::model::{AutoRebalance, NodeRole, Settings};
+use super::super::staging::StagingStep;
 use super::{Changed, Topology};
 
 impl Topology {
@@ -97,6 +98,10 @@ impl Command {
             Self::ReissueReplicas { .. } | Self::AddDoubts { .. } | Self::AcceptDoubts { .. } => {
                 Some(Feature::Refills)
             }
+            Self::Stage {
+                step: StagingStep::Keep { .. },
+                ..
+            } => Some(Feature::GuardedRestores),
             Self::Stage { .. } => Some(Feature::StagedRestores),
             Self::CreateToken { .. } | Self::RevokeToken { .. } => Some(Feature::Tokens),
             Self::BeginSplit { .. }

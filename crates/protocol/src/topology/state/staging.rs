@@ -35,6 +35,12 @@ impl Topology {
                     "staging-1: every name exists after a switch"
                 );
             }
+            StagingStep::Keep { names } => {
+                for (name, new_name) in names {
+                    self.keep_replaced(name, new_name)?;
+                }
+                return self.after_staging(&StagingStep::Discard);
+            }
             StagingStep::Discard => {
                 let hidden = self.namespaces().filter(|one| is_hidden(&one.name));
                 for id in Vec::from_iter(hidden.map(|one| one.id)) {
@@ -125,6 +131,20 @@ impl Topology {
                 self.insert_groups(id, shards, generation, one.home, self.next_epoch());
             }
         }
+        Ok(())
+    }
+
+    fn keep_replaced(&mut self, name: &str, new_name: &str) -> Result<(), Refused> {
+        let Some(mut kept) = self.namespace_named(&replaced_name(name)).cloned() else {
+            return Ok(());
+        };
+        if !is_name(new_name) {
+            return Err(Refused::InvalidNamespaceName);
+        }
+        self.check_name_is_free(new_name)?;
+        kept.name = new_name.into();
+        kept.revision += 1;
+        self.namespaces.insert(kept.id, kept);
         Ok(())
     }
 

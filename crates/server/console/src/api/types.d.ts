@@ -280,6 +280,7 @@ export type JobReply = {
   key_id?: string | null;
   keys: number;
   kind: string;
+  late_writes?: string[];
   namespaces: string[];
   number: number;
   objects_deleted?: number | null;
@@ -290,6 +291,8 @@ export type JobReply = {
   resumed: boolean;
   scheduled: boolean;
   seconds_left?: number | null;
+  settings_changed?: string[];
+  settings_kept?: string[];
   staged?: boolean;
   started_at: number;
   state: string;

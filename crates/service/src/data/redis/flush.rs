@@ -1,9 +1,9 @@
-//! `FLUSHDB` and `FLUSHALL`. A protected namespace refuses them, and each flush is reported as a
-//! [`MassDeletion`]. A script's `FLUSHDB` follows the [rule](ringwood_redis::script::Flush) in its binding.
+//! `FLUSHDB` and `FLUSHALL`. Each flush passes the [`Guard`].
+//! A script's `FLUSHDB` follows the [rule](ringwood_redis::script::Flush) in its binding.
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
-use ringwood_node::{Creator, Namespace};
+use ringwood_node::Creator;
 use ringwood_redis::command::args::Keyword;
 use ringwood_redis::command::{Command, Id};
 use ringwood_redis::resp::Reply;
@@ -12,7 +12,7 @@ use super::Redis;
 use super::database::Database;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
-use crate::mass_deletion::MassDeletion;
+use crate::guard::{Guard, Risk};
 
 /// Returns whether the arguments of a flush are valid: none, `SYNC` or `ASYNC`.
 pub(super) fn is_mode(args: &[Bytes]) -> bool {
@@ -41,9 +41,9 @@ pub(super) async fn one(
 pub(super) async fn all(redis: Redis<'_>, context: &RequestContext<'_>) -> Result<Reply> {
     let mut namespaces = redis.backend.node.namespace_admin().all();
     namespaces.retain(|namespace| namespace.policy().created_by == Some(Creator::Redis));
-    namespaces
-        .iter()
-        .try_for_each(|namespace| check(namespace))?;
+    namespaces.iter().try_for_each(|namespace| {
+        Guard::check(redis.backend, Risk::Namespace(namespace, "flushed"))
+    })?;
     for (cleared, namespace) in namespaces.into_iter().enumerate() {
         let context = RequestContext {
             deadline: context.deadline.restarted(),
@@ -64,7 +64,7 @@ pub(super) fn begin_transaction<'a>(
     database: &Database<'a>,
     context: &RequestContext<'_>,
     commands: &[Command],
-) -> Result<Option<MassDeletion<'a>>> {
+) -> Result<Option<Guard<'a>>> {
     let is_flush =
         |command: &Command| command.spec().id == Id::FlushDb && is_mode(&command.args()[1..]);
     let flushes = commands.iter().any(is_flush);
@@ -77,18 +77,8 @@ fn begin<'a>(
     database: &Database<'a>,
     context: &RequestContext<'_>,
     name: &str,
-) -> Result<MassDeletion<'a>> {
-    check(&database.namespace)?;
+) -> Result<Guard<'a>> {
+    let risk = Risk::Namespace(&database.namespace, "flushed");
     let operation = format!("{name} of namespace {}", database.namespace.name());
-    Ok(MassDeletion::begin(
-        database.redis.backend,
-        context,
-        operation,
-    ))
-}
-
-fn check(namespace: &Namespace) -> Result<()> {
-    Ok(namespace
-        .policy()
-        .check_unprotected(namespace.name(), "flushed")?)
+    Guard::begin(database.redis.backend, context, risk, operation)
 }

@@ -23,7 +23,7 @@ use super::{Redis, access, flush, notify};
 use crate::auth::{Extent, Operation, Target, policy};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
-use crate::mass_deletion::MassDeletion;
+use crate::guard::Guard;
 use crate::task::spawn_blocking;
 
 /// A script may use this fraction of the request timeout. The writes that wait behind it, and the
@@ -249,7 +249,7 @@ fn log_uses(redis: Redis<'_>, context: &RequestContext<'_>, database: &Database,
         };
         if (spec.id, used.ending) == (Id::FlushDb, Ending::Done) {
             let operation = format!("FLUSHDB of namespace {} in a script", database.namespace());
-            MassDeletion::begin(redis.backend, context, operation).done();
+            Guard::report(redis.backend, context, operation).done();
         }
         let extents = used.keys.iter().map(|(key, is_prefix)| match is_prefix {
             true => Extent::Prefix(key),

@@ -19,7 +19,7 @@ use crate::admission::Admission;
 use crate::context::RequestContext;
 use crate::data::WriteOptions;
 use crate::error::{Result, ServiceError};
-use crate::mass_deletion::MassDeletion;
+use crate::guard::{Guard, Risk};
 
 /// The options that all writes of a strong namespace share.
 #[derive(Clone, Debug, Default)]
@@ -217,18 +217,18 @@ impl<'a> Strong<'a> {
         self,
         context: &RequestContext<'_>,
         transaction: &Transaction,
-    ) -> Result<Option<MassDeletion<'a>>> {
+    ) -> Result<Option<Guard<'a>>> {
         let (name, mut has_range) = (self.namespace.name(), false);
         for operation in transaction.then.iter().chain(&transaction.otherwise) {
             if let Operation::DeleteRange { range } = operation {
                 has_range = true;
                 if has_all_keys(range) {
-                    self.namespace.policy().check_unprotected(name, "emptied")?;
+                    Guard::check(self.backend, Risk::Namespace(self.namespace, "emptied"))?;
                 }
             }
         }
         let operation = has_range.then(|| format!("Range delete in namespace {name}"));
-        Ok(operation.map(|operation| MassDeletion::begin(self.backend, context, operation)))
+        Ok(operation.map(|operation| Guard::report(self.backend, context, operation)))
     }
 
     /// Runs several gets, puts and deletes. Each item has its own result, and the items of one shard

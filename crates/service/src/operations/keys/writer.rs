@@ -18,7 +18,7 @@ use crate::data::{
 };
 use crate::error::{Result, ServiceError};
 use crate::gate::Pass;
-use crate::mass_deletion::MassDeletion;
+use crate::guard::Guard;
 use crate::operations::strong::own_write;
 use crate::operations::targets;
 
@@ -204,7 +204,7 @@ impl<'a> Writer<'a> {
         let deletion = (deletes.count() >= MASS_DELETES).then(|| {
             let name = namespace.name();
             let operation = format!("Batch of {MASS_DELETES} or more deletes in namespace {name}");
-            MassDeletion::begin(self.handle.keys.backend, context, operation)
+            Guard::report(self.handle.keys.backend, context, operation)
         });
         let batched = if let Some(strong) = self.handle.strong() {
             let done = strong.batch(context, items, own_write(context, self.write));

@@ -123,6 +123,7 @@ impl Overwrite {
             token: 0,
             targets: Vec::new(),
             with_settings: false,
+            settings: Box::default(),
             staging: Some(Staging::default()),
             clears: None,
             resumes: None,

@@ -7,7 +7,7 @@ import { request } from "../../api/client.js";
 import { namespacePath } from "../../api/keys.js";
 import { POLICY_FIELDS } from "../../api/policy-fields.js";
 import { h } from "../../lib/dom.js";
-import { words } from "../../lib/format.js";
+import { bytes, words } from "../../lib/format.js";
 import { field, numberIn, numberInput, select, textInput } from "../../ui/controls.js";
 import { openDialog, toast } from "../../ui/dialog.js";
 
@@ -64,10 +64,42 @@ export function editPolicy({ name, policy }, session, onDone) {
       // An attempt with an unknown outcome may be applied, so later attempts send these fields too.
       for (const one of edited) one.initial = undefined;
       const body = Object.fromEntries(edited.map((one) => [one.key, one.read()]));
-      await request("PUT", namespacePath(name), { body });
-      toast(`Changed the policy of ${name}`);
-      onDone();
+      const save = async () => {
+        await request("PUT", namespacePath(name), { body });
+        toast(`Changed the policy of ${name}`);
+        onDone();
+      };
+      const quota = tighterEvictionQuota(policy, { ...policy, ...body });
+      if (quota === undefined || policy.protected) await save();
+      else setTimeout(() => confirmEviction(name, quota, save));
     },
+  });
+}
+
+/**
+ * Returns the new quota if the change evicts more keys.
+ *
+ * @param {Policy} before
+ * @param {Policy} after
+ */
+function tighterEvictionQuota(before, after) {
+  if (!after.evict || !after.bytes_max) return undefined;
+  const shrinks = !before.evict || after.bytes_max < (before.bytes_max ?? Infinity);
+  return shrinks || (before.evict_volatile && !after.evict_volatile) ? after.bytes_max : undefined;
+}
+
+/**
+ * @param {string} name
+ * @param {number} quota
+ * @param {() => Promise<void>} save
+ */
+function confirmEviction(name, quota, save) {
+  openDialog({
+    title: `Evict keys from ${name}?`,
+    content: h("p", {}, `This deletes old keys whenever the namespace exceeds ${bytes(quota)}.`),
+    action: "Save and evict",
+    isDestructive: true,
+    submit: save,
   });
 }
 

@@ -85,7 +85,7 @@ export function cancelJob(onDone) {
     content: h(
       "p",
       {},
-      "A cancelled backup cannot be restored. A cancelled restore leaves its namespaces incomplete, unless it writes to hidden ones.",
+      "A cancelled backup cannot be restored. A cancelled restore can be resumed or started again.",
     ),
     action: "Cancel the job",
     dismissal: "Let it run",

@@ -29,7 +29,7 @@ use crate::context::RequestContext;
 use crate::data::redis::Redis;
 use crate::data::strong::{Strong, Watched};
 use crate::error::{Result, ServiceError};
-use crate::mass_deletion::MassDeletion;
+use crate::guard::{Guard, Risk};
 
 const SCRIPTS: &str = "scripts";
 const FUNCTIONS: &str = "functions";
@@ -209,8 +209,8 @@ impl<'a> Registry<'a> {
 
     async fn flush(&self, hash: &str, command: &str) -> Result<()> {
         let namespace = self.namespace().await?;
-        namespace.policy().check_unprotected(NAMESPACE, "flushed")?;
-        let deletion = MassDeletion::begin(self.redis.backend, self.context, command.to_owned());
+        let risk = Risk::Namespace(&namespace, "flushed");
+        let deletion = Guard::begin(self.redis.backend, self.context, risk, command.to_owned())?;
         let deleted = self.run(vec!["del".into(), self.key(hash)], &[]).await;
         deletion.finish(deleted).map(drop)
     }

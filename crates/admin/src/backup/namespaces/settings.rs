@@ -1,0 +1,186 @@
+//! Compares the cluster settings and the policies of a backup with the current ones, and applies the settings.
+//!
+//! A backup may come from a small test cluster. Without the operator's consent, a restore therefore lowers
+//! no number among the cluster settings, and lets no existing namespace acknowledge writes sooner. TTLs and
+//! quotas describe the restored keys, so they always come from the backup.
+
+use ringwood_api::error::Code;
+use ringwood_api::json::SettingsBody;
+use ringwood_backup::ledger::{Restore, RestoreTarget, RestoredSettings};
+use ringwood_node::{Namespace, Policy, Weakening};
+use ringwood_protocol::topology::{Feature, NodeRole};
+use ringwood_service::admin::ClusterSnapshot;
+use ringwood_service::backup::job_context;
+use ringwood_service::internals::{Guard, Risk};
+use ringwood_service::{Result, ServiceError};
+use serde_json::{Map, Value, json};
+
+use super::RestoredNamespaces;
+use crate::cluster::{ClusterControl, LatestPlan, settings};
+
+/// The limit on each list of differences, which the ledger stores with every job.
+const LISTED_MAX: usize = 100;
+const NEEDS_CONSENT: &str = "needs `--lower-settings`";
+
+/// A cluster setting or a policy field that has another value in the backup.
+struct Difference {
+    name: String,
+    current: Value,
+    saved: Value,
+    /// The reason why the setting keeps its current value.
+    obstacle: Option<&'static str>,
+}
+
+impl RestoredNamespaces<'_> {
+    /// Records the settings and policies that `restore` changes, and those that it keeps.
+    pub(super) async fn plan_settings(&self, restore: &mut Restore) -> Result<()> {
+        for one in self.differences(restore).await? {
+            if one.name == "replicas" && one.saved.as_u64() < one.current.as_u64() {
+                self.check_fewer_replicas(one.obstacle)?;
+            }
+            list(&mut restore.settings, &one);
+        }
+        for target in &mut restore.targets {
+            if let Some(existing) = self.existing(&target.name)? {
+                self.plan_policy(target, &existing, &mut restore.settings)?;
+            }
+        }
+        let RestoredSettings { changed, kept, .. } = &mut *restore.settings;
+        for lines in [changed, kept]
+            .into_iter()
+            .filter(|lines| lines.len() > LISTED_MAX)
+        {
+            let more = lines.split_off(LISTED_MAX).len();
+            lines.push(format!("{more} more policy fields"));
+        }
+        Ok(())
+    }
+
+    /// Applies the cluster settings. It compares them again, because an operator may have raised one.
+    pub(super) async fn apply_settings(&self, restore: &Restore) -> Result<()> {
+        let mut differences = self.differences(restore).await?;
+        differences.retain(|one| one.obstacle.is_none());
+        if differences.is_empty() {
+            return Ok(());
+        }
+        let changes = differences.into_iter().map(|one| (one.name, one.saved));
+        let changes: SettingsBody = serde_json::from_value(changes.collect())
+            .map_err(|cause| self.unreadable("the cluster settings", &cause))?;
+        let no_plan = LatestPlan::default();
+        let restored = Vec::from_iter(restore.targets.iter().map(|one| one.name.clone()));
+        let control = ClusterControl::new(self.backend, &no_plan).for_restore_of(&restored);
+        control.update_settings(&job_context(), &changes).await?;
+        Ok(())
+    }
+
+    async fn differences(&self, restore: &Restore) -> Result<Vec<Difference>> {
+        let is_wanted = restore.with_settings && self.backend.member().is_some();
+        let Some(saved) = self.manifest.settings.clone().filter(|_| is_wanted) else {
+            return Ok(Vec::new());
+        };
+        let mut saved: Map<String, Value> = serde_json::from_value(saved)
+            .map_err(|cause| self.unreadable("the cluster settings", &cause))?;
+        let topology = ClusterSnapshot::take(self.backend).await?.topology;
+        // A cluster that is being upgraded would reject this setting.
+        if let Some(is_on) = self.manifest.auto_rebalance
+            && topology.supports(Feature::AutoRebalance)
+        {
+            saved.insert("auto_rebalance".to_owned(), is_on.into());
+        }
+        let nodes = topology
+            .nodes()
+            .filter(|node| node.state.is_active() && node.role() == NodeRole::Data);
+        let nodes = nodes.count() as u64;
+        let current = json!(settings::describe(&topology));
+        saved.retain(|name, saved| *saved != current[name]);
+        let differences = saved.into_iter().map(|(name, saved)| {
+            let current = current[&name].clone();
+            let obstacle = match name.as_str() {
+                "replicas" if topology.regions().is_stretched() => {
+                    Some("does not apply to several regions")
+                }
+                "replicas" if saved.as_u64() > Some(nodes) => Some("needs more nodes"),
+                _ if saved.as_f64() < current.as_f64() && !restore.settings.may_lower => {
+                    Some(NEEDS_CONSENT)
+                }
+                _ => None,
+            };
+            Difference {
+                name,
+                current,
+                saved,
+                obstacle,
+            }
+        });
+        Ok(differences.collect())
+    }
+
+    fn check_fewer_replicas(&self, obstacle: Option<&str>) -> Result<()> {
+        match obstacle {
+            None => Guard::check(self.backend, Risk::FewerReplicas { restored: &[] }),
+            Some(NEEDS_CONSENT) if !self.backend.node.supports(Feature::GuardedRestores) => {
+                let detail = "the backup has fewer replicas than this cluster, and a node of an earlier \
+                              release would apply that setting, so nothing was restored. Finish the \
+                              upgrade, restore single namespaces with `-n`, or pass `--lower-settings`";
+                Err(ServiceError::new(Code::UpgradeRequired, detail))
+            }
+            Some(_) => Ok(()),
+        }
+    }
+
+    fn plan_policy(
+        &self,
+        target: &mut RestoreTarget,
+        existing: &Namespace,
+        settings: &mut RestoredSettings,
+    ) -> Result<()> {
+        let mut saved = self.policy(target)?;
+        saved.protected |= existing.policy().protected;
+        let current = json!(existing.policy());
+        for weakening in existing.policy().weakenings(&saved) {
+            let field = match weakening {
+                Weakening::Eviction | Weakening::Expiry => continue,
+                Weakening::Durability => "durability",
+                Weakening::WriteLevel => "write_consistency",
+                Weakening::Sloppy => "sloppy",
+            };
+            if settings.may_lower {
+                Guard::check(self.backend, Risk::Namespace(existing, weakening.action()))?;
+            } else {
+                target
+                    .kept_policy
+                    .insert(field.to_owned(), current[field].clone());
+            }
+        }
+        let saved = json!(saved);
+        for field in Policy::FIELDS {
+            if field.is_option() && current[field.name] != saved[field.name] {
+                let difference = Difference {
+                    name: format!("{} of namespace {}", field.name, target.name),
+                    current: current[field.name].clone(),
+                    saved: saved[field.name].clone(),
+                    obstacle: target.kept_policy.get(field.name).map(|_| NEEDS_CONSENT),
+                };
+                list(settings, &difference);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn list(settings: &mut RestoredSettings, difference: &Difference) {
+    let name = &difference.name;
+    let [current, saved] = [&difference.current, &difference.saved].map(|value| match value {
+        Value::Null => "the default".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    });
+    match difference.obstacle {
+        None => settings
+            .changed
+            .push(format!("{name} from {current} to {saved}")),
+        Some(why) => settings.kept.push(format!(
+            "{name} at {current}: the backup has {saved}, which {why}"
+        )),
+    }
+}
