@@ -13,6 +13,7 @@
 
 mod chunk;
 mod load;
+mod piece;
 mod receive;
 mod send;
 
@@ -24,8 +25,9 @@ use ringwood_wire::encoded_fields;
 
 pub(crate) use chunk::{Chunk, Content};
 pub(crate) use load::Load;
+pub(crate) use piece::Piece;
 pub(crate) use receive::Incoming;
-pub(crate) use send::{ChunkOptions, ChunkRead, Outgoing, Step};
+pub(crate) use send::{ChunkOptions, ChunkRead, Cursor, Outgoing, Step};
 
 /// Either side abandons a transfer whose other side has been silent for this long.
 const IDLE_MAX: Duration = Duration::from_secs(10);

@@ -138,6 +138,10 @@ features! {
     56 => UnlimitedStreaming, protocol 15, "streaming without a limit";
     /// A shard expires its idempotency records by period, and keeps the index row of a prolonged TTL.
     57 => SparseDeadlines, protocol 15, "a sparse index of deadlines";
+    /// The leader of a shard borrows the rows that it cannot read from the other copies.
+    65 => AssembledSnapshots, protocol 16, "healing a shard without an intact copy";
+    /// The topology distinguishes a node that has left in order from one that was removed after a failure.
+    66 => OrderlyDepartures, protocol 16, "recording an orderly departure";
     /// A node keeps a local index of the keys of an eventual namespace, which earlier releases would
     /// not maintain. See `docs/internals/key-index.md`.
     58 => KeyIndex, protocol 16, "a key index";

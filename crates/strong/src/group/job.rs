@@ -5,6 +5,7 @@ use std::fmt;
 use ringwood_lsm::Fetch;
 use ringwood_protocol::raft::Term;
 
+use super::message::Body;
 use super::replay::Step;
 use super::watchers::Backlog;
 use crate::load::Tables;
@@ -68,6 +69,11 @@ pub(super) enum Done {
     Backlog {
         id: RequestId,
         result: Result<Backlog, Error>,
+    },
+    /// The response to a leader that borrows rows.
+    Lent {
+        to: Member,
+        body: Box<Body>,
     },
     Chunk {
         to: Member,

@@ -1,5 +1,6 @@
 //! The messages that the members of a group exchange.
 
+use bytes::Bytes;
 use ringwood_protocol::raft::{self, Index, Term};
 use ringwood_protocol::topology::Generation;
 use ringwood_types::NodeId;
@@ -62,6 +63,16 @@ pub(super) enum Body {
     Order { order: load::Order },
     /// The response to an order.
     Confirmation { confirmation: load::Confirmation },
+    /// The leader assembles a snapshot, and asks the copy to keep its state at `index`.
+    Hold { index: Index },
+    /// The leader asks for the rows of that state from the key `start` on.
+    Borrow { index: Index, start: Bytes },
+    /// The response to `Borrow`. It has no piece if the copy cannot read the first row.
+    Lent {
+        index: Index,
+        start: Bytes,
+        piece: Option<snapshot::Piece>,
+    },
 }
 
 encoded_variants!(Body {
@@ -78,6 +89,9 @@ encoded_variants!(Body {
     11 => Digest { index, digest },
     12 => Order { order },
     13 => Confirmation { confirmation },
+    14 => Hold { index },
+    15 => Borrow { index, start },
+    16 => Lent { index, start, piece },
 });
 
 impl GroupMessage {
@@ -110,7 +124,10 @@ impl GroupMessage {
     /// Returns whether the message belongs to a snapshot or a load, and should not delay other traffic.
     #[must_use]
     pub const fn is_bulk(&self) -> bool {
-        matches!(self.body, Body::Chunk { .. } | Body::Order { .. })
+        matches!(
+            self.body,
+            Body::Chunk { .. } | Body::Order { .. } | Body::Lent { .. }
+        )
     }
 
     /// Returns an estimate of the size of the encoding, in bytes.
@@ -121,6 +138,10 @@ impl GroupMessage {
                 Body::Raft { message, .. } => entries_of(message).iter().map(entry_len).sum(),
                 Body::Chunk { chunk } => chunk.size(),
                 Body::Order { order } => order.size(),
+                Body::Borrow { start, .. } => start.len(),
+                Body::Lent { start, piece, .. } => {
+                    start.len() + piece.as_ref().map_or(0, snapshot::Piece::size)
+                }
                 _ => 0,
             }
     }

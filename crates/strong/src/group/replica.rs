@@ -4,13 +4,16 @@
 //! requests, `peers` handles the messages of other members, `leadership` has the duties of a leader,
 //! `bulk_link` chooses the link for its appends, `split` connects a split to the view, and `inspect`
 //! describes the copy. `load` takes keys past the log. `healing` replaces a damaged copy, and
-//! `comparison` finds one that differs from the others.
+//! `comparison` finds one that differs from the others. `assembly` builds a snapshot from the rows that
+//! several damaged copies supply through `lending`.
 
+mod assembly;
 mod bulk_link;
 mod comparison;
 mod healing;
 mod inspect;
 mod leadership;
+mod lending;
 mod load;
 mod peers;
 mod serve;
@@ -104,6 +107,9 @@ pub(super) struct Replica {
     snapshots_started: u64,
     /// Whether the slot has unreadable rows, or the copy is outvoted.
     is_damaged: bool,
+    /// Whether the copy has won an election, and could not read the rows that a leader needs.
+    has_failed_to_lead: bool,
+    hold: Option<Box<lending::Hold>>,
     comparison: Option<Box<comparison::Comparison>>,
     /// This member's part in a load, and the base of the latest load that has reached it.
     ingesting: Option<Box<Receiver>>,
@@ -150,6 +156,8 @@ impl Replica {
         let shard = open_shard(&host.store, config.sharding.clone(), &record, applied.index)?;
         Ok(Self {
             is_damaged: host.store.is_damaged(record.slot),
+            has_failed_to_lead: false,
+            hold: None,
             comparison: None,
             ingesting: None,
             last_load: Position::default(),
@@ -218,6 +226,7 @@ impl Replica {
         if (self.storage.shard.next_deadline()).is_some_and(|due| due <= now) {
             self.call_shard(turn, None, |shard, context, out| shard.wake(context, out));
         }
+        self.hold.take_if(|hold| hold.expires_at <= now);
         self.lead(turn);
         if self.raft_deadline().is_some_and(|due| due <= now) {
             self.handle(Input::Wake, turn);
@@ -249,6 +258,7 @@ impl Replica {
             self.storage.next_deadline(),
             self.leadership.as_ref().and_then(Leadership::next_deadline),
             self.ingesting.as_ref().map(|one| one.expires_at()),
+            self.hold.as_ref().map(|hold| hold.expires_at),
             self.barriers.next_deadline(),
             self.reads.next_deadline(),
             self.watchers.next_deadline(),
@@ -313,8 +323,8 @@ impl Replica {
                     leadership.preload = Preload::Done;
                 }
             }
-            Done::Entries { to, result } => match self.check(result) {
-                Some(Some((prev_term, entries))) => {
+            Done::Entries { to, result } => match result {
+                Ok(Some((prev_term, entries))) => {
                     let fetched = Input::Fetched {
                         to,
                         prev_term,
@@ -322,9 +332,13 @@ impl Replica {
                     };
                     self.handle(fetched, turn);
                 }
-                Some(None) => self.start_snapshot(to, turn),
-                None => {}
+                Ok(None) => self.start_snapshot(to, turn),
+                Err(error) => {
+                    self.on_failed_read(&error);
+                    self.start_snapshot(to, turn);
+                }
             },
+            Done::Lent { to, body } => self.send_or_receive(to, *body, turn),
             Done::Backlog { id, result } => {
                 let now = turn.time();
                 self.watchers
@@ -359,7 +373,8 @@ impl Replica {
         let deadline = self.raft.next_deadline().filter(|_| needs_timer)?;
         let mut delay = self.election_backoff();
         if self.is_damaged && self.leadership.is_none() && !self.is_alone() {
-            delay += healing::CAMPAIGN_DELAY * self.host.settings.election;
+            let handicap = 1 + u32::from(self.has_failed_to_lead);
+            delay += handicap * healing::CAMPAIGN_DELAY * self.host.settings.election;
         }
         self.clock.when(deadline.after(delay))
     }
@@ -473,6 +488,9 @@ impl Replica {
     /// Applies committed entries, as far as the memory for unwritten changes allows.
     fn apply(&mut self, turn: &mut Turn<'_>) {
         while self.failure.is_none() {
+            if self.hold.is_some() && self.awaits_held_state(turn) {
+                break;
+            }
             let applied = self.storage.apply_next(turn.now);
             let Some(entry) = self.check(applied).flatten() else {
                 break;
@@ -529,7 +547,9 @@ impl Replica {
         let followers = self.raft.followers().filter(|one| one.is_active);
         let floor = self.record().floor.index;
         let held = (followers.map(|one| one.matched).filter(|&at| at >= floor))
-            .chain(snapshots.map(|snapshot| snapshot.held_after()));
+            .chain(snapshots.map(|snapshot| snapshot.held_after()))
+            // An absent member may have the only intact copy, and this copy cannot send it a snapshot.
+            .chain((self.is_damaged && !self.is_alone()).then_some(floor));
         // Imports yield no events, and keeping them would double the disk space of a split.
         let time = match self.storage.shard.split_rows().stage() {
             Some(Stage::Copying) => settings.history_min,

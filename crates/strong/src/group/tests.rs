@@ -2,6 +2,7 @@
 //! driver, the network and the metadata group.
 
 mod cluster;
+mod damage;
 mod faults;
 mod homes;
 #[cfg(feature = "plant")]

@@ -161,6 +161,10 @@ impl Store {
         slots.outvoted.contains(&slot) || slots.damaged.iter().any(|one| one.contains(slot))
     }
 
+    pub(crate) fn is_outvoted(&self, slot: Slot) -> bool {
+        self.slots().outvoted.contains(&slot)
+    }
+
     pub(crate) fn take_comparison(&self, group: GroupId) -> bool {
         self.slots().due.remove(&group)
     }

@@ -59,13 +59,7 @@ pub(super) struct RowsBuilder {
 impl Chunk {
     /// Returns the approximate size of the rows in a batch or a message, in bytes.
     pub(crate) fn size(&self) -> usize {
-        match &self.content {
-            Content::Offer { .. } => 0,
-            Content::State { rows } | Content::Log { rows, .. } => {
-                rows.encoded.len() + rows.count * ROW_OVERHEAD
-            }
-            Content::Compressed { block, .. } => block.len(),
-        }
+        self.content.size()
     }
 
     /// Returns the response that ends the transfer of this chunk.
@@ -78,6 +72,25 @@ impl Chunk {
 }
 
 impl Content {
+    /// Returns a last chunk without rows.
+    pub(crate) fn end() -> Self {
+        Self::Log {
+            rows: Rows::default(),
+            is_last: true,
+        }
+    }
+
+    /// See [`Chunk::size`].
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Offer { .. } => 0,
+            Self::State { rows } | Self::Log { rows, .. } => {
+                rows.encoded.len() + rows.count * ROW_OVERHEAD
+            }
+            Self::Compressed { block, .. } => block.len(),
+        }
+    }
+
     pub(super) const fn is_last(&self) -> bool {
         matches!(self, Self::Log { is_last: true, .. })
     }

@@ -179,10 +179,7 @@ impl Incoming {
         // INVARIANT snapshot-1: the rows are durable. The copy can be replaced only at the end of a batch,
         // so the last chunk is stored once more, without its rows.
         let (transfer, number) = (self.transfer, self.taken - 1);
-        let content = Content::Log {
-            rows: Rows::default(),
-            is_last: true,
-        };
+        let content = Content::end();
         self.received = BTreeMap::from([(
             number,
             Chunk {

@@ -36,6 +36,16 @@ pub(crate) struct ChunkOptions {
     pub(crate) is_compressed: bool,
 }
 
+impl ChunkOptions {
+    pub(super) fn pack(self, content: Content) -> Content {
+        if self.is_compressed {
+            content.compress()
+        } else {
+            content
+        }
+    }
+}
+
 /// One transfer to one member.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
@@ -119,13 +129,13 @@ impl Outgoing {
     /// Takes the next chunk from a job.
     ///
     /// # Errors
-    /// The error of the job.
+    /// The error of the job, which ends the transfer.
     pub(crate) fn on_read(&mut self, now: Time, read: ChunkRead) -> Result<(), Error> {
         let ChunkRead { cursor, result } = read;
         if cursor.transfer != self.transfer || self.lingers_until.is_some() {
             return Ok(());
         }
-        let chunk = result?;
+        let chunk = result.inspect_err(|_| self.end(now))?;
         if self.unconfirmed.is_empty() {
             self.restart_timer(now);
         }
@@ -260,17 +270,25 @@ pub(crate) struct ChunkRead {
 impl Cursor {
     /// Reads the next chunk. This may wait for the disk.
     pub(crate) fn read(mut self: Box<Self>) -> ChunkRead {
-        let (transfer, number) = (self.transfer, self.number);
-        self.number += 1;
-        let result = self.read_content().map(|content| Chunk {
-            transfer,
-            number,
-            content: if self.chunks.is_compressed {
-                content.compress()
-            } else {
-                content
-            },
+        let content = self.read_content().map(|content| self.chunks.pack(content));
+        self.finish_chunk(content)
+    }
+
+    /// Makes the next chunk from content that the caller has read elsewhere.
+    pub(crate) fn supply(mut self: Box<Self>, content: Content) -> ChunkRead {
+        if content.is_last() {
+            self.next = Next::End;
+        }
+        self.finish_chunk(Ok(content))
+    }
+
+    fn finish_chunk(mut self: Box<Self>, content: Result<Content, Error>) -> ChunkRead {
+        let result = content.map(|content| Chunk {
+            transfer: self.transfer,
+            number: self.number,
+            content,
         });
+        self.number += 1;
         ChunkRead {
             cursor: self,
             result,

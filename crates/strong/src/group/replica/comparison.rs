@@ -52,11 +52,11 @@ impl Replica {
     #[cold]
     pub(super) fn freeze_if_due(&mut self, turn: &mut Turn<'_>) {
         let applied = self.storage.applied().position.index;
+        let newest = self.newest_state();
         let Some(comparison) = self.comparison.as_mut().filter(|one| !one.is_started) else {
             return;
         };
-        // The stored state of a former sole member can be ahead of its applied index.
-        if applied.max(self.storage.log.record().applied.position.index) > comparison.index {
+        if newest > comparison.index {
             self.comparison = None;
         } else if applied == comparison.index {
             comparison.is_started = true;

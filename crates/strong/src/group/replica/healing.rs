@@ -4,7 +4,8 @@
 //! stops serving: a leader hands over, and a follower redirects its requests. The follower answers
 //! each heartbeat with the end of its log. The leader withholds further entries, and sends a snapshot
 //! as soon as its stored state includes that end. The member thus loses no vote and no entry, and two
-//! damaged copies can heal from one intact copy at the same time.
+//! damaged copies can heal from one intact copy at the same time. Without an intact copy, the leader
+//! assembles the snapshot (`assembly`).
 //!
 //! # Invariants
 //! - `healing-1` (1): a snapshot replaces a damaged copy only if it includes every entry of that copy
@@ -22,13 +23,17 @@ use super::{Replica, Turn};
 use crate::group::message::Body;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::{CopyRecord, Member, Position};
+use crate::model::Error;
 
 /// A damaged copy campaigns this many election timeouts later than the others. It wins only if they
-/// lack entries or are damaged too.
+/// lack entries or are damaged too. The delay doubles for a copy that has failed to lead.
 pub(super) const CAMPAIGN_DELAY: u32 = 4;
 /// While its snapshot cannot start, a follower gets entries for the last third of each such period.
 /// The leader may need the follower to commit the entries that the snapshot must include.
 const WAITING_PERIOD: Duration = Duration::from_secs(3);
+/// A damaged leader waits this long for an absent voter before it heals a follower that the quorum
+/// needs, because no write commits during that transfer.
+const ABSENT_VOTER_PATIENCE: Duration = Duration::from_mins(1);
 
 impl Replica {
     pub(in super::super) fn review_health(&mut self, turn: &mut Turn<'_>) {
@@ -40,6 +45,20 @@ impl Replica {
             self.redirect_requests(turn);
         } else if is_due {
             self.start_comparison(turn);
+        }
+    }
+
+    /// Ends a leadership whose leases or transactions are unreadable. The copy stays open, because the next
+    /// leader may need its vote. It closes after a repeated failure that the healer does not treat.
+    #[cold]
+    pub(super) fn on_failed_lead(&mut self, error: Error, turn: &mut Turn<'_>) {
+        if self.is_damaged || !self.has_failed_to_lead {
+            self.step_down(turn);
+        }
+        self.has_failed_to_lead = true;
+        if self.leadership.is_some() {
+            self.failure.get_or_insert(error);
+            self.resign(turn.time(), turn.out);
         }
     }
 
@@ -82,6 +101,8 @@ impl Replica {
         let (now, stored) = (turn.time(), self.storage.stored());
         let until = now.after(self.host.settings.election);
         self.clock.wake(now);
+        let must_assemble = self.must_assemble();
+        let assembly_delay = self.assembly_delay(from);
         let Some(leadership) = &mut self.leadership else {
             return;
         };
@@ -90,8 +111,9 @@ impl Replica {
             .entry(from)
             .or_insert(Patient { since: now, until });
         patient.until = until;
-        let can_heal =
-            leadership.is_serving && !self.is_damaged && !leadership.full.contains_key(&from);
+        let is_due = assembly_delay.is_some_and(|delay| now.since(patient.since) >= delay);
+        let has_source = !must_assemble || (is_due && leadership.assembler.may_start(now));
+        let can_heal = leadership.is_serving && has_source && !leadership.full.contains_key(&from);
         let awaits_snapshot = can_heal && is_withholding(patient.since, now);
         if !leadership.snapshots.contains_key(&from) && !awaits_snapshot {
             leadership.paused.remove(&from);
@@ -138,6 +160,24 @@ impl Replica {
             voters.iter().any(|&one| successor.succeeds(one))
                 && 2 * voters.iter().filter(stays).count() <= voters.len()
         })
+    }
+
+    /// Returns how long a damaged leader tries to hand over before it assembles a snapshot for `patient`,
+    /// or `None` if it cannot borrow rows yet.
+    fn assembly_delay(&self, patient: Member) -> Option<Duration> {
+        let voters = self.raft.members().voters();
+        let others = self
+            .raft
+            .followers()
+            .filter(|one| one.is_active && one.id != patient && voters.contains(&one.id));
+        let delay = if 2 * (1 + others.count()) > voters.len() {
+            WAITING_PERIOD
+        } else {
+            ABSENT_VOTER_PATIENCE
+        };
+        self.host
+            .supports(Feature::AssembledSnapshots)
+            .then_some(delay)
     }
 
     fn log_end(&self) -> Position {

@@ -13,6 +13,7 @@ use super::super::earliest;
 use super::super::interface::{Output, Request, Settings};
 use super::super::job::{Done, Job};
 use super::super::steering::{Situation, Step};
+use super::assembly::Assembler;
 use super::bulk_link::BulkLink;
 use super::load::Loading;
 use super::{Replica, Turn};
@@ -57,6 +58,7 @@ pub(super) struct Leadership {
     kept_len: usize,
 
     pub(super) snapshots: BTreeMap<Member, Outgoing>,
+    pub(super) assembler: Assembler,
     pub(super) loading: Option<Box<Loading>>,
     /// The base of the latest load that has succeeded.
     pub(super) kept_load: Option<Index>,
@@ -176,7 +178,13 @@ impl Replica {
                 now < pause.until || (is_receiving(to) && leadership.patients.contains_key(to))
             });
             leadership.full.retain(|_, until| raft_now < *until);
-            (leadership.snapshots).retain(|&to, one| members.contains(to) && !one.is_over(now));
+            leadership.snapshots.retain(|&to, one| {
+                let stays = members.contains(to) && !one.is_over(now);
+                if !stays {
+                    leadership.assembler.forget(to);
+                }
+                stays
+            });
             receivers.extend(leadership.snapshots.keys().copied());
         }
         if leadership.report.take_if(|(_, at)| *at <= now).is_some() {
@@ -203,9 +211,10 @@ impl Replica {
         }
         if starts {
             let led = self.call_shard(turn, None, |shard, context, out| shard.lead(context, out));
-            if self.check(led).is_none() {
-                return self.resign(now, turn.out);
+            if let Err(error) = led {
+                return self.on_failed_lead(error, turn);
             }
+            self.has_failed_to_lead = false;
             self.review_split(turn);
         }
         if steers {

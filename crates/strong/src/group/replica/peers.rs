@@ -43,6 +43,18 @@ impl Replica {
             (Body::Digest { index, digest }, _) if is_known => {
                 self.on_digest(from, (index, digest), turn)
             }
+            (Body::Hold { index }, _) if self.raft.leader() == Some(from) => {
+                self.hold_state(index, turn)
+            }
+            (Body::Borrow { index, start }, _) if is_known => self.lend(from, index, start, turn),
+            (
+                Body::Lent {
+                    index,
+                    start,
+                    piece,
+                },
+                Some(_),
+            ) if is_known => self.on_lent(from, index, &start, piece, turn),
             (Body::Missing { is_damaged: true }, Some(leadership)) if is_known => {
                 leadership.damaged.insert(from);
                 self.wake(turn);
@@ -176,15 +188,18 @@ impl Replica {
         mut message: raft::Message<Member>,
         turn: &mut Turn<'_>,
     ) {
-        if let Some(pause) = (self.leadership.as_mut()).and_then(|one| one.paused.get_mut(&to))
+        if let Some(leadership) = &mut self.leadership
+            && let Some(pause) = leadership.paused.get_mut(&to)
             && let raft::Body::Append { entries, .. } = &mut message.body
             && !entries.is_empty()
         {
-            if turn.time() < pause.beat_at {
+            // A follower that lends rows for its own snapshot must reach the index of that snapshot.
+            let needed = leadership.assembler.index_for(to);
+            entries.retain(|entry| Some(entry.index) <= needed);
+            if entries.is_empty() && turn.time() < pause.beat_at {
                 return;
             }
             pause.beat_at = turn.time().after(self.host.settings.heartbeat);
-            entries.clear();
         }
         let is_needed = self.is_quorum_full();
         if let Some(leadership) = &self.leadership {
@@ -261,7 +276,9 @@ impl Replica {
         if self.needs_predecessor_of(to) {
             return;
         }
-        let (record, settings) = (self.storage.log.record(), &self.host.settings);
+        let must_assemble = self.must_assemble();
+        let chunks = self.chunk_options();
+        let record = self.storage.log.record();
         let Some(leadership) = &mut self.leadership else {
             return;
         };
@@ -270,15 +287,16 @@ impl Replica {
         if !is_member || leadership.snapshots.contains_key(&to) {
             return;
         }
+        // During a load, the copies can have different keys at the same index.
+        if must_assemble
+            && (leadership.loading.is_some() || !leadership.assembler.may_start(turn.time()))
+        {
+            return;
+        }
         let Some(permit) = self.host.sending.acquire(&turn.config.group, to.host()) else {
             return;
         };
         self.snapshots_started += 1;
-        let chunks = ChunkOptions {
-            len_max: settings.chunk_len(),
-            is_pipelined: self.host.supports(Feature::BatchedLog),
-            is_compressed: self.host.supports(Feature::BulkTransfers),
-        };
         let snapshot = Outgoing::start(
             &self.host.store,
             record.slot,
@@ -289,14 +307,26 @@ impl Replica {
             permit,
         );
         leadership.snapshots.insert(to, snapshot);
+        if must_assemble {
+            self.start_assembly(to);
+        }
         self.clock.wake(turn.time());
         self.continue_snapshot(to, turn);
     }
 
+    pub(super) fn chunk_options(&self) -> ChunkOptions {
+        ChunkOptions {
+            len_max: self.host.settings.chunk_len(),
+            is_pipelined: self.host.supports(Feature::BatchedLog),
+            is_compressed: self.host.supports(Feature::BulkTransfers),
+        }
+    }
+
     pub(super) fn on_chunk_read(&mut self, to: Member, read: ChunkRead, turn: &mut Turn<'_>) {
         if let Some(snapshot) = self.snapshot_to(to) {
-            let taken = snapshot.on_read(turn.time(), read);
-            self.check(taken);
+            if let Err(error) = snapshot.on_read(turn.time(), read) {
+                self.on_failed_read(&error);
+            }
             self.continue_snapshot(to, turn);
         }
     }
@@ -304,13 +334,18 @@ impl Replica {
     pub(super) fn continue_snapshot(&mut self, to: Member, turn: &mut Turn<'_>) {
         while let Some(step) = self.snapshot_to(to).and_then(|one| one.poll(turn.time())) {
             match step {
-                Step::Read(cursor) => self.start_job(turn.out, move || Done::Chunk {
-                    to,
-                    read: cursor.read(),
-                }),
+                Step::Read(cursor) => {
+                    if let Some(cursor) = self.claim_cursor(to, cursor) {
+                        self.start_job(turn.out, move || Done::Chunk {
+                            to,
+                            read: cursor.read(),
+                        });
+                    }
+                }
                 Step::Send(chunk) => self.send(to, Body::Chunk { chunk }, turn),
             }
         }
+        self.continue_assembly(turn);
     }
 
     fn snapshot_to(&mut self, to: Member) -> Option<&mut Outgoing> {

@@ -3,7 +3,7 @@
 
 use std::panic;
 
-use super::{members, replay, replication, rows};
+use super::{damage, members, replay, replication, rows};
 use crate::injected_bugs::{Plant, plant};
 
 #[track_caller]
@@ -72,4 +72,10 @@ fn mark_outlives_state_is_detected() {
 fn slot_activated_before_tables_is_detected() {
     let test = members::snapshot_1_rows_are_compressed_and_ingested_once_every_member_supports_it;
     assert_fails(Plant::SlotActivatedBeforeTables, test);
+}
+
+#[test]
+fn unreadable_rows_omitted_is_detected() {
+    let test = damage::assembly_2_two_damaged_copies_supply_a_stale_or_empty_one;
+    assert_fails(Plant::UnreadableRowsOmitted, test);
 }

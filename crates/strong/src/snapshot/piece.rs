@@ -1,0 +1,67 @@
+//! A run of rows that one copy contributes to an assembled snapshot.
+
+use bytes::Bytes;
+use ringwood_lsm::{ReadOptions, Snapshot};
+use ringwood_wire::encoded_fields;
+
+use super::chunk::RowsBuilder;
+use super::{ChunkOptions, Content};
+use crate::format::Slot;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::log::{Store, seek};
+
+/// All rows of a shard's state from a requested key up to `next`. Keys lack the slot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Piece {
+    pub(crate) content: Content,
+    /// The key at which the following piece starts, or `None` at the end of the state.
+    pub(crate) next: Option<Bytes>,
+}
+
+encoded_fields!(Piece { content, next });
+
+impl Piece {
+    /// Reads from `start` until a chunk is full or a row is unreadable. Returns `None` if the first
+    /// row is unreadable. This may wait for the disk.
+    pub(crate) fn read(
+        store: &Store,
+        snapshot: &Snapshot,
+        slot: Slot,
+        start: &[u8],
+        chunks: ChunkOptions,
+    ) -> Option<Self> {
+        let options = ReadOptions {
+            snapshot: Some(snapshot),
+            fill_cache: false,
+            ..ReadOptions::default()
+        };
+        let start = [&slot.prefix(), start].concat();
+        let mut stored = seek(&store.state, &start, &slot.next().prefix(), &options).ok()?;
+        let mut rows = RowsBuilder::with_capacity(chunks.len_max);
+        let mut key = Vec::new();
+        let next = loop {
+            if !stored.valid() {
+                break None;
+            }
+            stored.key()[Slot::LEN..].clone_into(&mut key);
+            if !rows.fits(&key, stored.value(), chunks.len_max) {
+                break Some(key.into());
+            }
+            rows.push(&key, stored.value());
+            if stored.next().is_err() {
+                // INVARIANT assembly-2: any key after the last readable one may exist.
+                key.push(0);
+                break (!is_planted(Plant::UnreadableRowsOmitted)).then(|| key.into());
+            }
+        };
+        let content = chunks.pack(Content::State {
+            rows: rows.finish(),
+        });
+        Some(Self { content, next })
+    }
+
+    /// Returns the approximate size in a message, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.content.size() + self.next.as_ref().map_or(0, Bytes::len)
+    }
+}
