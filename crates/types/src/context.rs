@@ -40,9 +40,10 @@ const KIND_TIME: u8 = 2;
 const HEADER_LEN: usize = 9;
 const TIME_HEADER_LEN: usize = 8;
 const CHECKSUM_LEN: usize = 4;
-/// The maximum length of a token, which is that of the largest causal history.
+/// The maximum length of a token. A node issues tokens beyond [`CausalHistory::DOTS_MAX`]: a write adds
+/// its own dot to its history, and a read merges the histories of concurrent writes.
 pub const TEXT_LEN_MAX: usize =
-    ((HEADER_LEN + CausalHistory::LEN_MAX + CHECKSUM_LEN) * 4).div_ceil(3);
+    ((HEADER_LEN + 4 * CausalHistory::LEN_MAX + CHECKSUM_LEN) * 4).div_ceil(3);
 
 /// The state of a key that a client has read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -139,7 +140,7 @@ impl fmt::Debug for ContextToken {
 }
 
 /// Encodes `context` as a token for keys of this namespace and partition. [`decode`] rejects a
-/// token with more than [`CausalHistory::DOTS_MAX`] dots.
+/// token that is longer than [`TEXT_LEN_MAX`].
 ///
 /// # Panics
 /// If the context has more than 65,535 incarnations, which no partition reaches.
@@ -223,11 +224,9 @@ fn read_body(
     let namespace = NamespaceId::new(reader.u32()?);
     let partition = PartitionId::new(reader.u16()?);
     let context = read_content(&mut reader)?;
-    let is_short = match &context {
-        Context::Past(past) => past.len() <= CausalHistory::DOTS_MAX,
-        Context::Time(_) => true,
-    };
-    (reader.is_empty() && is_short).then_some(((namespace, partition), context))
+    reader
+        .is_empty()
+        .then_some(((namespace, partition), context))
 }
 
 fn read_vector(reader: &mut Reader<'_>) -> Option<Context> {
@@ -322,8 +321,8 @@ mod tests {
             }
             encode(HERE.0, HERE.1, &Context::Past(past))
         };
-        assert!(decode(&of(CausalHistory::DOTS_MAX), HERE.0, HERE.1).is_ok());
-        let long = decode(&of(CausalHistory::DOTS_MAX + 1), HERE.0, HERE.1);
+        assert!(decode(&of(4 * CausalHistory::DOTS_MAX), HERE.0, HERE.1).is_ok());
+        let long = decode(&of(4 * CausalHistory::DOTS_MAX + 1), HERE.0, HERE.1);
         assert_eq!(long, Err(ContextError::Malformed));
         let endless = "A".repeat(TEXT_LEN_MAX + 1);
         assert_eq!(

@@ -81,8 +81,15 @@ impl MultiValueWrite {
         conflicts: ConflictPolicy,
     ) -> Result<(), OwnerlessFailure> {
         let names = self.context.iter().flat_map(IntentName::all_in);
+        // A replica cannot refuse an acknowledged intent, so the limit of a context applies here.
+        let is_too_long = self
+            .context
+            .as_ref()
+            .is_some_and(|read| read.len() > CausalHistory::DOTS_MAX);
         match &self.operation {
-            _ if names.count() >= RECEIPTS_MAX => Err(OwnerlessFailure::ContextTooLong),
+            _ if is_too_long || names.count() >= RECEIPTS_MAX => {
+                Err(OwnerlessFailure::ContextTooLong)
+            }
             Operation::Put { content_type, .. } if !is_manifest(Some(content_type)) => Ok(()),
             Operation::Delete if !self.reads_first(conflicts, true) => Ok(()),
             Operation::Increment(_, None) if self.id.is_none() => Ok(()),

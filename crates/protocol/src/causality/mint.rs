@@ -119,7 +119,11 @@ impl CausalState {
             here.filter(|dot| !stay.contains(dot))
                 .for_each(|dot| past.add_single(dot));
         }
-        if past.len() > CausalHistory::DOTS_MAX {
+        // Concurrent writes can together exceed the limit. A client that has read them all must still
+        // be able to replace them, or the key could never be written again.
+        if past.len() > CausalHistory::DOTS_MAX
+            && !(stay.is_empty() && past.len() <= held.context().len())
+        {
             return Err(NotMinted::ContextTooLong);
         }
         if stay.len() >= SIBLINGS_MAX {
@@ -314,7 +318,14 @@ mod tests {
             (object, contexts[0]) = put_at(1, &object, contexts[0].clone(), counter);
         }
         let [first, second] = contexts;
+        // Two origins that are cut off from each other cannot refuse these writes.
+        let (mut merged, _) = put_at(3, &object, second.clone(), 1);
         let (object, _) = put_at(2, &object, first, 1);
+        merged.join(&object);
+        assert!(merged.context().len() > CausalHistory::DOTS_MAX);
+        let (merged, _) = put_at(2, &merged, merged.context(), 2);
+        assert_eq!(merged.siblings().len(), 1);
+
         let clocks = CausalState::new(Incarnation::new(2), DotSet::new(), DotSet::new());
         assert_eq!(
             clocks.past(Some(second), &object, false, 1).err(),

@@ -195,3 +195,21 @@ async fn a_set_too_long_for_a_context_is_counted_and_has_one_for_each_part() {
     // "0000" is on another page, "1023" was read, and "1024" was added again after the read.
     assert_eq!(["0000", "1023", "1024"].map(has), [true, false, true]);
 }
+
+/// Beside an idle sibling, the context of a chain grows by one version with each write.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn context_beyond_its_limit_is_refused_until_the_client_reads() {
+    let (_server, mut client) = started().await;
+    make(&mut client, "carts", "siblings").await;
+    put(&mut client, b"idle", None).await;
+    let mut answer = put(&mut client, b"chain", None).await;
+    for versions in 1..=1025 {
+        assert_eq!(answer.status, 204, "{versions}");
+        answer = put(&mut client, b"chain", answer.header("ringwood-context")).await;
+    }
+    assert_eq!(answer.json()["code"], "TOO_MANY_SIBLINGS");
+    let read = client.get("/v1/namespaces/carts/kv/ada").await.json();
+    let merged = put(&mut client, b"both", read["context"].as_str()).await;
+    assert_eq!(merged.status, 204);
+}
