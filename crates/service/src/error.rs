@@ -44,6 +44,7 @@ pub struct ServiceError {
 struct Cause {
     parameter: Option<String>,
     reason: Option<Reason>,
+    is_replayed: bool,
 }
 
 impl ServiceError {
@@ -112,6 +113,19 @@ impl ServiceError {
     #[must_use]
     pub fn with_reason(mut self, reason: Reason) -> Self {
         self.cause.get_or_insert_default().reason = Some(reason);
+        self
+    }
+
+    /// Returns whether the error repeats the result of an earlier request with the same idempotency key.
+    #[must_use]
+    pub fn is_replayed(&self) -> bool {
+        self.cause.as_ref().is_some_and(|cause| cause.is_replayed)
+    }
+
+    pub(crate) fn replayed_if(mut self, is_replayed: bool) -> Self {
+        if is_replayed {
+            self.cause.get_or_insert_default().is_replayed = true;
+        }
         self
     }
 

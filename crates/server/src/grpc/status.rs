@@ -69,6 +69,7 @@ fn status(error: &ServiceError, is_write: bool, request_id: &str) -> Status {
         ("outcome", is_write.then(|| error.outcome().as_str())),
         ("parameter", error.parameter()),
         ("reason", error.reason()),
+        ("replayed", error.is_replayed().then_some("true")),
     ];
     let metadata: HashMap<_, _> = (metadata.into_iter())
         .filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())))

@@ -43,7 +43,9 @@ pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static
         ("default", error("An error; see the field `code`")),
     ];
     if operation.is_conditional() && !matches!(*method, Method::GET | Method::HEAD) {
-        all.push(("412", error("A precondition does not hold")));
+        let headers = format!("{PROBLEM_HEADERS} Idempotent-Replayed");
+        let about = "A precondition does not hold";
+        all.push(("412", response(method, about, Shape::Problem, &headers)));
     } else if operation.is_conditional() {
         let about = "`If-None-Match` lists the current version";
         all.push(("304", response(method, about, Shape::Nothing, headers)));

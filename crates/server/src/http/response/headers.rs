@@ -15,6 +15,7 @@ use ringwood_types::bytes::shared_copy;
 /// The header that carries the causal context, in responses and in requests.
 pub(crate) const CONTEXT: HeaderName = HeaderName::from_static("ringwood-context");
 pub(crate) const EXPIRES_AT: HeaderName = HeaderName::from_static("ringwood-expires-at");
+pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 pub(crate) const REPLICAS: HeaderName = HeaderName::from_static("ringwood-replicas");
 const HINTS: HeaderName = HeaderName::from_static("ringwood-hints");
 pub(crate) const NODES: HeaderName = HeaderName::from_static("ringwood-replica-nodes");

@@ -13,7 +13,7 @@ use ringwood_service::ServiceError;
 use ringwood_service::data::Missing;
 use serde::Serialize;
 
-use super::headers::{CONTEXT, add_replicas};
+use super::headers::{CONTEXT, REPLAYED, add_replicas};
 use crate::http::transport::response_body::ResponseBody;
 
 /// The result of a handler. The error is boxed to keep the successful case small.
@@ -117,6 +117,9 @@ impl Problem {
         );
         if self.code() == Code::Unauthorized {
             headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        if self.error.is_replayed() {
+            headers.insert(REPLAYED, HeaderValue::from_static("true"));
         }
         if let Some(wait) = self.error.retry_after() {
             // The header has whole seconds. Round up, because an early retry would fail again.

@@ -7,13 +7,12 @@ use ringwood_lsm::Slice;
 use ringwood_service::data::{Committed, KeyState, LargeValue, collection_type};
 use ringwood_strong::model::{OpResult, Record, Revision};
 
-use crate::http::response::headers::{REPLICAS, decimal, quoted};
+use crate::http::response::headers::{REPLAYED, REPLICAS, decimal, quoted};
 use crate::http::response::json::LazyText;
 use crate::http::response::problem::Problem;
 use crate::http::response::{FullResponse, entries};
 
 pub(crate) const REVISION: HeaderName = HeaderName::from_static("ringwood-revision");
-const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 /// Strong namespaces report the level that a request reached, and not a number of replicas.
 pub(crate) const QUORUM: &str = "quorum";
 const ONE: &str = "one";

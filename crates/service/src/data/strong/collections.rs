@@ -211,7 +211,9 @@ impl Strong<'_> {
                 "the key is not a {kind} with at least {offset} elements; store the earlier parts \
                  first"
             );
-            return Err(ServiceError::new(Code::PreconditionFailed, detail));
+            return Err(
+                ServiceError::new(Code::PreconditionFailed, detail).replayed_if(done.replayed)
+            );
         }
         let revision = done.revision;
         Ok(done.with(OpResult::Stored {
@@ -267,7 +269,9 @@ impl Strong<'_> {
                 "the key is not a {kind} with the old element, or the name, id or position of the \
                  new element is not available; read the collection again"
             );
-            return Err(ServiceError::new(Code::PreconditionFailed, detail));
+            return Err(
+                ServiceError::new(Code::PreconditionFailed, detail).replayed_if(done.replayed)
+            );
         }
         let (revision, expires_at) = (done.revision, None);
         Ok(done.with(OpResult::Stored {

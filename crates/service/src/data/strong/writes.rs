@@ -163,7 +163,8 @@ impl<'a> Strong<'a> {
         let done = self.write(context, operation, checks, write).await?;
         match done.result {
             OpResult::Stored { .. } => Ok(done),
-            _ => Err(ServiceError::new(Code::KeyNotFound, "the key has no value")),
+            _ => Err(ServiceError::new(Code::KeyNotFound, "the key has no value")
+                .replayed_if(done.replayed)),
         }
     }
 
@@ -335,7 +336,7 @@ fn has_deleted_keys(verdict: &Verdict) -> bool {
 /// Returns the result of a transaction with one operation, whose conditions are `checks`.
 pub(super) fn sole_result(mut verdict: Verdict, checks: &[Check]) -> Result<Committed<OpResult>> {
     if let Some(check) = verdict.failed.and_then(|index| checks.get(index as usize)) {
-        return Err(precondition_failed(check));
+        return Err(precondition_failed(check).replayed_if(verdict.replayed));
     }
     let result = verdict.results.pop();
     Ok(Committed {
