@@ -274,7 +274,7 @@ fn shipping_3_lag_of_the_cluster_is_unknown_while_a_minter_is_silent() {
 }
 
 #[test]
-fn shipping_3_lag_is_unknown_after_a_drained_node_fails_with_its_queue() {
+fn shipping_3_lag_is_unknown_only_if_a_drained_node_fails_with_its_queue() {
     const SPARE: usize = 6;
     let mut cluster = Cluster::in_regions_with_spares(&REGIONS, &["eu"]);
     let version = cluster.mint(MINTER, b"key", value("1"));
@@ -289,6 +289,21 @@ fn shipping_3_lag_is_unknown_after_a_drained_node_fails_with_its_queue() {
     let survivor = cluster.nodes[1].node().clone();
     let lag_ms = || survivor.shipping().report().to(us).unwrap().lag_ms;
     assert_eq!(lag_ms(), Some(0), "the minter still reports its own queue");
+
+    let before = cluster.topology.clone();
+    let clear = before.epoch();
+    cluster.must(Command::Left { node, clear });
+    let view = Arc::new(View::new(&std::mem::replace(&mut cluster.topology, before)));
+    assert_eq!(view.node(node), None);
+    let informed = cluster.nodes[2].node();
+    informed.placement().set_view(Arc::clone(&view)).unwrap();
+    let report = |at: usize| (cluster.id(at), cluster.nodes[at].node().shipping().report());
+    let all = ShippingReport::of_cluster(&view, &(1..=SPARE).map(report).collect());
+    assert_eq!(
+        all.to(us).unwrap().lag_ms,
+        Some(0),
+        "a node that leaves in order has shipped its queue"
+    );
 
     cluster.must(Command::MarkPermanentlyFailed {
         node,

@@ -39,7 +39,7 @@ pub struct Node {
     /// The epoch of the last state change.
     pub since: Epoch,
     /// The boot id: a random number chosen at the last process start. A process with another boot
-    /// id must stop.
+    /// id must stop. A node that has left in order has `u64::MAX`.
     pub start: u64,
     /// The incarnation under which the node mints versions for partitions that it does not
     /// replicate. It changes only when the node loses its data, so it also identifies the node's

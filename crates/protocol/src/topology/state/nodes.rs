@@ -20,6 +20,8 @@ use crate::region::RegionId;
 const WEIGHT_MAX: u32 = 1_000_000;
 /// Maximum length of an address or a zone, in bytes.
 const TEXT_LEN_MAX: usize = 255;
+/// Replaces the boot id of a node that has delivered all its hints and left.
+const DEPARTED: u64 = u64::MAX;
 
 impl Topology {
     pub(super) fn add_node(&mut self, new: &NewNode) -> Change {
@@ -139,6 +141,11 @@ impl Topology {
             return Ok(Changed::Nothing);
         }
         self.set_state(id, NodeState::Removed);
+        if self.supports(Feature::OrderlyDepartures)
+            && let Some(node) = self.nodes.get_mut(&id)
+        {
+            node.start = DEPARTED;
+        }
         Ok(Changed::Layout)
     }
 
@@ -395,10 +402,13 @@ impl Topology {
         }
     }
 
-    /// Returns the epoch in which a node was last removed, or the epoch 0 if none was.
+    /// Returns the epoch in which a node was last removed that may have had undelivered hints, or the
+    /// epoch 0 if none was. A node that has left in order had none.
     #[must_use]
     pub fn last_removal(&self) -> Epoch {
-        let removed = self.nodes().filter(|node| node.state == NodeState::Removed);
+        let removed = self
+            .nodes()
+            .filter(|node| node.state == NodeState::Removed && node.start != DEPARTED);
         removed.map(|node| node.since).max().unwrap_or_default()
     }
 
