@@ -221,6 +221,11 @@ impl HintStore {
         Ok(Some(ticket))
     }
 
+    /// Counts a hint that this node does not store as dropped.
+    pub(crate) fn refuse(&self, queue: HintQueue) {
+        self.note_dropped(&mut self.lock(), queue, 1);
+    }
+
     /// Returns the oldest hints of a queue and its number of dropped hints. Blocks on disk I/O.
     pub(crate) fn read_oldest(&self, queue: HintQueue) -> Result<(Vec<Hint>, u64), Error> {
         let state = self.lock();

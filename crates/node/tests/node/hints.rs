@@ -5,7 +5,7 @@ mod sole_replica;
 use ringwood_env::faulty::{self as disk, Class, Fault, FaultPlan};
 use ringwood_node::{
     BatchItem, Consistency, DEFAULT_NAMESPACE, HintDeliveryResponse, KeyReply, NodeError,
-    PeerReply, PeerRequest, Reply, Request, StoreHint,
+    PeerReply, PeerRequest, ReplicaExecution, Reply, Request, StoreHint,
 };
 use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::quorum::Failure;
@@ -240,6 +240,46 @@ fn hints_3_hint_of_a_retired_incarnation_is_rejected() {
     assert_eq!(keep(Incarnation::new(99)), (refused, 0, 1));
     let present = cluster.source(partition, 1).incarnation;
     assert_eq!(keep(present), (PeerReply::HintStored, 1, 1));
+}
+
+#[test]
+fn hint_waits_for_a_new_incarnation_but_not_for_a_retired_one() {
+    let mut cluster = Cluster::replicas(3, 0);
+    let partition = cluster.partitions()[0];
+    let retired = cluster.source(partition, 1).incarnation;
+    let node = cluster.id(1);
+    cluster.must(Command::NewIncarnation {
+        node,
+        start: 77,
+        partitions: None,
+    });
+    let holder = cluster.nodes[0].node();
+    let serve = |minter| {
+        let hint = StoreHint {
+            target: cluster.id(2),
+            partition,
+            minter,
+            request: "anything".into(),
+        };
+        holder
+            .replica()
+            .serve(holder.now(), PeerRequest::StoreHint(hint))
+    };
+    let renewed = cluster.topology.partition(partition).unwrap().replica(node);
+    let ReplicaExecution::Early(waiting) = serve(renewed.unwrap().incarnation) else {
+        panic!("the hint must wait for the view")
+    };
+    cluster.tell_all();
+    let stored = waiting.run(holder.now());
+    assert!(matches!(
+        stored,
+        ReplicaExecution::Pending(_, PeerReply::HintStored)
+    ));
+    assert!(matches!(
+        serve(retired),
+        ReplicaExecution::Reply(PeerReply::Failed(Failure::Refused))
+    ));
+    assert_eq!(holder.hints().backlog().dropped, 1);
 }
 
 /// Invariant 10.

@@ -499,6 +499,14 @@ impl Topology {
         replicas.into_iter().filter(serves).count()
     }
 
+    /// Returns the first node's random incarnation, and the lowest of those that are yet to be issued.
+    pub(super) const fn incarnation_bounds(&self) -> (Incarnation, Incarnation) {
+        (
+            self.first_incarnation,
+            Incarnation::new(self.next_incarnation),
+        )
+    }
+
     /// Issues a new incarnation. INVARIANT topology-26: no number is issued twice, and the first
     /// node's random incarnation is skipped.
     fn issue(&mut self) -> Incarnation {

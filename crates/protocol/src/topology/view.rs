@@ -66,6 +66,7 @@ pub struct View {
     /// Sorted by id, without removed nodes.
     nodes: Vec<ViewNode>,
     last_removal: Epoch,
+    incarnation_bounds: (Incarnation, Incarnation),
     regions: Regions,
     partitions: Vec<ViewPartition>,
     /// A sparse map, because few partitions have retired incarnations at any time.
@@ -98,6 +99,7 @@ impl View {
             protocol: topology.protocol(),
             nodes: nodes.collect(),
             last_removal: topology.last_removal(),
+            incarnation_bounds: topology.incarnation_bounds(),
             regions: topology.regions().clone(),
             partitions: topology
                 .partitions()
@@ -124,6 +126,13 @@ impl View {
     #[must_use]
     pub const fn last_removal(&self) -> Epoch {
         self.last_removal
+    }
+
+    /// Returns whether `incarnation` can only have been issued in a later epoch.
+    #[must_use]
+    pub fn predates(&self, incarnation: Incarnation) -> bool {
+        let (first, next) = self.incarnation_bounds;
+        incarnation != first && incarnation >= next
     }
 
     /// Returns the mapping of keys to partitions.

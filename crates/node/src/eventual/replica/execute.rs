@@ -174,6 +174,9 @@ impl Executor<'_> {
         if partition.index() >= self.shared.store.ring().partitions().get() as usize {
             return Ok(refused());
         }
+        if self.view.is_some_and(|view| view.predates(minter)) {
+            return Err(Rejection::UnknownEpoch);
+        }
         // INVARIANT hints-3. Load the view again, because it may have changed since the request
         // arrived. A leaving node also refuses, because the hint would leave with it.
         let me = self.shared.identity.node;

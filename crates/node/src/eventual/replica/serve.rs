@@ -13,11 +13,12 @@ use ringwood_protocol::scheduling::Work;
 
 use super::admission::{error_failure, rejection_failure};
 use super::execute::{self, Executed};
-use super::message::{PeerReply, PeerRequest, ReplyEnvelope};
+use super::message::{PeerReply, PeerRequest, ReplyEnvelope, StoreHint};
 use crate::coverage::sometimes;
 use crate::identity::watermark::DurableWatermark;
 use crate::node::Node;
 use crate::storage::Rejection;
+use ringwood_protocol::handoff::HintQueue;
 
 /// Handles replica requests and their response envelopes. See [`Node::replica`].
 #[derive(Clone, Copy, Debug)]
@@ -221,7 +222,17 @@ impl Deferred {
             .replica()
             .serve_from(now, self.request, ReadTier::Disk)
         {
-            ReplicaExecution::Early(_) if retries > EARLY_RETRIES_MAX => {
+            ReplicaExecution::Early(again) if retries > EARLY_RETRIES_MAX => {
+                // INVARIANT hints-1: the target must learn that it needs a repair.
+                if let PeerRequest::StoreHint(StoreHint {
+                    target, partition, ..
+                }) = again.request
+                {
+                    self.node
+                        .shared
+                        .hints
+                        .refuse(HintQueue { target, partition });
+                }
                 ReplicaExecution::Reply(PeerReply::Failed(Failure::Refused))
             }
             ReplicaExecution::Early(again) => ReplicaExecution::Early(Self { retries, ..again }),
