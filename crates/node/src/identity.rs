@@ -8,6 +8,7 @@
 //! Keyspace `system`, key `identity`: JSON, with its own format version. All formats have the same
 //! fields. A later one marks a store that earlier releases cannot read: see [`NodeFormat`].
 
+pub(crate) mod admitted_peers;
 pub(crate) mod boot_ids;
 pub(crate) mod watermark;
 

@@ -74,6 +74,7 @@ pub use dispatch::{Blocking, Execution};
 pub use error::{NodeError, OpenError, Outcome, QuorumError, QuorumFailure};
 pub use healing::{Healer, Notice, Witnesses, rebuild_obstacle};
 pub use identity::Identity;
+pub use identity::admitted_peers::AdmittedPeers;
 pub use identity::watermark::DurableWatermark;
 pub use local::PendingWrite;
 pub use metadata::{

@@ -42,6 +42,7 @@ use ringwood_protocol::topology::View;
 use ringwood_types::{Epoch, Hlc, NodeId, PartitionId};
 
 use crate::error::NodeError;
+use crate::identity::admitted_peers::AdmittedPeers;
 use crate::identity::boot_ids::BootIds;
 use crate::identity::watermark::Watermarks;
 use crate::identity::{FormatUpgrades, Identity};
@@ -125,7 +126,7 @@ pub(crate) struct NodeInner {
     /// them before the node may serve, so they can be ahead of `view`.
     pub(crate) active_members: ArcSwap<(Epoch, Vec<NodeId>)>,
     /// The only peers that may reach this node's data, or `None` for all. See [`Node::admits_peer`].
-    pub(crate) admitted_peers: ArcSwapOption<Vec<NodeId>>,
+    pub(crate) admitted_peers: AdmittedPeers,
     /// The peer protocol of `view`, or `u32::MAX` without a view. It is cheaper to load than the view.
     view_protocol: AtomicU32,
     pub(crate) upgrade_hold: UpgradeHold,
@@ -194,8 +195,13 @@ impl Node {
     /// may belong to a later history of its cluster (`sole-voter-1`).
     #[must_use]
     pub fn admits_peer(&self, peer: NodeId) -> bool {
-        let admitted = self.shared.admitted_peers.load();
-        admitted.as_deref().is_none_or(|all| all.contains(&peer))
+        self.shared.admitted_peers.contains(peer)
+    }
+
+    /// Returns the peers that this node [admits](Self::admits_peer), for its transport.
+    #[must_use]
+    pub fn admitted_peers(&self) -> &AdmittedPeers {
+        &self.shared.admitted_peers
     }
 
     /// Returns the latest hybrid timestamp that this node knows of.

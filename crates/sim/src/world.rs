@@ -576,6 +576,13 @@ impl Message {
             Self::Control(message) => matches!(message, ControlMessage::OneWay(..)),
         }
     }
+
+    const fn carries_data(&self) -> bool {
+        match self {
+            Self::Control(message) => message.carries_data(),
+            _ => true,
+        }
+    }
 }
 
 impl Requester for Requesters<'_> {

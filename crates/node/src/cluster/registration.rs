@@ -28,6 +28,7 @@ use super::message::{JoinRequest, JoinResponse};
 use super::outbox::{PendingRpc, Purpose};
 use super::rollback_check::{self, RollbackCheck, StartupBlocker};
 use super::sole_voter::SoleVoter;
+use crate::anti_entropy::scheduler::shared_partitions;
 use crate::anti_entropy::streaming::StatusResponse;
 use crate::coverage::sometimes;
 use crate::identity::boot_ids::BootIds;
@@ -211,7 +212,7 @@ impl Registration {
         let mut is_stale =
             is_checking && rollback_check::proves_stale(cx, &self.boot_ids, response);
         if let Some(sole) = self.sole_voter.as_mut().filter(|_| cx.is_sole_voter()) {
-            is_stale |= sole.is_behind_epoch(peer, response.active_members.0);
+            is_stale |= sole.is_behind_peer(cx, peer, response);
             match is_stale {
                 true if sole.has_acted_alone() => return sole.stop_diverged(cx),
                 true => {}
@@ -324,7 +325,9 @@ impl Registration {
         } else if cx.is_sole_voter() {
             sole.publish(cx);
             for peer in sole.take_due(cx, now) {
-                (cx.outbox).request_rollback_status(peer, self.boot_ids.disk(), []);
+                let disk = sole.disk_known_to(peer).unwrap_or(self.boot_ids.disk());
+                let partitions = shared_partitions(cx.metadata.topology(), cx.me, Some(peer));
+                cx.outbox.request_rollback_status(peer, disk, partitions);
             }
         } else if sole.release(cx) {
             cx.node.shared.admitted_peers.store(None);
@@ -353,12 +356,21 @@ impl Registration {
             self.check.finish();
             return self.request_readmission(cx, now);
         }
-        if !self.check.poll(cx, now, self.boot_ids.disk()) {
+        let disk = |peer| {
+            let earlier = self
+                .sole_voter
+                .as_ref()
+                .and_then(|sole| sole.disk_known_to(peer));
+            earlier.unwrap_or(self.boot_ids.disk())
+        };
+        if !self.check.poll(cx, now, disk) {
             return;
         }
         if !self.check.is_inconclusive() {
             let has_responded = |peer| self.check.has_responded(peer);
-            if (self.sole_voter.as_mut()).is_none_or(|sole| sole.isolate(cx, has_responded)) {
+            if (self.sole_voter.as_mut())
+                .is_none_or(|sole| sole.isolate(cx, &self.boot_ids, has_responded))
+            {
                 self.propose_boot_id(cx, now);
             }
             return;
@@ -401,8 +413,11 @@ impl Registration {
         }
         let shared = &cx.node.shared;
         // A readmitted disk takes a new id, because the peers' watermarks for the old id do not
-        // describe its contents.
-        let disk = self.was_readmitted.then(|| shared.random.next_u64());
+        // describe its contents. So does a disk whose old watermarks have yet to be checked.
+        let is_unchecked = |sole: &SoleVoter| sole.awaits_watermark_of(self.boot_ids.disk());
+        let needs_new_id =
+            self.was_readmitted || self.sole_voter.as_ref().is_some_and(is_unchecked);
+        let disk = needs_new_id.then(|| shared.random.next_u64());
         let (db, system) = (shared.store.db(), shared.store.system());
         if let Err(error) = self.boot_ids.mark_registered(db, system, disk) {
             tracing::debug!(%error, "cannot record that this start is registered; retrying");
@@ -418,10 +433,15 @@ impl Registration {
 
     /// Requests the readmission of a directory that has proved to be stale.
     fn mark_stale(&mut self, cx: &mut Context, now: Time) {
-        match cx.is_sole_voter() {
-            true => self.look_for_other_voters(cx, now),
-            false => self.store_stale(cx, now),
+        if !cx.is_sole_voter() {
+            return self.store_stale(cx, now);
         }
+        // Otherwise the next boot would serve the stale data if the peer were down or had crashed.
+        let store = &cx.node.shared.store;
+        if let Err(error) = self.boot_ids.mark_copied(store.db(), store.system()) {
+            tracing::error!(%error, "cannot record that the data directory is stale");
+        }
+        self.look_for_other_voters(cx, now);
     }
 
     /// Records on disk that the directory is stale, and requests readmission.

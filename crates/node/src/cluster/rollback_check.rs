@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Partition, Replica, Stage};
-use ringwood_types::{DotSet, Epoch, NodeId, PartitionId};
+use ringwood_types::{Dot, DotSet, Epoch, NodeId, PartitionId};
 
 use super::context::Context;
 use crate::anti_entropy::scheduler::shared_partitions;
@@ -138,16 +138,22 @@ impl RollbackCheck {
         self.is_inconclusive = false;
     }
 
-    /// Asks the outstanding peers about the disk with the id `disk`. Returns whether the check has
-    /// finished.
-    pub(super) fn poll(&mut self, cx: &mut Context, now: Time, disk: u64) -> bool {
+    /// Asks the outstanding peers about this disk, which each knows under the id `disk(peer)`. Returns
+    /// whether the check has finished.
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context,
+        now: Time,
+        disk: impl Fn(NodeId) -> u64,
+    ) -> bool {
         if self.is_finished {
             return true;
         }
         let outstanding = self.outstanding(cx);
         for &peer in &outstanding {
             let partitions = shared_partitions(cx.metadata.topology(), cx.me, Some(peer));
-            cx.outbox.request_rollback_status(peer, disk, partitions);
+            cx.outbox
+                .request_rollback_status(peer, disk(peer), partitions);
         }
         let is_discovered =
             !self.responded.is_empty() || now.since(self.began) >= DISCOVERY_TIMEOUT;
@@ -252,12 +258,17 @@ impl RollbackCheck {
 pub(super) fn proves_stale(cx: &Context, boot_ids: &BootIds, response: &StatusResponse) -> bool {
     let has_later_dot = |status: &ReplicaStatus| {
         let logged = cx.node.shared.store.last_logged_dot(status.partition);
-        let last = status.seen.last(logged.incarnation);
-        // All dots of a settled incarnation count as seen, whether or not they were ever assigned.
-        last != u64::MAX && last > logged.counter
+        has_seen_later(status, logged)
     };
     response
         .peer_watermark
         .is_some_and(|change| boot_ids.lacks(change))
         || response.statuses.iter().any(has_later_dot)
+}
+
+/// Returns whether a replica has seen a dot of the same incarnation that follows `dot`.
+pub(super) fn has_seen_later(status: &ReplicaStatus, dot: Dot) -> bool {
+    let last = status.seen.last(dot.incarnation);
+    // All dots of a settled incarnation count as seen, whether or not they were ever assigned.
+    last != u64::MAX && last > dot.counter
 }

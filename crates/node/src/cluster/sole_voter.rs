@@ -7,18 +7,23 @@
 //!
 //! Every committed entry is on the disk of a sole voter. The node therefore records where its log
 //! ended before it acted alone, and isolates each peer that did not respond. If such a peer later
-//! shows a commit beyond that point, the histories have diverged. The node then stops for good,
+//! shows a commit beyond that point, or a write that the disk lacked (`baseline`), the histories have
+//! diverged. A member that the log does not list proves the same. The node then stops for good,
 //! because it may hold writes and namespaces whose ids the cluster has assigned differently.
 //!
 //! # Invariants
-//! - `sole-voter-1`: a node that starts as the sole voter exchanges Raft messages with a peer, and
-//!   serves its proposals and data requests, only after that peer has reported an epoch that the
+//! - `sole-voter-1`: a node that starts as the sole voter exchanges Raft messages and data with a
+//!   peer, and serves its proposals, only after that peer has reported an epoch that the
 //!   node's log covered before it first acted without the peer.
 //! - `sole-voter-2`: a directory whose history has diverged never rejoins its cluster.
 //!
 //! # Format
 //! Keyspace `system`, key `sole voter`: cluster id u128 | has diverged bool | count u32,
 //! (node u64 | index varint | epoch varint) …
+//!
+//! Key `sole voter baselines`, which earlier releases ignore: count u32, `DiskBaseline` …
+
+mod baseline;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,12 +35,16 @@ use ringwood_protocol::topology::{NodeState, Topology};
 use ringwood_types::{ClusterId, Epoch, NodeId};
 use ringwood_wire::{Encoded, encoded_fields};
 
+use self::baseline::DiskBaseline;
 use super::context::Context;
 use super::interface::StopReason;
+use crate::anti_entropy::streaming::StatusResponse;
 use crate::error::OpenError;
+use crate::identity::boot_ids::BootIds;
 use crate::metadata::Metadata;
 
 const KEY: &[u8] = b"sole voter";
+const BASELINES_KEY: &[u8] = b"sole voter baselines";
 /// The time between two status requests to an isolated peer.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -49,6 +58,8 @@ pub(super) struct SoleVoter {
     /// Whether this boot may commit entries, because `record` lists all silent peers.
     is_acting: bool,
     record: Record,
+    /// The state of the disk at each epoch at which peers were isolated.
+    baselines: Vec<DiskBaseline>,
     next_poll: Time,
 }
 
@@ -83,7 +94,7 @@ impl SoleVoter {
         me: NodeId,
         is_copied: bool,
     ) -> Result<Option<Self>, OpenError> {
-        let stored = Record::load(system)?;
+        let stored = load::<Record>(system, KEY)?;
         if stored.is_none() && !metadata.is_sole_voter() {
             return Ok(None);
         }
@@ -92,6 +103,7 @@ impl SoleVoter {
         };
         let (cluster, index) = (topology.cluster(), metadata.status().last);
         let stored = stored.filter(|record| record.cluster == cluster);
+        let baselines = load(system, BASELINES_KEY)?.filter(|_| stored.is_some());
         let nodes = topology.nodes();
         let peers = nodes.filter(|node| node.id != me && node.state != NodeState::Removed);
         Ok(Some(Self {
@@ -108,6 +120,7 @@ impl SoleVoter {
                 has_diverged: false,
                 isolated: Vec::new(),
             }),
+            baselines: baselines.unwrap_or_default(),
             next_poll: Time::ZERO,
         }))
     }
@@ -127,12 +140,21 @@ impl SoleVoter {
     }
 
     /// Durably isolates the peers that have not responded. Returns whether the node may act.
-    pub(super) fn isolate(&mut self, cx: &Context, has_responded: impl Fn(NodeId) -> bool) -> bool {
+    pub(super) fn isolate(
+        &mut self,
+        cx: &Context,
+        boot_ids: &BootIds,
+        has_responded: impl Fn(NodeId) -> bool,
+    ) -> bool {
         if !self.is_acting {
             let mut record = self.record.clone();
             let silent = (self.peers.iter().copied())
                 .filter(|&peer| !has_responded(peer) && self.isolated_at(peer).is_none());
             (record.isolated).extend(silent.map(|peer| (peer, self.at_boot)));
+            let epoch = self.at_boot.epoch;
+            if self.baselines.iter().all(|one| one.epoch != epoch) {
+                self.baselines.push(DiskBaseline::take(cx, boot_ids, epoch));
+            }
             self.is_acting = self.store(cx, record);
         }
         self.is_acting
@@ -157,21 +179,49 @@ impl SoleVoter {
         (cx.node.shared.admitted_peers).store(Some(Arc::new(admitted)));
     }
 
-    /// Returns the isolated peers to which a status request is due.
+    /// Returns the isolated and the unknown peers to which a status request is due.
     pub(super) fn take_due(&mut self, cx: &Context, now: Time) -> Vec<NodeId> {
-        if !self.is_acting || self.record.isolated.is_empty() || now < self.next_poll {
+        if !self.is_acting || now < self.next_poll {
             return Vec::new();
         }
         self.next_poll = now.after(POLL_INTERVAL);
         let reachable = cx.addresses().into_iter().map(|(peer, _)| peer);
         reachable
-            .filter(|&peer| self.isolated_at(peer).is_some())
+            .filter(|&peer| self.isolated_at(peer).is_some() || self.is_unknown(cx, peer))
             .collect()
     }
 
-    /// Returns whether a peer that has applied `epoch` has committed entries that this node lacks.
-    pub(super) fn is_behind_epoch(&self, peer: NodeId, epoch: Epoch) -> bool {
-        self.limit(peer).is_some_and(|end| epoch > end.epoch)
+    /// Returns the id that this disk had when `peer` was isolated.
+    pub(super) fn disk_known_to(&self, peer: NodeId) -> Option<u64> {
+        self.baseline_for(peer).map(|baseline| baseline.disk)
+    }
+
+    /// Returns whether an isolated peer has yet to report its watermark for the id `disk`.
+    pub(super) fn awaits_watermark_of(&self, disk: u64) -> bool {
+        self.record
+            .isolated
+            .iter()
+            .any(|&(peer, _)| self.disk_known_to(peer) == Some(disk))
+    }
+
+    /// Returns whether a peer knows committed entries or acknowledged writes that this node lacks.
+    pub(super) fn is_behind_peer(
+        &self,
+        cx: &Context,
+        peer: NodeId,
+        response: &StatusResponse,
+    ) -> bool {
+        let (epoch, members) = &response.active_members;
+        // Until the log is applied, a removed node looks like an unknown one.
+        let is_applied = cx
+            .metadata
+            .topology()
+            .is_some_and(|one| one.epoch() >= self.at_boot.epoch);
+        self.limit(peer).is_some_and(|end| *epoch > end.epoch)
+            || (is_applied && self.is_unknown(cx, peer) && members.contains(&peer))
+            || self
+                .baseline_for(peer)
+                .is_some_and(|one| one.is_behind(cx, peer, response))
     }
 
     /// Returns whether a Raft message comes from a leader that this node's history cannot have.
@@ -182,14 +232,13 @@ impl SoleVoter {
             _ => return false,
         };
         let status = cx.metadata.status();
-        let is_stranger = cx.member(from).is_none() && !self.peers.contains(&from);
         // No candidate wins a term without the vote of the sole voter.
-        is_stranger
+        self.is_unknown(cx, from)
             || message.term > status.term
             || commit > self.limit(from).map_or(status.last, |end| end.index)
     }
 
-    /// Ends the isolation of a peer whose epoch is not [ahead](Self::is_behind_epoch).
+    /// Ends the isolation of a peer that is not [ahead](Self::is_behind_peer).
     pub(super) fn confirm(&mut self, cx: &Context, peer: NodeId) {
         if self.isolated_at(peer).is_some() {
             let mut record = self.record.clone();
@@ -214,6 +263,15 @@ impl SoleVoter {
         cx.outbox.stop(StopReason::Diverged);
     }
 
+    fn is_unknown(&self, cx: &Context, peer: NodeId) -> bool {
+        cx.member(peer).is_none() && !self.peers.contains(&peer)
+    }
+
+    fn baseline_for(&self, peer: NodeId) -> Option<&DiskBaseline> {
+        let end = self.isolated_at(peer)?;
+        self.baselines.iter().find(|one| one.epoch == end.epoch)
+    }
+
     fn isolated_at(&self, peer: NodeId) -> Option<LogEnd> {
         let mut isolated = self.record.isolated.iter();
         isolated.find_map(|&(node, end)| (node == peer).then_some(end))
@@ -232,7 +290,7 @@ impl SoleVoter {
         if record == self.record {
             return true;
         }
-        if let Err(error) = record.write_to(cx) {
+        if let Err(error) = record.write_to(cx, &self.baselines) {
             tracing::debug!(%error, "cannot record the sole voter's isolated peers; retrying");
             return false;
         }
@@ -242,22 +300,31 @@ impl SoleVoter {
 }
 
 impl Record {
-    fn load(system: &Keyspace) -> Result<Option<Self>, OpenError> {
-        let damaged = |_| OpenError::DamagedSystemRecord {
-            record: KEY.escape_ascii().to_string(),
-        };
-        let stored = system.get(KEY)?;
-        let record = stored.map(|stored| Self::decode(&stored).map_err(damaged));
-        record.transpose()
-    }
-
-    fn write_to(&self, cx: &Context) -> ringwood_lsm::Result<()> {
+    /// Stores the record together with those of `baselines` that it refers to.
+    fn write_to(&self, cx: &Context, baselines: &[DiskBaseline]) -> ringwood_lsm::Result<()> {
         let store = &cx.node.shared.store;
+        let system = store.system().id();
         let mut batch = Batch::new().allow_on_full_disk();
-        match self.has_diverged || !self.isolated.is_empty() {
-            true => batch.put(store.system().id(), KEY, &self.to_vec())?,
-            false => batch.delete(store.system().id(), KEY)?,
+        if self.has_diverged || !self.isolated.is_empty() {
+            let is_needed =
+                |one: &&DiskBaseline| self.isolated.iter().any(|(_, end)| end.epoch == one.epoch);
+            let needed = Vec::from_iter(baselines.iter().filter(is_needed).cloned());
+            batch.put(system, KEY, &self.to_vec())?;
+            batch.put(system, BASELINES_KEY, &Encoded::to_vec(&needed))?;
+        } else {
+            batch.delete(system, KEY)?;
+            batch.delete(system, BASELINES_KEY)?;
         }
         store.db().write(&batch, Durability::Synced).map(drop)
     }
+}
+
+fn load<T: Encoded>(system: &Keyspace, key: &[u8]) -> Result<Option<T>, OpenError> {
+    let damaged = |_| OpenError::DamagedSystemRecord {
+        record: key.escape_ascii().to_string(),
+    };
+    let stored = system.get(key)?;
+    stored
+        .map(|stored| T::decode(&stored).map_err(damaged))
+        .transpose()
 }

@@ -169,6 +169,12 @@ impl BootIds {
         self.write_to(db, system)
     }
 
+    /// Durably marks the directory as a copy, so that later boots wait for all members.
+    pub(crate) fn mark_copied(&mut self, db: &Db, system: &Keyspace) -> ringwood_lsm::Result<()> {
+        self.directory_id = NO_DIRECTORY;
+        self.write_to(db, system)
+    }
+
     /// Durably records a new boot.
     pub(crate) fn begin(
         db: &Db,
@@ -267,6 +273,11 @@ impl BootIds {
     pub(crate) fn lacks(&self, change: u64) -> bool {
         self.last_change
             .is_some_and(|last_change| change > last_change)
+    }
+
+    /// Returns the last change of the last registered boot, unless another program has obscured it.
+    pub(crate) fn known_last_change(&self) -> Option<u64> {
+        self.last_change.filter(|&change| change > 0)
     }
 
     /// Returns the id of the current boot.

@@ -264,6 +264,10 @@ impl World {
     /// Serves a request of the machine `at` at once. Returns `None` if the call fails.
     fn respond(&mut self, at: usize, to: NodeId, request: Request) -> Option<Response> {
         let node = self.node_of(to).cloned();
+        let ends = self.machines[at].up.as_ref().zip(node.as_ref());
+        let is_isolated = ends.is_some_and(|((own, cluster), peer)| {
+            !own.admits_peer(to) || !peer.admits_peer(cluster.id())
+        });
         match request {
             // These requests travel in packets, unless the peer's address is unknown.
             Request::Propose(_) | Request::Join(_) => None,
@@ -281,6 +285,7 @@ impl World {
                 let is_current = !self.outdated.contains(&peer);
                 is_current.then(|| Response::Version(cluster.version_report()))
             }
+            _ if is_isolated => None,
             Request::Pull(pull) => Some(Response::Pull(node?.streaming().pull(&pull))),
             Request::Refill(request) => {
                 Some(Response::Refill(node?.streaming().serve_refill(&request)))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use ringwood_node::AdmittedPeers;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::View;
 use ringwood_types::{ClusterId, NodeId};
@@ -29,6 +30,7 @@ pub struct Peers {
     replaced: watch::Sender<Option<u64>>,
     nodes: RwLock<BTreeMap<NodeId, Arc<PeerLinks>>>,
     long_queues: Arc<Budget>,
+    admitted: AdmittedPeers,
 }
 
 /// The connections to one node: one per message class, so that no message waits behind a less
@@ -70,9 +72,15 @@ impl Peers {
         Self {
             long_queues: Arc::new(Budget::new(bytes)),
             config,
+            admitted: AdmittedPeers::default(),
             replaced: watch::Sender::new(None),
             nodes: RwLock::default(),
         }
+    }
+
+    /// Makes the peers outside `admitted` unreachable for requests that carry data (`sole-voter-1`).
+    pub(crate) fn restricted_to(self, admitted: AdmittedPeers) -> Self {
+        Self { admitted, ..self }
     }
 
     /// Returns the id of this node's cluster.
@@ -170,7 +178,8 @@ impl Peers {
                 "the response kind must match the table of kinds"
             )
         }
-        let node = self.node(to).ok_or(Failure::Unreachable)?;
+        let node = self.node(to).filter(|_| self.admitted.allows(to, Q::KIND));
+        let node = node.ok_or(Failure::Unreachable)?;
         let began = Instant::now();
         let answer = match node.detour(Q::KIND) {
             None => node.link(Q::KIND).call(Q::KIND, payload, deadline).await,

@@ -58,6 +58,22 @@ pub(crate) enum ControlMessage {
     Response(u64, Response),
 }
 
+impl ControlMessage {
+    pub(super) const fn carries_data(&self) -> bool {
+        matches!(
+            self,
+            Self::Request(
+                _,
+                _,
+                Request::Pull(_) | Request::Hints(_) | Request::Scrub(_) | Request::Refill(_)
+            ) | Self::Response(
+                _,
+                Response::Pull(_) | Response::Hints(_) | Response::Scrub(_) | Response::Refill(_)
+            )
+        )
+    }
+}
+
 /// A request that awaits its response.
 pub(crate) struct PendingRequest {
     /// The sender's index and its `life` counter.

@@ -7,6 +7,7 @@ use ringwood_protocol::topology::Command;
 use super::departures::must_decide;
 use super::stale_disks::{put_back, write_at_both};
 use crate::cluster_world::{Stepped, World, site};
+use crate::replicated::mint;
 
 /// Takes an image of the first of `count` nodes, and then grows the cluster to three voters.
 fn outgrown(seed: u64, count: usize) -> (World, FaultyDisk) {
@@ -111,4 +112,85 @@ fn sole_voter_1_peer_that_missed_several_starts_catches_up() {
     }
     must_decide(&mut world, 1);
     assert!(world.machines.iter().all(|one| one.stopped.is_none()));
+}
+
+/// Returns a cluster of two nodes in which both have every partition.
+fn pair(seed: u64) -> World {
+    let mut world = World::with_partitions(seed, 4);
+    world.run_within(1000, |world| world.serves(0));
+    world.grow(2);
+    world.run_until(|world| {
+        let mut partitions = world.topology(0).unwrap().partitions().iter();
+        partitions.all(|one| one.replicas.len() == 2 && one.transition.is_none())
+    });
+    world.run_seconds(5);
+    world
+}
+
+/// The metadata log of the image is complete. A peer that has stopped cleanly still has its
+/// watermark, and one that has crashed still has the dots.
+#[test]
+#[ignore = "slow"]
+fn sole_voter_2_image_that_lacks_only_data_stops_and_the_original_does_not() {
+    for (is_restored, has_crashed) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut world = pair(34);
+        let image = world.machines[0].disk.image(5);
+        write_at_both(&world, usize::from(!has_crashed), usize::from(has_crashed));
+        if !has_crashed {
+            world.machines[1].up.take().unwrap().0.close().unwrap();
+        }
+        if is_restored {
+            put_back(&mut world, 0, image);
+        }
+        for _ in 0..2 {
+            start_alone(&mut world);
+            for _ in 0..20 {
+                let minted = world.serve(0, "key", mint(super::put()));
+                assert!(matches!(minted, PeerReply::Minted(_)), "{minted:?}");
+            }
+        }
+        world.start(1, None);
+        world.run_until(|world| world.serves(1) || world.machines[0].stopped.is_some());
+        let expected = is_restored.then_some(StopReason::Diverged);
+        assert_eq!(
+            world.machines[0].stopped, expected,
+            "crashed: {has_crashed}"
+        );
+    }
+}
+
+/// The second node is no voter, so it never sends a Raft message of its own.
+#[test]
+fn sole_voter_2_image_from_before_the_second_node_stops() {
+    let mut world = World::with_partitions(35, 4);
+    world.run_within(1000, |world| world.serves(0));
+    let image = world.machines[0].disk.image(5);
+    world.grow(2);
+    world.run_seconds(1);
+    put_back(&mut world, 0, image);
+    start_alone(&mut world);
+    world.start(1, None);
+    let node = world.id(1);
+    let address = site(1).peer_address;
+    world.handle(0, ClusterInput::PeerAddress { node, address });
+    world.run_within(2000, |world| world.machines[0].stopped.is_some());
+    assert_eq!(world.machines[0].stopped, Some(StopReason::Diverged));
+}
+
+#[test]
+fn image_that_was_found_stale_does_not_serve_alone_later() {
+    let mut world = pair(36);
+    let image = world.machines[0].disk.image(5);
+    write_at_both(&world, 1, 0);
+    put_back(&mut world, 0, image);
+    world.start(0, None);
+    world.run_within(8000, |world| world.machines[0].stopped.is_some());
+    assert_eq!(
+        world.machines[0].stopped.take(),
+        Some(StopReason::StaleSoleVoter)
+    );
+    world.machines[1].up = None;
+    world.restart(0);
+    world.run_seconds(15);
+    assert!(!world.serves(0));
 }

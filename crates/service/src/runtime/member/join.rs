@@ -270,7 +270,8 @@ impl Joining {
             Some(cluster.id()),
             cluster.generation(),
         );
-        let peers = Arc::new(Peers::with_queue_bytes(config.clone(), driver.queue_bytes));
+        let peers = Peers::with_queue_bytes(config.clone(), driver.queue_bytes);
+        let peers = Arc::new(peers.restricted_to(node.admitted_peers().clone()));
         for (node, address) in cluster.addresses() {
             peers.set_address(node, &address);
         }

@@ -225,22 +225,7 @@ impl RpcHandler for MemberRpcHandler {
 
     async fn handle_request(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
         match kind {
-            Kind::Replica
-            | Kind::ReplicaBatch
-            | Kind::TimedReplica
-            | Kind::TimedReplicaBatch
-            | Kind::BulkReplica
-            | Kind::Pull
-            | Kind::PushRequest
-            | Kind::ScrubRequest
-            | Kind::RefillRequest
-            | Kind::UploadProbe
-            | Kind::HandOver
-            | Kind::ShippingRequest
-                if !self.node.admits_peer(from) =>
-            {
-                None
-            }
+            _ if !self.node.admitted_peers().allows(from, kind) => None,
             Kind::Replica
             | Kind::ReplicaBatch
             | Kind::TimedReplica

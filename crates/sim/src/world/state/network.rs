@@ -46,6 +46,7 @@ impl Sim {
         }
         if self.network.cut.contains(&(from, to))
             || !self.healing && self.random.chance(self.mix.drop)
+            || message.carries_data() && self.isolates(from, to)
         {
             return;
         }
@@ -60,6 +61,12 @@ impl Sim {
         }
         let event = Event::Deliver { to, message };
         self.queue.push(sent + self.delay(), event);
+    }
+
+    /// Returns whether `from` is a sole voter that exchanges no data with `to` (`sole-voter-1`).
+    fn isolates(&self, from: usize, to: usize) -> bool {
+        let ends = self.nodes[from].up.as_ref().zip(self.nodes[to].up.as_ref());
+        ends.is_some_and(|(from, to)| !from.node.admits_peer(to.cluster.id()))
     }
 
     pub(crate) fn delay(&self) -> Moment {
