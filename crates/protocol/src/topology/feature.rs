@@ -150,6 +150,8 @@ features! {
     80 => ExpiredValueDrop, protocol 16, "dropping expired values before tombstone GC";
     /// A replica copies only its damaged key ranges, and the topology lists doubtful keys.
     59 => Refills, protocol 16, "healing a range of keys";
+    /// The return of a permanently failed node makes an automatic rebalance due.
+    62 => RebalanceAfterReturn, protocol 16, "a rebalance after the return of a node";
 }
 
 impl Feature {

@@ -1,7 +1,9 @@
 //! The committed state of automatic rebalancing.
 //!
-//! A join or a replacement makes a rebalance due, and the leader decides when to start it. Because
-//! the state is committed, a new leader takes over a rebalance that is due. Starting the rebalance
+//! A join, a replacement or the return of a permanently failed node makes a rebalance due, and the
+//! leader decides when to start it.
+//!
+//! Because the state is committed, a new leader takes over a rebalance that is due. Starting the rebalance
 //! or cancelling moves clears the state, so one join causes at most one plan, and a cancelled plan
 //! stays cancelled.
 
@@ -17,6 +19,12 @@ impl Topology {
     #[must_use]
     pub const fn auto_rebalance(&self) -> AutoRebalance {
         self.auto_rebalance
+    }
+
+    /// Returns whether the return of a permanently failed data node makes a rebalance due.
+    #[must_use]
+    pub fn rebalances_after_return(&self) -> bool {
+        self.auto_rebalance.is_on() && self.supports(Feature::RebalanceAfterReturn)
     }
 
     pub(super) fn set_auto_rebalance(&mut self, enabled: bool) -> Change {

@@ -313,7 +313,12 @@ impl Topology {
                 may_become(node.state, state),
                 "topology-20: a node changes its state only along the legal transitions"
             );
+            let returns = node.state == NodeState::PermanentlyFailed && state == NodeState::Joined;
             (node.state, node.since) = (state, since);
+            // Other nodes may have taken over its replicas.
+            if returns && node.role() == NodeRole::Data && self.rebalances_after_return() {
+                self.request_rebalance();
+            }
         }
         if state == NodeState::Removed {
             invariant!(

@@ -129,6 +129,24 @@ fn join_makes_one_rebalance_due_and_a_manual_plan_stays_valid() {
 }
 
 #[test]
+fn return_makes_a_rebalance_due_only_once_all_members_apply_that_rule() {
+    for (version, after) in [(15, AutoRebalance::Idle), (16, AutoRebalance::Due)] {
+        let mut cluster = old_cluster();
+        cluster.must(Command::RaiseProtocol { version });
+        cluster.must(Command::SetAutoRebalance { enabled: true });
+        cluster.must(add(2));
+        cluster.must(Command::Cancel { from: None });
+        let node = node(2);
+        cluster.must(Command::MarkPermanentlyFailed {
+            node,
+            by_operator: true,
+        });
+        cluster.must(Command::Returned { node });
+        assert_eq!(cluster.topology.auto_rebalance(), after);
+    }
+}
+
+#[test]
 fn replacement_makes_a_rebalance_due_only_if_the_setting_is_on() {
     for (mut cluster, after) in [
         (Cluster::new(4), AutoRebalance::Due),
