@@ -9,7 +9,7 @@ from typing import Any
 from programs import DEPLOY, ROOT, documents, run
 
 RULES = DEPLOY / "monitoring/alerts.yml"
-TESTS = DEPLOY / "monitoring/alerts.test.yml"
+TESTS = sorted(DEPLOY.glob("monitoring/*.test.yml"))
 RUNBOOKS = "docs/operations/alerts.md"
 
 
@@ -27,8 +27,8 @@ def check_redis_codes() -> None:
 
 
 def main() -> None:
-    [tests] = documents(TESTS.read_text())
-    cases = [case for test in tests["tests"] for case in test["alert_rule_test"]]
+    tests = [test for path in TESTS for test in documents(path.read_text())[0]["tests"]]
+    cases = [case for test in tests for case in test["alert_rule_test"]]
     outcomes = {(case["alertname"], bool(case["exp_alerts"])) for case in cases}
     names = [alert["alert"] for alert in alerts()]
     for name, alert in zip(names, alerts(), strict=True):
@@ -39,7 +39,7 @@ def main() -> None:
     assert sections == names, f"{RUNBOOKS} needs one section for each alert, in the same order"
     check_redis_codes()
     run("promtool", "check", "rules", RULES)
-    run("promtool", "test", "rules", TESTS)
+    run("promtool", "test", "rules", *TESTS)
     print(f"alert rules: {len(names)} alerts have a firing case, a quiet case and a runbook")
 
 

@@ -283,6 +283,15 @@ groups:
           summary: "The audit log of {{ $labels.instance }} is unwritable or too slow."
           runbook: docs/operations/alerts.md#ringwoodauditlogfailing
 
+      # The range bridges a restart, which would otherwise begin the three days again.
+      - alert: RingwoodUpgradeHeld
+        expr: max by (job) (last_over_time(ringwood_cluster_upgrade_held[1h])) == 1
+        for: 3d
+        labels: {severity: warning}
+        annotations:
+          summary: "An upgrade has been held for three days, so new features stay off."
+          runbook: docs/operations/alerts.md#ringwoodupgradeheld
+
       - alert: RingwoodFileDescriptorsLow
         expr: process_open_fds / process_max_fds > 0.9 and on (job, instance) ringwood_build_info
         for: 5m
