@@ -8,6 +8,7 @@ from ringwood_client.api.default import (
     cluster_apply_post_v_1_cluster_apply,
     cluster_cancel_post_v_1_cluster_cancel,
     cluster_events_get_v_1_cluster_events,
+    cluster_findings_get_v_1_cluster_findings,
     cluster_get_get_v_1_cluster,
     cluster_history_get_v_1_cluster_history,
     cluster_hot_keys_get_v_1_cluster_hot_keys,
@@ -122,6 +123,7 @@ def use_cluster_views(client: Client) -> None:
     assert expect(models.HotKeysReply, hot_keys).nodes_reporting > 0
     history = cluster_history_get_v_1_cluster_history.sync(client=client, seconds=10)
     assert len(expect(models.HistoryReply, history).series["reads_per_second"]) == 5
+    expect(models.FindingsReply, cluster_findings_get_v_1_cluster_findings.sync(client=client))
     expect(models.QuotasReply, cluster_quotas_get_v_1_cluster_quotas.sync(client=client))
     expect(models.SizesReply, cluster_sizes_get_v_1_cluster_sizes.sync(client=client))
     assert cluster_regions_get_v_1_cluster_regions.sync(client=client) == []

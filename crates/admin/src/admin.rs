@@ -10,6 +10,7 @@ use ringwood_service::internals::{Backend, Gate, Internals};
 use crate::backup::{BackupRuntime, Backups};
 use crate::cluster::{ClusterControl, ClusterView, LatestPlan};
 use crate::encryption::{Encryption, follow_key_file};
+use crate::findings::Findings;
 use crate::maintenance::{Maintenance, MaintenanceSlot};
 use crate::operations::Guarded;
 use crate::status::{Status, observe_events};
@@ -103,6 +104,16 @@ impl Admin {
     #[must_use]
     pub fn backups(&self) -> Guarded<'_, Backups<'_>> {
         Guarded::new(&self.gate, Backups::new(&self.backups))
+    }
+
+    /// Returns the operation that lists the conditions that need an operator.
+    #[must_use]
+    pub fn findings(&self) -> Guarded<'_, Findings<'_>> {
+        let findings = Findings {
+            backend: &self.backend,
+            backups: Backups::new(&self.backups),
+        };
+        Guarded::new(&self.gate, findings)
     }
 
     /// Returns the operations that report this node's health and metrics.

@@ -9,6 +9,7 @@
 //! | [`ClusterView`] | Report nodes, regions, partitions, shards, moves, settings and the location of a key |
 //! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; remove regions; start a repair; hold and finish an upgrade |
 //! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys, history, events and quotas |
+//! | [`Findings`](findings::Findings) | List the conditions that need an operator |
 //! | [`Maintenance`] | Verify and compact this node's store, and take a checkpoint |
 //! | [`Encryption`] | Rotate the master key and the data key of this node |
 //! | [`Backups`](backup::Backups) | Back up and restore the cluster |
@@ -16,7 +17,9 @@
 mod admin;
 pub mod backup;
 mod cluster;
+pub mod describe;
 mod encryption;
+pub mod findings;
 mod maintenance;
 mod operations;
 mod status;

@@ -19,6 +19,7 @@ mod crdt;
 mod encoding;
 mod encryption;
 mod fault;
+mod finding;
 mod history;
 mod hot_keys;
 mod kv;
@@ -58,6 +59,7 @@ pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};
 pub use encryption::{EncryptionState, RewriteState};
 pub use fault::{BlockedRow, FaultKind, FaultRow};
+pub use finding::{Finding, FindingsReply};
 pub use history::{
     EventRow, EventsReply, HistoryReply, NamespaceLoad, NodeLoad, NodeStats, NodeStatsReply,
     PeerLoad,

@@ -4,7 +4,9 @@
 //! the storage engine, so a client can use it without linking the server.
 //!
 //! - [`error`]: the table of error codes, write outcomes and the body of an error response.
+//! - [`human`]: the formats of numbers in texts for operators.
 //! - [`json`]: the request and response bodies of the HTTP API.
 
 pub mod error;
+pub mod human;
 pub mod json;

@@ -4,9 +4,10 @@
 //! lines, `confirm` prompts before irreversible actions, and `obstacles` explains a long wait.
 
 pub mod confirm;
-pub mod human;
 pub mod obstacles;
 pub mod output;
 pub mod terminal;
 pub mod trace;
 pub mod transfer;
+
+pub use ringwood_api::human;

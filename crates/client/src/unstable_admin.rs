@@ -51,6 +51,8 @@ calls! {
     Admin:
     /// Summarizes the cluster.
     cluster() -> ClusterReply = Get("/v1/cluster");
+    /// Lists the conditions that need an operator.
+    findings() -> FindingsReply = Get("/v1/cluster/findings");
     /// Lists the members.
     nodes() -> NodesReply = Get("/v1/cluster/nodes");
     /// Returns the routing table.

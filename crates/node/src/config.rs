@@ -82,8 +82,8 @@ pub struct NodeConfig {
     pub partitions: Option<PartitionCount>,
     /// The cluster that a new store joins. With `None`, a new store draws its own parameters.
     pub joins: Option<ClusterParams>,
-    /// Whether the node holds the upgrade to this release, unless that upgrade has been finished. A new
-    /// store or cluster is not held.
+    /// Whether the node holds the upgrade to this release, unless that upgrade has been finished. A store
+    /// or cluster that this release has created is not held.
     pub hold_upgrade: bool,
     /// The release at which `hold_upgrade` holds a standalone node. Default: the one before this build.
     pub previous_release: Release,

@@ -145,6 +145,7 @@ impl<'a> ClusterControl<'a> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
         let node = snapshot.find(node)?;
         if snapshot.state(node) == State::Down {
+            check_majority(&snapshot, node)?;
             let detail = format!(
                 "{} is down and cannot stream its data to other nodes; use `remove` for a node that is down",
                 node.name
@@ -173,6 +174,7 @@ impl<'a> ClusterControl<'a> {
     ///
     /// # Errors
     /// `NODE_NOT_FOUND`, `NODE_LIVES` if the node is not down, `TOO_FEW_NODES` or `LAST_COPY`.
+    /// `UNAVAILABLE` if this node reaches no majority of the voters.
     pub async fn remove(
         self,
         context: &RequestContext<'_>,
@@ -181,6 +183,7 @@ impl<'a> ClusterControl<'a> {
     ) -> Result<ChangeReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
         let node = snapshot.find(node)?;
+        check_majority(&snapshot, node)?;
         if snapshot.state(node) == State::Suspicious {
             let threshold = Duration::from_millis(snapshot.topology.settings().down_threshold_ms);
             let detail = format!(
@@ -209,6 +212,7 @@ impl<'a> ClusterControl<'a> {
     ) -> Result<ChangeReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
         let (old, new) = (snapshot.find(old)?, snapshot.find(new)?);
+        check_majority(&snapshot, old)?;
         let replace = Command::Replace {
             old: old.id,
             new: new.id,
@@ -340,6 +344,25 @@ impl<'a> ClusterControl<'a> {
             Err(error) => Err(error.with_outcome(Outcome::Applied)),
         }
     }
+}
+
+/// Checks that this node can judge whether `node` is down. On the minority side of a network partition
+/// it cannot, and its proposal would remove a healthy node once the partition ends.
+fn check_majority(snapshot: &ClusterSnapshot, node: &topology::Node) -> Result<()> {
+    let members = snapshot.topology.nodes();
+    let voters = Vec::from_iter(members.filter(|one| snapshot.raft_members.has_voter(one.id)));
+    let healthy = voters
+        .iter()
+        .filter(|one| snapshot.state(one) == State::Healthy);
+    if snapshot.state(node) == State::Healthy || healthy.count() * 2 > voters.len() {
+        return Ok(());
+    }
+    let detail = format!(
+        "this node reaches no majority of the voters, so {} may be healthy; nothing was changed. Run \
+         `ringwood status` on the other nodes",
+        node.name
+    );
+    Err(ServiceError::new(Code::Unavailable, detail))
 }
 
 /// Returns the commands for the removal or replacement of a node. A node that is down must first

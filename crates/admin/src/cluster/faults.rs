@@ -38,7 +38,7 @@ pub(super) async fn collect(backend: &Backend, snapshot: &ClusterSnapshot) -> Ve
 /// Both ends report a cut link, and an expired certificate fails the handshakes with all peers.
 fn without_repeats(mut rows: Vec<FaultRow>) -> Vec<FaultRow> {
     let key = |row: &FaultRow| {
-        let is_of_file = matches!(row.kind, FaultKind::Damage | FaultKind::Healing);
+        let is_of_file = row.kind.is_damaged_file();
         (
             row.kind,
             row.node.clone(),
@@ -185,7 +185,9 @@ const fn action(kind: FaultKind) -> &'static str {
              firewalls between their peer addresses, in both directions."
         }
         FaultKind::Damage => "See \"Without another copy\" in docs/operations/damage.md.",
-        FaultKind::Healing => "No action is needed. If this lasts, see docs/operations/damage.md.",
+        FaultKind::Healing => {
+            "Keep all nodes running until it has healed. If this lasts, see docs/operations/damage.md."
+        }
         FaultKind::StoreAside => {
             "Check its disk. Once the node is rebuilt, delete damaged-N from its data directory."
         }

@@ -43,18 +43,27 @@ impl<'a> ClusterView<'a> {
     /// Summarizes the cluster, with the hint and repair figures of all healthy nodes.
     pub async fn summary(self, context: &RequestContext<'_>) -> Result<ClusterReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
-        let (reports, shipping, shards, faults, upgrade_blocked_by) = tokio::join!(
+        Ok(self.survey(context, &snapshot).await.0)
+    }
+
+    /// Returns the summary and the nodes, from one round of reports.
+    pub(crate) async fn survey(
+        self,
+        context: &RequestContext<'_>,
+        snapshot: &ClusterSnapshot,
+    ) -> (ClusterReply, Vec<NodeRow>) {
+        let (reports, shipping, shards, mut faults, upgrade_blocked_by) = tokio::join!(
             snapshot.reports(self.backend),
-            regions::shipping(self.backend, &snapshot),
-            ShardReports::collect(self.backend, &snapshot),
-            faults::collect(self.backend, &snapshot),
-            upgrade::blockers(self.backend, &snapshot)
+            regions::shipping(self.backend, snapshot),
+            ShardReports::collect(self.backend, snapshot),
+            faults::collect(self.backend, snapshot),
+            upgrade::blockers(self.backend, snapshot)
         );
         let blocked = Box::pin(blocked::find(
             self.backend,
-            &snapshot,
+            snapshot,
             &reports,
-            &faults,
+            &mut faults,
             &shards,
         ))
         .await;
@@ -62,28 +71,23 @@ impl<'a> ClusterView<'a> {
         let backlog = backlogs
             .reduce(RepairBacklog::and)
             .unwrap_or(snapshot.backlog);
-        Ok(ClusterReply {
+        let summary = ClusterReply {
             doubtful_ranges: doubts::rows(&snapshot.topology, may_see_keys(context)),
-            partitions_unavailable: count_unavailable(self.backend, &snapshot, &reports),
-            regions: regions::rows(self.backend, &snapshot, &reports, &shipping),
+            partitions_unavailable: count_unavailable(self.backend, snapshot, &reports),
+            regions: regions::rows(self.backend, snapshot, &reports, &shipping),
             shards: shards.summary(),
             blocked,
             faults,
             upgrade_blocked_by,
-            ..summarize(&snapshot, backlog, reports.len().max(1))
-        })
+            ..summarize(snapshot, backlog, reports.len().max(1))
+        };
+        (summary, node_rows(snapshot, &reports))
     }
 
     /// Lists the nodes in name order.
     pub async fn nodes(self, _context: &RequestContext<'_>) -> Result<NodesReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
-        let (loads, reports) = (loads(&snapshot), snapshot.reports(self.backend).await);
-        let row = |node: &topology::Node| {
-            let load = loads.get(&node.id).copied().unwrap_or_default();
-            node_row(&snapshot, node, load, reports.get(&node.id))
-        };
-        let mut nodes: Vec<NodeRow> = snapshot.topology.nodes().map(row).collect();
-        nodes.sort_by_cached_key(|one| one.name.clone());
+        let nodes = node_rows(&snapshot, &snapshot.reports(self.backend).await);
         Ok(NodesReply { nodes })
     }
 
@@ -272,13 +276,24 @@ fn loads(snapshot: &ClusterSnapshot) -> BTreeMap<NodeId, Load> {
     loads
 }
 
+fn node_rows(snapshot: &ClusterSnapshot, reports: &BTreeMap<NodeId, NodeReport>) -> Vec<NodeRow> {
+    let loads = loads(snapshot);
+    let row = |node: &topology::Node| {
+        let load = loads.get(&node.id).copied().unwrap_or_default();
+        node_row(snapshot, node, load, reports.get(&node.id))
+    };
+    let mut nodes: Vec<NodeRow> = snapshot.topology.nodes().map(row).collect();
+    nodes.sort_by_cached_key(|one| one.name.clone());
+    nodes
+}
+
 fn node_row(
     snapshot: &ClusterSnapshot,
     node: &topology::Node,
     load: Load,
     report: Option<&NodeReport>,
 ) -> NodeRow {
-    let trouble = report.and_then(|report| report.problem.as_ref());
+    let trouble = report.and_then(NodeReport::trouble);
     let liveness = snapshot.liveness.get(&node.id);
     let reason = liveness.map_or("committed by the metadata group", |liveness| {
         &liveness.reason

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use ringwood_api::json::{
-    CheckpointReply, CompactReply, ConfigReply, EncryptionState, EventsReply, HistoryReply,
-    HotKeysReply, NodeReply, NodeState, NodeStatsReply, QuotasReply, SizesReply, SlowRequestsReply,
-    VerifyReply,
+    CheckpointReply, CompactReply, ConfigReply, EncryptionState, EventsReply, FindingsReply,
+    HistoryReply, HotKeysReply, NodeReply, NodeState, NodeStatsReply, QuotasReply, SizesReply,
+    SlowRequestsReply, VerifyReply,
 };
 use ringwood_node::Namespace;
 use ringwood_service::auth::{Operation, Target};
@@ -14,6 +14,7 @@ use ringwood_service::{RequestContext, Result};
 
 use super::{Guarded, Pending};
 use crate::encryption::Encryption;
+use crate::findings::Findings;
 use crate::maintenance::Maintenance;
 use crate::status::Status;
 
@@ -66,6 +67,21 @@ impl<'a> Guarded<'a, Status<'a>> {
             status.render_metrics(context, page).await;
             self.gate.render_metrics(page);
             pass.finish(Ok(()))
+        })
+    }
+}
+
+impl<'a> Guarded<'a, Findings<'a>> {
+    /// Runs [`Findings::list`], with the metrics of the audit log.
+    pub fn list(
+        self,
+        context: &'a RequestContext<'_>,
+        mut page: Page,
+    ) -> Pending<'a, FindingsReply> {
+        Box::pin(async move {
+            let (findings, pass) = self.enter(context, Operation::ClusterFindings, Target::NONE)?;
+            self.gate.render_metrics(&mut page);
+            pass.finish(findings.list(context, page).await)
         })
     }
 }

@@ -45,6 +45,12 @@ where
         if current != copied
             && let Ok(Ok(snapshot)) = timeout(SOURCE_TIMEOUT, ClusterSnapshot::take(backend)).await
         {
+            if latest.is_none() && backend.node.is_hold_too_late(&snapshot.topology) {
+                tracing::warn!(
+                    "cluster.hold_upgrade came too late: the upgrade to this release has taken effect, \
+                     and only a backup leads back. Confirm it with `ringwood cluster upgrade finish`"
+                );
+            }
             (latest, copied, has_changed) = (Some(snapshot), current, true);
         }
         let total = backend.disk_monitor().latest().stalls;

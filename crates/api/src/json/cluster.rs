@@ -139,6 +139,29 @@ pub struct NodeRow {
     pub peer_address: String,
 }
 
+impl NodeRow {
+    /// Returns whether the member serves clients without storing partitions.
+    #[must_use]
+    pub fn is_coordinator(&self) -> bool {
+        self.role == "coordinator"
+    }
+
+    /// Returns whether the member has just stopped responding. The failure detector takes seconds to
+    /// suspect a node, but its report, which includes the number of hints, is missing at once.
+    #[must_use]
+    pub fn is_unresponsive(&self, members: &[Self]) -> bool {
+        let has_reported = |member: &Self| member.hints_waiting.is_some();
+        self.state == "healthy" && !has_reported(self) && members.iter().any(has_reported)
+    }
+
+    /// Returns whether a fault in `cluster` concerns the member or one of its links.
+    #[must_use]
+    pub fn has_fault(&self, cluster: &ClusterReply) -> bool {
+        let mut faults = cluster.faults.iter();
+        faults.any(|fault| fault.node == self.name || fault.peer.as_ref() == Some(&self.name))
+    }
+}
+
 /// The partitions of the ring.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct PartitionsReply {

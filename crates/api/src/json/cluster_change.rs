@@ -115,6 +115,10 @@ pub struct RepairReply {
     pub status: String,
     /// The nodes that were skipped because they are unreachable or busy with a topology change.
     pub away: Vec<String>,
+    /// The conditions that keep the repair from covering all data, such as a damaged file. Each
+    /// entry includes the recommended action.
+    #[serde(default)]
+    pub obstacles: Vec<String>,
 }
 
 /// The cluster-wide settings.

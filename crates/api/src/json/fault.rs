@@ -67,3 +67,11 @@ pub enum FaultKind {
     #[serde(other)]
     Unknown,
 }
+
+impl FaultKind {
+    /// Returns whether the fault is a damaged file, whether or not the node is healing it.
+    #[must_use]
+    pub const fn is_damaged_file(self) -> bool {
+        matches!(self, Self::Damage | Self::Healing)
+    }
+}

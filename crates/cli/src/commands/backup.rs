@@ -6,16 +6,16 @@
 //! `job` starts and follows jobs, and `progress` displays them meanwhile. `describe` and `rows`
 //! format responses as text. `restore`, `schedule` and `rescue` each implement one command.
 
-pub(super) mod describe;
 mod job;
 pub(super) mod progress;
 mod rescue;
 mod restore;
-mod rows;
+pub(super) mod rows;
 mod schedule;
 
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
+pub(super) use ringwood_admin::describe::backup as describe;
 use ringwood_api::json::{BackupBody, PruneBody, VerifyBackupBody};
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::Outcome;

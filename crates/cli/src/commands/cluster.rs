@@ -98,6 +98,9 @@ pub(crate) enum Cluster {
         wait: Wait,
     },
     /// Start anti-entropy repair on all replicas. It also runs automatically every ten minutes.
+    ///
+    /// The command exits with 6 if the repair cannot cover all data, and lists the causes, such as an
+    /// unreachable node, a damaged file or a blocked rebuild.
     Repair,
     /// Show the replicas of a key and the version that each one stores.
     Where {
@@ -204,7 +207,7 @@ impl Cluster {
                 }
                 change(admin.accept_loss(), wait.wait).run(client, format)?;
             }
-            Self::Repair => repair(client, format)?,
+            Self::Repair => return repair(client, format),
             Self::Where { key } => locate(client, &key, format)?,
             Self::HotKeys(hot_keys) => hot_keys.run(client, format)?,
             Self::Settings(settings) => settings.run(client, format)?,
@@ -223,17 +226,28 @@ fn plan(client: &Client, format: Format) -> Result<()> {
     Ok(())
 }
 
-fn repair(client: &Client, format: Format) -> Result<()> {
+fn repair(client: &Client, format: Format) -> Result<Outcome> {
     let reply = client.admin().repair().with_json().wait()?;
     if format == Format::Json {
         output::json(&mut io::stdout(), &reply)?;
     }
-    let skipped = match &reply.away[..] {
-        [] => String::new(),
-        nodes => format!("; unreachable nodes: {}", nodes.join(", ")),
-    };
-    output::note(format, format_args!("started anti-entropy repair{skipped}"));
-    Ok(())
+    output::note(format, "started anti-entropy repair");
+    if !reply.away.is_empty() {
+        let skipped = format!(
+            "the repair skips unreachable or busy nodes: {}",
+            reply.away.join(", ")
+        );
+        output::warn(format, &skipped);
+    }
+    for obstacle in &reply.obstacles {
+        output::warn(format, &output::printable(obstacle.as_bytes()));
+    }
+    let is_complete = reply.away.is_empty() && reply.obstacles.is_empty();
+    Ok(if is_complete {
+        Outcome::Done
+    } else {
+        Outcome::Partial
+    })
 }
 
 fn locate(client: &Client, key: &str, format: Format) -> Result<()> {

@@ -3,7 +3,6 @@
 //! `key_files` creates and lists keys on this machine. `nodes` shows and rotates the keys of running
 //! servers, and `describe` formats their state, also for `status`.
 
-pub(super) mod describe;
 mod key_files;
 mod nodes;
 
@@ -11,6 +10,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Subcommand;
+pub(super) use ringwood_admin::describe::encryption as describe;
 use ringwood_cli_core::client::NodeSelection;
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::output::Format;

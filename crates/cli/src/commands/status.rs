@@ -1,7 +1,7 @@
 //! The `status` command: a one-page summary of a server's health, load and storage.
 //!
-//! `reading` fetches a snapshot of the server's state and metrics. `figures` derives rates and
-//! latencies from two readings, and `warnings` detects conditions that need an operator. `page`,
+//! `reading` fetches a snapshot of the server's state, findings and metrics. `figures` derives rates and
+//! latencies from two readings, and `warnings` adds the failures between them. `page`,
 //! `cluster`, `items` and `text` are pure layout functions. Only this module sleeps or uses the
 //! terminal.
 
@@ -46,6 +46,9 @@ pub(crate) struct Status {
     /// Also list every non-zero metric under its name in /metrics.
     #[arg(long)]
     all: bool,
+    /// Exit with 5 if a finding makes requests fail, and with 6 if another one needs attention.
+    #[arg(long, conflicts_with = "watch")]
+    check: bool,
 }
 
 impl Status {
@@ -76,10 +79,11 @@ impl Status {
                 terminal::print(&mut out.lock(), &lines, terminal::has_colours(&out))?;
             }
         }
-        Ok(if reading.is_ready() {
-            Outcome::Done
-        } else {
-            Outcome::Unavailable
+        Ok(match reading.findings.first().filter(|_| self.check) {
+            _ if !reading.is_ready() => Outcome::Unavailable,
+            Some(worst) if worst.severe => Outcome::Unavailable,
+            Some(_) => Outcome::Partial,
+            None => Outcome::Done,
         })
     }
 
@@ -149,7 +153,7 @@ impl Status {
         figures: &Figures,
         width: usize,
     ) -> Vec<Line> {
-        let warnings = warnings::detect(now, before);
+        let warnings = warnings::select(now, before);
         let mut lines = page::lines(now, figures, &warnings, width);
         if self.all {
             lines.extend(page::metrics(now, width));

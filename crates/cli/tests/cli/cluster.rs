@@ -620,7 +620,7 @@ fn scrub_quotas_and_failures_are_visible_across_nodes() {
     let mut repair_at = Instant::now();
     wait_until("all partitions are scrubbed", || {
         if Instant::now() >= repair_at {
-            assert_eq!(first.run(&["cluster", "repair"]).code, 0);
+            assert!(matches!(first.run(&["cluster", "repair"]).code, 0 | 6));
             repair_at = Instant::now() + Duration::from_secs(5);
         }
         summary(&first)["audit_age_seconds"].is_u64()

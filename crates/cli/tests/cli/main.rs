@@ -19,6 +19,7 @@ mod damage;
 mod data_dir;
 mod deployment;
 mod encryption;
+mod findings;
 mod hangup;
 mod healing;
 mod hot_key;

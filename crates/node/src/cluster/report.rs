@@ -41,6 +41,17 @@ pub struct NodeReport {
 impl NodeReport {
     /// The [problem](Self::problem) of a node that still serves reads, but cannot receive data.
     pub const DISK_FULL: &str = "its disk is full";
+    /// The [problem](Self::problem) of a node whose rebuilds and moves make no progress.
+    pub const STREAMS_STALLED: &str = "its rebuilds and moves receive no data";
+
+    /// Returns the [problem](Self::problem) if it lies in the node itself. The cause of stalled streams
+    /// usually lies in their sources.
+    #[must_use]
+    pub fn trouble(&self) -> Option<&str> {
+        self.problem
+            .as_deref()
+            .filter(|&problem| problem != Self::STREAMS_STALLED)
+    }
 }
 
 encoded_fields!(NodeReport {

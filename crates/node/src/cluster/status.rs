@@ -132,7 +132,7 @@ impl Cluster {
     pub fn report(&self, now: Time) -> NodeReport {
         let (node, inbound) = (&self.cx.node, self.anti_entropy.inbound());
         NodeReport {
-            problem: self.problem(),
+            problem: self.problem(now),
             streams: inbound.progress(now),
             usage: node.cluster_quotas().usage(),
             data_len: node.data_len(),
@@ -160,7 +160,7 @@ impl Cluster {
     }
 
     /// Describes a problem that failure detectors cannot see, because the node still responds.
-    fn problem(&self) -> Option<String> {
+    fn problem(&self, now: Time) -> Option<String> {
         let engine = self.cx.node.engine();
         Some(if let Some(failure) = engine.failure() {
             format!("its store has failed: {failure}")
@@ -172,6 +172,8 @@ impl Cluster {
             "it receives no topology changes until it is restarted".to_owned()
         } else if !self.cx.node.placement().is_known() {
             "it is waiting for contact with its cluster".to_owned()
+        } else if self.anti_entropy.inbound().are_stalled(now) {
+            NodeReport::STREAMS_STALLED.to_owned()
         } else {
             return None;
         })

@@ -96,7 +96,6 @@ impl Node {
             false if config.joins.iter().any(ClusterParams::is_rejoining) => Watermarks::default(),
             false => Watermarks::empty(),
         };
-        let is_new_store = Identity::load(&system, &config.engine.path)?.is_none();
         let identity = load_or_create_identity(&db, &system, &data, &config)?;
         identity.check(&config)?;
         // A cluster member serves nothing until it has a view, because its partitions may have
@@ -178,7 +177,7 @@ impl Node {
                 random: config.engine.random,
             }),
         };
-        node.open_upgrade_hold(is_new_store)?;
+        node.open_upgrade_hold()?;
         // A node must start on a full disk. Earlier releases cannot decode the record of a shard with
         // unflushed state, so they never serve such state, whatever the node format.
         if is_standalone
@@ -274,6 +273,7 @@ fn load_or_create_identity(
         welcome.store(system, &mut batch)?;
         BootIds::put_first(db, system, &mut batch, *start, welcome.generation)?;
     }
+    UpgradeHold::initialize(system, &mut batch)?;
     Catalog::initialize(system, &mut batch, mode)?;
     db.write(&batch, Durability::Synced)?;
     Ok(identity)

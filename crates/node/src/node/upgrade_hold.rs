@@ -8,10 +8,11 @@
 //! - `hold-1`: the protocol never decreases while the node runs, and is never below the one that the
 //!   format of the store implies. A hold therefore never hides a feature whose data is stored.
 
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use ringwood_protocol::topology::{Release, UpgradeState};
+use ringwood_lsm::{Batch, Keyspace};
+use ringwood_protocol::topology::{Release, Topology, UpgradeState};
 use ringwood_wire::Encoded;
 
 use super::{Node, registers};
@@ -29,6 +30,8 @@ pub(crate) struct UpgradeHold {
     previous: u16,
     /// The protocol that the local register keeps, or [`NOT_HELD`].
     held: AtomicU16,
+    /// Whether this release has created the store, or the local register holds or ends the upgrade to it.
+    is_decided: AtomicBool,
     /// Serialises the changes, so that `held` matches the register.
     lock: Mutex<()>,
 }
@@ -39,8 +42,16 @@ impl UpgradeHold {
             is_configured,
             previous: previous.protocol,
             held: AtomicU16::new(NOT_HELD),
+            is_decided: AtomicBool::new(false),
             lock: Mutex::new(()),
         }
+    }
+
+    /// Records in the first batch of a new store that there is no upgrade to this release to hold.
+    pub(super) fn initialize(system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
+        let key = registers::key_of(UpgradeState::REGISTER);
+        batch.put(system.id(), &key, &UpgradeState::FINISHED.to_vec())?;
+        Ok(())
     }
 
     /// Returns the protocol at which a standalone node is held, if it is.
@@ -82,11 +93,26 @@ impl Node {
         self.raise_format(NodeFormat::of_protocol(Release::NEWEST.protocol))?;
         self.store_upgrade_state(UpgradeState::FINISHED)?;
         hold.held.store(NOT_HELD, Ordering::Release);
+        hold.is_decided.store(true, Ordering::Release);
         Ok(())
     }
 
+    /// Returns whether the configuration asks for a hold, although the upgrade to this release has
+    /// already taken effect without an operator's `finish`.
+    #[must_use]
+    pub fn is_hold_too_late(&self, topology: &Topology) -> bool {
+        let hold = &self.shared.upgrade_hold;
+        hold.is_configured
+            && hold.previous < Release::NEWEST.protocol
+            && topology.protocol() >= Release::NEWEST.protocol
+            && !hold.is_decided.load(Ordering::Acquire)
+            && !topology
+                .upgrade_state()
+                .is_some_and(UpgradeState::covers_this_release)
+    }
+
     /// Loads the hold, or sets the one that the configuration asks for. The node must not serve yet.
-    pub(super) fn open_upgrade_hold(&self, is_new_store: bool) -> Result<(), OpenError> {
+    pub(super) fn open_upgrade_hold(&self) -> Result<(), OpenError> {
         let (hold, system) = (&self.shared.upgrade_hold, self.shared.store.system());
         let stored = system.get(&registers::key_of(UpgradeState::REGISTER))?;
         let mut state = stored.and_then(|value| UpgradeState::decode(&value).ok());
@@ -97,16 +123,15 @@ impl Node {
             && !state.is_some_and(UpgradeState::covers_this_release)
         {
             let protocol = hold.previous;
-            let configured = match is_new_store {
-                true => UpgradeState::FINISHED,
-                false => UpgradeState::Held { protocol },
-            };
+            let configured = UpgradeState::Held { protocol };
             // A node must start on a full disk.
             if let Err(error) = self.store_upgrade_state(configured) {
                 tracing::warn!(%error, "cannot store the upgrade hold; keep cluster.hold_upgrade set for the next start");
             }
             state = Some(configured);
         }
+        let is_decided = state.is_some_and(UpgradeState::covers_this_release);
+        hold.is_decided.store(is_decided, Ordering::Release);
         if let Some(UpgradeState::Held { protocol }) = state {
             // INVARIANT hold-1
             let protocol = protocol.clamp(needed, Release::NEWEST.protocol);

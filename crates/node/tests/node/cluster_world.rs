@@ -632,3 +632,9 @@ impl Host for MachineHost<'_> {
         self.world.machines[self.at].stopped = Some(reason);
     }
 }
+
+/// Erases the record that this release has created the store, so that a configured hold applies to it.
+pub(crate) fn mark_as_old_store(node: &Node) {
+    let register = ringwood_protocol::topology::UpgradeState::REGISTER;
+    node.set_local_register(register, &[]).unwrap();
+}

@@ -204,9 +204,8 @@ impl Store {
 
 #[test]
 fn chunks_skip_the_log_unless_the_upgrade_is_held() {
-    // The configuration holds only a store that exists already.
     let store = Store::open(Policy::default(), |config| {
-        Node::open(config.clone()).unwrap().close().unwrap();
+        crate::cluster_world::mark_as_old_store(&Node::open(config.clone()).unwrap());
         config.hold_upgrade = true;
         config.previous_release = ringwood_protocol::topology::Release::of(14);
     });

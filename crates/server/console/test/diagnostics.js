@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { axis } from "../src/ui/axis.js";
 import { CHARTS } from "../src/pages/nodes/charts.js";
+import { signIn } from "./support/browser.js";
 import { until } from "./support/cluster.js";
 import { press, row, sees } from "./support/page.js";
 
@@ -74,6 +75,30 @@ export function diagnostics(cluster, pageTest) {
     await page.getByRole("heading", { name: "2 shards, 1 retired" }).waitFor();
     assert.doesNotMatch(await row(page, "start to end").innerText(), /ready/i);
     await sees(page, "<b>m to end");
+    await page.unroute("**/v1/cluster/shards");
+  });
+
+  pageTest("the widest table of shards fits 1,360 pixels", undefined, async (page) => {
+    const [sample] = (await cluster.call("GET", "v1/cluster/shards")).shards;
+    const voters = [0, 1, 2].map((index) => `ringwood-production-${index}`);
+    const key = { key: "customer/".repeat(9) };
+    const shard = {
+      ...sample,
+      ...{ namespace: "orders_".repeat(9), state: "moving", bounds: { start: key, end: key } },
+      ...{ leader: voters[0], voters, wanted: voters, learners: voters },
+      ...{ revision: String(2n ** 63n), term: 1234, lag: 1e6, keys: 1e9, bytes: 1e11 },
+      split_failure: "a lease had keys in both halves",
+    };
+    await page.route("**/v1/cluster/shards", (route) =>
+      route.fulfill({ json: { shards: [shard] } }),
+    );
+    await page.setViewportSize({ width: 1360, height: 800 });
+    await signIn(page, cluster.token, "#/shards");
+    await sees(page, "both halves");
+    assert.equal(
+      await page.locator(".table").evaluate((one) => one.scrollWidth - one.clientWidth),
+      0,
+    );
   });
 
   pageTest("the slow log names a frozen replica", "#/slow-log", async (page) => {

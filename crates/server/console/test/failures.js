@@ -6,16 +6,24 @@ export function failures(cluster, pageTest) {
   pageTest("a killed node is reported, and the ring heals", "#/overview", async (page) => {
     await sees(page, "Nothing needs attention");
     await cluster.kill("n3");
-    await sees(page, "n3 is down");
+    await sees(page, "Down: n3.");
     await sees(page, "8 of 16 partitions are under-replicated");
     await sees(row(page, "n3"), "Down");
     await sees(page, "No current figures from n3");
     await row(page, "n3").getByRole("link").click();
     await sees(page, "No response from n3");
     await sees(row(page, "n3 is down"), "Warning");
-    await page.goBack();
+    await sees(page.locator("code"), "ringwood cluster remove n3");
+    // The placement does not guarantee that n3 is a voter.
+    const [sample] = (await cluster.call("GET", "v1/cluster/shards")).shards;
+    const json = { shards: [{ ...sample, voters: ["n1", "n2", "n3"] }] };
+    await page.route("**/v1/cluster/shards", (route) => route.fulfill({ json }));
+    await page.goto("#/shards");
+    await sees(page.getByRole("table", { name: "Shards" }), "n1, n2, n3 is down");
+    await page.unroute("**/v1/cluster/shards");
+    await page.goto("#/overview");
 
-    await page.getByRole("link", { name: "Show the ring" }).click();
+    await page.getByRole("link", { name: "Show the ring" }).first().click();
     await sees(page, "8 under-replicated");
     await page.locator(".ring .tile.down").first().waitFor({ state: "attached" });
     await cluster.call("POST", "v1/cluster/remove", { node: "n3" });

@@ -5,8 +5,6 @@ import { test } from "node:test";
 import { fromBase64, fromHex, toBase64, toHex, toText } from "../src/lib/bytes.js";
 import { bytes, duration } from "../src/lib/format.js";
 import { indentJson } from "../src/lib/json.js";
-import { faultFindings } from "../src/pages/overview/findings.js";
-import { nodeFindings } from "../src/pages/overview/node-findings.js";
 import { Geometry } from "../src/pages/ring/geometry.js";
 
 export function functions() {
@@ -39,38 +37,6 @@ export function functions() {
       "60 min",
       "7 days",
     ]);
-  });
-
-  test("a node's metrics reveal a full disk, and certificates that expire soon", () => {
-    const expiry = (name, days) =>
-      `ringwood_tls_certificate_expiry_timestamp_seconds{certificate="${name}"} ${Date.now() / 1000 + days * 86_400}`;
-    const page = [
-      "# HELP ringwood_disk_full 1 if",
-      "ringwood_disk_full 1",
-      "ringwood_store_failed 0",
-      expiry("client", 3),
-      expiry("peer", -1),
-      expiry("peer_ca", -1),
-    ];
-    assert.deepEqual(
-      Array.from(nodeFindings(page.join("\n"), "n1"), ({ title }) => title),
-      [
-        "The disk of n1 is full",
-        "The client certificate of n1 expires in 3 days",
-        "The peer CA of n1 has expired",
-      ],
-    );
-    assert.deepEqual([...nodeFindings("", "n1")], []);
-    assert.deepEqual([...nodeFindings(expiry("peer", 15), "n1")], []);
-  });
-
-  test("the faults of all nodes are findings", () => {
-    const fault = { node: "n2", message: "The cause", action: "The cure" };
-    const faults = ["disk_hung", "link_cut"].map((kind) => ({ kind, ...fault }));
-    assert.deepEqual(
-      faultFindings({ faults }),
-      ["bad", "warning"].map((tone) => ({ tone, title: "The cause", advice: "The cure" })),
-    );
   });
 
   test("the point of a partition leads back to that partition", () => {

@@ -9,20 +9,18 @@ const REGION = { state: "serving", replicas: 3, nodes: 3, nodes_reachable: 3, qu
 export function regions(cluster, pageTest) {
   pageTest("a cut is shown as one unreachable region, and then heals", undefined, async (page) => {
     let isCut = true;
-    const rewrite = (path, change) =>
-      page.route(`**/v1/cluster${path}`, async (route) =>
-        route.fulfill({ json: change(await cluster.call("GET", `v1/cluster${path}`)) }),
-      );
-    await rewrite("", (summary) => {
+    await page.route("**/v1/cluster/findings", async (route) => {
+      const json = await cluster.call("GET", "v1/cluster/findings");
       const lags = (lag_seconds) => ({ lag_seconds, reported_lag_seconds: lag_seconds ?? 0 });
       const eu = { ...REGION, name: "eu", local: true, ...lags(isCut ? null : 0) };
       const us = { ...REGION, name: "<b>us", ...lags(isCut ? 42 : 0.25) };
-      return { ...summary, regions: [eu, isCut ? { ...us, nodes_reachable: 0 } : us] };
-    });
-    await rewrite("/nodes", ({ nodes }) => {
-      const remote = { region: "<b>us", state: isCut ? "down" : "healthy" };
-      const place = (node) => ({ ...node, ...(node.name === "n3" ? remote : { region: "eu" }) });
-      return { nodes: nodes.map(place) };
+      json.cluster.regions = [eu, isCut ? { ...us, nodes_reachable: 0 } : us];
+      for (const node of json.nodes) node.region = node.name === "n3" ? us.name : eu.name;
+      const message = "The region <b>us is unreachable";
+      json.findings = isCut
+        ? [{ kind: "region_unreachable", severe: true, message, action: "" }]
+        : [];
+      await route.fulfill({ json });
     });
     await signIn(page, cluster.token);
     const table = page.getByRole("table", { name: "Regions" });
@@ -30,7 +28,7 @@ export function regions(cluster, pageTest) {
     await sees(row(table, "<b>us"), "42 s");
     await sees(row(table, "This node"), "unknown");
     await sees(row(page, "n3"), "<b>us");
-    assert.equal(await page.getByText("n3 is down").count(), 0);
+    await sees(page, "Some requests fail");
 
     isCut = false;
     await sees(row(table, "<b>us"), "250 ms");

@@ -145,6 +145,7 @@ operations! {
     ClusterHistory "cluster_history" Monitoring Monitor;
     ClusterNodeStats "cluster_node_stats" Monitoring Monitor;
     ClusterEvents "cluster_events" Monitoring Monitor;
+    ClusterFindings "cluster_findings" Monitoring Monitor;
     ClusterQuotas "cluster_quotas" Monitoring Monitor;
     ClusterSizes "cluster_sizes" Monitoring Connect;
     ClusterHotKeys "cluster_hot_keys" Read ReadAll;

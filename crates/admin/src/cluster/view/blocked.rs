@@ -10,7 +10,7 @@ mod shards;
 
 use std::collections::BTreeMap;
 
-use ringwood_api::json::{BlockedRow, FaultRow};
+use ringwood_api::json::{BlockedRow, FaultKind, FaultRow};
 use ringwood_node::NodeReport;
 use ringwood_service::admin::{ClusterSnapshot, ShardReports};
 use ringwood_service::internals::Backend;
@@ -40,12 +40,13 @@ struct Blocked {
     cause: Cause,
 }
 
-/// Returns one row for each kind of work, namespace and cause.
+/// Returns one row for each kind of work, namespace and cause. If healing has an obstacle, its entry in
+/// `faults` gets the action for that obstacle.
 pub(super) async fn find(
     backend: &Backend,
     snapshot: &ClusterSnapshot,
     reports: &BTreeMap<NodeId, NodeReport>,
-    faults: &[FaultRow],
+    faults: &mut [FaultRow],
     shards: &ShardReports<'_>,
 ) -> Vec<BlockedRow> {
     let (causes, surveys) = (
@@ -60,6 +61,16 @@ pub(super) async fn find(
     if snapshot.is_clustered {
         all.extend(shards::find(causes, &surveys));
         all.extend(partitions::find(causes));
+        let obstacle = |fault: &FaultRow| match fault.kind {
+            FaultKind::Healing => causes.of_healing(&fault.node),
+            _ => None,
+        };
+        let obstacles = Vec::from_iter(causes.faults.iter().map(obstacle));
+        for (fault, obstacle) in faults.iter_mut().zip(obstacles) {
+            if let Some(Cause { reason, action }) = obstacle {
+                fault.action = format!("Healing may not finish while {reason}. {action}");
+            }
+        }
     }
     let mut alike = BTreeMap::<_, Vec<String>>::new();
     for one in all {

@@ -1,12 +1,27 @@
 //! Formats the list of backups and the status of the jobs as table rows.
 
-use ringwood_api::json::{BackupRow, BackupStatus};
+use ringwood_api::json::{BackupRow, BackupStatus, ScheduleReply};
 use ringwood_cli_core::ui::human;
+use ringwood_cli_core::units::Span;
+use ringwood_node::UNLIMITED_RATE;
 
 use super::describe;
 
 /// The number of characters of a cluster's tag that the list shows.
 const TAG_LEN: usize = 8;
+
+pub(crate) fn describe_schedule(schedule: &ScheduleReply) -> String {
+    let every = Span(schedule.every.saturating_mul(1000));
+    let keep = schedule
+        .keep
+        .map_or("all".to_owned(), |keep| keep.to_string());
+    let rate = match schedule.rate {
+        UNLIMITED_RATE.. => "unthrottled".to_owned(),
+        rate => format!("at {}/s", human::bytes(rate)),
+    };
+    let (url, next) = (&schedule.url, human::timestamp(schedule.next_at));
+    format!("every {every} to {url}, keeping {keep}, {rate}; next at {next}")
+}
 
 pub(super) fn backups(backups: &[BackupRow]) -> Vec<Vec<String>> {
     let mut head = vec![
@@ -51,7 +66,7 @@ pub(super) fn schedule(status: &BackupStatus) -> Vec<Vec<String>> {
     let schedule = status
         .schedule
         .as_ref()
-        .map_or_else(none, describe::schedule);
+        .map_or_else(none, describe_schedule);
     let last = status.last_backup.as_ref();
     let mut last = last.map_or_else(none, describe::last_backup);
     if status.overdue {

@@ -10,7 +10,7 @@ use ringwood_cli_core::ui::terminal::{Line, Style};
 use unicode_width::UnicodeWidthStr;
 
 use super::items::{LABEL, plural};
-use super::reading::{Reading, is_coordinator};
+use super::reading::Reading;
 use super::text::hanging;
 
 /// Maximum number of nodes listed. Unhealthy nodes come first.
@@ -190,8 +190,8 @@ fn columns(now: &Reading, members: &[&NodeRow]) -> [usize; 3] {
 fn state(now: &Reading, member: &NodeRow) -> String {
     match &*member.state {
         _ if member.trouble.is_some() => "degraded".to_owned(),
-        HEALTHY if now.has_fault(member) => "degraded".to_owned(),
-        HEALTHY if now.is_unresponsive(member) => "no response".to_owned(),
+        HEALTHY if member.has_fault(&now.cluster.summary) => "degraded".to_owned(),
+        HEALTHY if member.is_unresponsive(&now.members) => "no response".to_owned(),
         HEALTHY if member.leaving => "leaving".to_owned(),
         "permanently_failed" if member.leaving => "being removed".to_owned(),
         state => state.replace('_', " "),
@@ -211,7 +211,7 @@ fn row(now: &Reading, member: &NodeRow, columns: &[usize; 3], width: usize) -> V
         Line::new().with(style, text).padded(width)
     };
     let partitions = member.partitions as u64;
-    let (count, noun) = match is_coordinator(member) {
+    let (count, noun) = match member.is_coordinator() {
         true => (String::new(), member.role.clone()),
         false => (human::count(partitions), plural(partitions, "partition")),
     };

@@ -7,8 +7,7 @@ use ringwood_cli_core::ui::terminal::{Line, Style, wrap};
 
 use super::figures::Figures;
 use super::reading::{NAMESPACES_MAX, Reading, quantile};
-use super::warnings;
-use crate::commands::backup::describe;
+use crate::commands::backup::{describe, rows};
 use crate::commands::encryption;
 
 /// Width of the label column.
@@ -38,15 +37,15 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
         text,
         bar: None,
     };
-    let used = warnings::disk_used(now);
+    let used = now.metrics.disk_used();
     let levels = now.levels();
     let tables: u64 = levels.iter().map(|(_, bytes)| bytes).sum();
     let log = now.integer("ringwood_log_disk_bytes");
     let free = now
         .metrics
         .get("ringwood_disk_available_bytes")
-        .map(|free| format!(", {} free", human::bytes(human::round(*free))));
-    let garbage = match now.of_data("ringwood_value_log_garbage_bytes") {
+        .map(|free| format!(", {} free", human::bytes(human::round(free))));
+    let garbage = match now.metrics.of_data("ringwood_value_log_garbage_bytes") {
         0 => String::new(),
         bytes => format!(", {} of garbage", human::bytes(bytes)),
     };
@@ -130,7 +129,10 @@ fn backups(status: &BackupStatus) -> impl Iterator<Item = Item> {
             "last backup",
             status.last_backup.as_ref().map(describe::last_backup),
         ),
-        ("schedule", status.schedule.as_ref().map(describe::schedule)),
+        (
+            "schedule",
+            status.schedule.as_ref().map(rows::describe_schedule),
+        ),
     ];
     texts.into_iter().filter_map(|(name, text)| {
         Some(Item {
@@ -207,7 +209,7 @@ fn cache(figures: &Figures) -> String {
 
 /// Describes how the node reads its disk. Earlier releases do not report that.
 fn reads(now: &Reading) -> Option<String> {
-    let uses_ring = *now.metrics.get("ringwood_io_uring")? > 0.0;
+    let uses_ring = now.metrics.get("ringwood_io_uring")? > 0.0;
     let way = if uses_ring { "io_uring" } else { "threads" };
     let mut parts = vec![format!("through {way}")];
     for state in ["ready", "building"] {
@@ -234,7 +236,7 @@ fn levels_text(levels: &[(u64, u64)], now: &Reading) -> String {
             )
         })
         .collect();
-    let debt = match now.of_data("ringwood_compaction_debt_bytes") {
+    let debt = match now.metrics.of_data("ringwood_compaction_debt_bytes") {
         0 => "no compaction debt".to_owned(),
         debt => format!("{} of compaction debt", human::bytes(debt)),
     };

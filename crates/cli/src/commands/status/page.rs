@@ -1,6 +1,6 @@
 //! Lays out the status page for a given width. These functions do no I/O.
 
-use ringwood_api::json::NodeState;
+use ringwood_api::json::{Finding, NodeState};
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::terminal::{Line, Style, wrap};
 use ringwood_cli_core::units::Span;
@@ -10,7 +10,6 @@ use super::figures::Figures;
 use super::items::{self, LABEL};
 use super::reading::{Reading, quantile};
 use super::text::hanging;
-use super::warnings::Warning;
 
 /// Width from which the request table also shows p90 and p99.9.
 const WIDE: usize = 110;
@@ -21,7 +20,7 @@ const CELL: usize = 11;
 pub(super) fn lines(
     now: &Reading,
     figures: &Figures,
-    warnings: &[Warning],
+    warnings: &[Finding],
     width: usize,
 ) -> Vec<Line> {
     let mut lines = head(now, warnings.is_empty(), width);
@@ -51,10 +50,11 @@ pub(super) fn unreachable(url: &str, error: &impl ToString, width: usize) -> Vec
     let action =
         "The server may be starting or stopped. Check its log, or start it with `ringwood serve`.";
     lines.extend(warning_lines(
-        &Warning {
+        &Finding {
             severe: true,
             message: error.to_string(),
             action: action.to_owned(),
+            ..Finding::default()
         },
         width,
     ));
@@ -63,7 +63,11 @@ pub(super) fn unreachable(url: &str, error: &impl ToString, width: usize) -> Vec
 
 /// Lists all non-zero metrics.
 pub(super) fn metrics(now: &Reading, width: usize) -> Vec<Line> {
-    let happened = now.metrics.iter().filter(|(_, value)| **value != 0.0);
+    let happened = now
+        .metrics
+        .values
+        .iter()
+        .filter(|(_, value)| **value != 0.0);
     let lines = happened.map(|(name, value)| {
         let value = value.to_string();
         let room = width.saturating_sub(value.len() + 1);
@@ -154,7 +158,7 @@ fn head(now: &Reading, healthy: bool, width: usize) -> Vec<Line> {
     lines
 }
 
-fn warning_lines(warning: &Warning, width: usize) -> Vec<Line> {
+fn warning_lines(warning: &Finding, width: usize) -> Vec<Line> {
     let style = if warning.severe {
         Style::Bad
     } else {

@@ -1,11 +1,13 @@
 //! Fetches a snapshot of a server's state and metrics, and provides queries over the Prometheus
 //! samples.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join;
-use ringwood_api::json::{BackupStatus, ClusterReply, NodeReply, NodeRow, NodeState, Progress};
+use ringwood_admin::findings::{self, DATA_SPACES, Facts, Samples};
+use ringwood_api::json::{
+    BackupStatus, ClusterReply, Finding, NodeReply, NodeRow, NodeState, Progress,
+};
 use ringwood_cli_core::client::{Client, ClientError, Probe};
 use ringwood_client::ErrorKind;
 use ringwood_client::blocking::Wait;
@@ -16,8 +18,6 @@ pub(super) const NAMESPACES_MAX: usize = 10_000;
 
 /// The engine's keyspaces with the keys of eventual namespaces and of strong ones.
 const KEY_SPACES: [&str; 2] = ["data", "strong"];
-/// The keyspaces that grow with the users' data: those with keys, and the logs of shards.
-const DATA_SPACES: [&str; 3] = ["data", "strong", "strong-log"];
 
 /// A snapshot of a server. Its serialized form is the output of `status -o json`.
 #[derive(Clone, Debug, Serialize)]
@@ -33,11 +33,9 @@ pub(super) struct Reading {
     /// The backup jobs and the schedule, if the server reports them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) backups: Option<BackupStatus>,
-    /// Samples from `/metrics`, keyed by name and labels, without histogram buckets.
-    pub(super) metrics: BTreeMap<String, f64>,
-    /// The histogram buckets, keyed in the same way.
-    #[serde(skip)]
-    pub(super) buckets: BTreeMap<String, f64>,
+    /// The conditions that need an operator, the severe ones first.
+    pub(super) findings: Vec<Finding>,
+    pub(super) metrics: Samples,
     /// When the reading was taken.
     #[serde(skip)]
     pub(super) at: Instant,
@@ -125,11 +123,6 @@ pub(super) const KINDS: [Kind; 11] = [
     },
 ];
 
-/// Returns whether a member serves clients without storing partitions.
-pub(super) fn is_coordinator(member: &NodeRow) -> bool {
-    member.role == "coordinator"
-}
-
 /// A cumulative histogram: each bucket's upper bound in seconds, and its count.
 pub(super) type Latencies = Vec<(f64, f64)>;
 
@@ -143,7 +136,18 @@ impl Reading {
             Err(error) if error.kind() == ErrorKind::Rejected => Vec::new(),
             Err(error) => return Err(error),
         };
-        let (cluster, members) = fetch_cluster(client)?;
+        let admin = client.admin();
+        let (findings, summary, nodes) = match admin.findings().wait() {
+            Ok(reply) => (Some(reply.findings), Ok(reply.cluster), Ok(reply.nodes)),
+            Err(error) if error.status() == Some(404) => {
+                // The server waits for a frozen member in each request, so they run concurrently.
+                let (summary, nodes) =
+                    join(admin.cluster().into_future(), admin.nodes().into_future()).wait();
+                (None, summary, nodes.map(|reply| reply.nodes))
+            }
+            Err(error) => (None, Err(error), Ok(Vec::new())),
+        };
+        let (cluster, members) = complete_cluster(client, summary, nodes)?;
         let backups = match client.admin().backup_status().wait() {
             // Releases up to 0.3.0 lack the route, and a joining node has no record of jobs yet.
             Err(error) if error.kind() == ErrorKind::Rejected => None,
@@ -162,19 +166,26 @@ impl Reading {
             cluster,
             members,
             backups,
-            metrics: BTreeMap::new(),
-            buckets: BTreeMap::new(),
+            findings: Vec::new(),
+            metrics: Samples::default(),
             at: Instant::now(),
             unix_ms: u64::try_from(unix_ms).unwrap_or(u64::MAX),
         };
-        reading.read_metrics(&client.admin().probe(Probe::Metrics).wait()?);
+        reading
+            .metrics
+            .read(&client.admin().probe(Probe::Metrics).wait()?);
+        match findings {
+            Some(findings) => reading.findings = findings,
+            None => reading.derive_findings(),
+        }
         Ok(reading)
     }
 
     /// Updates the metrics. A whole new reading would wait for a frozen member again.
     pub(super) fn refresh_metrics(&mut self, client: &Client) -> Result<(), ClientError> {
         self.at = Instant::now();
-        self.read_metrics(&client.admin().probe(Probe::Metrics).wait()?);
+        self.metrics
+            .read(&client.admin().probe(Probe::Metrics).wait()?);
         let node = client.admin().node().wait()?;
         // After a restart or a failover, the metrics do not belong to this reading.
         if node.started_at != self.node.started_at {
@@ -183,41 +194,32 @@ impl Reading {
         Ok(())
     }
 
-    /// Parses the Prometheus text format.
-    pub(super) fn read_metrics(&mut self, text: &str) {
-        for line in text.lines().filter(|line| !line.starts_with('#')) {
-            let Some((name, value)) = line.rsplit_once(' ') else {
-                continue;
-            };
-            let Ok(value) = value.parse() else { continue };
-            let is_bucket = name
-                .split('{')
-                .next()
-                .is_some_and(|name| name.ends_with("_bucket"));
-            let place = if is_bucket {
-                &mut self.buckets
-            } else {
-                &mut self.metrics
-            };
-            place.insert(name.to_owned(), value);
-        }
+    /// Derives the findings for a server that reports none, because it predates that report or does not
+    /// know its cluster.
+    pub(super) fn derive_findings(&mut self) {
+        self.findings = findings::detect(&Facts {
+            node: &self.node,
+            cluster: &self.cluster.summary,
+            members: &self.members,
+            loads: &[],
+            backups: self.backups.as_ref(),
+            metrics: &self.metrics,
+            unix_ms: self.unix_ms,
+            uses_tls: self.url.starts_with("https://"),
+            rebalances_after_return: false,
+            is_hold_too_late: false,
+        });
+        self.findings
+            .extend(self.cluster.error.iter().map(|error| Finding {
+                message: format!("The state of the cluster is unknown: {error}."),
+                action:
+                    "Run `ringwood status` again, or with the --url of another node.".to_owned(),
+                ..Finding::of_kind("cluster_unknown")
+            }));
     }
 
     pub(super) fn is_ready(&self) -> bool {
         self.ready
-    }
-
-    /// Returns whether a member has just stopped responding. The failure detector takes seconds to
-    /// suspect a node, but its report, which includes the number of hints, is missing at once.
-    pub(super) fn is_unresponsive(&self, member: &NodeRow) -> bool {
-        let has_reported = |member: &NodeRow| member.hints_waiting.is_some();
-        member.state == "healthy" && !has_reported(member) && self.members.iter().any(has_reported)
-    }
-
-    /// Returns whether a reported fault concerns a member or one of its links.
-    pub(super) fn has_fault(&self, member: &NodeRow) -> bool {
-        let mut faults = self.cluster.summary.faults.iter();
-        faults.any(|fault| fault.node == member.name || fault.peer.as_ref() == Some(&member.name))
     }
 
     /// Returns whether the server has handled any data request.
@@ -232,7 +234,7 @@ impl Reading {
 
     /// Returns a metric without labels, or 0 if the server does not export it.
     pub(super) fn value(&self, name: &str) -> f64 {
-        self.metrics.get(name).copied().unwrap_or(0.0)
+        self.metrics.get(name).unwrap_or(0.0)
     }
 
     /// Like [`Self::value`], rounded to an integer.
@@ -240,36 +242,21 @@ impl Reading {
         ringwood_cli_core::ui::human::round(self.value(name))
     }
 
-    /// Returns the samples of a metric that have the given label value.
-    fn labelled(&self, name: &str, label: &str, value: &str) -> impl Iterator<Item = (&str, f64)> {
-        let wanted = format!("{label}=\"{value}\"");
-        samples(&self.metrics, name).filter(move |(labels, _)| has(labels, &wanted))
-    }
-
-    /// Returns the samples of a gauge for the given keyspaces, as integers.
-    fn of_keyspaces(&self, name: &str, keyspaces: &[&str]) -> impl Iterator<Item = (&str, u64)> {
-        let found = (keyspaces.iter()).flat_map(move |one| self.labelled(name, "keyspace", one));
-        found.map(|(labels, value)| (labels, ringwood_cli_core::ui::human::round(value)))
-    }
-
     /// Sums a gauge over the keyspaces that hold the users' keys.
     pub(super) fn of_keys(&self, name: &str) -> u64 {
-        (self.of_keyspaces(name, &KEY_SPACES).map(|(_, value)| value)).sum()
-    }
-
-    /// Sums a gauge over the keyspaces that grow with the users' data.
-    pub(super) fn of_data(&self, name: &str) -> u64 {
         (self
-            .of_keyspaces(name, &DATA_SPACES)
+            .metrics
+            .of_keyspaces(name, &KEY_SPACES)
             .map(|(_, value)| value))
         .sum()
     }
 
-    /// Returns the table count and size of each level, summed like [`Self::of_data`].
+    /// Returns the table count and size of each level, summed over the keyspaces with users' data.
     pub(super) fn levels(&self) -> Vec<(u64, u64)> {
         let of = |name, level: usize| {
             let wanted = format!("level=\"{level}\"");
-            self.of_keyspaces(name, &DATA_SPACES)
+            self.metrics
+                .of_keyspaces(name, &DATA_SPACES)
                 .filter_map(|(labels, value)| has(labels, &wanted).then_some(value))
                 .reduce(|sum, value| sum + value)
         };
@@ -283,15 +270,10 @@ impl Reading {
             .collect()
     }
 
-    /// Returns the number of shards whose copy this node cannot read.
-    pub(super) fn damaged_shards(&self) -> u64 {
-        let counts = samples(&self.metrics, "ringwood_strong_shards_damaged");
-        ringwood_cli_core::ui::human::round(counts.map(|(_, count)| count).sum())
-    }
-
     /// Returns the bytes that each consumer uses of the memory budget.
     pub(super) fn memory(&self) -> Vec<(String, u64)> {
-        samples(&self.metrics, "ringwood_memory_bytes")
+        self.metrics
+            .of("ringwood_memory_bytes")
             .filter_map(|(labels, value)| {
                 let name = labels.strip_prefix("consumer=\"")?.strip_suffix('"')?;
                 Some((
@@ -316,7 +298,8 @@ impl Reading {
         let operations = kind.operations.iter();
         operations
             .flat_map(|operation| {
-                self.labelled("ringwood_http_requests_total", "operation", operation)
+                self.metrics
+                    .labelled("ringwood_http_requests_total", "operation", operation)
             })
             .filter(|(labels, _)| counts(labels))
             .map(|(_, count)| count)
@@ -342,7 +325,7 @@ impl Reading {
     /// Sums the histograms whose labels match.
     fn histogram(&self, name: &str, counts: impl Fn(&str) -> bool) -> Latencies {
         let mut sums: Latencies = Vec::new();
-        for (labels, count) in samples(&self.buckets, name) {
+        for (labels, count) in self.metrics.of(name) {
             let bound = labels.rsplit("le=\"").next().unwrap_or_default();
             let bound = match bound.trim_end_matches('"') {
                 "+Inf" => f64::INFINITY,
@@ -358,26 +341,15 @@ impl Reading {
         sums.sort_by(|(a, _), (b, _)| a.total_cmp(b));
         sums
     }
-
-    /// Returns the number of error responses by code.
-    pub(super) fn errors(&self) -> BTreeMap<&str, f64> {
-        samples(&self.metrics, "ringwood_http_errors_total")
-            .filter_map(|(labels, count)| {
-                Some((labels.strip_prefix("code=\"")?.strip_suffix('"')?, count))
-            })
-            .collect()
-    }
 }
 
-/// Fetches the cluster summary and members. Both are empty for an older server without the cluster
+/// Completes the cluster summary and members. Both are empty for an older server without the cluster
 /// API. A standalone node has only its shards, faults, blocked work and upgrade hold.
-fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError> {
-    // The server waits for a frozen member in each of these requests, so they run concurrently.
-    let (summary, nodes) = join(
-        client.admin().cluster().into_future(),
-        client.admin().nodes().into_future(),
-    )
-    .wait();
+fn complete_cluster(
+    client: &Client,
+    summary: Result<ClusterReply, ClientError>,
+    nodes: Result<Vec<NodeRow>, ClientError>,
+) -> Result<(Cluster, Vec<NodeRow>), ClientError> {
     let summary = match summary {
         Ok(summary) if summary.cluster.is_some() => summary,
         Ok(standalone) => {
@@ -407,19 +379,7 @@ fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError
         progress,
         error: None,
     };
-    Ok((cluster, nodes?.nodes))
-}
-
-/// Returns the label string and value of each sample of a metric.
-fn samples<'a>(
-    all: &'a BTreeMap<String, f64>,
-    name: &str,
-) -> impl Iterator<Item = (&'a str, f64)> + use<'a> {
-    let begin = format!("{name}{{");
-    let from = all.range(begin.clone()..);
-    from.map_while(move |(line, value)| {
-        Some((line.strip_prefix(&begin)?.trim_end_matches('}'), *value))
-    })
+    Ok((cluster, nodes?))
 }
 
 /// Returns whether the label string contains `wanted`.

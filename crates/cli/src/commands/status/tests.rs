@@ -6,9 +6,9 @@ mod cluster;
 mod encryption;
 mod tls;
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use ringwood_admin::findings::Samples;
 use ringwood_api::json::{CheckpointState, ClusterReply, NodeReply, NodeRow, NodeState, Progress};
 use ringwood_cli_core::ui::terminal::Style;
 
@@ -79,18 +79,20 @@ fn reading(state: NodeState, metrics: &str) -> Reading {
         cluster: Cluster::default(),
         members: Vec::new(),
         backups: None,
-        metrics: BTreeMap::new(),
-        buckets: BTreeMap::new(),
+        findings: Vec::new(),
+        metrics: Samples::default(),
         at: Instant::now(),
         unix_ms: NOW_MS,
     };
-    reading.read_metrics(metrics);
+    reading.metrics.read(metrics);
     reading
 }
 
 fn page(now: &Reading, before: Option<&Reading>, width: usize) -> Vec<String> {
+    let now = &mut now.clone();
+    now.derive_findings();
     let figures = Figures::of(now, before);
-    let lines = page::lines(now, &figures, &warnings::detect(now, before), width);
+    let lines = page::lines(now, &figures, &warnings::select(now, before), width);
     for line in &lines {
         assert!(
             line.width() <= width,

@@ -135,6 +135,10 @@ fn only_the_keys_that_lost_their_last_copy_wait_for_accept_loss() {
         let page = Vec::from_iter(page.split_whitespace()).join(" ");
         page.contains("of n0 is damaged; the node waits")
     });
+    wait_until("a repair names the obstacle", || {
+        let repair = site.nodes[2].run(&["cluster", "repair"]);
+        repair.code == 6 && repair.err.contains("Healing may not finish while n1 ")
+    });
     site.nodes[1].restart();
     site.wait_until_healthy();
 

@@ -1,7 +1,7 @@
 //! The upgrade hold through the command line. `cargo xtask upgrade-test` also runs the earlier release.
 
 use ringwood_node::{Node, NodeConfig};
-use ringwood_protocol::topology::Release;
+use ringwood_protocol::topology::{Release, UpgradeState};
 
 use super::{NODES, get_json, serves, start_copy, unpack};
 use crate::cluster::{free_address, wait_until};
@@ -36,6 +36,11 @@ fn standalone_node_keeps_an_earlier_hold_until_it_is_finished() {
     // Set the hold as release 0.17.0 does.
     let data = directory.path().join("data");
     let mut config = NodeConfig::new(&data);
+    let created = Node::open(config.clone()).unwrap();
+    created
+        .set_local_register(UpgradeState::REGISTER, &[])
+        .unwrap();
+    created.close().unwrap();
     config.hold_upgrade = true;
     config.previous_release = Release::of(14);
     Node::open(config).unwrap().close().unwrap();

@@ -68,6 +68,13 @@ impl InboundStreams {
         self.meter.read(now)
     }
 
+    /// Returns whether there are unfinished streams, and none of them has received a chunk for long.
+    pub(crate) fn are_stalled(&self, now: Time) -> bool {
+        let running = self.streams.values().filter(|one| one.sources.is_none());
+        let began = running.map(|one| one.transfer.progress().since).min();
+        began.is_some_and(|began| self.meter.is_stalled(now, began))
+    }
+
     pub(super) fn is_streaming(&self, partition: PartitionId) -> bool {
         let stream = self.streams.get(&partition);
         stream.is_some_and(|stream| stream.sources.is_none())

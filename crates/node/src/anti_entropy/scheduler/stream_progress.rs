@@ -9,6 +9,8 @@ use crate::anti_entropy::progress::StreamTotals;
 
 /// The period over which the rate is measured. After this much idle time the totals are reset.
 const WINDOW: Duration = Duration::from_secs(5);
+/// Streams count as stalled after this time without a chunk.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Meter {
@@ -51,6 +53,12 @@ impl Meter {
                 ..Self::default()
             };
         }
+    }
+
+    /// Returns whether streams that have been waiting since `began` count as stalled.
+    pub(super) fn is_stalled(&self, now: Time, began: Time) -> bool {
+        let latest = self.chunks.back().map_or(began, |&(at, _)| at.max(began));
+        now.since(latest) >= PATIENCE
     }
 
     pub(super) fn read(&self, now: Time) -> StreamTotals {

@@ -1,5 +1,6 @@
 //! Automatic rebalancing: when the leader gives joining nodes their share, and when it waits.
 
+use ringwood_node::NodeReport;
 use ringwood_protocol::streaming::Failure;
 use ringwood_protocol::topology::{AutoRebalance, Command, Plan};
 
@@ -91,4 +92,45 @@ fn nothing_moves_until_the_setting_is_switched_on() {
     assert_eq!(share(&world, new), 0);
     world.propose(0, set(true)).unwrap().unwrap();
     world.run_until(|world| share(world, new) == 6);
+}
+
+#[test]
+#[ignore = "slow"]
+fn permanently_failed_node_gets_its_share_again_when_it_returns() {
+    let mut world = balanced_cluster();
+    let lost = join(&mut world);
+    world.run_until(|world| share(world, lost) == 6 && world.at_rest());
+    let node = world.id(lost);
+    world.machines[lost].up = None;
+    let fail = Command::MarkPermanentlyFailed {
+        node,
+        by_operator: true,
+    };
+    world.propose(0, fail).unwrap().unwrap();
+    world.run_within(6000, |world| !world.topology(0).unwrap().holds(node));
+    world.restart(lost);
+    world.run_within(6000, |world| world.topology(0).unwrap().holds(node));
+    world.run_until(|world| share(world, lost) == 6);
+}
+
+#[test]
+#[ignore = "slow"]
+fn node_reports_streams_that_receive_no_data() {
+    let mut world = balanced_cluster();
+    let new = join(&mut world);
+    let problem = |world: &World| {
+        let (_, cluster) = world.machines[new].up.as_ref().unwrap();
+        cluster.report(world.now).problem
+    };
+    world.on_page = Box::new(|_, _, _| Some(Err(Failure::Unreachable)));
+    world.run_until(|world| share(world, new) == 6);
+    world.run_seconds(25);
+    assert_eq!(problem(&world), None);
+    world.run_seconds(10);
+    assert_eq!(
+        problem(&world).as_deref(),
+        Some(NodeReport::STREAMS_STALLED)
+    );
+    world.on_page = Box::new(|_, _, _| None);
+    world.run_until(|world| problem(world).is_none());
 }

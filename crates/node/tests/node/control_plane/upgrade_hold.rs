@@ -5,7 +5,7 @@ use ringwood_node::{Node, NodeError, Policy};
 use ringwood_protocol::topology::{Feature, Release, UpgradeState};
 
 use super::feature_gate::{cluster_of_protocol, has_format, has_new_format};
-use crate::cluster_world::{Stepped, World};
+use crate::cluster_world::{Stepped, World, mark_as_old_store};
 
 const OLD: u16 = Release::PREVIOUS.protocol;
 /// A feature of the newest release.
@@ -54,9 +54,25 @@ fn configured_hold_does_not_undo_the_finish() {
 }
 
 #[test]
+fn hold_after_the_raise_is_too_late_unless_the_store_is_new_or_the_upgrade_is_confirmed() {
+    let mut world = World::with_partitions(1, 4);
+    world.holding.insert(0);
+    let is_late_after_restart = |world: &mut World| {
+        world.restart(0);
+        world.run_until(|world| world.serves(0));
+        world.node(0).is_hold_too_late(world.topology(0).unwrap())
+    };
+    assert!(!is_late_after_restart(&mut world));
+    mark_as_old_store(world.node(0));
+    assert!(is_late_after_restart(&mut world));
+    finish(&mut world);
+    assert!(!is_late_after_restart(&mut world));
+}
+
+#[test]
 fn standalone_node_refuses_new_features_until_the_upgrade_is_finished() {
     let world = world_with_empty_disk();
-    drop(open(&world, false));
+    drop(old_store(&world));
     for is_configured in [true, false] {
         let node = open(&world, is_configured);
         node.hold_upgrade_locally().unwrap();
@@ -74,7 +90,7 @@ fn standalone_node_refuses_new_features_until_the_upgrade_is_finished() {
 #[test]
 fn standalone_node_held_at_release_0_16_0_refuses_the_features_of_0_17_0() {
     let world = world_with_empty_disk();
-    drop(open(&world, false));
+    drop(old_store(&world));
     drop(open_after(Release::of(14), &world, true));
     for is_configured in [true, false] {
         let node = open(&world, is_configured);
@@ -90,12 +106,13 @@ fn standalone_node_held_at_release_0_16_0_refuses_the_features_of_0_17_0() {
 
 #[test]
 fn hold_1_configuration_neither_holds_a_new_store_nor_hides_a_feature_in_use() {
-    let world = world_with_empty_disk();
-    for _ in 0..2 {
+    for is_configured_at_first in [true, false] {
+        let world = world_with_empty_disk();
+        assert!(open(&world, is_configured_at_first).supports(FEATURE));
         assert!(open(&world, true).supports(FEATURE));
     }
     let world = world_with_empty_disk();
-    create_protected(&open(&world, false)).unwrap();
+    create_protected(&old_store(&world)).unwrap();
     let node = open_after(Release::of(14), &world, true);
     assert!(node.supports(Feature::ProtectedNamespaces) && !node.supports(FEATURE));
 }
@@ -103,7 +120,7 @@ fn hold_1_configuration_neither_holds_a_new_store_nor_hides_a_feature_in_use() {
 #[test]
 fn configured_hold_keeps_the_features_of_release_0_17_0() {
     let world = world_with_empty_disk();
-    drop(open(&world, false));
+    drop(old_store(&world));
     let mut config = world.config(0);
     config.hold_upgrade = true;
     let node = Node::open(config).unwrap();
@@ -114,7 +131,7 @@ fn configured_hold_keeps_the_features_of_release_0_17_0() {
 #[test]
 fn standalone_node_takes_its_hold_into_a_new_cluster() {
     let mut world = world_with_empty_disk();
-    drop(open(&world, false));
+    drop(old_store(&world));
     drop(open(&world, true));
     world.start(0, None);
     assert_stays_held(&mut world);
@@ -125,6 +142,12 @@ fn world_with_empty_disk() -> World {
     let mut world = World::with_partitions(1, 4);
     (world.machines[0].up, world.machines[0].disk) = (None, FaultyDisk::new(1));
     world
+}
+
+fn old_store(world: &World) -> Node {
+    let node = open(world, false);
+    mark_as_old_store(&node);
+    node
 }
 
 /// Opens the first machine as a standalone node.

@@ -130,6 +130,7 @@ fn index_ends_with_its_namespace_or_its_setting_and_can_return() {
 #[test]
 fn held_upgrade_builds_no_index() {
     let mut world = always();
+    crate::cluster_world::mark_as_old_store(world.node());
     world.config.hold_upgrade = true;
     world.restart();
     assert_eq!(world.build_key_indexes(), 0);

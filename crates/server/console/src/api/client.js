@@ -35,7 +35,6 @@ export class ApiError extends Error {
  * @property {unknown} [body] Sent as JSON.
  * @property {AbortSignal} [signal]
  * @property {boolean} [isSlow] Allows a read as much time as a write.
- * @property {boolean} [isText] Returns the response as text instead of JSON.
  */
 
 /** @param {string | null} value */
@@ -81,7 +80,6 @@ export async function request(method, path, options = {}) {
     const effect = isWrite ? " The change may or may not have been applied." : "";
     throw new ApiError(`The node at ${ROOT.host} does not respond.${effect}`, 0);
   }
-  if (response.ok && options.isText) return text;
   const body = parse(text);
   if (response.ok && (body !== undefined || text === "")) return body;
   if (response.status === 401 && !options.signal?.aborted) unauthorized?.();

@@ -6,6 +6,7 @@ export interface Reports {
   "v1/backups/status": BackupStatus;
   "v1/cluster": ClusterReply;
   "v1/cluster/events": EventsReply;
+  "v1/cluster/findings": FindingsReply;
   "v1/cluster/history": HistoryReply;
   "v1/cluster/hot-keys": HotKeysReply;
   "v1/cluster/moves": MovesReply;
@@ -77,6 +78,7 @@ export type ClusterReply = {
   blocked: BlockedRow[];
   brake?: string | null;
   cluster?: string | null;
+  doubtful_ranges: DoubtfulRange[];
   epoch: number;
   faults: FaultRow[];
   hint_age_seconds?: number | null;
@@ -118,6 +120,12 @@ export type ConfigReply = { settings: ConfigRow[] };
 export type ConfigRow = { key: string; origin: string; value: string };
 export type CounterReply = { value: number };
 export type Damage = { file: string; offset: number; what: string };
+export type DoubtfulRange = {
+  chunks?: boolean;
+  keys?: string | null;
+  namespace?: string;
+  partition?: number;
+};
 export type DropReply = { name: string; status: string };
 export type Element = {
   expires_at?: number | null;
@@ -197,6 +205,14 @@ export type FaultRow = {
   node: string;
   peer?: string | null;
 };
+export type Finding = {
+  action: string;
+  kind: string;
+  message: string;
+  nodes: string[];
+  severe: boolean;
+};
+export type FindingsReply = { cluster: ClusterReply; findings: Finding[]; nodes: NodeRow[] };
 export type FoundItem = {
   content_type?: string | null;
   context?: string | null;
@@ -485,7 +501,7 @@ export type RegionRow = {
   voters: number;
 };
 export type RegionsReply = RegionRow[];
-export type RepairReply = { away: string[]; status: string };
+export type RepairReply = { away: string[]; obstacles?: string[]; status: string };
 export type RequestTrace = {
   cause: string;
   client?: string | null;

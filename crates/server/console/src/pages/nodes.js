@@ -6,6 +6,7 @@ import { h, patch } from "../lib/dom.js";
 import { compact, compareNames, count, duration } from "../lib/format.js";
 import { chartGrid } from "../ui/chart.js";
 import { rowFilter } from "../ui/controls.js";
+import { toneOf, withCode } from "../ui/findings.js";
 import { badge, card, facts, muted, pageHeader, table } from "../ui/layout.js";
 import { nodeLink } from "../ui/nodes.js";
 import { emptyState, live, notice } from "../ui/states.js";
@@ -14,7 +15,7 @@ import { CHARTS } from "./nodes/charts.js";
 import { HistoryFeed, lastMinutes } from "./overview/history.js";
 import { badges, membersOf, nodesCard } from "./overview/nodes.js";
 
-/** @import { ClusterReply, HistoryReply, NamespaceLoad, NodeRow, NodeStats, NodeStatsReply, PeerLoad } from "../api/types.js" */
+/** @import { ClusterReply, Finding, HistoryReply, NamespaceLoad, NodeRow, NodeStats, NodeStatsReply, PeerLoad } from "../api/types.js" */
 /** @import { Context } from "../app/routes.js" */
 
 /** @param {Context} context */
@@ -58,7 +59,7 @@ function nodePage(name, signal) {
   let latest;
 
   async function update() {
-    const { cluster, members } = await loadMembers(signal);
+    const { findings, cluster, members } = await loadMembers(signal);
     const member = members.find((one) => one.name === name);
     if (!member) {
       charts.element.hidden = true;
@@ -73,7 +74,7 @@ function nodePage(name, signal) {
     ]);
     const { stats } = reply;
     latest = stats ? { ...stats, start: withoutSkew(stats, history) } : latest;
-    patch(head, problems(member, cluster, reply), summary(member, cluster));
+    patch(head, problems(member, cluster, findings, reply), summary(member, cluster));
     charts.element.hidden = !latest && history.nodes.length === 0;
     charts.show(lastMinutes(latest ? joined(history, latest) : history, 10));
     patch(
@@ -94,11 +95,8 @@ function nodePage(name, signal) {
 
 /** @param {AbortSignal} signal */
 async function loadMembers(signal) {
-  const [cluster, { nodes }] = await Promise.all([
-    get("v1/cluster", { signal }),
-    get("v1/cluster/nodes", { signal }),
-  ]);
-  return { cluster, members: membersOf(nodes) };
+  const { findings, cluster, nodes } = await get("v1/cluster/findings", { signal });
+  return { findings, cluster, members: membersOf(nodes) };
 }
 
 /**
@@ -128,10 +126,15 @@ function joined(history, stats) {
 /**
  * @param {NodeRow} member
  * @param {ClusterReply} cluster
+ * @param {Finding[]} findings
  * @param {NodeStatsReply} reply
  */
-function problems({ name, trouble }, { faults }, { stats, outdated }) {
+function problems({ name, trouble }, { faults }, findings, { stats, outdated }) {
   const own = faults.filter(({ node, peer }) => node === name || peer === name);
+  // The findings omit some faults and troubles of the serving node, so those come from the reports.
+  const advice = findings.filter(
+    ({ kind, nodes }) => nodes.includes(name) && !["fault", "node_degraded"].includes(kind),
+  );
   return [
     outdated &&
       notice(
@@ -146,8 +149,9 @@ function problems({ name, trouble }, { faults }, { stats, outdated }) {
         `No response from ${name}`,
         "Check that the node runs, and that its peers can reach it.",
       ),
+    ...advice.map((one) => notice(toneOf(one), one.message, withCode(one.action))),
     trouble && notice("warning", trouble),
-    ...own.map(({ message, action }) => notice("warning", message, action)),
+    ...own.map(({ message, action }) => notice("warning", message, withCode(action))),
   ];
 }
 

@@ -1,6 +1,6 @@
 /** @file The overview: the cluster's health, the conditions that need attention, charts and nodes. */
 
-import { get, request } from "../api/client.js";
+import { get } from "../api/client.js";
 import { updateAddress } from "../lib/address.js";
 import { h, patch } from "../lib/dom.js";
 import { names, plural } from "../lib/format.js";
@@ -9,22 +9,17 @@ import { field, segmented } from "../ui/controls.js";
 import { pageHeader } from "../ui/layout.js";
 import { live } from "../ui/states.js";
 import { CHARTS } from "./overview/charts.js";
-import { findings } from "./overview/findings.js";
 import { HistoryFeed, lastMinutes } from "./overview/history.js";
-import { METRIC_NAMES, nodeFindings } from "./overview/node-findings.js";
 import { membersOf, nodesCard } from "./overview/nodes.js";
 import { regionsCard } from "./overview/regions.js";
 import { healthSummary, tiles } from "./overview/summary.js";
 
 /** @import { HistoryReply, NodeRow } from "../api/types.js" */
 
-/** Rendering the metrics costs a node more than all other reports of this page. */
-const METRICS_INTERVAL_MS = 30_000;
-
 /** @param {import("../app/routes.js").Context} context */
 export function open({ parameters, signal }) {
   const [subtitle, summary, nodes] = [h("span"), h("div", { class: "stack" }), h("div")];
-  const load = stateLoader(signal);
+  const clusterFeed = new HistoryFeed(undefined, signal);
   const charts = chartsSection(signal, chooseNode);
   const chosen = parameters.get("node");
   let nodeFeed = chosen ? new HistoryFeed(chosen, signal) : undefined;
@@ -37,19 +32,18 @@ export function open({ parameters, signal }) {
   }
 
   async function update() {
-    const state = await load();
-    const { cluster, members, history, self, metrics } = state;
+    const [{ findings, cluster, nodes: rows }, self, history] = await Promise.all([
+      get("v1/cluster/findings", { signal }),
+      get("v1/cluster/nodes/self", { signal }),
+      clusterFeed.update(),
+    ]);
+    const members = membersOf(rows);
     const servedBy = members.find(({ id }) => id === self.node)?.name ?? self.node;
     const kind = cluster.cluster
       ? `${plural(members.length, "node")}, as seen by ${servedBy}`
       : "Standalone node";
     patch(subtitle, `${kind} · Ringwood ${self.version}`);
-    patch(
-      summary,
-      healthSummary(cluster, findings(state, nodeFindings(metrics, servedBy))),
-      tiles(cluster, history),
-      regionsCard(cluster),
-    );
+    patch(summary, healthSummary(cluster, findings), tiles(cluster, history), regionsCard(cluster));
     patch(nodes, nodesCard(cluster, members, history));
     const feed = members.some(({ name }) => name === nodeFeed?.node) ? nodeFeed : undefined;
     charts.show((await feed?.update()) ?? history, members, feed?.node ?? "");
@@ -58,42 +52,6 @@ export function open({ parameters, signal }) {
 
   const page = live(signal, update, summary, charts.element, nodes);
   return [pageHeader("Overview", subtitle), page.element];
-}
-
-/**
- * Returns a function that loads all reports of the overview.
- *
- * @param {AbortSignal} signal
- */
-function stateLoader(signal) {
-  const feed = new HistoryFeed(undefined, signal);
-  let metrics = { text: "", loadedAt: -Infinity };
-
-  async function loadMetrics() {
-    if (performance.now() - metrics.loadedAt < METRICS_INTERVAL_MS) return;
-    metrics = {
-      text: await request("GET", "metrics", {
-        query: { names: METRIC_NAMES },
-        signal,
-        isText: true,
-      }),
-      loadedAt: performance.now(),
-    };
-  }
-
-  return async () => {
-    const [cluster, { nodes }, self, history, backups] = await Promise.all([
-      get("v1/cluster", { signal }),
-      get("v1/cluster/nodes", { signal }),
-      get("v1/cluster/nodes/self", { signal }),
-      feed.update(),
-      // The overview matters most during an outage, and must not depend on this report.
-      get("v1/backups/status", { signal }).catch(() => undefined),
-      loadMetrics(),
-    ]);
-    const members = membersOf(nodes);
-    return { cluster, members, self, history, backups, metrics: metrics.text };
-  };
 }
 
 /**

@@ -3,10 +3,10 @@
 import { get } from "../api/client.js";
 import { keyOf } from "../api/keys.js";
 import { h, patch } from "../lib/dom.js";
-import { bytes, count, names, plural } from "../lib/format.js";
+import { bytes, count, plural } from "../lib/format.js";
 import { rowFilter, segmented } from "../ui/controls.js";
 import { keyText } from "../ui/key-text.js";
-import { card, muted, pageHeader, stateBadge, table } from "../ui/layout.js";
+import { badge, card, muted, pageHeader, stateBadge, table } from "../ui/layout.js";
 import { nodeLink } from "../ui/nodes.js";
 import { emptyState, live } from "../ui/states.js";
 
@@ -39,6 +39,8 @@ export function open({ parameters, signal }) {
   const content = h("div");
   /** @type {ShardRow[]} */
   let shards = [];
+  /** @type {Set<string>} */
+  let running = new Set();
   let order = "Problems";
   const filter = rowFilter("Filter by namespace, leader or state", parameters, draw);
   const orders = segmented("Order", Object.keys(ORDERS), order, (one) => ((order = one), draw()));
@@ -58,13 +60,22 @@ export function open({ parameters, signal }) {
         : emptyState("No strong namespaces", "Only a strong namespace has shards.");
     patch(
       content,
-      card({ title, actions }, found.length > 0 ? shardTable(found.slice(0, ROWS_MAX)) : none),
+      card(
+        { title, actions },
+        found.length > 0 ? shardTable(found.slice(0, ROWS_MAX), running) : none,
+      ),
     );
   }
   async function update() {
-    ({ shards } = await get("v1/cluster/shards", { signal }));
+    const [listed, { nodes }] = await Promise.all([
+      get("v1/cluster/shards", { signal }),
+      get("v1/cluster/nodes", { signal }),
+    ]);
+    const up = nodes.filter(({ state }) => state === "healthy" || state === "suspicious");
+    running = new Set(up.map(({ name }) => name));
+    shards = listed.shards;
     draw();
-    return new Set(shards.flatMap(({ voters }) => voters)).size;
+    return running.size;
   }
   const description = "The Raft groups of strong namespaces.";
   return [
@@ -73,41 +84,67 @@ export function open({ parameters, signal }) {
   ];
 }
 
-/** @param {ShardRow[]} shards */
-function shardTable(shards) {
-  return table(
+/**
+ * @param {ShardRow[]} shards
+ * @param {Set<string>} running The names of the nodes that are not down.
+ */
+function shardTable(shards, running) {
+  /** @param {string[]} all */
+  const marked = (all) =>
+    all.flatMap((name, index) => [
+      index > 0 && ", ",
+      running.has(name) ? name : badge(`${name} is down`, "bad"),
+    ]);
+  /** @param {ShardRow} shard */
+  const copies = ({ state, voters, wanted, learners }) =>
+    muted([
+      marked(voters),
+      state === "moving" && [" → ", ...marked(wanted)],
+      learners.length > 0 && h("div", {}, "Learners: ", marked(learners)),
+    ]);
+  const rows = table(
     "Shards",
     [
-      { title: "Namespace", cell: ({ namespace }) => h("strong", {}, namespace) },
+      { title: "Namespace", kind: "wrap", cell: ({ namespace }) => h("strong", {}, namespace) },
       { title: "Shard", kind: "number", cell: ({ shard }) => String(shard) },
-      { title: "State", cell: (shard) => stateBadge(stateOf(shard)) },
+      { title: "State", kind: "wrap", cell: condition },
       shards.some(({ bounds }) => bounds) && { title: "Range", kind: "wrap", cell: range },
-      shards.some((one) => needsRoleBadge(one) || one.split_failure) && {
-        title: "Split",
-        cell: (one) => [
-          needsRoleBadge(one) && stateBadge(one.role),
-          typeof one.parent === "number" && muted(` from ${one.parent}`),
-          one.role === "serving" && one.split_failure && muted(`Aborted: ${one.split_failure}`),
-        ],
-      },
-      { title: "Leader", cell: ({ leader }) => (leader ? nodeLink(leader) : muted("–")) },
       {
-        title: "Voters",
-        cell: ({ state, voters, wanted }) =>
-          muted([names(voters), state === "moving" && ` → ${names(wanted)}`]),
+        title: "Leader",
+        kind: "wrap",
+        cell: ({ leader }) => (leader ? nodeLink(leader) : muted("–")),
       },
-      shards.some(({ learners }) => learners.length > 0) && {
-        title: "Learners",
-        cell: ({ learners }) => muted(names(learners)),
+      { title: "Voters", kind: "wrap", cell: copies },
+      {
+        title: "Revision",
+        kind: "number",
+        cell: ({ revision, term }) => [revision, h("div", {}, muted(`term ${count(term)}`))],
       },
-      { title: "Term", kind: "number", cell: ({ term }) => count(term) },
-      { title: "Revision", kind: "number", cell: ({ revision }) => revision },
       { title: "Lag (entries)", kind: "number", cell: ({ lag }) => count(lag) },
       { title: "Keys", kind: "number", cell: ({ keys }) => count(keys) },
       { title: "Size", kind: "number", cell: (shard) => bytes(shard.bytes) },
     ],
     shards,
   );
+  rows.classList.add("dense");
+  return rows;
+}
+
+/**
+ * Returns the state of a shard, and its part in a split or merge.
+ *
+ * @param {ShardRow} shard
+ */
+function condition(shard) {
+  const { role, parent, split_failure } = shard;
+  return [
+    stateBadge(stateOf(shard)),
+    needsRoleBadge(shard) && [" ", stateBadge(role)],
+    typeof parent === "number" && muted(` from ${parent}`),
+    role === "serving" &&
+      split_failure &&
+      h("div", {}, muted(`Split or merge aborted: ${split_failure}`)),
+  ];
 }
 
 /** @param {ShardRow} shard */

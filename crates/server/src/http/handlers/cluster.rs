@@ -17,6 +17,9 @@ actions! {
     /// Summarize the cluster
     GET "/v1/cluster" => forward(cluster_view.summary),
         "cluster_get" Monitor ClusterGet, reply: json::<ClusterReply>();
+    /// List the conditions that need an operator
+    GET "/v1/cluster/findings" => findings,
+        "cluster_findings" Monitor ClusterFindings, reply: json::<FindingsReply>();
     /// List the nodes and their states
     GET "/v1/cluster/nodes" => forward(cluster_view.nodes),
         "cluster_nodes" Monitor ClusterNodes, reply: json::<NodesReply>();
@@ -100,6 +103,14 @@ actions! {
     /// List the shards that this node leads
     GET "/v1/cluster/nodes/self/leadership" => forward(cluster_view.leadership),
         "node_leadership" Monitor NodeLeadership, reply: json::<LeadershipReply>();
+}
+
+async fn findings(call: &mut Call<'_>) -> Result<FullResponse> {
+    call.query.finish()?;
+    let mut page = ringwood_admin::findings::metrics_page();
+    call.app.metrics.render(&mut page);
+    let findings = call.app.admin.findings();
+    Ok(json::ok(&findings.list(&call.context, page).await?))
 }
 
 async fn ring(call: &mut Call<'_>) -> Result<FullResponse> {

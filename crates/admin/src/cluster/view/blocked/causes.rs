@@ -1,11 +1,11 @@
 //! [`Causes`]: explains why work that needs certain nodes cannot finish.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_api::json::{FaultKind, FaultRow};
 use ringwood_node::NodeReport;
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::Node;
+use ringwood_protocol::topology::{Feature, Node};
 use ringwood_service::admin::ClusterSnapshot;
 use ringwood_types::NodeId;
 
@@ -54,6 +54,65 @@ impl Causes<'_> {
         listing(failed.collect(), repair).or_else(|| listing(full.collect(), free_space))
     }
 
+    /// Returns the `receivers` whose streams are stalled, and the damage on `sources` that may explain it.
+    pub(super) fn of_stall(self, sources: &[NodeId], receivers: &[NodeId]) -> Option<Cause> {
+        let is_stalled = |id: &&NodeId| {
+            let problem = self.reports.get(id).and_then(|one| one.problem.as_deref());
+            problem == Some(NodeReport::STREAMS_STALLED)
+        };
+        let stalled = receivers.iter().filter(is_stalled);
+        let mut clauses = Vec::from_iter(
+            stalled.map(|&id| format!("{} receives no data", self.snapshot.name(id))),
+        );
+        if clauses.is_empty() {
+            return None;
+        }
+        let mut action = "Look for failed transfers in that node's log, and check its links and the \
+                          setting streaming_throughput.";
+        for name in sources.iter().map(|&id| self.snapshot.name(id)) {
+            if self
+                .faults
+                .iter()
+                .any(|one| one.node == name && one.kind.is_damaged_file())
+            {
+                clauses.push(format!("{name} has a damaged file"));
+                action = if self.snapshot.topology.supports(Feature::Refills) {
+                    "Keep all nodes running, and follow docs/operations/damage.md."
+                } else {
+                    "Upgrade all nodes, and run `ringwood cluster upgrade finish`. Until then, damage \
+                     and a rebuild wait for each other."
+                };
+            }
+        }
+        listing(clauses, action)
+    }
+
+    /// Returns the trouble that can delay the healing of the node `name`. Healing needs that node's own
+    /// disk, and the nodes with which it shares partitions.
+    pub(super) fn of_healing(self, name: &str) -> Option<Cause> {
+        let topology = &self.snapshot.topology;
+        let node = self.snapshot.find(name).ok()?.id;
+        let shared = topology
+            .partitions()
+            .iter()
+            .filter(|one| one.replica(node).is_some());
+        let peers = BTreeSet::from_iter(shared.flat_map(|one| one.members()).map(|one| one.node));
+        let peers = Vec::from_iter(peers);
+        self.of_change(&peers, &[node])
+            .or_else(|| self.of_stall(&peers, &peers))
+            .or_else(|| {
+                let doubts = topology.doubts().iter();
+                let mut doubtful =
+                    doubts.filter_map(|one| topology.partitions().get(one.keys.partition.index()));
+                doubtful
+                    .any(|one| one.replica(node).is_some())
+                    .then(|| Cause {
+                        reason: "keys are doubtful".to_owned(),
+                        action: "See \"Doubtful keys\" in docs/operations/damage.md.",
+                    })
+            })
+    }
+
     /// Returns the members that can receive replicas.
     pub(super) fn data_nodes(self) -> Vec<NodeId> {
         let nodes = self.snapshot.topology.nodes();
@@ -81,7 +140,7 @@ impl Causes<'_> {
     }
 
     fn problem(&self, node: NodeId) -> Option<&str> {
-        self.reports.get(&node)?.problem.as_deref()
+        self.reports.get(&node)?.trouble()
     }
 }
 

@@ -40,8 +40,15 @@ fn transfer(causes: Causes<'_>, id: PartitionId, partition: &Partition) -> Optio
     // The cluster plans around a node that has failed permanently.
     let topology = &causes.snapshot.topology;
     needed.retain(|&id| topology.node(id).is_some_and(|node| node.state.is_active()));
+    let stall = || {
+        let sources = Vec::from_iter(partition.members().map(|one| one.node));
+        // A stuck partition has too few sources, which the summary reports.
+        causes
+            .of_stall(&sources, &receivers)
+            .filter(|_| !topology.is_stuck(partition))
+    };
     Some(Blocked {
-        cause: causes.of_change(&needed, &receivers)?,
+        cause: causes.of_change(&needed, &receivers).or_else(stall)?,
         subject: format!("Partition {} cannot finish its {}", id.get(), work.name()),
         work,
         namespace: None,

@@ -3,7 +3,7 @@
 use ringwood_api::json::NodeState;
 
 use super::reading;
-use crate::commands::status::warnings::detect;
+use crate::commands::status::warnings::select;
 
 #[test]
 fn audit_log_is_reported_while_it_fails_or_loses_lines() {
@@ -13,9 +13,11 @@ fn audit_log_is_reported_while_it_fails_or_loses_lines() {
         ("ringwood_audit_log_dropped_total 6", Some(false)),
         ("ringwood_audit_log_failing 1", Some(false)),
         ("ringwood_audit_log_refusing 1", Some(true)),
-        ("ringwood_audit_log_refused_total 1", Some(true)),
+        ("ringwood_audit_log_refused_total 1", Some(false)),
     ] {
-        let warnings = detect(&reading(NodeState::Ready, metrics), Some(&before));
+        let mut now = reading(NodeState::Ready, metrics);
+        now.derive_findings();
+        let warnings = select(&now, Some(&before));
         let found = warnings.iter().find(|one| one.message.contains("audit"));
         assert_eq!(found.map(|one| one.severe), expected, "{metrics}");
     }

@@ -70,7 +70,10 @@ fn every_unhealthy_condition_needs_attention() {
             "too few nodes for 3 replicas",
         ),
         (
-            |now| now.read_metrics("ringwood_http_errors_total{code=\"INSUFFICIENT_REPLICAS\"} 4"),
+            |now| {
+                now.metrics
+                    .read("ringwood_http_errors_total{code=\"INSUFFICIENT_REPLICAS\"} 4")
+            },
             "4 requests failed",
         ),
     ];
@@ -117,6 +120,38 @@ fn advice_for_a_dead_node_follows_its_departure() {
     assert_eq!(advice("down", false), [true, false]);
     assert_eq!(advice("down", true), [false, true]);
     assert_eq!(advice("permanently_failed", true), [false, false]);
+}
+
+#[test]
+fn removal_is_advised_only_with_a_majority_and_another_copy() {
+    let mut now = grown(2, "data", 150);
+    now.members[..3].iter_mut().for_each(|one| one.votes = true);
+    now.members[2].state = "down".to_owned();
+    assert!(text(&now, None, 80).contains("cluster remove n3"));
+    let mut single = now.clone();
+    single.cluster.summary.replicas = 1;
+    // The second voter is cut off too, but the failure detector has not noticed yet.
+    now.members[1].hints_waiting = None;
+    now.cluster.summary.upgrade_blocked_by = vec!["n3".to_owned()];
+    now.metrics.read("ringwood_tombstone_gc_delay_seconds 900");
+    for (now, expected) in [(now, "may be healthy"), (single, "the only copy")] {
+        let page = text(&now, None, 80);
+        assert!(page.contains(expected), "{page}");
+        for advice in ["cluster remove", "cluster replace", "remove them"] {
+            assert!(!page.contains(advice), "{page}");
+        }
+    }
+}
+
+#[test]
+fn permanently_failed_nodes_are_not_promised_their_data_and_do_not_fill_the_page() {
+    let mut now = grown(7, "data", 0);
+    for member in &mut now.members[3..] {
+        member.state = "permanently_failed".to_owned();
+    }
+    let page = text(&now, None, 80);
+    assert_eq!(page.matches("cluster rebalance").count(), 5, "{page}");
+    assert!(page.contains("of these kinds: 2."), "{page}");
 }
 
 /// Returns a healthy cluster with further nodes of one role, which hold `partitions` each.

@@ -21,7 +21,7 @@ fn expiring_and_unloadable_certificates_need_attention() {
         (failing(1), "files of the peer port cannot be loaded"),
     ] {
         let mut now = reading(NodeState::Ready, BUSY);
-        now.read_metrics(&sample);
+        now.metrics.read(&sample);
         let page = text(&now, None, 80);
         assert!(page.contains(expected), "{expected}: {page}");
     }

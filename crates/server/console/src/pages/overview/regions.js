@@ -1,4 +1,4 @@
-/** @file The table of regions with their replication lag, and the findings about them. */
+/** @file The table of regions with their replication lag. */
 
 import { h } from "../../lib/dom.js";
 import { bytes, count, duration, plural, words } from "../../lib/format.js";
@@ -6,11 +6,8 @@ import { badge, card, muted, table } from "../../ui/layout.js";
 
 /** @import { ClusterReply, RegionRow } from "../../api/types.js" */
 
-/** The lag above which a reachable region needs attention. */
-const LAG_SECONDS_MAX = 10;
-
 /** @param {RegionRow} region */
-export const isUnreachable = ({ nodes, nodes_reachable }) => nodes > 0 && nodes_reachable === 0;
+const isUnreachable = ({ nodes, nodes_reachable }) => nodes > 0 && nodes_reachable === 0;
 
 /**
  * Returns the card, or `false` if no node has a region.
@@ -36,30 +33,6 @@ export function regionsCard({ regions = [] }) {
     regions,
   );
   return card({ title: "Regions" }, rows);
-}
-
-/**
- * @param {ClusterReply} cluster
- * @returns {Generator<import("./findings.js").Finding>}
- */
-export function* regionProblems({ regions = [] }) {
-  for (const region of regions) {
-    const { name, replicas, reported_lag_seconds } = region;
-    if (isUnreachable(region)) {
-      const effect = replicas > 0 ? " Requests at `each-quorum` or `all` fail." : "";
-      yield {
-        tone: replicas > 0 ? "bad" : "warning",
-        title: `The region ${name} is unreachable`,
-        advice: `Either it is down, or the link is cut and it still serves its own clients.${effect} The regions catch up when it returns. Do not remove single nodes.`,
-      };
-    } else if (reported_lag_seconds > LAG_SECONDS_MAX) {
-      yield {
-        tone: "warning",
-        title: `The region ${name} lags by ${lag(region)}`,
-        advice: "Its clients read older data. If the lag does not shrink, check the link.",
-      };
-    }
-  }
 }
 
 /** @param {RegionRow} region */

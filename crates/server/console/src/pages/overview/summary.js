@@ -1,11 +1,10 @@
 /** @file The top of the overview: the verdict on the cluster's health, and its key figures. */
 
-import { address } from "../../lib/address.js";
 import { h } from "../../lib/dom.js";
 import { bytes, compact, count, duration, plural } from "../../lib/format.js";
+import { findingList, toneOf } from "../../ui/findings.js";
 
-/** @import { ClusterReply, HistoryReply } from "../../api/types.js" */
-/** @import { Finding } from "./findings.js" */
+/** @import { ClusterReply, Finding, HistoryReply } from "../../api/types.js" */
 
 const VERDICTS = { good: "Healthy", warning: "Needs attention", bad: "Some requests fail" };
 
@@ -14,7 +13,7 @@ const VERDICTS = { good: "Healthy", warning: "Needs attention", bad: "Some reque
  * @param {Finding[]} findings
  */
 export function healthSummary(cluster, findings) {
-  const tone = findings[0]?.tone ?? "good";
+  const tone = findings[0] ? toneOf(findings[0]) : "good";
   const calm =
     cluster.moves > 0
       ? `Nothing needs attention. ${plural(cluster.moves, "partition")} left to move.`
@@ -25,22 +24,8 @@ export function healthSummary(cluster, findings) {
     h("h2", {}, VERDICTS[tone]),
     tone === "good" && h("p", { class: "muted" }, calm),
   );
-  const list = findings.length > 0 && h("ul", {}, findings.map(findingItem));
+  const list = findings.length > 0 && findingList(findings);
   return h("section", { class: `card health ${tone}`, "aria-label": "Health" }, verdict, list);
-}
-
-/** @param {Finding} finding */
-function findingItem({ tone, title, advice, page }) {
-  const text = advice
-    .split("`")
-    .map((part, index) => (index % 2 === 1 ? h("code", {}, part) : part));
-  const link = page && h("a", { href: address(page) }, `Show the ${page}`);
-  return h(
-    "li",
-    { class: tone },
-    h("strong", {}, title),
-    h("p", { class: "muted" }, text, " ", link),
-  );
 }
 
 /**

@@ -125,7 +125,7 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
         "metrics" | "backup_status" | "cluster_get" | "cluster_nodes" | "cluster_partitions"
         | "cluster_shards" | "cluster_moves" | "cluster_settings" | "cluster_history"
         | "cluster_regions" | "cluster_quotas" => MONITOR,
-        "cluster_node_stats" | "cluster_events" | "node_config" => MONITOR,
+        "cluster_node_stats" | "cluster_events" | "cluster_findings" | "node_config" => MONITOR,
         "cluster_plan"
         | "cluster_apply"
         | "cluster_accept_loss"

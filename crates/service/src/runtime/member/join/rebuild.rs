@@ -238,7 +238,7 @@ impl Member {
         for (node, faults) in faults {
             let serves = reports
                 .get(&node)
-                .is_some_and(|report| report.problem.is_none());
+                .is_some_and(|report| report.trouble().is_none());
             if !serves || !faults.is_ok_and(|faults| faults.iter().all(is_harmless)) {
                 witnesses.remove(&node);
             }

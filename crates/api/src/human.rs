@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringwood_api::json::RegionRow;
+use crate::json::RegionRow;
 
 /// Formats a size in binary units, with one decimal below 100.
 pub fn bytes(bytes: u64) -> String {

@@ -1,18 +1,16 @@
 //! Detects regions that are unreachable or lag behind, and shards that lack a third region.
 
-use ringwood_api::json::RegionRow;
-use ringwood_cli_core::ui::human;
-
-use super::Warning;
+use ringwood_api::human;
+use ringwood_api::json::{Finding, RegionRow};
 
 /// The lag, in seconds, above which a reachable region is reported.
 const LAG_MAX: f64 = 10.0;
 const RUNBOOK: &str = "docs/operations/regions.md";
 
-/// Returns the warnings about regions. A cluster without regions has none.
-pub(super) fn detect(regions: &[RegionRow]) -> Vec<Warning> {
-    let warning = |region| unreachable(regions, region).or_else(|| lagging(region));
-    regions.iter().filter_map(warning).collect()
+/// Returns the findings about regions. A cluster without regions has none.
+pub(super) fn detect(regions: &[RegionRow]) -> Vec<Finding> {
+    let finding = |region| unreachable(regions, region).or_else(|| lagging(region));
+    regions.iter().filter_map(finding).collect()
 }
 
 /// Returns whether `region` is unreachable and leaves the others without a majority of the voters.
@@ -21,10 +19,9 @@ pub(super) fn blocks_metadata(regions: &[RegionRow], region: &RegionRow) -> bool
     region.is_unreachable() && region.voters > 0 && region.voters * 2 >= voters
 }
 
-/// Returns the warning about shards with the home `all` whose voters share one region.
-pub(super) fn unspread(shards: u64) -> Option<Warning> {
-    (shards > 0).then(|| Warning {
-        severe: false,
+/// Returns the finding about shards with the home `all` whose voters share one region.
+pub(super) fn unspread(shards: u64) -> Option<Finding> {
+    (shards > 0).then(|| Finding {
         message: format!(
             "Shards with the home `all` have all their voters in one region, so the loss of that \
              region would stop their writes. Affected shards: {}.",
@@ -33,10 +30,11 @@ pub(super) fn unspread(shards: u64) -> Option<Warning> {
         action: "This home needs two serving regions and a data node in a third. Add what is \
             missing, or choose one region with `ringwood namespace home`."
             .to_owned(),
+        ..Finding::of_kind("shards_unspread")
     })
 }
 
-fn unreachable(regions: &[RegionRow], region: &RegionRow) -> Option<Warning> {
+fn unreachable(regions: &[RegionRow], region: &RegionRow) -> Option<Finding> {
     if !region.is_unreachable() {
         return None;
     }
@@ -58,19 +56,19 @@ fn unreachable(regions: &[RegionRow], region: &RegionRow) -> Option<Warning> {
              cannot be changed from here, and a node that restarts cannot serve."
         );
     }
-    Some(Warning {
+    Some(Finding {
         severe: region.replicas > 0,
         message,
         action: format!(
             "Restore the link or the nodes, and the regions catch up automatically. Do not remove \
              single nodes. If the region is lost for good, follow {RUNBOOK}."
         ),
+        ..Finding::of_kind("region_unreachable")
     })
 }
 
-fn lagging(region: &RegionRow) -> Option<Warning> {
-    (region.reported_lag_seconds > LAG_MAX).then(|| Warning {
-        severe: false,
+fn lagging(region: &RegionRow) -> Option<Finding> {
+    (region.reported_lag_seconds > LAG_MAX).then(|| Finding {
         message: format!(
             "The region {} lags by {}, with {} queued. Its clients read older data, and the loss \
              of another region would lose the writes that it lacks.",
@@ -82,6 +80,7 @@ fn lagging(region: &RegionRow) -> Option<Warning> {
             "The lag shrinks by itself after an outage. Otherwise check the bandwidth of the link \
              and the nodes of the region; see {RUNBOOK}."
         ),
+        ..Finding::of_kind("region_lagging")
     })
 }
 

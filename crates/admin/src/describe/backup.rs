@@ -1,29 +1,30 @@
-//! Describes jobs, the schedule and the last backup in words, for the `backup` commands and for
+//! Describes jobs and the last backup in words, for the `backup` commands and for
 //! `status`.
 //!
 //! The texts include names and errors from a backup target. The caller escapes them.
 
 use std::time::Duration;
 
-use ringwood_api::json::{JobReply, LastBackup, ScheduleReply};
-use ringwood_cli_core::ui::human;
-use ringwood_cli_core::units::Span;
-use ringwood_node::UNLIMITED_RATE;
+use ringwood_api::human;
+use ringwood_api::json::{JobReply, LastBackup};
 
-pub(crate) fn wrote_plain_backup(job: &JobReply) -> bool {
+/// Returns whether the job is a backup without encryption.
+pub fn wrote_plain_backup(job: &JobReply) -> bool {
     job.kind == "backup" && job.key_id.is_none()
 }
 
-pub(crate) fn is_running(job: &JobReply) -> bool {
+/// Returns whether the job has not ended yet.
+pub fn is_running(job: &JobReply) -> bool {
     job.state == "running"
 }
 
-pub(super) fn has_succeeded(job: &JobReply) -> bool {
+/// Returns whether the job has ended with success.
+pub fn has_succeeded(job: &JobReply) -> bool {
     job.state == "succeeded"
 }
 
 /// Returns the number and the kind of a job, such as `job 3 (restore)`.
-pub(super) fn name(job: &JobReply) -> String {
+pub fn name(job: &JobReply) -> String {
     let origin = match (job.scheduled, job.resumed) {
         (true, _) => "scheduled ",
         (_, true) => "resumed ",
@@ -33,7 +34,7 @@ pub(super) fn name(job: &JobReply) -> String {
 }
 
 /// Describes a job with its progress, its result or the cause of its failure.
-pub(crate) fn job(job: &JobReply) -> String {
+pub fn job(job: &JobReply) -> String {
     let name = name(job);
     match (job.state.as_str(), &job.error) {
         ("running", _) => format!("{name} is {}", progress(job)),
@@ -49,7 +50,7 @@ pub(crate) fn job(job: &JobReply) -> String {
 }
 
 /// Describes the phase of a running job, with its rate and the time that is left.
-pub(super) fn progress(job: &JobReply) -> String {
+pub fn progress(job: &JobReply) -> String {
     let activity = match job.phase.as_str() {
         "upload" => "uploading",
         "verify" => "verifying",
@@ -101,7 +102,7 @@ fn result(job: &JobReply) -> String {
 }
 
 /// Describes what a failed or cancelled job leaves behind, and the next action.
-pub(crate) fn consequence(job: &JobReply) -> String {
+pub fn consequence(job: &JobReply) -> String {
     let id = job.backup.as_deref().unwrap_or_default();
     let has_failed = job.error.is_some();
     match (job.kind.as_str(), job.phase.as_str()) {
@@ -147,26 +148,14 @@ pub(crate) fn consequence(job: &JobReply) -> String {
     }
 }
 
-pub(crate) fn schedule(schedule: &ScheduleReply) -> String {
-    let every = Span(schedule.every.saturating_mul(1000));
-    let keep = schedule
-        .keep
-        .map_or("all".to_owned(), |keep| keep.to_string());
-    let rate = match schedule.rate {
-        UNLIMITED_RATE.. => "unthrottled".to_owned(),
-        rate => format!("at {}/s", human::bytes(rate)),
-    };
-    let (url, next) = (&schedule.url, human::timestamp(schedule.next_at));
-    format!("every {every} to {url}, keeping {keep}, {rate}; next at {next}")
-}
-
-pub(crate) fn last_backup(last: &LastBackup) -> String {
+/// Describes the last backup with its age and its target.
+pub fn last_backup(last: &LastBackup) -> String {
     let age = human::duration(Duration::from_secs(last.age_seconds));
     format!("{}, {age} old, in {}", last.id, last.url)
 }
 
 /// Returns a number with its noun, such as `1 key` or `1,000 keys`.
-pub(super) fn count(number: u64, noun: &str) -> String {
+pub fn count(number: u64, noun: &str) -> String {
     let ending = if number == 1 { "" } else { "s" };
     format!("{} {noun}{ending}", human::count(number))
 }

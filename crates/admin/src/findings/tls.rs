@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use ringwood_cli_core::ui::human;
+use ringwood_api::human;
+use ringwood_api::json::Finding;
 
-use super::Warning;
-use crate::commands::status::reading::Reading;
+use super::Facts;
 
 /// How long before its expiry a certificate is reported. Automatic renewal usually comes earlier.
 const NOTICE: Duration = Duration::from_secs(14 * 86_400);
@@ -13,22 +13,22 @@ const RENEW: &str = "Renew it; the node loads the new files without a restart. S
     certificates\" in docs/deployment/tls.md.";
 const ROTATE: &str = "See \"Replace the CA\" in docs/deployment/tls.md.";
 
-/// Returns the warnings about this node's certificates.
-pub(super) fn detect(now: &Reading) -> impl Iterator<Item = Warning> {
-    let warnings = [
+/// Returns the findings about this node's certificates.
+pub(super) fn detect(now: &Facts<'_>) -> impl Iterator<Item = Finding> {
+    let findings = [
         expiring(now, "client", "The certificate of the client ports", RENEW),
         expiring(now, "peer", "The certificate of the peer port", RENEW),
         expiring(now, "peer_ca", "The CA of the nodes' certificates", ROTATE),
         not_reloaded(now, "client", "client ports"),
         not_reloaded(now, "peer", "peer port"),
     ];
-    warnings.into_iter().flatten()
+    findings.into_iter().flatten()
 }
 
-fn expiring(now: &Reading, label: &str, subject: &str, action: &str) -> Option<Warning> {
+fn expiring(now: &Facts<'_>, label: &str, subject: &str, action: &str) -> Option<Finding> {
     let name =
         format!("ringwood_tls_certificate_expiry_timestamp_seconds{{certificate=\"{label}\"}}");
-    let expires_ms = human::round(*now.metrics.get(&name)? * 1000.0);
+    let expires_ms = human::round(now.metric(&name)? * 1000.0);
     let date = human::timestamp(expires_ms);
     let left = expires_ms
         .checked_sub(now.unix_ms)
@@ -38,21 +38,22 @@ fn expiring(now: &Reading, label: &str, subject: &str, action: &str) -> Option<W
         Some(left) => format!("{subject} expires in {}, at {date}.", human::duration(left)),
         None => format!("{subject} expired at {date}."),
     };
-    Some(Warning {
+    Some(Finding {
         severe: left.is_none(),
         message,
         action: action.to_owned(),
+        ..Finding::of_kind("certificate_expiry")
     })
 }
 
-fn not_reloaded(now: &Reading, label: &str, port: &str) -> Option<Warning> {
+fn not_reloaded(now: &Facts<'_>, label: &str, port: &str) -> Option<Finding> {
     let name = format!("ringwood_tls_reload_failing{{port=\"{label}\"}}");
-    (now.value(&name) > 0.0).then(|| Warning {
-        severe: false,
+    (now.integer(&name) > 0).then(|| Finding {
         message: format!(
             "The TLS files of the {port} cannot be loaded. The node uses the previous ones, and \
              would not start again."
         ),
         action: "See the server's log for the cause, and correct the files.".to_owned(),
+        ..Finding::of_kind("certificate_reload")
     })
 }

@@ -1,10 +1,10 @@
 //! Describes the encryption of a node in words, for the `encryption` commands and for `status`.
 
+use ringwood_api::human;
 use ringwood_api::json::{EncryptionState, RewriteState};
-use ringwood_cli_core::ui::human;
 
 /// Describes the progress of a rewrite, such as `rewriting: 1.0 GiB of 4.0 GiB, 3 of 12 files`.
-pub(crate) fn rewrite(rewrite: &RewriteState) -> String {
+pub fn rewrite(rewrite: &RewriteState) -> String {
     let activity = match rewrite.has_plain_files {
         true => "encrypting",
         false => "rewriting",
@@ -23,7 +23,7 @@ pub(crate) fn rewrite(rewrite: &RewriteState) -> String {
 }
 
 /// Returns each condition that needs an operator, with the next action.
-pub(crate) fn problems(state: &EncryptionState) -> impl Iterator<Item = (String, &'static str)> {
+pub fn problems(state: &EncryptionState) -> impl Iterator<Item = (String, &'static str)> {
     let key_file = (state.problem.as_ref()).map(|problem| match state.key_file_usable {
         true => (
             format!("The master key was not rotated: {problem}."),

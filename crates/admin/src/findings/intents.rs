@@ -2,26 +2,25 @@
 
 use std::time::Duration;
 
-use ringwood_cli_core::ui::human;
+use ringwood_api::human;
+use ringwood_api::json::Finding;
 
-use super::super::reading::Reading;
-use super::Warning;
+use super::Facts;
 
 /// Tombstone GC that has waited for less than this is not reported. A restart can take as long.
 const GC_DELAY_MAX: Duration = Duration::from_secs(300);
 
-/// Returns the warnings about this node's intents.
-pub(super) fn detect(now: &Reading) -> Vec<Warning> {
-    let warnings = [
+/// Returns the findings about this node's intents.
+pub(super) fn detect(now: &Facts<'_>) -> Vec<Finding> {
+    let findings = [
         undelivered(now.integer("ringwood_intents_waiting")),
         gc_delayed(now.integer("ringwood_tombstone_gc_delay_seconds")),
     ];
-    warnings.into_iter().flatten().collect()
+    findings.into_iter().flatten().collect()
 }
 
-fn undelivered(intents: u64) -> Option<Warning> {
-    (intents > 0).then(|| Warning {
-        severe: false,
+fn undelivered(intents: u64) -> Option<Finding> {
+    (intents > 0).then(|| Finding {
         message: format!(
             "This node holds writes whose replicas were down. Waiting for delivery: {}.",
             human::count(intents)
@@ -31,22 +30,21 @@ fn undelivered(intents: u64) -> Option<Warning> {
             that has no room. Keep this node's data directory, because it may have the \
             only copy of these writes."
                 .to_owned(),
+        ..Finding::of_kind("intents_waiting")
     })
 }
 
-fn gc_delayed(seconds: u64) -> Option<Warning> {
+fn gc_delayed(seconds: u64) -> Option<Finding> {
     let delay = Duration::from_secs(seconds);
-    (delay >= GC_DELAY_MAX).then(|| Warning {
-        severe: false,
+    (delay >= GC_DELAY_MAX).then(|| Finding {
         message: format!(
             "Tombstone GC has waited {} for a node that is down or holds undelivered writes, so \
              deleted keys keep their disk space.",
             human::duration(delay)
         ),
-        action:
-            "Restart the nodes that are down, and run `ringwood cluster remove` for those that \
-            will not return."
-                .to_owned(),
+        action: "It continues once every such node has returned or has left the cluster."
+            .to_owned(),
+        ..Finding::of_kind("tombstone_gc_delayed")
     })
 }
 
@@ -58,6 +56,6 @@ mod tests {
     fn held_intents_and_a_long_gc_delay_are_reported() {
         assert_eq!((undelivered(0), gc_delayed(299)), (None, None));
         assert!(undelivered(12).unwrap().message.ends_with(": 12."));
-        assert!(gc_delayed(300).unwrap().action.contains("cluster remove"));
+        assert!(gc_delayed(300).unwrap().message.contains("5 min"));
     }
 }

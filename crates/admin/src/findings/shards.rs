@@ -1,14 +1,12 @@
 //! Detects shards of strong namespaces that have no leader, cannot be read or are too large.
 
-use ringwood_api::json::{OutgrownNamespace, ShardsSummary};
-use ringwood_cli_core::ui::{human, output};
+use ringwood_api::human;
+use ringwood_api::json::{Finding, OutgrownNamespace, ShardsSummary};
 
-use super::Warning;
-
-/// Returns the warnings about the shards of the whole cluster.
-pub(super) fn detect(shards: &ShardsSummary) -> Vec<Warning> {
-    let warning = |count: usize, condition: &str, action: &str| {
-        (count > 0).then(|| Warning {
+/// Returns the findings about the shards of the whole cluster.
+pub(super) fn detect(shards: &ShardsSummary) -> Vec<Finding> {
+    let finding = |kind: &str, count: usize, condition: &str, action: &str| {
+        (count > 0).then(|| Finding {
             severe: true,
             message: format!(
                 "{} of {} shards of strong namespaces {condition}. Writes and linearizable reads \
@@ -17,15 +15,18 @@ pub(super) fn detect(shards: &ShardsSummary) -> Vec<Warning> {
                 human::count(shards.count as u64)
             ),
             action: action.to_owned(),
+            ..Finding::of_kind(kind)
         })
     };
-    let stuck = warning(
+    let stuck = finding(
+        "shards_stuck",
         shards.stuck,
         "lost a majority of their voters",
         "Start every node whose disk still exists. If that is not enough, `ringwood cluster \
          accept-loss` continues each shard from its best remaining copy.",
     );
-    let leaderless = warning(
+    let leaderless = finding(
+        "shards_leaderless",
         shards.leaderless.saturating_sub(shards.stuck),
         "have no leader",
         "An election takes a few seconds. If this lasts, start the nodes that are down, or restore \
@@ -44,10 +45,8 @@ pub(super) fn detect(shards: &ShardsSummary) -> Vec<Warning> {
         .collect()
 }
 
-fn split_budget(name: &str, percent: usize) -> Warning {
-    let name = output::printable(name.as_bytes());
-    Warning {
-        severe: false,
+fn split_budget(name: &str, percent: usize) -> Finding {
+    Finding {
         message: format!(
             "Namespace {name} has used {percent} % of its budget for splits and merges. At 100 %, it keeps \
              serving, but they stop."
@@ -56,13 +55,13 @@ fn split_budget(name: &str, percent: usize) -> Warning {
             "Raise its `--split-bytes` so that it splits less often, or copy its keys into a new \
                  namespace and drop this one. A `storage.log_segment_len` below 16 MiB lowers the budget."
                 .to_owned(),
+        ..Finding::of_kind("shards_split_budget")
     }
 }
 
-fn outgrown(namespace: &OutgrownNamespace) -> Warning {
-    let name = output::printable(namespace.name.as_bytes());
-    Warning {
-        severe: false,
+fn outgrown(namespace: &OutgrownNamespace) -> Finding {
+    let name = &namespace.name;
+    Finding {
         message: format!(
             "Namespace {name} has a shard of {} that cannot split, so it does not spread over more nodes.",
             human::bytes(namespace.bytes)
@@ -75,12 +74,13 @@ fn outgrown(namespace: &OutgrownNamespace) -> Warning {
                 "Raise its limit of {limit} with `ringwood namespace set {name} --shards-max N`."
             ),
         },
+        ..Finding::of_kind("shards_outgrown")
     }
 }
 
-/// Returns the warning about this node's unreadable copies.
-pub(super) fn damaged(count: u64) -> Option<Warning> {
-    (count > 0).then(|| Warning {
+/// Returns the finding about this node's unreadable copies.
+pub(super) fn damaged(count: u64) -> Option<Finding> {
+    (count > 0).then(|| Finding {
         severe: true,
         message: format!(
             "This node cannot read its copy of {} shards of strong namespaces.",
@@ -89,6 +89,7 @@ pub(super) fn damaged(count: u64) -> Option<Warning> {
         action: "The server's log gives the cause. A shard with other replicas replaces the copy \
                  automatically. Otherwise restore the namespace from a backup."
             .to_owned(),
+        ..Finding::of_kind("shards_damaged")
     })
 }
 
@@ -98,7 +99,7 @@ mod tests {
 
     #[test]
     fn stuck_shard_is_not_also_reported_as_leaderless() {
-        let warnings = |leaderless, stuck| {
+        let findings = |leaderless, stuck| {
             detect(&ShardsSummary {
                 count: 16,
                 leaderless,
@@ -106,8 +107,8 @@ mod tests {
                 ..ShardsSummary::default()
             })
         };
-        assert_eq!(warnings(0, 0), []);
-        assert!(matches!(&warnings(2, 2)[..], [one] if one.action.contains("accept-loss")));
-        assert!(warnings(5, 2)[1].message.starts_with("3 of 16 shards"));
+        assert_eq!(findings(0, 0), []);
+        assert!(matches!(&findings(2, 2)[..], [one] if one.action.contains("accept-loss")));
+        assert!(findings(5, 2)[1].message.starts_with("3 of 16 shards"));
     }
 }

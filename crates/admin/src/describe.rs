@@ -1,0 +1,4 @@
+//! Describes reports in words, for the findings and for the commands.
+
+pub mod backup;
+pub mod encryption;

@@ -1,0 +1,122 @@
+//! Finds the conditions that need an operator, and gives the next action for each.
+//!
+//! `ringwood status` and the console both show this list. [`Findings`] collects the [`Facts`], and
+//! [`detect`] is a pure function of them. The command calls that function itself for a server that
+//! cannot report findings.
+
+mod audit;
+mod backups;
+mod cluster;
+mod encryption;
+mod facts;
+mod faults;
+mod intents;
+mod members;
+mod node;
+mod placement;
+mod regions;
+mod samples;
+mod shards;
+mod tls;
+mod upgrade;
+
+use std::time::Duration;
+
+use ringwood_api::human;
+use ringwood_api::json::{Finding, FindingsReply};
+use ringwood_env::{Clock, SystemClock};
+use ringwood_service::admin::ClusterSnapshot;
+use ringwood_service::internals::Backend;
+use ringwood_service::telemetry::Page;
+use ringwood_service::{RequestContext, Result};
+use tokio::time::timeout;
+
+use crate::backup::Backups;
+use crate::cluster::ClusterView;
+use crate::status::Status;
+
+pub use facts::{Facts, metrics_page};
+pub use samples::{DATA_SPACES, Samples};
+
+/// The findings matter most during an outage, so they wait no longer for an optional report.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_millis(750);
+/// The length of the history that includes the latest load of each node.
+const LOAD_SECONDS: u64 = 4;
+
+/// The operation that lists the findings.
+#[derive(Clone, Copy)]
+pub struct Findings<'a> {
+    pub(crate) backend: &'a Backend,
+    pub(crate) backups: Backups<'a>,
+}
+
+impl Findings<'_> {
+    /// Lists the findings. `page` is a [`metrics_page`] with the metrics of the caller's own layer.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has not received the topology yet, or has left the cluster.
+    pub async fn list(self, context: &RequestContext<'_>, mut page: Page) -> Result<FindingsReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let status = Status::new(self.backend);
+        let ((cluster, nodes), history, backups, ()) = tokio::join!(
+            Box::pin(ClusterView::new(self.backend).survey(context, &snapshot)),
+            timeout(
+                OPTIONAL_TIMEOUT,
+                status.history(context, None, Some(LOAD_SECONDS))
+            ),
+            timeout(OPTIONAL_TIMEOUT, self.backups.status(context)),
+            Box::pin(status.render_metrics(context, &mut page))
+        );
+        let mut metrics = Samples::default();
+        metrics.read(&page.into_text());
+        let findings = detect(&Facts {
+            node: &status.node(context),
+            cluster: &cluster,
+            members: if snapshot.is_clustered { &nodes } else { &[] },
+            loads: &history.ok().and_then(Result::ok).unwrap_or_default().nodes,
+            backups: backups.ok().and_then(Result::ok).as_ref(),
+            metrics: &metrics,
+            unix_ms: SystemClock.wall(),
+            uses_tls: self.backend.client_tls.get().is_some(),
+            rebalances_after_return: snapshot.topology.rebalances_after_return(),
+            is_hold_too_late: self.backend.node.is_hold_too_late(&snapshot.topology),
+        });
+        Ok(FindingsReply {
+            findings,
+            cluster,
+            nodes,
+        })
+    }
+}
+
+/// Returns all findings, the severe ones first.
+#[must_use]
+pub fn detect(now: &Facts<'_>) -> Vec<Finding> {
+    let clock = node::clock(now);
+    let faults = faults::detect(now, !clock.is_empty());
+    let damaged_shards = now
+        .metrics
+        .of("ringwood_strong_shards_damaged")
+        .map(|(_, count)| count);
+    let mut all: Vec<_> = node::storage(now).chain(clock).chain(faults).collect();
+    all.extend(tls::detect(now));
+    all.extend(audit::detect(now));
+    all.extend(regions::detect(&now.cluster.regions));
+    all.extend(regions::unspread(
+        now.integer("ringwood_region_unspread_shards"),
+    ));
+    all.extend(cluster::detect(now));
+    all.extend(members::detect(now));
+    all.extend(upgrade::detect(now));
+    all.extend(shards::damaged(human::round(damaged_shards.sum())));
+    all.extend(shards::detect(&now.cluster.shards));
+    all.extend(faults::blocked(&now.cluster.blocked));
+    all.extend(intents::detect(now));
+    all.extend(placement::detect(now));
+    all.extend(now.backups.into_iter().flat_map(backups::detect));
+    if let Some(state) = &now.node.encryption {
+        all.extend(encryption::detect(state, now.backups));
+    }
+    all.sort_by_key(|finding| !finding.severe);
+    all
+}

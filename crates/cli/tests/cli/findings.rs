@@ -1,0 +1,53 @@
+//! The advice and the exit codes follow the state of a real cluster.
+
+use crate::cluster::{get_when_available, has_three_voters, start_nodes, wait_until};
+use crate::support::{Server, must};
+
+/// Waits until the server reports a finding of `kind`, and returns its action.
+fn await_action(node: &Server, kind: &str) -> String {
+    let mut action = None;
+    wait_until(kind, || {
+        let reply = get_when_available(node, "/v1/cluster/findings");
+        let mut all = reply["findings"].as_array().unwrap().iter();
+        action = all
+            .find(|one| one["kind"] == kind)
+            .map(|one| one["action"].to_string());
+        action.is_some()
+    });
+    action.unwrap()
+}
+
+#[test]
+#[ignore = "slow"]
+fn node_without_a_majority_neither_advises_nor_accepts_a_removal() {
+    let directory = tempfile::tempdir().unwrap();
+    let [n0, mut n1, mut n2] = start_nodes(directory.path(), "8", &[]);
+    let check = || n0.run(&["status", "--check"]);
+    wait_until("all is well", || has_three_voters(&n0) && check().code == 0);
+    wait_until("a repair starts", || {
+        n0.run(&["cluster", "repair"]).code == 0
+    });
+    must(
+        &n0,
+        "cluster settings --gossip-interval=0.2 --suspicion-threshold=1 --down-threshold=2",
+    );
+
+    n2.kill();
+    wait_until("the node can be replaced", || {
+        let status = check();
+        status.code == 6 && status.out.contains("replace")
+    });
+
+    n1.kill();
+    assert!(await_action(&n0, "no_majority").contains("may be healthy"));
+    let status = check();
+    assert!(
+        status.code == 5 && !status.out.contains("replace"),
+        "{status:?}"
+    );
+    wait_until("the failure detector notices", || {
+        get_when_available(&n0, "/v1/cluster")["nodes"]["healthy"] == 1
+    });
+    let refused = n0.run(&["cluster", "remove", "n2", "--fewer"]);
+    refused.assert_exit(5, "n2 may be healthy; nothing was changed");
+}
