@@ -1,7 +1,7 @@
-//! Detects lost quorums and disputed keys.
+//! Detects lost quorums, and doubtful or disputed keys.
 
 use ringwood_api::human;
-use ringwood_api::json::{Finding, NodeState};
+use ringwood_api::json::{DoubtfulRange, Finding, NodeState};
 
 use super::{Facts, regions};
 
@@ -14,7 +14,22 @@ pub(super) fn detect(now: &Facts<'_>) -> impl Iterator<Item = Finding> {
         leaderless(now),
         disputed(now),
     ];
-    all.into_iter().flatten()
+    let doubts = now.cluster.doubtful_ranges.iter().map(doubtful);
+    all.into_iter().flatten().chain(doubts)
+}
+
+fn doubtful(range: &DoubtfulRange) -> Finding {
+    Finding {
+        severe: true,
+        message: format!(
+            "Damage has made keys doubtful in {range}. Reads of them above the level `one` fail."
+        ),
+        action:
+            "`ringwood cluster accept-loss` serves them with the versions that remain, so an older \
+            value or a deleted key can return. See \"Doubtful keys\" in docs/operations/damage.md."
+                .to_owned(),
+        ..Finding::of_kind("keys_doubtful")
+    }
 }
 
 fn waiting_for_peers(now: &Facts<'_>) -> Option<Finding> {

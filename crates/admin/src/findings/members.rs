@@ -38,6 +38,7 @@ fn beyond_reach(down: &[&NodeRow]) -> Option<Finding> {
             Run `ringwood status` on their machines, and then repair the network or start them."
                 .to_owned(),
         nodes,
+        severe: true,
         ..Finding::of_kind("no_majority")
     })
 }

@@ -101,15 +101,10 @@ impl Causes<'_> {
         self.of_change(&peers, &[node])
             .or_else(|| self.of_stall(&peers, &peers))
             .or_else(|| {
-                let doubts = topology.doubts().iter();
-                let mut doubtful =
-                    doubts.filter_map(|one| topology.partitions().get(one.keys.partition.index()));
-                doubtful
-                    .any(|one| one.replica(node).is_some())
-                    .then(|| Cause {
-                        reason: "keys are doubtful".to_owned(),
-                        action: "See \"Doubtful keys\" in docs/operations/damage.md.",
-                    })
+                (!topology.doubts().is_empty()).then(|| Cause {
+                    reason: "keys are doubtful".to_owned(),
+                    action: "See \"Doubtful keys\" in docs/operations/damage.md.",
+                })
             })
     }
 

@@ -1,6 +1,6 @@
 //! Tests of the warnings and the layout for a cluster member.
 
-use ringwood_api::json::{ClusterReply, FaultKind, FaultRow, NodeRow, NodeState};
+use ringwood_api::json::{ClusterReply, DoubtfulRange, FaultKind, FaultRow, NodeRow, NodeState};
 
 use super::super::reading::Reading;
 use super::{BUSY, page, reading, text};
@@ -32,7 +32,18 @@ fn healthy(metrics: &str) -> Reading {
 fn every_unhealthy_condition_needs_attention() {
     type Change = fn(&mut Reading);
     assert!(text(&healthy(BUSY), None, 80).contains(ALL_IS_WELL));
-    let changes: [(Change, &str); 10] = [
+    let changes: [(Change, &str); 11] = [
+        (
+            |now| {
+                now.cluster.summary.doubtful_ranges = vec![DoubtfulRange {
+                    namespace: "pets".to_owned(),
+                    partition: 7,
+                    chunks: false,
+                    keys: None,
+                }]
+            },
+            "doubtful in namespace pets, partition 7",
+        ),
         (
             |now| now.cluster.summary.upgrade_held = true,
             "Upgrades are held",
