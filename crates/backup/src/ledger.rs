@@ -154,6 +154,10 @@ impl Ledger {
     pub fn end(&mut self, now: UnixMillis, outcome: Outcome) -> Option<&Job> {
         let mut job = self.running.take()?;
         job.progress.cuts = Cuts::default();
+        if let Work::Restore(restore) = &mut job.work {
+            // This records the names. `cleanup_since` derives the same request from the earlier ledger.
+            restore.keep_replaced(|target| target.replaces.is_some());
+        }
         let has_failed = matches!(outcome, Outcome::Failed(_));
         if let Some(schedule) = &mut self.schedule
             && has_failed

@@ -57,7 +57,7 @@ impl<'a> RestoredNamespaces<'a> {
         };
         match job.phase {
             Phase::Prepare if restore.staging.is_some() => staging.create(restore).await?,
-            Phase::Prepare => self.prepare(restore).await?,
+            Phase::Prepare if !restore.resumes_after_load() => self.prepare(restore).await?,
             _ => {}
         }
         if restore.switch_phase() == Some(job.phase) {

@@ -130,12 +130,17 @@ pub fn consequence(job: &JobReply) -> String {
              damaged data again."
         ),
         ("verify", _) => format!("Backup {id} is not verified."),
-        ("restore", phase) if (job.staged && !job.unfinished) || phase == "verify" => "Nothing was changed.".to_owned(),
+        ("restore", _) if job.staged && job.unfinished => format!(
+            "Nothing was changed for clients. If the namespaces are still empty, run the same command \
+             with `--id {id} --resume` and without --overwrite. If the backup is damaged, restore an \
+             older one."
+        ),
+        ("restore", phase) if job.staged || phase == "verify" => "Nothing was changed.".to_owned(),
         ("restore", "prepare" | "clear") if !job.resumed => format!(
             "No key was restored, and replaced namespaces may have lost their data. Run the same \
              command again with `--id {id}`."
         ),
-        ("restore", "finish") if !job.staged => format!(
+        ("restore", "finish") => format!(
             "All keys are restored, but policies or cluster settings may not be. To apply them, run \
              the same command with `--id {id} --resume` and without --overwrite."
         ),

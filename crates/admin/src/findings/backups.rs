@@ -42,7 +42,7 @@ fn unfinished(job: &JobReply) -> Finding {
             job.namespaces.join(", ")
         ),
         action: format!(
-            "{} To keep the namespaces as they are, run `ringwood restore {} --abandon`.",
+            "{} To keep the namespaces as they are, and to let their shards split again, run `ringwood restore {} --abandon`.",
             describe::consequence(job),
             job.url
         ),

@@ -1,5 +1,5 @@
-//! Tracks the restores that stopped after they had begun to change namespaces, or that have left hidden
-//! namespaces in which they can resume.
+//! Tracks the restores that stopped after they had begun to change namespaces, or to write the keys of
+//! missing or empty ones.
 //!
 //! The backup of such an *unfinished* restore may be the only whole copy of those namespaces. The
 //! ledger keeps the job, however old it is, until each of its namespaces is
@@ -15,20 +15,35 @@ use crate::injected_bugs::{InjectedBug, is_injected};
 use crate::marks::Hold;
 use crate::progress::Progress;
 
+impl Restore {
+    /// Returns whether this restore resumes one that had written all its keys.
+    #[must_use]
+    pub fn resumes_after_load(&self) -> bool {
+        self.resumes
+            .as_ref()
+            .is_some_and(|one| one.partitions_done() == one.partitions)
+    }
+}
+
 impl Job {
     /// Returns the arguments of the job if it is an unfinished restore.
     #[must_use]
     pub fn unfinished_restore(&self) -> Option<&Restore> {
         let restore = self.restore()?;
         let is_unfinished = self.ending.is_some()
-            && (self.has_changed_namespaces() || self.has_resumable_copy())
+            && self.is_relied_on()
             && restore.targets.iter().any(|one| !one.is_settled)
             && !is_injected(InjectedBug::UnfinishedRestoreIgnored);
         is_unfinished.then_some(restore)
     }
 
-    fn has_changed_namespaces(&self) -> bool {
-        self.phase >= Phase::Prepare && self.restore().is_some_and(|one| !one.is_invisible())
+    /// Returns whether the namespaces lack the keys of the backup unless this restore succeeds.
+    fn is_relied_on(&self) -> bool {
+        self.restore().is_some_and(|one| {
+            let has_loaded = self.phase >= Phase::Load || one.resumes.is_some();
+            (self.phase >= Phase::Prepare && !one.is_invisible())
+                || (one.spares_writes() && has_loaded)
+        })
     }
 
     /// Returns the hold that the job needs, if it is a running or unfinished restore.
@@ -114,7 +129,7 @@ impl Ledger {
                 // A resumed restore does not record whether its first job replaced a namespace.
                 let is_added =
                     target.id.is_some() && target.replaces.is_none() && restore.resumes.is_none();
-                if !is_added || exists(&target.name) {
+                if !is_added || restore.is_invisible() || exists(&target.name) {
                     names.insert(target.name.clone());
                 }
             }
@@ -126,11 +141,7 @@ impl Ledger {
     /// restore from the same backup.
     pub(super) fn settle_restores(&mut self) {
         let (mut restored, mut attempted) = (BTreeSet::new(), BTreeSet::new());
-        for job in self
-            .finished
-            .iter_mut()
-            .filter(|job| job.has_changed_namespaces())
-        {
+        for job in self.finished.iter_mut().filter(|job| job.is_relied_on()) {
             let (Work::Restore(restore), Some(ending)) = (&mut job.work, &job.ending) else {
                 continue;
             };

@@ -34,6 +34,7 @@ impl Site {
             token,
             targets: vec![RestoreTarget {
                 name: "default".into(),
+                replaces: Some(1),
                 ..RestoreTarget::default()
             }],
             with_settings: false,
@@ -95,9 +96,10 @@ fn staging_2_hidden_copy_of_a_failed_restore_lasts_until_another_restore_or_an_a
     assert!(resumed.ledger.writes_interrupted_at().is_some());
     superseded.start(2);
     abandoned.commit(|ledger| ledger.abandon_restores("").and(None));
-    for site in [superseded, abandoned] {
+    // The backup of the superseded restore may still be the only copy of its keys.
+    for (site, unfinished) in [(superseded, 1), (abandoned, 0)] {
         assert_eq!(site.names(), ["default"]);
-        assert_eq!(site.ledger.unfinished_restores().count(), 0);
+        assert_eq!(site.ledger.unfinished_restores().count(), unfinished);
     }
 }
 
@@ -127,6 +129,11 @@ fn staging_5_replaced_namespace_is_kept_unless_it_was_found_empty() {
                 .node()
                 .namespace("default-kept-00000000")
                 .unwrap();
+            let job = site.ledger.jobs().next().unwrap();
+            assert_eq!(
+                job.restore().unwrap().targets[0].kept_as.as_deref(),
+                Some(kept.name())
+            );
             assert!(kept.id() == old && !kept.is_replaced());
         }
     }

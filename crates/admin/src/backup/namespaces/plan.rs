@@ -42,20 +42,25 @@ impl RestoredNamespaces<'_> {
         };
         restore.settings.may_lower = request.lower_settings;
         let is_resumed = !request.overwrite && self.resume(&mut restore, ledger, request.resume);
-        if request.resume && !is_resumed {
+        // An unfinished restore that has lost its hidden namespaces starts again.
+        let starts_again = !request.overwrite
+            && ledger
+                .unfinished_restores()
+                .any(|one| one.id == restore.id && one.is_staged());
+        if request.resume && !is_resumed && !starts_again {
             let detail = "there is nothing to resume: no unfinished restore has begun to write this \
                           backup into these namespaces, or `overwrite` is set";
             return Err(ServiceError::new(Code::BackupJobNotFound, detail));
         }
         if !is_resumed {
-            restore.staging = self.staging(request)?;
+            restore.staging = self.staging(request, &restore.targets)?;
         }
-        if is_resumed && restore.staging.is_none() {
+        if !is_resumed || restore.staging.is_some() {
+            self.plan_targets(&mut restore, request, ledger).await?;
+        } else if !restore.resumes_after_load() {
             for target in &restore.targets {
                 self.check_overwrite(&*self.backend.node.namespace(&target.name)?)?;
             }
-        } else {
-            self.plan_targets(&mut restore, request, ledger).await?;
         }
         self.plan_settings(&mut restore).await?;
         Ok(restore)
@@ -92,21 +97,19 @@ impl RestoredNamespaces<'_> {
         Ok(())
     }
 
-    fn staging(&self, request: &RestoreBody) -> Result<Option<Staging>> {
+    fn staging(&self, request: &RestoreBody, targets: &[RestoreTarget]) -> Result<Option<Staging>> {
         let is_guarded = match self.backend.node.require(Feature::GuardedRestores) {
             Err(NodeError::NotUpgraded { .. }) => false,
             result => result.map(|()| true)?,
         };
-        // No client knows the name of a new copy, so an earlier release may continue it as an overwrite.
+        // Release 0.17.0 would continue the restore as an overwrite, which is harmless for unused names.
         let node = &self.backend.node;
-        let is_new_copy = request
-            .new_name
-            .as_ref()
-            .is_some_and(|name| node.namespace(name).is_err());
-        let is_safe = is_guarded || (is_new_copy && node.supports(Feature::StagedRestores));
+        let only_adds = targets.iter().all(|one| node.namespace(&one.name).is_err());
+        let is_safe = is_guarded || (only_adds && node.supports(Feature::StagedRestores));
         if !request.overwrite && !is_safe {
             let detail = "during an upgrade, a restore could replace the writes of clients, so nothing was \
-                          restored. Upgrade every node and run `ringwood cluster upgrade finish`, or \
+                          restored. Upgrade every node and run `ringwood cluster upgrade finish`, restore \
+                          under an unused name with `-n NAME --as NEW`, or \
                           pass `--overwrite`, which deletes any keys that the namespaces have";
             return Err(ServiceError::new(Code::UpgradeRequired, detail));
         }

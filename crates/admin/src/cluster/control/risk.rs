@@ -21,7 +21,13 @@ impl<'a> ClusterControl<'a> {
         after: &Topology,
         commands: &[Command],
     ) -> Result<Option<Guard<'a>>> {
-        if let Some(operation) = lowering(snapshot, after).filter(|_| snapshot.is_clustered) {
+        // The new node of a replacement takes over every replica of the old one.
+        let is_replacement = commands
+            .iter()
+            .any(|one| matches!(one, Command::Replace { .. }));
+        if let Some(operation) =
+            lowering(snapshot, after).filter(|_| snapshot.is_clustered && !is_replacement)
+        {
             let risk = Risk::FewerReplicas {
                 restored: self.restored,
             };

@@ -128,7 +128,7 @@ pub(super) fn settings(job: &JobReply) -> impl Iterator<Item = String> {
 fn warn_of_late_writes(job: &JobReply, format: Format) {
     for name in &job.late_writes {
         let warning = format!(
-            "clients wrote keys just as the restore replaced an empty namespace. These keys are now in \
+            "any keys that clients wrote just as the restore replaced an empty namespace are now in \
              namespace {name:?}; copy the ones that you need, and drop it"
         );
         output::warn(format, &warning);
