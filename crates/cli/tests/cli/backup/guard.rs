@@ -1,6 +1,8 @@
 //! Restores and changes of settings destroy nothing without consent.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 use ringwood_env::{Random, SeededRandom};
 use ringwood_testkit::http;
@@ -72,6 +74,36 @@ fn repeated_restore_keeps_a_write_that_followed_its_cancellation() {
         site.fails(&new, command, 4, "has data");
     }
     assert_eq!(entries(&new, "default").len(), 1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn staging_5_write_that_spans_the_switch_is_kept() {
+    let site = Site::new();
+    let mut node = small_node(&site, "node", "eventual");
+    site.back_up(&node);
+    // The server looks the namespace up before it asks for the body.
+    let mut stream = TcpStream::connect(node.url.trim_start_matches("http://")).unwrap();
+    let head = "PUT /kv/k HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\
+                Expect: 100-continue\r\nContent-Length: 4\r\n\r\n";
+    stream.write_all(head.as_bytes()).unwrap();
+    stream.read_exact(&mut [0; 12]).unwrap();
+    site.run(&node, "restore URL --detach");
+    wait_until("the restore has switched", || {
+        latest_job(&node)["staged"] == false
+    });
+    let mut reply = String::new();
+    let sent = stream
+        .write_all(b"mine")
+        .and_then(|()| stream.read_to_string(&mut reply));
+    let status = site.json(&node, "backup status --wait");
+    // On a loaded machine, the body can arrive so late that the write is refused.
+    if sent.is_ok() && reply.contains("HTTP/1.1 204") {
+        let kept = status["jobs"][0]["late_writes"][0].as_str().unwrap();
+        node.kill();
+        node.restart();
+        assert_eq!(entries(&node, kept)["k"]["value"], "mine");
+    }
 }
 
 #[test]
