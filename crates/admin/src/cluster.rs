@@ -10,6 +10,7 @@ pub(crate) mod regions;
 mod repair;
 mod ring;
 pub(crate) mod settings;
+mod upgrade;
 pub(crate) mod view;
 
 pub use control::ClusterControl;

@@ -19,7 +19,6 @@ mod crdt;
 mod encoding;
 mod encryption;
 mod fault;
-mod finding;
 mod history;
 mod hot_keys;
 mod kv;
@@ -40,6 +39,7 @@ pub use backup::{
     PruneBody, RestoreBody, ScheduleBody, ScheduleReply, VerifyBackupBody,
 };
 pub use batch::{BatchBody, BatchReply, Item, ItemFailure, ItemReply, Operation};
+pub use cluster::finding::{Finding, FindingsReply};
 pub use cluster::{
     ClusterReply, DoubtfulRange, KeyReplica, MoveRow, MovesReply, NodeRow, NodesReply,
     PartitionRow, PartitionsReply, Progress, StoredVersion, WhereReply,
@@ -59,7 +59,6 @@ pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};
 pub use encryption::{EncryptionState, RewriteState};
 pub use fault::{BlockedRow, FaultKind, FaultRow};
-pub use finding::{Finding, FindingsReply};
 pub use history::{
     EventRow, EventsReply, HistoryReply, NamespaceLoad, NodeLoad, NodeStats, NodeStatsReply,
     PeerLoad,

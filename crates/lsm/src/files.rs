@@ -142,6 +142,9 @@ pub(crate) const LOCK: &str = "LOCK";
 pub(crate) const CURRENT: &str = "CURRENT";
 pub(crate) const KEYRING: &str = "KEYRING";
 pub(crate) const RESERVE: &str = "RESERVE";
+
+/// The size of the smallest log segment, for which a full disk must keep room.
+pub(crate) const SEGMENT_LEN_MIN: u64 = 256 << 10;
 /// The subdirectory in which a repair keeps corrupt files.
 pub(crate) const LOST: &str = "lost";
 

@@ -25,9 +25,9 @@ use std::time::Duration;
 
 use ringwood_env::{Disk, LatchedDisk};
 
+use crate::files::SEGMENT_LEN_MIN;
 use crate::options::Options;
 use crate::util::locks::lock;
-use crate::wal::FIRST_LEN;
 
 /// Divisors of the disk's capacity: the limits for the log, a segment, a memtable and a table, and
 /// the space that is kept free.
@@ -94,7 +94,7 @@ impl DiskAllowance {
 
     /// The maximum size of a log segment, unless a single group needs more.
     pub(crate) fn segment_len_max(&self, options: &Options) -> u64 {
-        let part = (self.capacity() / SEGMENT_PARTS).max(FIRST_LEN);
+        let part = (self.capacity() / SEGMENT_PARTS).max(SEGMENT_LEN_MIN);
         // Round to a power of two, so that obsolete segments are likely to fit for recycling.
         let power = 1 << part.ilog2();
         options.log_segment_len.min(power)
@@ -231,6 +231,6 @@ mod tests {
             let work = allowance.log_len_max(&options) + memtables + allowance.kept_free();
             assert!(work <= capacity * 3 / 8, "{work} of {capacity}");
         }
-        assert!(allowance(0).segment_len_max(&options) >= FIRST_LEN);
+        assert!(allowance(0).segment_len_max(&options) >= SEGMENT_LEN_MIN);
     }
 }

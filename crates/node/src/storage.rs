@@ -7,7 +7,7 @@
 //! - Data: `stored_key` (key encoding), `partition_store` (reads and sole-replica writes), `entry`
 //!   (a value that was read), `maintenance` (flushes and compactions for quotas).
 //! - Versions: `versioning` (dots, timestamps and the dot journal), `seen_clock` (the dots that a
-//!   replica has seen), `max_timestamp`, `future_versions` and `clock_skew`.
+//!   replica has seen), `future_versions` and `clock_skew`.
 //! - Replicated writes: `replica_write` (common types and checks), `lww` (last write wins),
 //!   `siblings` (multi-value keys, counters and sets), `increment_ids`, `mint_intent` (ownerless
 //!   writes).
@@ -34,7 +34,6 @@ pub(crate) mod large;
 pub(crate) mod load;
 mod lww;
 mod maintenance;
-mod max_timestamp;
 mod mint_intent;
 mod partition_store;
 mod purge;

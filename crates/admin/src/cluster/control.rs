@@ -6,7 +6,6 @@
 //! the outcome `unknown`.
 
 mod risk;
-pub(super) mod upgrade;
 
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ use ringwood_service::{RequestContext, Result, ServiceError};
 use ringwood_types::{Epoch, NodeId};
 
 use super::plan::{self, LatestPlan};
-use super::{repair, settings};
+use super::{repair, settings, upgrade};
 
 /// The maximum number of independent commands in flight.
 const COMMITS_AT_ONCE: usize = 128;

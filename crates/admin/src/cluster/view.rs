@@ -19,8 +19,7 @@ use ringwood_service::internals::Backend;
 use ringwood_service::{RequestContext, Result};
 use ringwood_types::{NodeId, PartitionId};
 
-use super::control::upgrade;
-use super::{doubts, faults, locate, progress, regions, ring, settings};
+use super::{doubts, faults, locate, progress, regions, ring, settings, upgrade};
 
 /// The operations that report the state of the cluster, as this node sees it.
 ///

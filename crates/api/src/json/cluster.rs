@@ -1,5 +1,7 @@
 //! Bodies of the `/v1/cluster` routes that report the state of the cluster.
 
+pub(super) mod finding;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

@@ -24,8 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ringwood_env::{Disk, DiskFile, OpenMode};
 
-use crate::files::RESERVE;
-use crate::wal::FIRST_LEN;
+use crate::files::{RESERVE, SEGMENT_LEN_MIN};
 
 /// The reserve is the store's size divided by this, or the size of the unflushed data if that is
 /// larger.
@@ -109,7 +108,7 @@ impl Reserve {
         if len == 0 {
             return false;
         }
-        let half = if len > FIRST_LEN { len / 2 } else { 0 };
+        let half = if len > SEGMENT_LEN_MIN { len / 2 } else { 0 };
         tracing::warn!(
             left = half,
             "the disk is full; releasing part of the disk reserve"
@@ -162,5 +161,5 @@ fn target_len(store_len: u64, in_memory_len: u64) -> u64 {
     let least = (store_len / SMALL_STORE_PARTS).min(SMALL_LEN_MAX);
     let wanted = (store_len / STORE_PARTS).max(in_memory_len).max(least);
     // Round to a power of two, so that the file is rarely resized.
-    wanted.clamp(FIRST_LEN, LEN_MAX).next_power_of_two()
+    wanted.clamp(SEGMENT_LEN_MIN, LEN_MAX).next_power_of_two()
 }

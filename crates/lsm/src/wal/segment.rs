@@ -37,7 +37,7 @@ use crate::options::Durability;
 
 /// The size of a store's first segment, and the minimum size unless the configured maximum is
 /// smaller.
-pub(crate) const FIRST_LEN: u64 = 256 << 10;
+pub(crate) const FIRST_LEN: u64 = crate::files::SEGMENT_LEN_MIN;
 /// The time that a segment should last. Shorter costs more syncs for preparation; longer costs
 /// space.
 const TARGET_LIFETIME: Duration = Duration::from_secs(4);

@@ -34,6 +34,7 @@
 
 mod guard;
 mod journal;
+mod max_timestamp;
 
 #[cfg(fuzzing)]
 pub(crate) use journal::fuzz as fuzz_journal;
@@ -52,11 +53,11 @@ use ringwood_types::{
 use super::clock_skew::PeerTime;
 use super::expiry::ReplicatedPartitions;
 use super::future_versions::FutureMark;
-use super::max_timestamp::MaxTimestamps;
 use super::seen_clock::SeenClock;
 use crate::error::OpenError;
 use crate::injected_bugs::{Plant, invariant, is_planted};
 use journal::DotJournal;
+use max_timestamp::MaxTimestamps;
 
 pub(super) use guard::PartitionGuard;
 

@@ -10,9 +10,9 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Db, Durability, Ticket};
 use ringwood_types::{Dot, Epoch, Hlc, PartitionId, SkewTooLarge, Version};
 
+use super::max_timestamp::Slots;
 use super::{COUNTERS_RESERVED, PartitionState, ReplicaState, SHARED, VersionAllocator};
 use crate::injected_bugs::invariant;
-use crate::storage::max_timestamp::Slots;
 use crate::storage::seen_clock::SeenClock;
 
 /// Holds the locks of one or more partitions while a write is versioned and queued for the log.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::cluster::{ClusterReply, NodeRow};
+use super::{ClusterReply, NodeRow};
 
 /// The conditions that need an operator, with the reports on which they rest.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
