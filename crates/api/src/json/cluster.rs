@@ -289,7 +289,6 @@ pub struct StoredVersion {
 
 /// Consecutive keys of one partition that may have lost acknowledged writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
 pub struct DoubtfulRange {
     /// The name of the namespace.
     pub namespace: String,

@@ -81,9 +81,11 @@ fn status_requests_the_summary_and_the_members_concurrently() {
     thread::spawn(move || {
         let mut held = [None, None];
         for stream in listener.incoming().flatten() {
-            let Ok(request) = Request::read(&stream) else {
+            let Ok(mut request) = Request::read(&stream) else {
                 continue;
             };
+            // Only a server without this route gets the pair.
+            request.head = request.head.replace("/findings", "/unknown");
             let mut ready = Vec::new();
             match PAIR.iter().position(|line| request.head.starts_with(line)) {
                 Some(at) => held[at] = Some((stream, request)),
