@@ -333,8 +333,8 @@ fn bugs_in_healing_are_detected() {
         (Plant::Node(Node::ClockOutlivesDamage), ANY, 30, 6),
         (Plant::Node(Node::DamagedSourceOmitsKeys), ANY, 30, 0),
         (Plant::Node(Node::GapTakenAsDeleted), ANY, 60, 0),
-        (Plant::Node(Node::ProofFromOldClock), ANY, 60, 0),
-        (Plant::Node(Node::RangeGivenUpTogether), ANY, 60, 0),
+        (Plant::Node(Node::ProofFromOldClock), ANY, 60, 7),
+        (Plant::Node(Node::RangeGivenUpTogether), ANY, 60, 1),
         (Plant::Node(Node::VotesAfterKnownLoss), &[46], 60, 5),
         (
             Plant::Node(Node::Topology(Topology::ReplicasGiveUpTogether)),
@@ -343,7 +343,7 @@ fn bugs_in_healing_are_detected() {
             1,
         ),
         (Plant::Strong(Strong::HealingDropsEntries), ANY, 30, 0),
-        (Plant::Strong(Strong::DamageReachesClient), &[27], 30, 1),
+        (Plant::Strong(Strong::DamageReachesClient), &[27], 30, 2),
     ];
     assert_detected(identity, cases);
 }

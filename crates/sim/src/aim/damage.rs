@@ -52,7 +52,8 @@ pub(super) fn aimed_at(bug: Plant, seed: u64) -> Option<Mix> {
         // With many keys, a write is still the latest one when its table is damaged.
         Plant::Node(Node::RangeGivenUpTogether) => Some(Mix {
             keys: 32,
-            ..eventual(DamageMix::Majority)
+            drop: 0.0,
+            ..eventual(DamageMix::AllCopies).without_faults()
         }),
         Plant::Node(Node::ProofFromOldClock) => Some(Mix {
             keys: 64,

@@ -93,6 +93,18 @@ impl Member {
         Some(format!("has a flipped bit in {path} at {offset}"))
     }
 
+    /// Flips a bit in the first block of each table with users' keys.
+    pub(crate) fn damage_first_keys(&mut self) {
+        for path in self.disk.paths() {
+            let bytes = self.disk.read_file(&path).unwrap_or_default();
+            let has = |text: &[u8]| bytes.windows(text.len()).any(|one| one == text);
+            if path.ends_with(".sst") && has(b"data") && !has(b"system") && !has(b"hints") {
+                self.disk.flip(&path, 64, 0);
+                (self.injected.remains, self.may_fail) = (true, true);
+            }
+        }
+    }
+
     /// Erases the last written page of a stopped node's log, or changes two of its bytes.
     pub(crate) fn damage_log_tail(&mut self, erases: bool) -> Option<String> {
         let logs = self

@@ -16,6 +16,8 @@ pub enum DamageMix {
     /// Several nodes have damaged tables at once, so requests may fail. The remaining damage is undone
     /// at the end of the faults.
     Majority,
+    /// All replicas lose the same block of keys, once. Nothing is undone.
+    AllCopies,
     /// While one node has damage, another one is damaged too or loses its disk. Only damage that may keep
     /// a node from starting is undone at the end.
     SecondFault {
@@ -27,7 +29,10 @@ pub enum DamageMix {
 impl DamageMix {
     /// Whether several nodes can lose data at once.
     pub(crate) const fn spreads(self) -> bool {
-        matches!(self, Self::Majority | Self::SecondFault { .. })
+        matches!(
+            self,
+            Self::Majority | Self::AllCopies | Self::SecondFault { .. }
+        )
     }
 }
 

@@ -121,10 +121,10 @@ export type ConfigRow = { key: string; origin: string; value: string };
 export type CounterReply = { value: number };
 export type Damage = { file: string; offset: number; what: string };
 export type DoubtfulRange = {
-  chunks?: boolean;
+  chunks: boolean;
   keys?: string | null;
-  namespace?: string;
-  partition?: number;
+  namespace: string;
+  partition: number;
 };
 export type DropReply = { name: string; status: string };
 export type Element = {

@@ -6,7 +6,7 @@ mod keys;
 use ringwood_node::{Witnesses, rebuild_obstacle};
 use ringwood_protocol::topology::NodeState;
 
-use super::{can_lose, crash};
+use super::{can_lose, compact, crash};
 use crate::history::{Kind, Told};
 use crate::member::Member;
 use crate::mix::DamageMix;
@@ -41,6 +41,7 @@ pub(in crate::world) fn tick(sim: &mut Sim, control: &mut ControlPlane) {
         if !pauses && sim.random.chance(0.4) {
             match sim.mix.damage {
                 Some(DamageMix::SecondFault { .. }) => strike_twice(sim, control, at),
+                Some(DamageMix::AllCopies) => strike_all(sim),
                 _ => strike(sim, at),
             }
         }
@@ -87,7 +88,7 @@ pub(super) fn end(sim: &mut Sim) {
                 );
             }
         }
-        Some(DamageMix::Minority | DamageMix::ErasedLog) | None => {}
+        Some(DamageMix::Minority | DamageMix::ErasedLog | DamageMix::AllCopies) | None => {}
     }
 }
 
@@ -135,6 +136,18 @@ fn strike_twice(sim: &mut Sim, control: &mut ControlPlane, at: usize) {
         sim.lose_disk();
         control.wipe_and_join(sim, other);
         sim.nodes[other].injected.was_wiped = true;
+    }
+}
+
+fn strike_all(sim: &mut Sim) {
+    if sim.report.files_damaged > 0 || sim.now < sim.began + 5 * SECOND {
+        return;
+    }
+    sim.lose_disk();
+    for at in 0..sim.nodes.len() {
+        compact(sim, at);
+        sim.nodes[at].damage_first_keys();
+        sim.report.files_damaged += 1;
     }
 }
 
