@@ -101,10 +101,15 @@ impl Causes<'_> {
         self.of_change(&peers, &[node])
             .or_else(|| self.of_stall(&peers, &peers))
             .or_else(|| {
-                (!topology.doubts().is_empty()).then(|| Cause {
-                    reason: "keys are doubtful".to_owned(),
-                    action: "See \"Doubtful keys\" in docs/operations/damage.md.",
-                })
+                let doubts = topology.doubts().iter();
+                let mut doubtful =
+                    doubts.filter_map(|one| topology.partitions().get(one.keys.partition.index()));
+                doubtful
+                    .any(|one| one.replica(node).is_some())
+                    .then(|| Cause {
+                        reason: "keys are doubtful".to_owned(),
+                        action: "See \"Doubtful keys\" in docs/operations/damage.md.",
+                    })
             })
     }
 
