@@ -12,7 +12,7 @@ use ringwood_env::{Random, SeededRandom};
 use ringwood_node::{Payload, PeerReply, PullRequest, PullResponse, ReplicaRequest};
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::{Failure, Task};
-use ringwood_types::{PartitionId, RecordHead, Routing, Version};
+use ringwood_types::{PartitionId, Record, RecordHead, Routing, Version};
 
 use crate::builders::put_payload;
 use crate::replicated::{Cluster, store};
@@ -201,8 +201,11 @@ impl Trial {
             };
             let found = found.map(|found| found.record);
             let expected = last.map(|last| last.record.clone());
+            // An expired value becomes a tombstone with the same version (rule 16).
+            let tombstone =
+                last.map(|last| Bytes::copy_from_slice(&Record::tombstone(last.version)));
             assert!(
-                found == expected || is_dead && found.is_none(),
+                found == expected || is_dead && (found.is_none() || found == tombstone),
                 "{key} at {at}"
             );
         }
