@@ -52,7 +52,7 @@ fn bugs_in_nodes_are_detected() {
         (Node::AheadIgnored, ANY, 200, 0),
         (Node::BatchAnsweredEarly, ANY, 200, 0),
         (Node::BatchRepliesReversed, ANY, 200, 0),
-        (Node::UnansweredBatchResent, ANY, 200, 4),
+        (Node::UnansweredBatchResent, ANY, 200, 5),
         (Node::ReadJoinsInFlight, ANY, 200, 0),
         (Node::HeldIntentNotReported, ANY, 200, 5),
         (Node::IntentMintedAtDelivery, ANY, 200, 0),
@@ -90,7 +90,7 @@ fn bugs_in_table_loads_are_detected() {
 #[ignore = "slow"]
 fn bugs_in_turns_are_detected() {
     let cases: &[Case<_>] = &[
-        (Node::LaneAnswersBeforeSync, ANY, 200, 0),
+        (Node::LaneAnswersBeforeSync, ANY, 200, 3),
         (Node::LaneConfusesRequests, ANY, 200, 60),
         (Node::MintedVersionsSwapped, ANY, 200, 0),
         (Node::NewerRecordWithheld, ANY, 200, 0),
@@ -104,7 +104,7 @@ fn bugs_in_turns_are_detected() {
 #[ignore = "slow"]
 fn bugs_in_coordinators_are_detected() {
     let cases: &[Case<_>] = &[
-        (Coordinator::OlderIgnored, ANY, 500, 34),
+        (Coordinator::OlderIgnored, ANY, 500, 41),
         (Coordinator::MintedAgainBehind, ANY, 200, 0),
         (Coordinator::AnswersCarried, ANY, 200, 10),
         (Coordinator::SilenceIsNo, ANY, 200, 11),
@@ -122,7 +122,7 @@ fn bugs_are_reported_under_their_own_invariant() {
         (Plant::Node(Node::CountsFromZero), &[7], 200, 0),
         (Plant::SuccessorIgnored, &[13], 200, 0),
         (Plant::RepairMints, &[15], 200, 0),
-        (Plant::ReadNotMonotonic, &[16], 200, 31),
+        (Plant::ReadNotMonotonic, &[16], 200, 64),
         (Plant::Node(Node::ScanNotRepaired), &[16], 200, 0),
         (Plant::Node(Node::SetReadNotRepaired), &[16], 200, 12),
         (Plant::SuspectGivenUp, &[20], 200, 0),
@@ -231,10 +231,10 @@ fn bugs_in_strong_namespaces_are_detected() {
         (Strong::NoDeduplication, &[32], 30, 0),
         (Strong::FailureNotRecorded, &[32], 30, 0),
         (Strong::FollowerExpiresKey, &[17], 30, 1),
-        (Strong::DeposedLeaderRenewsLease, &[34], 100, 12),
+        (Strong::DeposedLeaderRenewsLease, &[34], 100, 16),
         (Strong::DeadLeaseAcquires, &[34], 30, 0),
         (Strong::ProgressBeforeEvents, &[33], 30, 0),
-        (Strong::ResumeGoesBackwards, &[33], 30, 1),
+        (Strong::ResumeGoesBackwards, &[33], 30, 0),
         (Strong::EventLostAtFloor, &[33], 30, 0),
         (Strong::SlowWatcherLosesEvents, &[33], 30, 0),
         (Strong::ElementsSurviveHead, &[30], 30, 0),
@@ -262,7 +262,7 @@ fn bugs_in_strong_lanes_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::CopyInWrongLane, ANY, 30, 0),
         (Strong::LanesShareRequestIds, ANY, 30, 0),
-        (Strong::WritePassesLongEvaluation, ANY, 30, 1),
+        (Strong::WritePassesLongEvaluation, ANY, 30, 0),
         (Strong::LargeEntryKeepsOldRows, ANY, 30, 0),
         (Strong::SubscriptionSkipsEvents, ANY, 30, 0),
     ];
@@ -274,15 +274,15 @@ fn bugs_in_strong_lanes_are_detected() {
 #[ignore = "slow"]
 fn bugs_in_splits_are_detected() {
     let cases: &[Case<_>] = &[
-        (Strong::FinishWithoutSeal, ANY, 100, 0),
-        (Strong::FinishBeforeTail, ANY, 100, 0),
+        (Strong::FinishWithoutSeal, ANY, 100, 1),
+        (Strong::FinishBeforeTail, ANY, 100, 1),
         (Strong::SealedParentReads, ANY, 100, 1),
         (Strong::SealedParentRenewsLease, ANY, 100, 4),
-        (Strong::FillingChildExpires, ANY, 100, 0),
+        (Strong::FillingChildExpires, ANY, 100, 4),
         (Strong::UnsealOnTimeout, ANY, 100, 0),
         (Strong::NoUnseal, ANY, 100, 0),
         (Strong::SealIgnoresPrepared, ANY, 100, 3),
-        (Strong::DecideAfterSeal, ANY, 100, 1),
+        (Strong::DecideAfterSeal, ANY, 100, 3),
         (Strong::RecordsFollowFirstKey, ANY, 100, 0),
         (Strong::TokenFailsBeforeReplay, ANY, 100, 7),
         (Strong::ImportRestampsRevision, ANY, 100, 0),
@@ -317,7 +317,7 @@ fn bugs_in_merges_are_detected() {
 fn bugs_under_partial_faults_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::LaggingFollowerKeepsWatches, &[37], 30, 0),
-        (Strong::SlowLeaderStays, &[37], 30, 0),
+        (Strong::SlowLeaderStays, &[37], 30, 1),
         (Strong::CutLinkNotBypassed, &[37], 30, 0),
         (Strong::NewestWaiterFirst, &[37], 30, 0),
         (Strong::ExpiryByOwnClock, &[19], 30, 1),
