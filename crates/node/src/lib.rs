@@ -92,6 +92,7 @@ pub use node::maintenance::Maintenance;
 pub use node::namespace_admin::NamespaceAdmin;
 pub use node::placement::PlacementView;
 pub use node::replica_latency::LatencySample;
+pub use node::seal::SealRequest;
 pub use node::slow_peers::OpClass;
 pub use node::staging::{StagedNamespace, StagingRequest};
 pub use node::statistics::NodeStatistics;

@@ -74,6 +74,7 @@ enum Purpose {
 pub(crate) struct AtomicState {
     state: AtomicU8,
     is_replaced: AtomicBool,
+    is_sealed: AtomicBool,
     /// Whether some handles have an outdated routing.
     is_rerouted: AtomicBool,
 }
@@ -96,6 +97,11 @@ impl AtomicState {
 
     pub(crate) fn set_replaced(&self, is_replaced: bool) {
         self.is_replaced.store(is_replaced, Ordering::Release);
+        self.is_sealed.fetch_and(is_replaced, Ordering::SeqCst);
+    }
+
+    pub(crate) fn seal(&self) {
+        self.is_sealed.store(true, Ordering::SeqCst);
     }
 
     fn get(&self) -> State {
@@ -191,6 +197,14 @@ impl Namespace {
     #[must_use]
     pub fn is_replaced(&self) -> bool {
         self.status.is_replaced.load(Ordering::Acquire)
+    }
+
+    /// Returns whether a restore has [sealed](crate::Node::seal) the namespace. A coordinator calls this
+    /// after a write is stored, and must not acknowledge the write if it returns `true`.
+    #[must_use]
+    #[inline]
+    pub fn is_sealed(&self) -> bool {
+        self.status.is_sealed.load(Ordering::SeqCst)
     }
 
     /// Returns whether the routing in this handle's policy may be outdated.

@@ -19,6 +19,7 @@ pub(crate) mod read_rounds;
 mod region_routes;
 mod registers;
 pub(crate) mod replica_latency;
+pub(crate) mod seal;
 pub(crate) mod slow_peers;
 pub(crate) mod staging;
 pub(crate) mod statistics;

@@ -109,7 +109,7 @@ pub enum Request {
 impl Request {
     /// Returns the namespace that the request addresses.
     #[must_use]
-    pub fn namespace(&self) -> &Namespace {
+    pub fn namespace(&self) -> &Arc<Namespace> {
         match self {
             Self::Get { namespace, .. }
             | Self::Head { namespace, .. }

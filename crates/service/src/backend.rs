@@ -18,8 +18,8 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::Fetch;
 use ringwood_node::anti_entropy::{PushRequest, PushResponse};
 use ringwood_node::{
-    Coordinator, Durability, Execution, Namespace, Node, NodeError, PreparedKeyOp, Reply, Turn,
-    WaitingRead,
+    Coordinator, Durability, Execution, Namespace, Node, NodeError, PreparedKeyOp, Reply,
+    SealRequest, Turn, WaitingRead,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::scheduling::{Share, Work};
@@ -343,6 +343,18 @@ impl Backend {
             true => self.scheduler().run_slice(Work::BACKGROUND, step).await,
             false => spawn_blocking(step).await.ok(),
         }
+    }
+
+    /// Runs [`Node::seal`] on the node `to`. Returns `false` if another node does not answer `within` this time.
+    pub async fn seal(&self, to: NodeId, request: &SealRequest, within: Duration) -> bool {
+        if let Some(member) = self.member().filter(|_| to != self.node.identity().node) {
+            return member.ask(to, request, within).await == Some(true);
+        }
+        let node = self.node.clone();
+        let request = request.clone();
+        spawn_blocking(move || node.seal(&request))
+            .await
+            .unwrap_or(false)
     }
 
     /// Waits for the turn of background work that sends no request. Returns whether short requests are late.

@@ -122,6 +122,16 @@ impl ServiceError {
         self.cause.as_ref().is_some_and(|cause| cause.is_replayed)
     }
 
+    /// INVARIANT staging-5: fails a stored write if a restore has sealed its namespace.
+    #[inline]
+    pub(crate) fn check_unsealed(namespace: &ringwood_node::Namespace) -> Result<()> {
+        if !namespace.is_sealed() {
+            return Ok(());
+        }
+        let name = namespace.name().to_owned();
+        Err(Self::from(NodeError::NamespaceReplaced { name }).with_outcome(Outcome::Unknown))
+    }
+
     pub(crate) fn replayed_if(mut self, is_replayed: bool) -> Self {
         if is_replayed {
             self.cause.get_or_insert_default().is_replayed = true;

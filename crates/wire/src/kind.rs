@@ -131,6 +131,8 @@ kinds! {
     171 RebuildVerdict, Background, since 15: "The obstacle to its rebuild, if there is one.";
     180 PushRequest => PushResponse, Bulk, since 15: "A step of a restore that writes sorted rows straight to a replica's tables.";
     181 PushResponse, Bulk, since 15: "Whether the replica has taken that step.";
+    182 SealRequest => SealResponse, Background, since 16: "A restore ends the acknowledgement of writes to the namespaces that it has replaced.";
+    183 SealResponse, Background, since 16: "Whether the node has done so, and holds no ownerless writes.";
     190 RefillRequest => RefillResponse, Bulk, since 16: "A replica asks for a range of keys that it cannot read.";
     191 RefillResponse, Bulk, since 16: "The first records of that range, with the clocks of their replica.";
 }
@@ -402,6 +404,8 @@ mod tests {
         171 RebuildVerdict Background 15
         180 PushRequest Bulk 15
         181 PushResponse Bulk 15
+        182 SealRequest Background 16
+        183 SealResponse Background 16
         190 RefillRequest Bulk 16
         191 RefillResponse Bulk 16
     ";

@@ -2,14 +2,18 @@
 //!
 //! A restore without `overwrite` replaces only empty namespaces. It checks them at its start, regularly
 //! while it loads, and just before the switch, and fails if it finds a key. A write can still arrive between
-//! the last check and the switch, so the replaced namespaces are checked once more (`staging-5`).
+//! the last check and the switch, so the replaced namespaces are sealed and checked once more (`staging-5`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Ledger};
-use ringwood_node::{Namespace, Scan};
+use ringwood_node::{Namespace, Scan, SealRequest};
+use ringwood_protocol::quorum::Level;
+use ringwood_protocol::topology::NodeState;
+use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::backup::{LedgerRegister, job_context};
 use ringwood_service::data::{Kv, RequestedConsistency};
 use ringwood_service::internals::Backend;
@@ -21,6 +25,7 @@ use tokio::time::{Instant, sleep};
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The pause after a check lasts this many times as long as the check, which may scan many namespaces.
 const PAUSE_FACTOR: u32 = 20;
+const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits until a client has written to a namespace of `job`, and returns the error of the restore.
 pub(super) async fn first(backend: &Backend, ledger: &LedgerRegister, job: &Job) -> ServiceError {
@@ -65,8 +70,48 @@ pub(super) async fn check(backend: &Backend, ledger: &LedgerRegister, job: &Job)
     Ok(())
 }
 
+/// Returns the names of the `replaced` namespaces that may have an acknowledged write. While a node does not
+/// answer, these are all of them.
+pub(super) async fn possibly_written<'a>(
+    backend: &Backend,
+    replaced: &'a [Arc<Namespace>],
+) -> Result<Vec<&'a str>> {
+    let mut written = Vec::new();
+    if replaced.is_empty() {
+        return Ok(written);
+    }
+    // ORDER: an ownerless write can reach a sealed node until its coordinator is sealed too. Only the second
+    // round proves that all acknowledged writes are on replicas.
+    let is_sealed = seal(backend, replaced).await? && seal(backend, replaced).await?;
+    for one in replaced {
+        if !is_sealed || has_keys_at(backend, one, Level::All).await.unwrap_or(true) {
+            written.push(one.name());
+        }
+    }
+    Ok(written)
+}
+
+/// Returns whether every member has sealed the namespaces. A member that seems dead may only be cut off.
+async fn seal(backend: &Backend, replaced: &[Arc<Namespace>]) -> Result<bool> {
+    let request = SealRequest {
+        namespaces: replaced.iter().map(|one| one.id()).collect(),
+    };
+    let topology = ClusterSnapshot::take(backend).await?.topology;
+    let mut calls = Vec::new();
+    for member in topology.nodes() {
+        if member.state != NodeState::Removed {
+            calls.push(backend.seal(member.id, &request, SEAL_TIMEOUT));
+        }
+    }
+    Ok(!join_all(calls).await.contains(&false))
+}
+
 /// Returns whether a quorum of any region, or the leader of any shard, has a key of `namespace`.
 pub(super) async fn has_keys(backend: &Backend, namespace: &Namespace) -> Result<bool> {
+    has_keys_at(backend, namespace, Level::EachQuorum).await
+}
+
+async fn has_keys_at(backend: &Backend, namespace: &Namespace, level: Level) -> Result<bool> {
     let namespace = Arc::new(namespace.without_rate_limit());
     if namespace.policy().is_strong() {
         return has_strong_keys(backend, &namespace).await;
@@ -80,7 +125,10 @@ pub(super) async fn has_keys(backend: &Backend, namespace: &Namespace) -> Result
             ..Scan::default()
         };
         let context = job_context();
-        let level = RequestedConsistency::EACH_QUORUM;
+        let level = RequestedConsistency {
+            read: Some(level),
+            ..RequestedConsistency::EACH_QUORUM
+        };
         let scanned = Kv::new(backend)
             .scan(&context, Arc::clone(&namespace), scan, level)
             .await?;

@@ -12,8 +12,8 @@
 //! - `staging-3`: every shard of a replacement has a later generation than every shard that it replaces.
 //! - `staging-4`: a staged namespace has every key that the restore has written to it. A loss cannot be
 //!   accepted in it, and a recovery of the cluster drops it.
-//! - `staging-5`: a restore that may not overwrite drops a replaced namespace only after it has found it
-//!   empty. Otherwise that namespace gets a visible name.
+//! - `staging-5`: a restore that may not overwrite drops a replaced namespace only after every node has
+//!   stopped acknowledging writes to it, and no replica has a key. Otherwise that namespace gets a visible name.
 
 use alloc::boxed::Box;
 use alloc::format;

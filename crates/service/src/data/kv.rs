@@ -269,8 +269,10 @@ impl<'a> Kv<'a> {
             .admit(work::of_write(&request), deadline);
         let permit = permit.await?;
         let now = node.now();
+        let namespace = Arc::clone(request.namespace());
         let step = node.execute(now, options.consistency.for_write(&request), request);
         let reply = self.backend.complete(step, deadline).await?;
+        ServiceError::check_unsealed(&namespace)?;
         permit.charge(|| work::reply_len(&reply));
         Ok((reply, now))
     }

@@ -128,6 +128,8 @@ impl StrongRuntime {
                 Some(Ok(outcome)) => {
                     guard.1 = None;
                     match *outcome {
+                        // INVARIANT staging-5: the restore may not have seen this write.
+                        Ok(_) if is_write && namespace.is_sealed() => Error::OutcomeUnknown,
                         Ok(response) => return Ok(response),
                         Err(error) => error,
                     }

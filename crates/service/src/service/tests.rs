@@ -7,8 +7,9 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::SetBody;
 use ringwood_env::faulty::{Class, Delay, FaultPlan};
 use ringwood_env::{FaultyDisk, SystemClock};
-use ringwood_node::{NodeConfig, Put};
+use ringwood_node::{Mode, NodeConfig, Policy, Put, SealRequest, StagedNamespace, StagingRequest};
 use ringwood_protocol::quorum::Level;
+use ringwood_protocol::topology::Generation;
 
 use super::*;
 use crate::admission::Deadline;
@@ -86,6 +87,50 @@ async fn write_that_misses_its_deadline_has_an_unknown_outcome() {
         (error.code(), error.outcome()),
         (Code::DeadlineExceeded, Outcome::Unknown)
     );
+}
+
+#[tokio::test]
+async fn staging_5_write_to_a_sealed_namespace_is_not_acknowledged() {
+    for mode in [Mode::Eventual, Mode::Strong] {
+        let service = service();
+        let node = &service.backend.node;
+        let policy = Policy {
+            mode,
+            ..Policy::default()
+        };
+        let old = node
+            .namespace_admin()
+            .create("shop", policy.clone())
+            .unwrap();
+        let handle = service.keys().of(Some(&old));
+        let write = async || {
+            let put = Put {
+                key: "key".into(),
+                ..Put::default()
+            };
+            let writer = handle.writer(ChangeOptions::default())?;
+            writer.put(&context(60_000), put).await.map(drop)
+        };
+        let stage = |request| node.stage_locally(&request, "test", b"").unwrap().unwrap();
+        let staged = vec![StagedNamespace {
+            name: "shop".into(),
+            policy,
+            generation: Generation::new(9),
+            home: None,
+            keeps_tokens: true,
+        }];
+        let seal = SealRequest {
+            namespaces: vec![old.id()],
+        };
+        stage(StagingRequest::Create(staged.clone()));
+        assert!(!node.seal(&seal));
+        stage(StagingRequest::SwitchEmpty(staged));
+        write().await.unwrap();
+        assert!(node.seal(&seal));
+        assert_eq!(write().await.unwrap_err().outcome(), Outcome::Unknown);
+        stage(StagingRequest::Keep(vec![("shop".into(), "kept".into())]));
+        write().await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -129,7 +129,7 @@ impl StagingPhase<'_> {
         if is_stored && replaced.is_empty() {
             return Ok(replaced);
         }
-        // INVARIANT staging-5: a node that has not switched could write after the last check.
+        // A node that has not switched cannot seal the namespaces, so they would be kept needlessly.
         if restore.spares_writes() && !(is_applied && is_stored) {
             let detail = "a node has not switched to the restored namespaces yet";
             return Err(ServiceError::new(Code::Unavailable, detail));
@@ -145,21 +145,16 @@ impl StagingPhase<'_> {
         replaced: &[Arc<Namespace>],
     ) -> Result<()> {
         let backend = self.namespaces.backend;
-        let mut written = Vec::new();
-        for one in replaced {
-            if client_writes::has_keys(backend, one).await? {
-                written.push(one.name().to_owned());
-            }
-        }
+        let written = client_writes::possibly_written(backend, replaced).await?;
         let keep = |stored: &mut Restore| {
-            stored.keep_replaced(|target| written.contains(&replaced_name(&target.name)))
+            stored.keep_replaced(|target| written.contains(&replaced_name(&target.name).as_str()))
         };
         (*restore, _) = self.commit(&keep).await?;
         for target in &restore.targets {
             if let Some(kept) = &target.kept_as {
                 let name = &target.name;
                 let operation = format!(
-                    "Move of the keys that clients wrote to {name} during its restore into namespace {kept}"
+                    "Move of any keys that clients wrote to {name} during its restore into namespace {kept}"
                 );
                 Guard::report(backend, &job_context(), operation).done();
             }

@@ -108,6 +108,32 @@ fn staging_5_write_that_spans_the_switch_is_kept() {
 
 #[test]
 #[ignore = "slow"]
+fn staging_5_write_that_only_an_absent_node_has_is_kept() {
+    let site = Site::new();
+    let mut nodes = start_cluster_with(&site, "n", 3, |_| " --partitions=8".into());
+    site.back_up(&nodes[0]);
+    site.run(&nodes[0], "restore URL");
+    assert!(latest_job(&nodes[0])["late_writes"][0].is_null());
+
+    nodes[..2].iter_mut().for_each(Server::kill);
+    site.run(&nodes[2], "put --consistency one k mine");
+    nodes[2].kill();
+    nodes[..2].iter_mut().for_each(Server::begin_restart);
+    nodes[..2].iter_mut().for_each(Server::wait_until_ready);
+    wait_until("the other nodes accept the restore", || {
+        nodes[0].run(&site.words("restore URL --detach")).code == 0
+    });
+    let status = site.json(&nodes[0], "backup status --wait");
+    let kept = status["jobs"][0]["late_writes"][0].as_str().unwrap();
+    nodes[2].restart();
+    wait_until("the write is readable", || {
+        let read = nodes[0].run(&["-n", kept, "get", "--consistency", "all", "k"]);
+        read.code == 0
+    });
+}
+
+#[test]
+#[ignore = "slow"]
 fn strong_default_is_restored_into_a_new_store_of_either_mode() {
     let site = Site::new();
     let old = small_node(&site, "old", "strong");

@@ -66,6 +66,18 @@ impl Catalog {
         Ok(true)
     }
 
+    /// Seals hidden namespaces until they become visible again. Returns `false` if one is not hidden here.
+    pub(crate) fn seal(&self, ids: &[NamespaceId]) -> bool {
+        let _no_rename = self.lock();
+        for &id in ids {
+            match self.find_id(id) {
+                Ok(one) if one.is_hidden() => one.status.seal(),
+                _ => return false,
+            }
+        }
+        true
+    }
+
     /// Returns the namespaces that are new, or that get another name or policy.
     fn changed_by(&self, committed: &[topology::Namespace]) -> Vec<Namespace> {
         let (names, mut changed) = (self.names.load(), Vec::new());

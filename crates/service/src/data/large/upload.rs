@@ -166,7 +166,11 @@ impl Large<'_> {
                         if error.is_stall
                             && error.outcome() == Outcome::NotApplied
                             && Instant::now() < until => {}
-                    reply => return Written::from_reply(reply?).map(Applied::Eventual),
+                    reply => {
+                        let written = Written::from_reply(reply?)?;
+                        ServiceError::check_unsealed(namespace)?;
+                        return Ok(Applied::Eventual(written));
+                    }
                 }
                 sleep(STALL_PAUSE).await;
             }

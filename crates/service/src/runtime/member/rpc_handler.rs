@@ -86,6 +86,12 @@ impl MemberRpcHandler {
                         .to_vec(),
                 )
             }
+            Kind::SealRequest => {
+                let request = Encoded::decode(&payload).ok()?;
+                let node = self.node.clone();
+                let response = spawn_blocking(move || node.seal(&request));
+                Some(response.await.ok()?.to_vec())
+            }
             Kind::UploadProbe => {
                 let (probe, node) = (Encoded::decode(&payload).ok()?, self.node.clone());
                 let report = spawn_blocking(move || node.answer_upload_probe(&probe)).await;
