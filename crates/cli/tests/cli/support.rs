@@ -13,13 +13,18 @@ use ringwood_testkit::Launch;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::Value;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_ringwood");
 const CLOCK_OFFSET_FILE: &str = "clock-offset";
 const CLOCK_OFFSET_VARIABLE: &str = "FAULTY_CLOCK_OFFSET_MS";
 
+/// Returns the program under test. `RINGWOOD_TEST_BINARY` selects another build, such as one before a fix.
+fn binary() -> PathBuf {
+    let other = std::env::var_os("RINGWOOD_TEST_BINARY");
+    other.map_or_else(|| env!("CARGO_BIN_EXE_ringwood").into(), PathBuf::from)
+}
+
 /// Builds a `ringwood` command without the `RINGWOOD_*` and `OTEL_*` variables of this process.
 pub(crate) fn ringwood(arguments: &[&str]) -> Command {
-    let mut command = Command::new(BINARY);
+    let mut command = Command::new(binary());
     for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(name)) {
         command.env_remove(name);
     }
@@ -29,7 +34,7 @@ pub(crate) fn ringwood(arguments: &[&str]) -> Command {
 
 /// Describes `ringwood dev` with its defaults, and the environment of [`ringwood`].
 pub(crate) fn dev(data_dir: &Path) -> Launch {
-    let mut launch = Launch::dev(Path::new(BINARY), data_dir).unwrap();
+    let mut launch = Launch::dev(&binary(), data_dir).unwrap();
     launch.environment.retain(|name, _| !is_setting(name));
     launch
 }
@@ -46,7 +51,7 @@ pub(crate) fn small_dev(data_dir: &Path, flags: &[&str]) -> Launch {
 
 /// Like [`small_dev`], for `ringwood serve` with its data and its log in `directory`.
 pub(crate) fn serve(directory: &Path, flags: &[&str]) -> Launch {
-    let mut launch = Launch::serve(Path::new(BINARY), directory).unwrap();
+    let mut launch = Launch::serve(&binary(), directory).unwrap();
     launch.environment.retain(|name, _| !is_setting(name));
     launch.add_flags(&["--memory-budget", "64MiB"]);
     launch.add_flags(flags);

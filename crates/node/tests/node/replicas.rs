@@ -1,5 +1,7 @@
 //! A single node as a replica that serves coordinators' requests.
 
+mod doubts;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -1,13 +1,14 @@
 //! Damage in an eventual namespace that meets a second fault.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Read, Write};
 
 use ringwood_testkit::http;
 use serde_json::json;
 
 use super::{OWN_RECORDS_LEN_MAX, Site, files, len_of, spoil};
 use crate::cluster::{get_when_available, start_nodes, wait_until};
-use crate::support::must;
+use crate::support::{Server, Terminal, must, ringwood, run};
 
 impl Site {
     /// Starts three nodes with two partitions. Only a read finds damage.
@@ -84,6 +85,69 @@ impl Site {
         let keys = (0..200).map(|number| format!("k{number:03}"));
         keys.filter(is_refused).collect()
     }
+
+    /// Rescues the directory of a node that has all partitions, and knows of doubtful keys.
+    fn assert_rescue_needs_consent(&mut self) {
+        self.nodes[1].kill();
+        let url = format!("file://{}/rescued", self.directory.path().display());
+        let mut rescue = ringwood(&["backup", "rescue", &url]);
+        let refused = run(rescue.arg(self.data(1)));
+        refused.assert_stderr("damage has made some keys doubtful");
+        assert_ne!(refused.code, 0);
+        run(rescue.arg("--allow-missing")).assert_ok();
+        self.nodes[1].restart();
+        self.wait_until_healthy();
+    }
+}
+
+/// Accepts the loss while a second command waits at its prompt, whose list of ranges is then outdated.
+fn accept_loss_during_another_prompt(node: &Server) {
+    let terminal = Terminal::open();
+    let mut asking = terminal.spawn(node.command(&["cluster", "accept-loss"]));
+    let mut screen = BufReader::new(File::from(terminal));
+    let mut shown = Vec::new();
+    while !shown.ends_with(b"[y/N]") {
+        assert_ne!(screen.read_until(b']', &mut shown).unwrap(), 0);
+    }
+    must(node, "cluster accept-loss --yes");
+    wait_until("the doubts have ended", || {
+        get_when_available(node, "/v1/cluster")["doubtful_ranges"] == json!([])
+    });
+    screen.get_mut().write_all(b"y\n").unwrap();
+    // The read fails once the command has closed the terminal.
+    let _ = screen.read_to_end(&mut shown);
+    let shown = String::from_utf8_lossy(&shown);
+    assert_eq!(asking.wait().unwrap().code(), Some(4), "{shown}");
+    assert!(shown.contains("have changed meanwhile"), "{shown}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn node_with_damaged_hints_starts_and_serves_while_another_is_down() {
+    let mut site = Site::with_eventual_keys();
+    site.nodes[2].kill();
+    site.write_keys(1, "quorum");
+    must(&site.nodes[1], "compact");
+    site.nodes[1].kill();
+    let mut tables = files(&site.data(1), ".sst");
+    tables.retain(|path| {
+        fs::read(path)
+            .unwrap()
+            .windows(5)
+            .any(|one| one == b"hints")
+    });
+    assert!(!tables.is_empty());
+    for table in &tables {
+        spoil(table, 20);
+    }
+    site.nodes[1].restart();
+    wait_until("the two nodes are a quorum", || {
+        site.nodes[1].run(&["get", "k000"]).code == 0
+    });
+    site.nodes[2].restart();
+    site.wait_until_intact(1);
+    assert_eq!(site.doubtful_keys(), [""; 0]);
+    assert!(files(&site.data(1), "damaged-").is_empty());
 }
 
 #[test]
@@ -152,10 +216,8 @@ fn only_the_keys_that_lost_their_last_copy_wait_for_accept_loss() {
     node.run(&["status"]).assert_stdout("accept-loss");
     (node.run(&["cluster", "accept-loss"])).assert_stderr(&doubtful[0]);
 
-    must(node, "cluster accept-loss --yes");
+    site.assert_rescue_needs_consent();
+    let node = &site.nodes[2];
+    accept_loss_during_another_prompt(node);
     wait_until("the keys are served again", || node.run(&scan).code == 0);
-    assert_eq!(
-        get_when_available(node, "/v1/cluster")["doubtful_ranges"],
-        json!([])
-    );
 }
