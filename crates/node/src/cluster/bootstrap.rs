@@ -160,6 +160,10 @@ impl Cluster {
     /// [`OpenError::DamagedSystemRecord`], [`OpenError::LostEntries`], the errors of
     /// [`Self::create`], or a failed synced write.
     pub fn open(node: &Node, info: NodeInfo, now: Time) -> Result<Self, OpenError> {
+        node.load_past_damage(move || Self::load(node, info.clone(), now))
+    }
+
+    fn load(node: &Node, info: NodeInfo, now: Time) -> Result<Self, OpenError> {
         let (db, system) = (node.shared.store.db(), node.shared.store.system());
         let random = &*node.shared.random;
         let me = node.identity().node;

@@ -18,6 +18,8 @@ use ringwood_protocol::topology::{Feature, Topology, View};
 use ringwood_types::{Epoch, Hlc, PartitionId};
 
 use super::coordinator::IntentTask;
+use crate::error::NodeError;
+use crate::identity::NodeFormat;
 use crate::node::Node;
 use crate::storage::catalog::DEFAULT_NAMESPACE;
 use crate::storage::hint_store::Marks;
@@ -66,6 +68,11 @@ impl Intents<'_> {
         let view = self.node.shared.intent_view()?;
         if !view.supports(Feature::OwnerlessWrites) {
             return None;
+        }
+        if view.supports(Feature::Refills)
+            && let Err(error) = self.move_marks()
+        {
+            tracing::debug!(%error, "cannot move the intent marks");
         }
         self.watch_floor();
         (self.next_poll(now, &view)).or_else(|| self.next_delivery(now, &view))
@@ -137,6 +144,12 @@ impl Intents<'_> {
         }
         let passed = garbage.extract_if(.., |_, latest| has_stopped || *latest <= floor);
         passed.map(|(partition, _)| partition).collect()
+    }
+
+    /// Makes the marks independent of damage in the hints. Only the first call writes.
+    fn move_marks(self) -> Result<(), NodeError> {
+        self.node.raise_format(NodeFormat::of(Feature::Refills))?;
+        Ok(self.node.shared.hints.intents.move_marks()?)
     }
 
     /// Measures how long the floor takes to reach this node's latest timestamp.

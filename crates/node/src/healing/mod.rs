@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use ringwood_lsm::Damage;
 use ringwood_lsm::{CorruptionKind, Error};
+use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::topology::Feature;
 use ringwood_strong::format::STATE_KEYSPACE;
 use ringwood_strong::log::{DamagedSlots, LOG_KEYSPACE};
@@ -39,7 +40,7 @@ pub use self::rebuild::{Witnesses, rebuild_obstacle};
 use self::record::Record;
 use crate::node::healing_state::{DamageReport, HealingStage};
 use crate::node::{DATA, HINTS, Node};
-use crate::storage::hint_store::regions;
+use crate::storage::hint_store::{self, regions};
 use crate::storage::key_index;
 
 /// The pause after a failed attempt to remove a file.
@@ -48,6 +49,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const READ_ERROR_PATIENCE: Duration = Duration::from_secs(5);
 /// Healing counts as stalled after this time without progress.
 const PROGRESS_PATIENCE: Duration = Duration::from_secs(600);
+const INTENTS_LOST: &str =
+    "may have lost ownerless writes; those at level `one` had no other holder";
 
 /// Heals the damage on one node. Its owner calls [`step`](Self::step) a few times per second while it
 /// [has work](Self::has_work), and then lets the lanes of strong namespaces run a turn.
@@ -111,6 +114,7 @@ impl Healer {
             || !self.cases.is_empty()
             || !self.record.outvoted.is_empty()
             || self.check.is_due(&self.node)
+            || !self.node.shared.healing.removed_at_start().is_empty()
             || !Round::is_idle(&self.node)
     }
 
@@ -120,6 +124,7 @@ impl Healer {
         for finding in self.check.step(&self.node, &mut self.record) {
             self.count_finding(finding);
         }
+        self.finish_start();
         self.update_cases();
         let (mut cases, mut round) = (std::mem::take(&mut self.cases), Round::begin(&self.node));
         cases.retain(|name, case| {
@@ -142,6 +147,25 @@ impl Healer {
         std::mem::take(&mut self.notices)
     }
 
+    /// Reports the damage that the start has removed. A member first waits for its view.
+    fn finish_start(&mut self) {
+        if self.node.view().is_none() && !self.node.is_standalone() {
+            return;
+        }
+        let removed = std::mem::take(&mut *self.node.shared.healing.removed_at_start());
+        for damage in removed {
+            let name = file_name(&damage.corruption.file);
+            self.count_damage(&name, &damage);
+            if damage.keyspace == HINTS {
+                record_lost_hints(&self.node, &damage);
+                if hint_store::reaches_intents(&damage.keys) {
+                    self.notify(true, INTENTS_LOST.to_owned());
+                }
+            }
+            self.notify(false, format!("has healed the damage in {name}"));
+        }
+    }
+
     /// Matches the cases with the engine's present knowledge.
     fn update_cases(&mut self) {
         let known = self.node.engine().examine_damage().into_iter();
@@ -154,12 +178,7 @@ impl Healer {
             }
         }
         for (name, damage) in known {
-            if !self.record.files.contains(&name) {
-                let (offset, kind) = (damage.corruption.offset, damage.corruption.kind);
-                self.count_finding(format!(
-                    "has found damage in {name} at byte {offset}: {kind}"
-                ));
-            }
+            self.count_damage(&name, &damage);
             self.cases.entry(name).or_insert(Case {
                 damage: Some(damage),
                 stage: HealingStage::Waiting,
@@ -259,8 +278,7 @@ impl Healer {
             remove()?;
         }
         if may_lose_intents {
-            let loss = "may have lost ownerless writes; those at level `one` had no other holder";
-            self.notify(true, loss.to_owned());
+            self.notify(true, INTENTS_LOST.to_owned());
         }
         Ok(())
     }
@@ -292,6 +310,16 @@ impl Healer {
         }));
     }
 
+    /// Counts a damaged file, unless an earlier step or run has counted it.
+    fn count_damage(&mut self, name: &str, damage: &Damage) {
+        if !self.record.files.iter().any(|known| known == name) {
+            let (offset, kind) = (damage.corruption.offset, damage.corruption.kind);
+            self.count_finding(format!(
+                "has found damage in {name} at byte {offset}: {kind}"
+            ));
+        }
+    }
+
     fn count_finding(&mut self, message: String) {
         self.found += 1;
         self.record.add_finding(self.node.now());
@@ -319,6 +347,22 @@ impl Case {
                 HealingStage::Stalled
             }
             stage => stage,
+        }
+    }
+}
+
+/// Asks each replica for which `damage` may have held hints to run anti-entropy.
+fn record_lost_hints(node: &Node, damage: &Damage) {
+    let Some(view) = node.view() else {
+        return;
+    };
+    for partition in view.ring().partitions().iter() {
+        let replicas = node.placement().replicas_in(&view, partition).local();
+        for &target in replicas.nodes() {
+            let queue = HintQueue { target, partition };
+            if hint_store::reaches_queue(&damage.keys, queue) {
+                node.shared.hints.record_dropped(queue);
+            }
         }
     }
 }

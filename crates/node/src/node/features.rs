@@ -94,7 +94,7 @@ impl Node {
     }
 
     /// Unlike `upgrade_format`, this leaves the dot journal of a standalone node off.
-    pub(super) fn raise_format(&self, format: NodeFormat) -> Result<(), NodeError> {
+    pub(crate) fn raise_format(&self, format: NodeFormat) -> Result<(), NodeError> {
         let node = &self.shared;
         let (db, system) = (node.store.db(), node.store.system());
         Ok(node.format.raise(&node.identity, db, system, format)?)

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ringwood_env::UnixMillis;
+use ringwood_lsm::Damage;
 use ringwood_protocol::topology::KeyRange;
 use ringwood_strong::log::Store;
 use ringwood_types::{DotSet, Epoch, PartitionId};
@@ -111,6 +112,7 @@ pub(crate) struct RefillProgress {
 pub(crate) struct HealingState {
     pub(crate) report: ArcSwap<DamageReport>,
     renewal: Mutex<Renewal>,
+    removed_at_start: Mutex<Vec<Damage>>,
     /// The unfinished refills.
     pub(crate) refills: ArcSwap<Vec<Arc<Refill>>>,
     /// Whether a replica has dropped damaged rows since the node started.
@@ -184,6 +186,11 @@ impl Refill {
 }
 
 impl HealingState {
+    /// Returns the damage that the start has removed, and that the healer has yet to report.
+    pub(crate) fn removed_at_start(&self) -> MutexGuard<'_, Vec<Damage>> {
+        (self.removed_at_start.lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Locks the renewal. The holder must not write to the disk, because the control plane waits.
     pub(crate) fn renewal(&self) -> MutexGuard<'_, Renewal> {
         self.renewal.lock().unwrap_or_else(PoisonError::into_inner)

@@ -5,6 +5,8 @@
 //! when the node first hosts a shard, and shipping adds one when the cluster first has two regions.
 //! The first key index adds another.
 
+mod damage;
+
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex};
@@ -17,6 +19,7 @@ use ringwood_protocol::topology::Feature;
 use ringwood_strong::format::STATE_KEYSPACE;
 use ringwood_strong::log::LOG_KEYSPACE;
 
+use self::damage::load_past_damage;
 use super::arrivals::Arrivals;
 use super::hot_cache::HotCache;
 use super::idle::IdleTracker;
@@ -49,11 +52,22 @@ use crate::storage::{
     ReplicatedPartitions, VersionAllocator,
 };
 
+/// The engine's expiry filters, and the state that they share with the node.
+#[derive(Clone)]
+struct Expiry {
+    elsewhere: Arc<ReplicatedPartitions>,
+    majority: Arc<MajorityClock>,
+    versions: Arc<dyn ExpiryFilter>,
+    increment_ids: Arc<dyn ExpiryFilter>,
+    index_rows: Arc<dyn ExpiryFilter>,
+}
+
 impl Node {
     /// Opens the node in the configured directory. Creates a new store if the directory is empty.
     ///
     /// # Errors
-    /// [`OpenError`]. The stored data is unchanged, apart from the engine's crash recovery.
+    /// [`OpenError`]. The stored data is unchanged, apart from the engine's crash recovery and the
+    /// removal of damaged hints.
     pub fn open(config: NodeConfig) -> Result<Self, OpenError> {
         config.validate()?;
         let elsewhere = Arc::new(ReplicatedPartitions::default());
@@ -75,6 +89,39 @@ impl Node {
         );
         let db = Db::open(engine)?;
         log_open_report(db.open_report());
+        let expiry = Expiry {
+            elsewhere,
+            majority,
+            versions,
+            increment_ids,
+            index_rows,
+        };
+        let directory = config.engine.path.clone();
+        let engine = db.clone();
+        let load = move || Self::load(engine.clone(), config.clone(), expiry.clone());
+        let (node, removed) = load_past_damage(&db, &directory, load)?;
+        node.shared.healing.removed_at_start().extend(removed);
+        Ok(node)
+    }
+
+    /// Runs a later step of the start, and repeats it after removing harmless damage that made it fail.
+    pub(crate) fn load_past_damage<T>(
+        &self,
+        load: impl FnMut() -> Result<T, OpenError>,
+    ) -> Result<T, OpenError> {
+        let (loaded, removed) = load_past_damage(self.engine(), &self.shared.data_dir, load)?;
+        self.shared.healing.removed_at_start().extend(removed);
+        Ok(loaded)
+    }
+
+    fn load(db: Db, config: NodeConfig, expiry: Expiry) -> Result<Self, OpenError> {
+        let Expiry {
+            elsewhere,
+            majority,
+            versions,
+            increment_ids,
+            index_rows,
+        } = expiry;
         check_keyspaces(&db, &config.engine.path)?;
         let system = KeyspaceOptions {
             expiry_filter: Some(increment_ids),
@@ -119,6 +166,7 @@ impl Node {
             // A write fills at most half of a log segment. Its hints may use most of the other half.
             config.batch_len_max() as u64 / 4 * 7,
         )?;
+        let hints = HintStore::open(db.clone(), system.clone(), hints)?;
         let key_indexes = KeyIndexes::open(&db, config.key_index, elsewhere, index_rows)?;
         let catalog = Catalog::load(&system)?;
         let tokens = TokenTable::load(&system, &catalog, is_standalone)?;
@@ -126,7 +174,7 @@ impl Node {
         let has_shards = (catalog.list().iter()).any(|one| one.policy().is_strong());
         let node = Self {
             shared: Arc::new(NodeInner {
-                hints: HintStore::open(db.clone(), hints)?,
+                hints,
                 loads: Loads::new(identity.ring.partitions()),
                 intents: IntentState::default(),
                 healing: Default::default(),

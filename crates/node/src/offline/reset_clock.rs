@@ -54,8 +54,8 @@ pub fn reset_clock(engine: &Options) -> Result<ClockReset, OpenError> {
         Err(Error::NoSuchKeyspace { .. }) => {}
         Err(error) => return Err(error.into()),
     }
-    if let Ok(hints) = db.keyspace(HINTS) {
-        storage::hint_store::reset_intent_marks(&db, &hints, reset.now)?;
+    if let (Ok(system), Ok(hints)) = (db.keyspace(SYSTEM), db.keyspace(HINTS)) {
+        storage::hint_store::reset_intent_marks(&db, &system, &hints, reset.now)?;
     }
     db.close()?;
     Ok(reset)

@@ -7,7 +7,8 @@
 //!
 //! # Invariants
 //! - `hints-1` (14): a hint is deleted only because its replica has it, or in the record that
-//!   counts it as dropped. Dropped hints stay counted until the replica has been notified.
+//!   counts it as dropped. Dropped hints stay counted until the replica has been notified. Hints that
+//!   a start loses to damage are counted later, when the node knows their possible replicas.
 //! - `hints-2`: hints are read in the order in which they were stored.
 //! - `hints-3` (14): no new hint is stored for an incarnation that this node knows to be retired. A
 //!   node with no hints therefore never again holds one of an incarnation that was retired by then
@@ -34,13 +35,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, ReadOptions, Ticket};
+use ringwood_lsm::{Batch, Db, Durability, Error, Iter, Keyspace, ReadOptions, Ticket};
 use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::topology::Settings;
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{Hlc, NodeId, PartitionId};
 
-pub(crate) use intents::{IntentId, IntentPage, IntentStore, Marks, reset_intent_marks};
+pub(crate) use damage::{give_up_unopened, reaches_intents, reaches_queue};
+pub(crate) use intents::{
+    IntentId, IntentPage, IntentStore, Marks, can_read_intent_marks, reset_intent_marks,
+};
 use reserve::{Reserve, Usage};
 
 const QUEUE_PREFIX_LEN: usize = 10;
@@ -129,8 +133,8 @@ impl HintBacklog {
 }
 
 impl HintStore {
-    /// Loads the queue summaries. A missing or corrupt summary counts as one dropped hint.
-    pub(crate) fn open(db: Db, keyspace: Keyspace) -> ringwood_lsm::Result<Self> {
+    /// Loads the queue summaries. A missing or corrupt summary is rebuilt, and counts one dropped hint.
+    pub(crate) fn open(db: Db, system: Keyspace, keyspace: Keyspace) -> ringwood_lsm::Result<Self> {
         let mut queues = BTreeMap::new();
         let mut iter = keyspace.range(
             (Bound::Included(&intents::END[..]), Bound::Unbounded),
@@ -144,11 +148,8 @@ impl HintStore {
             };
             let found =
                 QueueSummary::read(iter.value()).filter(|_| iter.key().len() == QUEUE_PREFIX_LEN);
-            let damaged = QueueSummary {
-                dropped: 1,
-                ..QueueSummary::default()
-            };
-            queues.insert(queue, found.unwrap_or(damaged));
+            let summary = found.map_or_else(|| QueueSummary::rebuild(queue, &mut iter), Ok)?;
+            queues.insert(queue, summary);
             iter.seek(&key(queue, Hlc::from_bits(u64::MAX)))?;
         }
         let summary = || queues.values();
@@ -164,7 +165,7 @@ impl HintStore {
             ttl_ms: 0,
         });
         let hints = Self {
-            intents: IntentStore::open(db.clone(), keyspace.clone())?,
+            intents: IntentStore::open(db.clone(), system, keyspace.clone())?,
             db,
             keyspace,
             state,
@@ -244,9 +245,8 @@ impl HintStore {
         iter.seek_to_first()?;
         let (mut hints, mut len) = (Vec::new(), 0);
         while iter.valid() && (hints.is_empty() || len + iter.value().len() <= PAGE_LEN) {
-            let order = iter.key().last_chunk().copied().unwrap_or_default();
             let hint = Hint {
-                order: Hlc::from_bits(u64::from_be_bytes(order)),
+                order: order_of_key(iter.key()).unwrap_or_default(),
                 request: iter.value().into(),
             };
             len += hint.request.len();
@@ -460,6 +460,21 @@ impl State {
 }
 
 impl QueueSummary {
+    /// Counts the hints of a queue that has lost its summary. `iter` is at the queue's first record.
+    fn rebuild(queue: HintQueue, iter: &mut Iter) -> Result<Self, Error> {
+        let mut summary = Self {
+            dropped: 1,
+            ..Self::default()
+        };
+        while iter.valid() && queue_of_key(iter.key()) == Some(queue) {
+            if let Some(order) = order_of_key(iter.key()).filter(|&order| order > Hlc::ZERO) {
+                summary.add(len_of(iter.value()), order);
+            }
+            iter.next()?;
+        }
+        Ok(summary)
+    }
+
     fn is_empty(&self) -> bool {
         self.count == 0 && self.dropped == 0
     }
@@ -508,6 +523,11 @@ fn key(queue: HintQueue, order: Hlc) -> [u8; QUEUE_PREFIX_LEN + 8] {
     key
 }
 
+fn order_of_key(key: &[u8]) -> Option<Hlc> {
+    let order = key.get(QUEUE_PREFIX_LEN..)?.try_into().ok()?;
+    Some(Hlc::from_bits(u64::from_be_bytes(order)))
+}
+
 fn queue_of_key(key: &[u8]) -> Option<HintQueue> {
     let mut reader = Reader(key);
     Some(HintQueue {
@@ -537,7 +557,11 @@ mod tests {
             .keyspace("hints")
             .or_else(|_| db.create_keyspace("hints", KeyspaceOptions::default()))
             .unwrap();
-        HintStore::open(db, keyspace).unwrap()
+        let system = db
+            .keyspace("system")
+            .or_else(|_| db.create_keyspace("system", KeyspaceOptions::default()))
+            .unwrap();
+        HintStore::open(db, system, keyspace).unwrap()
     }
 
     fn queue(target: u64, partition: u16) -> HintQueue {
@@ -593,6 +617,40 @@ mod tests {
             (hints.backlog(), hints.queues()),
             (HintBacklog::default(), vec![])
         );
+    }
+
+    #[test]
+    fn hints_behind_a_lost_summary_are_kept() {
+        let disk = FaultyDisk::new(1);
+        let hints = open(&disk);
+        let queue = queue(1, 7);
+        keep(&hints, queue, "a", 5);
+        keep(&hints, queue, "b", 6);
+        let lost = Vec::new()..=key(queue, Hlc::at(5)).to_vec();
+        give_up_unopened(&hints.db, &hints.keyspace, &[lost]).unwrap();
+        let hints = open(&disk.image(1));
+        keep(&hints, queue, "c", 7);
+        assert_eq!(
+            found(&hints, queue),
+            (vec!["b".to_owned(), "c".to_owned()], 1)
+        );
+    }
+
+    #[test]
+    fn intents_2_marks_keep_rising_after_their_move() {
+        let disk = FaultyDisk::new(1);
+        let intents = open(&disk).intents;
+        let marks = |time| Marks {
+            fence: Hlc::at(time),
+            floor: Hlc::at(time),
+        };
+        intents.raise(marks(5)).unwrap();
+        intents.move_marks().unwrap();
+        let disk = disk.image(1);
+        let intents = open(&disk).intents;
+        assert_eq!(intents.marks(), marks(5));
+        intents.raise(marks(6)).unwrap();
+        assert_eq!(open(&disk.image(1)).intents.marks(), marks(6));
     }
 
     #[test]

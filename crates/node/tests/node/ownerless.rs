@@ -1,5 +1,6 @@
 //! Ownerless writes: sloppy writes while all replicas of their keys are down.
 
+mod damage;
 mod isolation;
 mod monotonic;
 mod outage;

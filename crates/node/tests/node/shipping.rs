@@ -20,7 +20,7 @@ use ringwood_wire::Encoded;
 use crate::builders::put_payload;
 use crate::region_quorums::{create_counters, increment, run};
 use crate::replicated::{Cluster, FIRST, content, mint, store};
-use crate::world::{START, bytes};
+use crate::world::{FIRST_BLOCK, START, bytes, flush_table, restart_with_damage};
 
 const REGIONS: [&str; 6] = ["eu", "eu", "eu", "us", "us", "us"];
 /// The node that mints and ships, and the nodes of the other region.
@@ -170,6 +170,25 @@ fn puts_deletes_and_groups_reach_every_remote_replica_after_a_crash() {
     let after = link.report();
     assert_eq!((after.lag_ms, after.queued_bytes), (Some(0), 0));
     assert_eq!(link.equal(), [true; 3]);
+}
+
+#[test]
+fn minter_with_a_damaged_queue_starts_and_reports_an_unknown_lag_until_a_repair() {
+    let mut link = Link::new();
+    link.cluster.mint(MINTER, b"key", value("1"));
+    let minter = &mut link.cluster.nodes[MINTER];
+    let (table, _) = flush_table(minter, "shipping");
+    restart_with_damage(minter, &table, FIRST_BLOCK);
+    minter.crash(CrashMode::LoseAll);
+    link.cluster.tell_all();
+    link.ship();
+    assert_eq!(link.report().lag_ms, None);
+
+    for at in REMOTE {
+        link.cluster.repair(at, link.cluster.partition_of(b"key"));
+    }
+    link.ship();
+    assert_eq!((link.report().lag_ms, link.equal()), (Some(0), [true; 3]));
 }
 
 #[test]

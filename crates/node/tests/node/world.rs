@@ -313,3 +313,26 @@ pub(crate) fn expiring_put(key: &str, value: &str, seconds: i64) -> Put {
         ..put(key, value)
     }
 }
+
+/// An offset in the first data block of a table.
+pub(crate) const FIRST_BLOCK: usize = 20;
+
+/// Flushes a node, and returns the path and the size of the newest table of `keyspace`.
+pub(crate) fn flush_table(world: &World, keyspace: &str) -> (String, usize) {
+    world.node().engine().flush().unwrap();
+    let tables = world.disk.paths().into_iter().filter_map(|path| {
+        let bytes = world.disk.read_file(&path)?;
+        let mut windows = bytes.windows(keyspace.len());
+        let is_wanted = path.contains(".sst") && windows.any(|one| one == keyspace.as_bytes());
+        is_wanted.then_some((path, bytes.len()))
+    });
+    tables.max().unwrap()
+}
+
+/// Flips a bit during a restart, and checks that the start has removed the damage.
+pub(crate) fn restart_with_damage(world: &mut World, path: &str, offset: usize) {
+    world.stop();
+    world.disk.flip(path, offset, 0);
+    world.start();
+    assert!(world.node().engine().verify().unwrap().is_clean());
+}

@@ -18,8 +18,7 @@ pub enum DamageMix {
     Majority,
     /// All replicas lose the same block of keys, once. Nothing is undone.
     AllCopies,
-    /// While one node has damage, another one is damaged too or loses its disk. Only damage that may keep
-    /// a node from starting is undone at the end.
+    /// While one node has damage, another one is damaged too or loses its disk. Nothing is undone.
     SecondFault {
         /// Whether the run has no other faults, so that every key with an intact majority must be served.
         is_alone: bool,

@@ -17,6 +17,9 @@
 //! ```
 //! `time` is the earliest timestamp in the intent, and `id` is random. The queues of a partition
 //! share its key range, so a read of one queue skips the intents of other namespaces.
+//!
+//! From node format 13, the first record moves to the key `intent marks` of the keyspace `system`. A
+//! node cannot start without its marks, but it can give up everything else in `hints`.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -37,6 +40,7 @@ use super::{HINT_LEN_MAX, PAGE_LEN};
 use crate::injected_bugs::{Plant, is_planted};
 
 const MARKS: [u8; 8] = [0; 8];
+const MOVED_MARKS: &[u8] = b"intent marks";
 /// The first key after all records of this module.
 pub(super) const END: [u8; 8] = 1_u64.to_be_bytes();
 const KEY_LEN: usize = 26;
@@ -48,6 +52,9 @@ const PAGE_INTENTS: usize = 64;
 pub(crate) struct IntentStore {
     db: Db,
     keyspace: Keyspace,
+    system: Keyspace,
+    /// Whether the marks are written to `system`. It changes only under `raising`.
+    are_marks_moved: AtomicBool,
     state: Mutex<State>,
     reserve: Reserve,
     /// Whether `state` has no queues. The path of every request reads this.
@@ -118,22 +125,27 @@ pub(crate) struct IntentPage {
 
 impl IntentStore {
     /// Loads the marks, and reads all intents to build the summaries.
-    pub(super) fn open(db: Db, keyspace: Keyspace) -> Result<Self, Error> {
-        let mut state = State::default();
+    pub(super) fn open(db: Db, system: Keyspace, keyspace: Keyspace) -> Result<Self, Error> {
+        let (durable, are_marks_moved) = load_marks(&system, &keyspace)?;
+        let mut state = State {
+            durable,
+            fence: durable.fence,
+            ..State::default()
+        };
         let range = (Bound::Unbounded, Bound::Excluded(&END[..]));
         let mut iter = keyspace.range(range, &ReadOptions::default())?;
         iter.seek_to_first()?;
         while iter.valid() {
-            match split(iter.key()) {
-                Some((partition, time)) => drop(state.add(partition, time, iter.value())),
-                None => state.durable = read_marks(iter.value()).unwrap_or(state.durable),
+            if let Some((partition, time)) = split(iter.key()) {
+                state.add(partition, time, iter.value());
             }
             iter.next()?;
         }
-        state.fence = state.durable.fence;
         Ok(Self {
             db,
             keyspace,
+            system,
+            are_marks_moved: are_marks_moved.into(),
             is_empty: state.queues.is_empty().into(),
             state: Mutex::new(state),
             reserve: Reserve::default(),
@@ -297,7 +309,7 @@ impl IntentStore {
         state.fence = state.fence.max(marks.fence);
         drop(state);
         // INVARIANT intents-1, intents-2.
-        write_marks(&self.db, &self.keyspace, marks)?;
+        self.write_marks(marks)?;
         self.lock().durable = marks;
         Ok(())
     }
@@ -305,7 +317,30 @@ impl IntentStore {
     /// Stores the marks again, because their record may be damaged. Durable on return.
     pub(super) fn rewrite_marks(&self) -> Result<(), Error> {
         let _raising = self.raising.lock().unwrap_or_else(PoisonError::into_inner);
-        write_marks(&self.db, &self.keyspace, self.marks())
+        self.write_marks(self.marks())
+    }
+
+    /// Moves the marks to `system`, unless they are there. The store must have node format 13, because
+    /// an earlier release would read the outdated record.
+    pub(crate) fn move_marks(&self) -> Result<(), Error> {
+        if self.are_marks_moved.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let _raising = self.raising.lock().unwrap_or_else(PoisonError::into_inner);
+        // INVARIANT intents-2: a write that fails may still reach the disk, and would then hide later
+        // marks in the old place. If it does not, the next rise completes the move.
+        self.are_marks_moved.store(true, Ordering::Relaxed);
+        self.write_marks(self.marks())
+    }
+
+    /// The caller holds `raising`.
+    fn write_marks(&self, marks: Marks) -> Result<(), Error> {
+        let is_moved = self.are_marks_moved.load(Ordering::Relaxed);
+        write_marks(
+            &self.db,
+            marks_key(&self.system, &self.keyspace, is_moved),
+            marks,
+        )
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -363,9 +398,13 @@ impl Queue {
 /// only exception to `intents-2`.
 ///
 /// The floor restarts from its lowest value, because other nodes may hold intents from before `now`.
-pub(crate) fn reset_intent_marks(db: &Db, hints: &Keyspace, now: UnixMillis) -> Result<(), Error> {
-    let stored = hints.get(&MARKS)?.and_then(|stored| read_marks(&stored));
-    let Marks { fence, floor } = stored.unwrap_or_default();
+pub(crate) fn reset_intent_marks(
+    db: &Db,
+    system: &Keyspace,
+    hints: &Keyspace,
+    now: UnixMillis,
+) -> Result<(), Error> {
+    let (Marks { fence, floor }, is_moved) = load_marks(system, hints)?;
     let is_ahead =
         |time: Hlc| Duration::from_millis(time.millis().saturating_sub(now)) > CLOCK_LEAD_TOLERANCE;
     if !is_ahead(fence) {
@@ -377,16 +416,46 @@ pub(crate) fn reset_intent_marks(db: &Db, hints: &Keyspace, now: UnixMillis) -> 
         floor
     };
     let fence = Hlc::at(now).max(floor);
-    write_marks(db, hints, Marks { fence, floor })
+    write_marks(
+        db,
+        marks_key(system, hints, is_moved),
+        Marks { fence, floor },
+    )
 }
 
-fn write_marks(db: &Db, keyspace: &Keyspace, marks: Marks) -> Result<(), Error> {
+/// Returns whether the latest marks are outside all damage, so that its removal cannot lower them.
+pub(crate) fn can_read_intent_marks(system: &Keyspace, hints: &Keyspace) -> bool {
+    load_marks(system, hints).is_ok()
+}
+
+/// Returns the stored marks, and whether they have moved to `system`.
+fn load_marks(system: &Keyspace, hints: &Keyspace) -> Result<(Marks, bool), Error> {
+    let moved = system.get(MOVED_MARKS)?;
+    let is_moved = moved.is_some();
+    let stored = if is_moved { moved } else { hints.get(&MARKS)? };
+    let marks = stored.and_then(|stored| read_marks(&stored));
+    Ok((marks.unwrap_or_default(), is_moved))
+}
+
+fn marks_key<'a>(
+    system: &'a Keyspace,
+    hints: &'a Keyspace,
+    is_moved: bool,
+) -> (&'a Keyspace, &'static [u8]) {
+    if is_moved {
+        (system, MOVED_MARKS)
+    } else {
+        (hints, &MARKS)
+    }
+}
+
+fn write_marks(db: &Db, (keyspace, key): (&Keyspace, &[u8]), marks: Marks) -> Result<(), Error> {
     let mut value = Writer::new();
     value.u64(marks.fence.to_bits());
     value.u64(marks.floor.to_bits());
     // Tombstone GC depends on the marks, and a full disk depends on tombstone GC.
     let mut batch = Batch::new().allow_on_full_disk();
-    batch.put(keyspace.id(), &MARKS, &value.into_vec())?;
+    batch.put(keyspace.id(), key, &value.into_vec())?;
     db.write(&batch, Durability::Synced).map(drop)
 }
 

@@ -45,6 +45,7 @@ use format::Header;
 use queue::Queue;
 
 pub(crate) use format::{QueueId, RepairFlag};
+pub(crate) use operations::give_up_unopened;
 pub(crate) use queue::{HintRun, QueueState};
 
 /// The keyspace of region hints.

@@ -59,16 +59,6 @@ pub(super) fn end(sim: &mut Sim) {
     }
     match sim.mix.damage {
         Some(DamageMix::SecondFault { is_alone: true }) => keys::check_served(sim),
-        Some(DamageMix::SecondFault { is_alone: false }) => {
-            // Damaged hints can keep a node from starting. Beside another fault, that needs an operator.
-            let stopped = sim
-                .nodes
-                .iter_mut()
-                .filter(|one| !one.is_up() || one.injected.cannot_open);
-            stopped
-                .filter(|one| one.injected.has_hit_hints)
-                .for_each(Member::undo_damage);
-        }
         Some(DamageMix::Majority) => sim.nodes.iter_mut().for_each(Member::undo_damage),
         Some(DamageMix::Alone) => {
             // The first requests may precede their namespaces.
@@ -88,7 +78,13 @@ pub(super) fn end(sim: &mut Sim) {
                 );
             }
         }
-        Some(DamageMix::Minority | DamageMix::ErasedLog | DamageMix::AllCopies) | None => {}
+        Some(
+            DamageMix::Minority
+            | DamageMix::ErasedLog
+            | DamageMix::AllCopies
+            | DamageMix::SecondFault { is_alone: false },
+        )
+        | None => {}
     }
 }
 

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Ticket;
-use ringwood_lsm::{Batch, Durability, Error};
+use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace};
 use ringwood_protocol::topology::RegionId;
-use ringwood_types::PartitionId;
+use ringwood_types::{PartitionCount, PartitionId};
 use ringwood_wire::Encoded;
 
 use super::format::{self, Header, QueueId, RepairFlag};
@@ -185,11 +185,7 @@ impl RegionQueues {
         for partition in &self.partitions {
             let ids = Vec::from_iter(lock(partition).iter().map(|queue| queue.id));
             for id in ids {
-                let (first, last) = (format::flag_key(id), format::hint_key(id, u64::MAX));
-                if ranges
-                    .iter()
-                    .any(|keys| keys.start()[..] <= last[..] && first[..] <= keys.end()[..])
-                {
+                if reaches_queue(ranges, id) {
                     self.drop_all(id)?
                         .map(|ticket| self.db.wait_for(ticket))
                         .transpose()?;
@@ -275,4 +271,37 @@ impl RegionQueues {
     pub(super) fn lock(&self, partition: PartitionId) -> MutexGuard<'_, Vec<Queue>> {
         lock(&self.partitions[partition.index()])
     }
+}
+
+/// Like [`RegionQueues::give_up`], for queues that the damage keeps from opening.
+///
+/// INVARIANT region-hints-3: the damage can hide whole queues, so every possible queue in `ranges` gets
+/// a flag of unknown age. [`RegionQueues::route`] deletes the flags that have no destination.
+pub(crate) fn give_up_unopened(
+    db: &Db,
+    keyspace: &Keyspace,
+    partitions: PartitionCount,
+    ranges: &[RangeInclusive<Vec<u8>>],
+) -> Result<(), Error> {
+    let region_of = |key: &[u8]| key.first().copied().unwrap_or(0);
+    let last_region = ranges.last().map_or(0, |keys| region_of(keys.end()));
+    for region in (0..=last_region).map(RegionId::new) {
+        let mut batch = Batch::new().allow_on_full_disk();
+        let ids = partitions
+            .iter()
+            .map(|partition| QueueId { region, partition });
+        for id in ids.filter(|&id| reaches_queue(ranges, id)) {
+            let flag = format::flag_key(id);
+            batch.delete_range(keyspace.id(), &flag, &format::hint_key(id, u64::MAX))?;
+            batch.put(keyspace.id(), &flag, &RepairFlag::UNKNOWN.to_vec())?;
+        }
+        db.wait_for(db.submit(&batch, Durability::Synced)?)?;
+    }
+    Ok(())
+}
+
+fn reaches_queue(ranges: &[RangeInclusive<Vec<u8>>], id: QueueId) -> bool {
+    let first = format::flag_key(id);
+    let last = format::hint_key(id, u64::MAX);
+    (ranges.iter()).any(|keys| keys.start()[..] <= last[..] && first[..] <= keys.end()[..])
 }
