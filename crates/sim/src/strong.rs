@@ -43,6 +43,7 @@ use history::History;
 use session::{Mailbox, Session, Shared};
 
 pub use history::Counts;
+pub(crate) use keys::Key;
 pub(crate) use leases::LEASE_TTL;
 pub(crate) use progress::{ADAPTS_WITHIN, requested_wait};
 pub(crate) use session::{Command, Phase};

@@ -52,10 +52,10 @@ use ringwood_types::NodeId;
 use crate::commit;
 use crate::format::Slot;
 use crate::log::CopyRecord;
-use crate::model::{Error, Now};
+use crate::model::{Error, KeyRange, Now};
 use crate::shard::RequestId;
 
-use lifecycle::{Copy, Receiving};
+use lifecycle::{Copy, Doubt, Receiving};
 use replica::{Replica, Turn};
 
 pub use direct::DirectReads;
@@ -81,6 +81,9 @@ pub struct Group {
     copy: Copy,
     /// When the copy last failed to be read.
     failed_at: Option<Time>,
+    doubt: Option<Box<Doubt>>,
+    /// The slot that a job is copying after an accepted loss.
+    rewriting: Option<Slot>,
     receiving: Option<Receiving>,
     /// The slots to delete with the next batch.
     garbage: Vec<Slot>,
@@ -125,6 +128,8 @@ impl Group {
             lost: BTreeSet::new(),
             copy: Copy::Missing,
             failed_at: None,
+            doubt: None,
+            rewriting: None,
             receiving: None,
             garbage: Vec::new(),
             deleting: Vec::new(),
@@ -199,6 +204,7 @@ impl Group {
     pub fn job_done(&mut self, now: Now, result: JobResult, out: &mut Output) {
         match result.done {
             job::Done::Replayed(step) => self.on_replayed(now, result.replica, step),
+            job::Done::Rewritten { record, result } => self.on_rewritten(*record, result),
             job::Done::Loaded(load) => self.on_loaded(Slot::new(result.replica), load, out),
             _ => drop(self.with_replica(now, out, |replica, turn| replica.job_done(result, turn))),
         }
@@ -231,6 +237,7 @@ impl Group {
     /// Acts on the damage and on the comparisons that the node's healer has noted in the store.
     pub fn review_health(&mut self, now: Now, out: &mut Output) {
         self.with_replica(now, out, Replica::review_health);
+        self.review_doubt(now.monotonic);
     }
 
     /// Makes a follower that knows its leader refuse the requests that wait here.
@@ -248,6 +255,7 @@ impl Group {
     pub fn flush(&mut self, now: Now, out: &mut Output) {
         self.reconcile(now, out);
         self.with_replica(now, out, Replica::flush);
+        self.review_doubt(now.monotonic);
     }
 
     /// Returns the time at which to call [`flush`](Self::flush), if any timer runs.
@@ -255,7 +263,9 @@ impl Group {
     pub fn next_deadline(&self) -> Option<Time> {
         let of_copy = match &self.copy {
             Copy::Running(replica) => replica.next_deadline(),
-            Copy::Damaged(damage) => (!self.is_writing).then_some(damage.retry_at),
+            Copy::Damaged(damage) => {
+                (!self.is_writing && self.rewriting.is_none()).then_some(damage.retry_at)
+            }
             Copy::Missing | Copy::Closed(_) | Copy::Starting(_) => None,
         };
         let of_snapshot = self.receiving.as_ref().map(|one| one.incoming.expires_at());
@@ -337,6 +347,13 @@ impl Group {
             is_receiving_snapshot: self.receiving.is_some(),
             ..status
         }
+    }
+
+    /// Returns the unreadable rows of a copy that cannot heal. Their keys start with the number of their
+    /// [table](crate::format::Table). The list is empty if only the log is damaged.
+    #[must_use]
+    pub fn doubtful_rows(&self) -> Option<&[KeyRange]> {
+        self.doubt.as_ref()?.rows.as_deref()
     }
 
     /// Reads the whole state of a running copy, and returns its hash. Copies with the same

@@ -219,6 +219,8 @@ pub enum Plant {
     WatchSkipsOtherParent,
     /// A damaged copy takes a snapshot that lacks entries which it has acknowledged.
     HealingDropsEntries,
+    /// A damaged copy closes and stops voting, so a second fault takes the majority.
+    DamagedCopyCloses,
     /// A copy that lends its rows takes an unreadable row for the end of the shard.
     UnreadableRowsOmitted,
     /// A request that meets damage on the leader is not repeated on its successor.

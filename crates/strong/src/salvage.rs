@@ -10,6 +10,7 @@
 //! prepare entries were committed before it was appended.
 
 mod elements;
+mod rewrite;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ use crate::model::{Error, Item, KeyRange, Record, Revision, ShardId, Sharding};
 
 pub use elements::Elements;
 use elements::ShardElements;
+pub(crate) use rewrite::Rewrite;
 pub use sources::{Evidence, Sources};
 
 /// The keys of one namespace, in ascending order.
@@ -217,24 +219,11 @@ impl Replay {
         for (key, row) in read_all(rows(Table::Split)?)? {
             replay.set_split_row(&key, Some(&row), Revision::NONE)?;
         }
-        // INVARIANT log-3
-        let lost = store.surviving_entries(copy, store.present_through(copy), usize::MAX)?;
-        for entry in lost.into_iter().chain(store.unapplied(copy)?) {
-            if let Some(effects) = Command::effects_of(&entry)? {
-                replay.apply(decode("log entry", effects)?, revision(entry.index))?;
-            }
+        for (revision, effects) in unstored_effects(store, copy)? {
+            replay.apply(effects, revision)?;
         }
-        // INVARIANT staged-write-1
-        let progress = replay.staged.remove(&Bytes::new());
-        let progress = progress
-            .map(|row| decode("staged write", &row))
-            .transpose()?;
-        if let Some(Progress::Committed { next, count }) = progress {
-            for (key, piece) in replay.staged.split_off(&piece_key(next)) {
-                if key < piece_key(count) {
-                    replay.apply(decode("staged write", &piece)?, revision(copy.last.index))?;
-                }
-            }
+        for piece in committed_pieces(std::mem::take(&mut replay.staged))? {
+            replay.apply(piece, revision(copy.last.index))?;
         }
         Ok(replay)
     }
@@ -338,6 +327,35 @@ impl ShardKeys {
         self.stored.next().map_err(unreadable)?;
         record.ok_or_else(|| unreadable("the record of a key is malformed"))
     }
+}
+
+/// Returns the effects of the entries that the stored state of a copy lacks, with their revisions.
+fn unstored_effects(store: &Store, copy: &CopyRecord) -> Result<Vec<(Revision, Effects)>, Error> {
+    // INVARIANT log-3
+    let lost = store.surviving_entries(copy, store.present_through(copy), usize::MAX)?;
+    let mut all = Vec::new();
+    for entry in lost.into_iter().chain(store.unapplied(copy)?) {
+        if let Some(effects) = Command::effects_of(&entry)? {
+            all.push((revision(entry.index), decode("log entry", effects)?));
+        }
+    }
+    Ok(all)
+}
+
+/// INVARIANT staged-write-1: returns the unapplied pieces among the `staged` rows, if their write is committed.
+fn committed_pieces(mut staged: BTreeMap<Bytes, Bytes>) -> Result<Vec<Effects>, Error> {
+    let progress = staged.remove(&Bytes::new());
+    let progress = progress
+        .map(|row| decode("staged write", &row))
+        .transpose()?;
+    let Some(Progress::Committed { next, count }) = progress else {
+        return Ok(Vec::new());
+    };
+    let pieces = staged.split_off(&piece_key(next)).into_iter();
+    pieces
+        .filter(|(key, _)| *key < piece_key(count))
+        .map(|(_, piece)| decode("staged write", &piece))
+        .collect()
 }
 
 fn row_key(rows: &Iter) -> Bytes {

@@ -26,6 +26,8 @@ use super::{repair, settings, upgrade};
 
 /// The maximum number of independent commands in flight.
 const COMMITS_AT_ONCE: usize = 128;
+/// The time in which all nodes must stop their copies of a frozen shard.
+const FREEZE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The operations that change the cluster. Nodes are identified by name or id.
 ///
@@ -234,12 +236,41 @@ impl<'a> ClusterControl<'a> {
         let partitions = stuck.map(|(id, _)| id).collect();
         let shards = ShardReports::collect(self.backend, &snapshot).await;
         let mut commands = shards.force_stuck()?;
+        let freezes = shards.freeze_doubtful()?;
+        let has_freezes = !freezes.is_empty();
+        if has_freezes {
+            // The stuck shards are forced together with the frozen ones.
+            commands = freezes;
+        }
         commands.push(Command::AcceptLoss { partitions });
         for doubts in snapshot.topology.doubts().chunks(Doubt::PER_COMMAND_MAX) {
             let doubts = doubts.to_vec();
             commands.push(Command::AcceptDoubts { doubts });
         }
-        self.execute(context, &snapshot, commands).await
+        let reply = self.execute(context, &snapshot, commands).await?;
+        if !has_freezes {
+            return Ok(reply);
+        }
+        Box::pin(self.force_frozen(context)).await.map_err(|_| {
+            let detail = "the shards with doubtful keys are stopped, and may not have continued; start all \
+                          nodes, and run `ringwood cluster accept-loss` again";
+            ServiceError::new(Code::Unavailable, detail.to_owned()).with_outcome(Outcome::Unknown)
+        })
+    }
+
+    /// Waits until all copies of the frozen shards have stopped, and continues each shard from its best copy.
+    async fn force_frozen(self, context: &RequestContext<'_>) -> Result<ChangeReply> {
+        let deadline = tokio::time::Instant::now() + FREEZE_PATIENCE;
+        loop {
+            tokio::time::sleep(FREEZE_PATIENCE / 50).await;
+            let snapshot = ClusterSnapshot::take(self.backend).await?;
+            let commands = ShardReports::collect(self.backend, &snapshot)
+                .await
+                .force_stuck();
+            if commands.is_ok() || tokio::time::Instant::now() >= deadline {
+                return self.execute(context, &snapshot, commands?).await;
+            }
+        }
     }
 
     /// Changes cluster-wide settings and returns the new settings.

@@ -70,8 +70,14 @@ impl<'a> ClusterView<'a> {
         let backlog = backlogs
             .reduce(RepairBacklog::and)
             .unwrap_or(snapshot.backlog);
+        let shows_keys = may_see_keys(context);
+        let mut doubtful_ranges = doubts::rows(&snapshot.topology, shows_keys);
+        // A standalone node is repaired offline.
+        if snapshot.is_clustered {
+            doubtful_ranges.extend(doubts::of_shards(&snapshot.topology, &shards, shows_keys));
+        }
         let summary = ClusterReply {
-            doubtful_ranges: doubts::rows(&snapshot.topology, may_see_keys(context)),
+            doubtful_ranges,
             partitions_unavailable: count_unavailable(self.backend, snapshot, &reports),
             regions: regions::rows(self.backend, snapshot, &reports, &shipping),
             shards: shards.summary(),

@@ -19,15 +19,22 @@ pub(super) fn detect(now: &Facts<'_>) -> impl Iterator<Item = Finding> {
 }
 
 fn doubtful(range: &DoubtfulRange) -> Finding {
+    let (effect, remedy) = match range.shard {
+        Some(_) => (
+            "Requests for the unreadable ones fail, and the shard cannot replace a copy",
+            "deletes the unreadable keys",
+        ),
+        None => (
+            "Reads of them above the level `one` fail",
+            "serves them with the versions that remain, so an older value or a deleted key can return",
+        ),
+    };
     Finding {
         severe: true,
-        message: format!(
-            "Damage has made keys doubtful in {range}. Reads of them above the level `one` fail."
+        message: format!("Damage has made keys doubtful in {range}. {effect}."),
+        action: format!(
+            "`ringwood cluster accept-loss` {remedy}. See \"Doubtful keys\" in docs/operations/damage.md."
         ),
-        action:
-            "`ringwood cluster accept-loss` serves them with the versions that remain, so an older \
-            value or a deleted key can return. See \"Doubtful keys\" in docs/operations/damage.md."
-                .to_owned(),
         ..Finding::of_kind("keys_doubtful")
     }
 }

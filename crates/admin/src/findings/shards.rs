@@ -87,7 +87,7 @@ pub(super) fn damaged(count: u64) -> Option<Finding> {
             human::count(count)
         ),
         action: "The server's log gives the cause. A shard with other replicas replaces the copy \
-                 automatically. Otherwise restore the namespace from a backup."
+                 automatically. Otherwise follow docs/operations/damage.md."
             .to_owned(),
         ..Finding::of_kind("shards_damaged")
     })

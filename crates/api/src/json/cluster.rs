@@ -287,13 +287,15 @@ pub struct StoredVersion {
     pub failure: Option<String>,
 }
 
-/// Consecutive keys of one partition that may have lost acknowledged writes.
+/// Keys of one partition or shard that may have lost acknowledged writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DoubtfulRange {
     /// The name of the namespace.
     pub namespace: String,
     /// The partition. Keys of other partitions are not affected, even between the same bounds.
     pub partition: u16,
+    /// The shard, in a strong namespace. Keys of other shards are not affected.
+    pub shard: Option<u16>,
     /// Whether the range holds chunks of large values instead of keys.
     pub chunks: bool,
     /// The bounds in words. Only an administrator of the whole cluster gets them, and chunks have none.
@@ -308,6 +310,9 @@ impl std::fmt::Display for DoubtfulRange {
             "some keys"
         };
         let keys = self.keys.as_deref().unwrap_or(fallback);
+        if let Some(shard) = self.shard {
+            return write!(f, "namespace {}, shard {shard}: {keys}", self.namespace);
+        }
         write!(
             f,
             "namespace {}, partition {}: {keys}",

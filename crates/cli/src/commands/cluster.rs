@@ -266,8 +266,19 @@ fn confirm_loss(cluster: &ClusterReply) -> Result<bool> {
     if cluster.partitions_stuck + cluster.shards.stuck == 0 {
         lost = "damage may have destroyed acknowledged writes".to_owned();
     }
-    if !cluster.doubtful_ranges.is_empty() {
-        lost += ". In the ranges above, keys can be missing, and older values and deleted keys can return";
+    if cluster
+        .doubtful_ranges
+        .iter()
+        .any(|one| one.shard.is_some())
+    {
+        lost += ". The shards above pause, and lose their unreadable keys and their history";
+    }
+    if cluster
+        .doubtful_ranges
+        .iter()
+        .any(|one| one.shard.is_none())
+    {
+        lost += ". In the ranges of the partitions above, keys can be missing, and older values and deleted keys can return";
     }
     if cluster.shards.stuck > 0 {
         lost += ". Transactions across shards may be left partial, and the lost nodes must stay \

@@ -1,5 +1,6 @@
 //! Real processes whose files are damaged, and that heal without a command.
 
+mod lost_rows;
 mod second_fault;
 
 use std::collections::BTreeMap;

@@ -8,16 +8,18 @@
 //! ```text
 //! ShardsRequest  empty
 //! ShardsReport   list of CopyReport, whose fields are encoded in the order of their declaration
+//!                | only if there are any, with peer protocol 16: list of group and doubtful rows
 //! ```
 
 pub mod growth;
 mod home;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_protocol::topology::{
     Command, Generation, Group, GroupId, GroupMember, Topology, majority,
 };
+use ringwood_strong::model::KeyRange;
 use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields, encoded_variants};
 
@@ -32,6 +34,8 @@ pub struct ShardsRequest;
 pub struct ShardsReport {
     /// The copies, including those of earlier generations and of an earlier disk.
     pub copies: Vec<CopyReport>,
+    /// The [unreadable rows](ringwood_strong::group::Group::doubtful_rows) of the copies that cannot heal.
+    pub doubts: Vec<(GroupId, Vec<KeyRange>)>,
 }
 
 /// One copy of a shard.
@@ -78,7 +82,24 @@ encoded_variants!(CopyCondition {
     3 => Running {},
 });
 
-encoded_fields!(ShardsReport { copies });
+impl Encoded for ShardsReport {
+    fn write(&self, to: &mut Writer) {
+        self.copies.write(to);
+        if !self.doubts.is_empty() {
+            self.doubts.write(to);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let copies = Encoded::read(from)?;
+        let doubts = if from.is_empty() {
+            Vec::new()
+        } else {
+            Vec::read(from).filter(|all| !all.is_empty())?
+        };
+        Some(Self { copies, doubts })
+    }
+}
 
 encoded_fields!(CopyReport {
     group,
@@ -151,7 +172,31 @@ impl<'a> GroupSurvey<'a> {
     pub fn best_copy(&self) -> Option<(NodeId, &'a CopyReport)> {
         let copies = self.copies.iter().copied();
         let readable = copies.filter(|(_, copy)| copy.condition != CopyCondition::Damaged);
-        readable.max_by_key(|(_, copy)| (copy.generation, copy.last, copy.condition))
+        readable.max_by_key(|&(node, copy)| {
+            // After a freeze, only a copy that has reported its unreadable rows can drop them.
+            let is_preferred = self.doubt_of(node).is_some() == self.group.founders.is_empty();
+            (copy.generation, copy.last, copy.condition, is_preferred)
+        })
+    }
+
+    /// Returns the rows that `accept-loss` may drop, if damage keeps the group from healing.
+    #[must_use]
+    pub fn doubtful_rows(&self) -> Option<BTreeSet<&'a KeyRange>> {
+        let any = self.copies.first().copied();
+        let (best, _) = self.leader().or_else(|| self.best_copy()).or(any)?;
+        self.doubt_of(best)?;
+        let reported = self
+            .copies
+            .iter()
+            .filter_map(|&(node, _)| self.doubt_of(node));
+        Some(reported.flatten().collect())
+    }
+
+    fn doubt_of(&self, node: NodeId) -> Option<&'a [KeyRange]> {
+        let mut doubts = self.reports.get(&node)?.doubts.iter();
+        doubts
+            .find(|(id, _)| *id == self.group.id)
+            .map(|(_, rows)| &rows[..])
     }
 
     /// Returns whether the group cannot elect a leader until permanently failed nodes return with
@@ -194,11 +239,18 @@ impl<'a> GroupSurvey<'a> {
     /// group starts empty.
     ///
     /// # Errors
-    /// An active host that has not reported, and so may have a better copy.
+    /// An active host that has not reported or has yet to freeze its copy, and so may have a better copy.
     pub fn force(&self) -> Result<Option<Command>, NodeId> {
         let mut hosts = (self.group.hosts.iter()).filter(|&&id| is_active(self.topology, id));
         if let Some(&silent) = hosts.clone().find(|id| !self.reports.contains_key(id)) {
             return Err(silent);
+        }
+        let open = self
+            .copies
+            .iter()
+            .find(|(_, copy)| copy.condition != CopyCondition::Frozen);
+        if let Some(&(node, _)) = open.filter(|_| self.group.founders.is_empty()) {
+            return Err(node);
         }
         let any_node = || {
             let mut nodes = self.topology.nodes();
@@ -296,7 +348,13 @@ mod tests {
             keys: 0,
             bytes: 0,
         };
-        (NodeId::new(n), ShardsReport { copies: vec![copy] })
+        (
+            NodeId::new(n),
+            ShardsReport {
+                copies: vec![copy],
+                doubts: Vec::new(),
+            },
+        )
     }
 
     #[test]
@@ -324,6 +382,44 @@ mod tests {
         assert!(survey.is_stuck());
         let forced = survey.force().unwrap();
         assert!(matches!(forced, Some(Command::ForceGroup { survivor, .. }) if survivor == node));
+    }
+
+    #[test]
+    fn doubtful_group_is_forced_only_after_all_copies_are_frozen() {
+        let mut topology = topology();
+        let mut reports = BTreeMap::from([1, 2, 3].map(|n| report(&topology, n, (2, 90))));
+        let [first, second, third] = [1, 2, 3].map(NodeId::new);
+        let CopyReport {
+            group, generation, ..
+        } = reports[&first].copies[0];
+        reports.get_mut(&second).unwrap().doubts = vec![(group, vec![KeyRange::ALL])];
+        assert_eq!(
+            ShardsReport::decode(&reports[&second].to_vec()).unwrap(),
+            reports[&second]
+        );
+        assert_eq!(
+            GroupSurvey::all(&topology, &reports)[0].doubtful_rows(),
+            None
+        );
+        reports.get_mut(&second).unwrap().copies[0].is_leader = true;
+        assert!(
+            GroupSurvey::all(&topology, &reports)[0]
+                .doubtful_rows()
+                .is_some()
+        );
+
+        apply(&mut topology, Command::FreezeGroup { group, generation });
+        for node in [first, second, third] {
+            assert_eq!(GroupSurvey::all(&topology, &reports)[0].force(), Err(node));
+            reports.get_mut(&node).unwrap().copies[0].condition = CopyCondition::Frozen;
+        }
+        for (last, best) in [(90, second), (91, first)] {
+            reports.get_mut(&first).unwrap().copies[0].last.1 = last;
+            let forced = GroupSurvey::all(&topology, &reports)[0].force().unwrap();
+            assert!(
+                matches!(forced, Some(Command::ForceGroup { survivor, .. }) if survivor == best)
+            );
+        }
     }
 
     #[test]

@@ -20,8 +20,13 @@ impl Strong {
         let are_open = self.retry_at.is_none() && self.driver.can_host();
         let (view, ..) = self.source.as_ref().filter(|_| are_open)?;
         let copies = (self.driver.groups()).filter_map(|one| describe(one.id(), one.status()));
+        let doubts = self
+            .driver
+            .groups()
+            .filter_map(|one| Some((one.id(), one.doubtful_rows()?.to_vec())));
         (view.is_some() || self.node.shared.is_standalone()).then(|| ShardsReport {
             copies: copies.collect(),
+            doubts: doubts.collect(),
         })
     }
 
@@ -80,11 +85,14 @@ impl Strong {
         reports: impl IntoIterator<Item = Option<ShardsReport>>,
     ) -> Option<ShardsReport> {
         let mut copies = Vec::new();
+        let mut doubts = Vec::new();
         for report in reports {
-            copies.extend(report?.copies);
+            let report = report?;
+            copies.extend(report.copies);
+            doubts.extend(report.doubts);
         }
         ringwood_types::sort::by_key(&mut copies, |copy| copy.group);
-        Some(ShardsReport { copies })
+        Some(ShardsReport { copies, doubts })
     }
 }
 

@@ -463,6 +463,14 @@ pub enum Command {
         /// The node that becomes the only voter.
         survivor: NodeId,
     },
+    /// Starts the next generation of a group without a founder. Its copies stop changing, so that a later
+    /// [`ForceGroup`](Self::ForceGroup) can name the one with every committed entry.
+    FreezeGroup {
+        /// The group.
+        group: GroupId,
+        /// The generation to end.
+        generation: Generation,
+    },
     /// Gives a serving shard two filling children in its next generation.
     BeginSplit {
         /// The parent.

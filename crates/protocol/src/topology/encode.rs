@@ -126,9 +126,10 @@ impl Command {
             | Self::RemoveShard { .. }
             | Self::PlaceGroup { .. } => FORMAT_WITH_SPLITS,
             Self::BeginMerge { .. } | Self::ReadyToMerge { .. } => FORMAT_WITH_MERGES,
-            Self::ReissueReplicas { .. } | Self::AddDoubts { .. } | Self::AcceptDoubts { .. } => {
-                FORMAT_WITH_DOUBTS
-            }
+            Self::ReissueReplicas { .. }
+            | Self::AddDoubts { .. }
+            | Self::AcceptDoubts { .. }
+            | Self::FreezeGroup { .. } => FORMAT_WITH_DOUBTS,
             Self::RaiseProtocol { version } => Release::of(*version).metadata_format,
             Self::Stage {
                 step: StagingStep::Keep { .. },
@@ -392,6 +393,7 @@ encoded_variants!(Command {
     43 => AutoRebalance { based_on, wanted },
     50 => CreateStrongNamespace { name, policy, shards, generation },
     51 => GroupMembers { group, generation, index, epoch, voters },
+    187 => FreezeGroup { group, generation },
     52 => ForceGroup { group, generation, survivor },
     60 => CreateToken { token },
     61 => RevokeToken { name },

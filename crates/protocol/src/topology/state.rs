@@ -360,6 +360,7 @@ impl Topology {
                 epoch,
                 voters,
             } => self.record_voters(*group, *generation, *index, *epoch, voters),
+            Command::FreezeGroup { group, generation } => self.freeze_group(*group, *generation),
             Command::ForceGroup {
                 group,
                 generation,

@@ -172,6 +172,29 @@ impl<'a> ShardReports<'a> {
     /// # Errors
     /// `UNAVAILABLE` if a node that may have a better copy has not reported.
     pub fn force_stuck(&self) -> Result<Vec<Command>> {
+        self.force(GroupSurvey::is_stuck)
+    }
+
+    /// Returns the commands that stop the shards with doubtful rows, which then count as stuck.
+    ///
+    /// # Errors
+    /// As for [`force_stuck`](Self::force_stuck).
+    pub fn freeze_doubtful(&self) -> Result<Vec<Command>> {
+        let forced = self.force(|survey| {
+            self.snapshot.is_clustered
+                && !survey.group.founders.is_empty()
+                && survey.doubtful_rows().is_some()
+        })?;
+        let freeze = |command| match command {
+            Command::ForceGroup {
+                group, generation, ..
+            } => Some(Command::FreezeGroup { group, generation }),
+            _ => None,
+        };
+        Ok(forced.into_iter().filter_map(freeze).collect())
+    }
+
+    fn force<'s>(&'s self, is_chosen: impl Fn(&GroupSurvey<'s>) -> bool) -> Result<Vec<Command>> {
         let unreported = |node| {
             let name = self.snapshot.name(node);
             let detail = format!(
@@ -181,7 +204,7 @@ impl<'a> ShardReports<'a> {
             );
             ServiceError::new(Code::Unavailable, detail)
         };
-        let stuck = self.surveys().into_iter().filter(GroupSurvey::is_stuck);
+        let stuck = self.surveys().into_iter().filter(is_chosen);
         // Forcing a group aborts its split and drops the children, which come after their parent.
         let (groups, mut aborted) = (self.snapshot.topology.groups(), BTreeSet::new());
         let stuck = stuck.filter(|survey| {

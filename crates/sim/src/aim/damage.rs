@@ -65,6 +65,9 @@ pub(super) fn aimed_at(bug: Plant, seed: u64) -> Option<Mix> {
         Plant::Strong(Strong::DamageReachesClient | Strong::HealingDropsEntries) => {
             strong(DamageMix::Alone)
         }
+        Plant::Strong(Strong::DamagedCopyCloses) => {
+            strong(DamageMix::SecondFault { is_alone: true })
+        }
         _ => None,
     }
 }

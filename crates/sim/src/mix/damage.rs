@@ -45,7 +45,7 @@ impl Mix {
         let extent = match self.seed % 4 {
             0 if !brings_faults => DamageMix::Alone,
             1 => DamageMix::Majority,
-            3 if !(self.large || self.backups || self.strong.is_some()) => DamageMix::SecondFault {
+            3 if !(self.large || self.backups) => DamageMix::SecondFault {
                 is_alone: !brings_faults && self.seed % 8 == 3,
             },
             _ => DamageMix::Minority,

@@ -6,12 +6,14 @@
 //! - `driver` runs the turns of each node's driver, and performs its effects.
 //! - `clients` carries requests from the clients to the nodes.
 //! - `faults` strikes the leaders of shards, and forces new generations.
+//! - `damage` checks that each key is served during second faults.
 //! - `partial` makes disks slow, cuts single links and sets clocks wrong.
 //! - `homes` moves the home of the namespace between regions.
 //! - `splits` splits shards, and strikes them when they are sealed.
 //! - `replicas` inspects the copies of the shards, and `rows` their stored rows.
 
 mod clients;
+mod damage;
 pub(super) mod driver;
 mod faults;
 mod homes;
@@ -58,6 +60,7 @@ const PATIENCE: Moment = 20 * SECOND;
 pub(crate) struct Strong {
     clients: Clients,
     observations: Observations,
+    probes: damage::Probes,
     splits: splits::Splits,
 }
 
@@ -119,6 +122,7 @@ impl Workload for Strong {
                 self.inspect(sim);
                 self.splits.count(sim);
                 self.splits.plan(sim, control);
+                self.probes.tick(sim);
                 accept_loss(sim, control);
                 schedule_strong(sim, SECOND / 2, Step::Inspect);
             }

@@ -224,7 +224,7 @@ impl Jump {
 
 /// Returns the record with which a founder starts a generation. All founders start alike, even if
 /// their views differ, so the epoch is left to the first leader.
-fn first_record(slot: Slot, group: &topology::Group, me: GroupMember) -> CopyRecord {
+pub(super) fn first_record(slot: Slot, group: &topology::Group, me: GroupMember) -> CopyRecord {
     let position = Position {
         index: Index::new(group.generation.first_index()),
         term: Term::ZERO,

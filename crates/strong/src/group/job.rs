@@ -9,7 +9,7 @@ use super::message::Body;
 use super::replay::Step;
 use super::watchers::Backlog;
 use crate::load::Tables;
-use crate::log::{Entry, Member, Position};
+use crate::log::{CopyRecord, Entry, Member, Position};
 use crate::model::Error;
 use crate::shard::{self, DecodedEntry, RequestId};
 use crate::snapshot;
@@ -55,6 +55,11 @@ pub(super) enum Done {
     Replayed(Result<Box<Step>, Error>),
     Hashed(shard::DigestStep),
     Loaded(ringwood_lsm::Result<Box<snapshot::Load>>),
+    /// The slot of `record` has the readable rows of the damaged copy.
+    Rewritten {
+        record: Box<CopyRecord>,
+        result: Result<(), Error>,
+    },
     /// An order of the load with this base is carried out.
     Ingested {
         base: Position,

@@ -1,6 +1,7 @@
 //! The life of a node's copy of a shard: founding, opening, freezing, replacement by a snapshot, and
 //! deletion.
 
+mod doubts;
 mod receiving;
 
 use std::mem;
@@ -21,6 +22,7 @@ use crate::injected_bugs::{Plant, is_planted};
 use crate::log::CopyRecord;
 use crate::model::{Error, Now};
 
+pub(super) use doubts::Doubt;
 pub(super) use receiving::Receiving;
 
 /// A copy that cannot be read is opened again after this time.
@@ -99,6 +101,9 @@ impl Group {
         if self.receiving.as_ref().is_some_and(is_obsolete) {
             self.abandon_snapshot();
         }
+        if self.rewriting.is_some() {
+            return;
+        }
         if self.is_released() {
             return self.delete(now, out);
         }
@@ -109,11 +114,14 @@ impl Group {
             Copy::Starting(_) => return self.continue_replay(out),
             Copy::Running(replica) if self.is_current(replica.record()) => return,
             Copy::Running(_) => self.close(now, out),
-            Copy::Damaged(damage) if now.monotonic < damage.retry_at => return,
+            Copy::Damaged(damage) if now.monotonic < damage.retry_at && !self.awaits_founder() => {
+                return;
+            }
             Copy::Damaged(_) | Copy::Closed(_) | Copy::Missing => {}
         }
         // ORDER: a copy is opened from the disk, which must have all of its earlier writes.
         if !self.is_writing
+            && !self.start_rewrite(now, out)
             && let Err(error) = self.start(now)
         {
             self.mark_damaged(now, error);
@@ -185,6 +193,12 @@ impl Group {
             _ => Copy::Missing,
         };
         Ok(())
+    }
+
+    fn awaits_founder(&self) -> bool {
+        self.config
+            .as_ref()
+            .is_some_and(|config| config.group.founders.is_empty())
     }
 
     /// Returns whether a copy is a member of the present generation, on the present disk.

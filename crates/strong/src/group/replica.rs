@@ -226,6 +226,9 @@ impl Replica {
         if (self.storage.shard.next_deadline()).is_some_and(|due| due <= now) {
             self.call_shard(turn, None, |shard, context, out| shard.wake(context, out));
         }
+        if is_planted(Plant::DamagedCopyCloses) && self.is_damaged {
+            self.failure = Some(log::unreadable("the copy is damaged"));
+        }
         self.hold.take_if(|hold| hold.expires_at <= now);
         self.lead(turn);
         if self.raft_deadline().is_some_and(|due| due <= now) {
@@ -315,7 +318,7 @@ impl Replica {
                     self.perform_effects(turn);
                 }
             }
-            Done::Replayed(_) | Done::Loaded(_) => {}
+            Done::Replayed(_) | Done::Loaded(_) | Done::Rewritten { .. } => {}
             Done::Ingested { base, result } => self.on_ingested(base, result, turn),
             Done::Hashed(step) => self.on_hashed(step, turn),
             Done::Preloaded => {

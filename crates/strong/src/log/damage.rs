@@ -8,11 +8,13 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::{MutexGuard, PoisonError};
 
+use bytes::Bytes;
 use ringwood_lsm::{Batch, Damage, Durability};
 use ringwood_protocol::topology::GroupId;
 
 use super::{LOG_KEYSPACE, RECORDS, Store, record_key};
 use crate::format::Slot;
+use crate::model::KeyRange;
 
 /// The slots that one damaged file affects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -159,6 +161,24 @@ impl Store {
     pub(crate) fn is_damaged(&self, slot: Slot) -> bool {
         let slots = self.slots();
         slots.outvoted.contains(&slot) || slots.damaged.iter().any(|one| one.contains(slot))
+    }
+
+    /// Returns the sorted ranges of known damage in the state of a slot. Their keys start with the table, and
+    /// each has an end.
+    pub(crate) fn unreadable_rows(&self, slot: Slot) -> Vec<KeyRange> {
+        let first = slot.prefix().to_vec();
+        let last = [&first[..], &[u8::MAX]].concat();
+        let known = self.db.known_damage();
+        let of_state = known.iter().filter(|one| one.keyspace == self.state.name());
+        let rows = of_state.flat_map(|one| &one.keys).filter_map(|keys| {
+            let start = keys.start().max(&first);
+            let end = keys.end().min(&last);
+            (start <= end).then(|| KeyRange {
+                start: Bytes::copy_from_slice(&start[Slot::LEN..]),
+                end: Some(KeyRange::after(&end[Slot::LEN..]).start),
+            })
+        });
+        Vec::from_iter(BTreeSet::from_iter(rows))
     }
 
     pub(crate) fn is_outvoted(&self, slot: Slot) -> bool {

@@ -394,3 +394,69 @@ fn sources_3_merge_supersedes_all_earlier_copies_unless_a_parent_has_reopened() 
         );
     }
 }
+
+#[test]
+fn rewrite_2_rows_that_depend_on_lost_rows_are_deleted_or_rebuilt() {
+    use crate::format::{lease_key, lease_member_key};
+    use crate::model::{Collection, CollectionId, Kind, LeaseId, Usage};
+
+    let id = |number| CollectionId {
+        revision: Revision::new(1),
+        number,
+    };
+    let head = |number, elements_len| Record {
+        collection: Some(Collection {
+            kind: Kind(1),
+            id: id(number),
+            elements_len,
+        }),
+        ..Record::default()
+    };
+    let leased = |lease| Record {
+        lease: Some(LeaseId::new(lease)),
+        expires_at: Some(9),
+        ..Record::default()
+    };
+    // Key b lacks an element, key d its lease, and collection 2 its head. No key has index rows.
+    let mut entry = Effects::default();
+    for (key, record) in [
+        ("a", head(0, 14)),
+        ("b", head(1, 28)),
+        ("c", leased(1)),
+        ("d", leased(2)),
+    ] {
+        entry.changes.push(Effect::Put {
+            key: key.into(),
+            record,
+        });
+    }
+    for number in 0..3 {
+        entry.put_row(Table::Elements, id(number).row_key(b"x"), "y".into());
+    }
+    entry.put_row(Table::Leases, lease_key(LeaseId::new(1)), Bytes::new());
+    let (_directory, store) = new_store();
+    store_copy(&store, 0, &["e"], 1, &[entry]);
+    let from = store.copies().unwrap()[0].slot;
+    let to = store.allocate();
+    Rewrite::new(store.clone(), to, vec![KeyRange::ALL], 64)
+        .run(from, 7)
+        .unwrap();
+
+    let rows = |table| {
+        let (start, end) = to.bounds(table, &KeyRange::ALL);
+        read_all(seek(&store.state, &start, &end, &ReadOptions::default()).unwrap()).unwrap()
+    };
+    let keys = |table| Vec::from_iter(rows(table).into_keys());
+    assert_eq!(keys(Table::Keys), ["a", "c", "e"]);
+    assert_eq!(keys(Table::Elements), [id(0).row_key(b"x")]);
+    assert_eq!(
+        keys(Table::LeaseKeys),
+        [lease_member_key(LeaseId::new(1), b"c")]
+    );
+    assert_eq!(keys(Table::Deadlines).len(), 1);
+    assert_eq!(rows(Table::Fence)[&Bytes::new()], 7_u64.to_vec());
+    assert_eq!(
+        rows(Table::Usage)[&Bytes::new()],
+        Usage { keys: 3, bytes: 23 }.to_vec()
+    );
+}

@@ -304,6 +304,33 @@ impl Topology {
         Ok(Changed::Something)
     }
 
+    pub(super) fn freeze_group(&mut self, id: GroupId, generation: Generation) -> Change {
+        let old = self.find_group(id, generation)?.clone();
+        self.check_loss(|namespace| namespace == id.namespace)?;
+        let next = generation.after(0).ok_or(Refused::GenerationsExhausted)?;
+        self.strand_group(&old, next);
+        // The children of a split have the generation that their parent has just taken.
+        self.abort_split_of(id, AbortReason::LossAccepted);
+        for node in old.hosts {
+            if !self.lives(node) {
+                self.finish_removal(node);
+            }
+        }
+        Ok(Changed::Something)
+    }
+
+    /// Starts `generation` without a founder, and keeps the copies on all living nodes.
+    pub(super) fn strand_group(&mut self, old: &Group, generation: Generation) {
+        let since = self.next_epoch();
+        let mut group = self.new_generation(old.id, old.home, generation, Vec::new(), since);
+        group.voters.clone_from(&group.target);
+        group.voters.sort_unstable();
+        group.reported_epoch = Epoch::default();
+        (group.hosts).extend(old.hosts.iter().filter(|&&id| self.lives(id)));
+        group.add_hosts();
+        self.store_group(group);
+    }
+
     pub(super) fn force_group(
         &mut self,
         id: GroupId,

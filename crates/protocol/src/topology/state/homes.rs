@@ -107,14 +107,7 @@ impl Topology {
         let generation = self.groups.highest_generation.after(margin);
         for old in self.groups.iter().cloned().collect::<Vec<_>>() {
             let generation = generation.ok_or(Refused::GenerationsExhausted)?;
-            let since = self.next_epoch();
-            let mut group = self.new_generation(old.id, old.home, generation, Vec::new(), since);
-            group.voters.clone_from(&group.target);
-            group.voters.sort_unstable();
-            group.reported_epoch = Epoch::default();
-            (group.hosts).extend(old.hosts.iter().filter(|&&id| self.lives(id)));
-            group.add_hosts();
-            self.store_group(group);
+            self.strand_group(&old, generation);
         }
         Ok(())
     }

@@ -93,6 +93,7 @@ impl Command {
             Self::CreateStrongNamespace { .. }
             | Self::GroupMembers { .. }
             | Self::ForceGroup { .. } => Some(Feature::StrongNamespaces),
+            Self::FreezeGroup { .. } => Some(Feature::AssembledSnapshots),
             Self::DropUnchangedNamespace { .. } => Some(Feature::ProtectedNamespaces),
             Self::RenewReplicas { .. } => Some(Feature::SelfHealing),
             Self::ReissueReplicas { .. } | Self::AddDoubts { .. } | Self::AcceptDoubts { .. } => {

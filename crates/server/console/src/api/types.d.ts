@@ -125,6 +125,7 @@ export type DoubtfulRange = {
   keys?: string | null;
   namespace: string;
   partition: number;
+  shard?: number | null;
 };
 export type DropReply = { name: string; status: string };
 export type Element = {

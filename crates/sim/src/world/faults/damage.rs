@@ -121,7 +121,7 @@ fn strike_twice(sim: &mut Sim, control: &mut ControlPlane, at: usize) {
     let wipes = other != at && can_lose(sim, other) && sim.random.chance(0.4);
     let is_rebuilding = sim.nodes.topology().is_none_or(|topology| {
         let mut replicas = topology.partitions().iter().flat_map(|one| &one.replicas);
-        replicas.any(|one| one.rebuilding)
+        replicas.any(|one| one.rebuilding) || sim.nodes.unsettled_group().is_some()
     });
     let is_faulty = |one: &&Member| one.injected.remains || one.newcomer.is_some();
     if sim.nodes.iter().filter(is_faulty).count() + usize::from(is_rebuilding) < 2 {

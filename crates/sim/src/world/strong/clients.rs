@@ -168,6 +168,7 @@ impl Strong {
 
     /// Handles a node's response, unless the client has stopped waiting.
     pub(crate) fn respond(&mut self, sim: &mut Sim, id: ClientId, outcome: Outcome) {
+        self.probes.on_response(sim, id, &outcome);
         let in_flight = self.clients.requests.get(&id);
         if let Some((in_flight, error)) = in_flight.zip(outcome.as_ref().err())
             && let Some(invariant) = violated_by(sim, error, in_flight)

@@ -202,7 +202,11 @@ impl Strong {
 fn compare(sim: &Sim, copy: &Replica<'_>, observations: &mut Observations) -> Option<String> {
     let (member, id, applied) = (copy.member, copy.id, copy.status.applied);
     let position = (sim.nodes[member].life, applied);
-    if copy.status.state != CopyState::Running
+    // A digest would show the node its hidden damage.
+    let hides_damage = sim.nodes[member].injected.remains
+        && matches!(sim.mix.damage, Some(DamageMix::SecondFault { .. }));
+    if hides_damage
+        || copy.status.state != CopyState::Running
         || observations.compared.insert((id, member), position) == Some(position)
     {
         return None;

@@ -79,6 +79,15 @@ impl Assembler {
         self.running.is_none() && self.retry_at <= now
     }
 
+    /// Returns whether no source has supplied the key at which the last attempt failed.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.stuck_at.is_some()
+            && self
+                .running
+                .as_ref()
+                .is_none_or(|one| matches!(one.next, Next::Probe(_)))
+    }
+
     /// Returns the index of the snapshot that is being assembled for `to`.
     pub(super) fn index_for(&self, to: Member) -> Option<Index> {
         let assembly = self.running.as_ref().filter(|one| one.to == to);
@@ -285,7 +294,7 @@ impl Replica {
         let stuck_at = assembly.wanted_key().cloned();
         if assembler.stuck_at != stuck_at {
             let advice = if self.host.supports(Feature::AssembledSnapshots) {
-                "Start all nodes. If this lasts, restore the namespace from a backup"
+                "Start all nodes. If this lasts, `ringwood status` names the doubtful keys"
             } else {
                 "Run `ringwood cluster upgrade finish`, so that the other copies can supply them"
             };

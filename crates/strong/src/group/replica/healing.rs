@@ -18,7 +18,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::raft::Index;
 use ringwood_protocol::topology::Feature;
 
-use super::leadership::{Patient, Pause};
+use super::leadership::{Leadership, Patient, Pause};
 use super::{Replica, Turn};
 use crate::group::message::Body;
 use crate::injected_bugs::{Plant, is_planted};
@@ -46,6 +46,16 @@ impl Replica {
         } else if is_due {
             self.start_comparison(turn);
         }
+    }
+
+    /// Returns whether this copy is damaged, and no other copy has made up for that.
+    #[inline]
+    pub(in super::super) fn cannot_heal(&self) -> bool {
+        let is_stuck = |one: &Leadership| one.assembler.is_stuck();
+        self.is_damaged
+            && (self.is_alone()
+                || self.has_failed_to_lead
+                || self.leadership.as_ref().is_some_and(is_stuck))
     }
 
     /// Ends a leadership whose leases or transactions are unreadable. The copy stays open, because the next

@@ -198,3 +198,114 @@ fn a_leader_that_cannot_read_its_leases_steps_down_and_keeps_voting() {
     assert_eq!(cluster.present_leader(), None);
     assert_heals(&mut cluster);
 }
+
+/// Waits for a copy to report doubtful rows. Returns its node and the rows.
+fn await_doubt(cluster: &mut Cluster) -> (usize, Vec<KeyRange>) {
+    for _ in 0..90 {
+        cluster.run_for(SECOND);
+        report_damage(cluster);
+        for node in 0..cluster.nodes.len() {
+            if let Some(rows) = cluster.process(node).group.doubtful_rows() {
+                return (node, rows.to_vec());
+            }
+        }
+    }
+    panic!("no copy reports doubtful rows");
+}
+
+fn accept_loss(cluster: &mut Cluster, survivor: usize) {
+    for founders in [&[][..], &[survivor]] {
+        let present = cluster.metadata.group().generation;
+        cluster.found(present.after(0).unwrap(), founders);
+        cluster.run_for(SECOND);
+    }
+    cluster.retarget(&Vec::from_iter(0..cluster.nodes.len()));
+}
+
+/// Returns a group whose keys have older values in an intact table. Every tenth key is deleted.
+fn overwritten(copies: usize) -> Cluster {
+    let mut cluster = Cluster::new(6, copies, copies);
+    cluster.history = Duration::ZERO;
+    cluster.converge();
+    for is_old in [true, false] {
+        for number in 0..KEYS {
+            let request = match number % 10 {
+                _ if is_old => put(&key(number), "old"),
+                1 => transact(Operation::Delete {
+                    key: key(number).into(),
+                }),
+                _ => put(&key(number), value(number)),
+            };
+            revision_of(cluster.call(0, request));
+        }
+        cluster.run_for(5 * SECOND);
+        for node in 0..copies {
+            cluster.process(node).store.db.flush().unwrap();
+        }
+    }
+    cluster
+}
+
+/// Checks that the copies heal, and that only keys within `rows` are missing. Returns those keys.
+fn lost_keys(cluster: &mut Cluster, rows: &[KeyRange]) -> Vec<usize> {
+    cluster.converge();
+    assert_eq!(report_damage(cluster), 0);
+    let mut lost = Vec::new();
+    for number in 0..KEYS {
+        let found = value_of(cluster.call_leader(get(&key(number), ReadMode::Leader)));
+        if found != (number % 10 != 1).then(|| Bytes::from(value(number))) {
+            let row = [&[crate::format::Table::Keys as u8], key(number).as_bytes()].concat();
+            assert!(
+                found.is_none() && rows.iter().any(|one| one.contains(&row)),
+                "{number}: {found:?}"
+            );
+            lost.push(number);
+        }
+    }
+    assert_eq!(
+        usize::try_from(cluster.status(0).usage.keys),
+        Ok(KEYS - KEYS / 10 - lost.len())
+    );
+    lost
+}
+
+/// The last block also has the rows without which a copy cannot open or lead.
+#[test]
+fn accepted_loss_drops_only_the_reported_keys_and_uncovers_no_older_value() {
+    for (copies, number, restarts) in [
+        (1, 50, false),
+        (1, KEYS - 1, true),
+        (3, 50, false),
+        (3, KEYS - 1, true),
+    ] {
+        let mut cluster = overwritten(copies);
+        damage_openly(&mut cluster, &vec![number; copies]);
+        for node in (0..copies).filter(|_| restarts) {
+            cluster.crash(node);
+            cluster.start(node);
+        }
+        let (survivor, rows) = await_doubt(&mut cluster);
+        accept_loss(&mut cluster, survivor);
+        let lost = lost_keys(&mut cluster, &rows);
+        assert!(lost.contains(&number) && lost.len() < KEYS / 4, "{lost:?}");
+    }
+}
+
+#[test]
+fn rewrite_1_damage_that_was_not_reported_needs_another_acceptance() {
+    let mut cluster = overwritten(1);
+    damage_openly(&mut cluster, &[50]);
+    let (_, first) = await_doubt(&mut cluster);
+    damage(&cluster, 0, 120);
+    accept_loss(&mut cluster, 0);
+    assert!(
+        cluster
+            .call_leader(get(&key(120), ReadMode::Leader))
+            .is_err()
+    );
+    let (_, second) = await_doubt(&mut cluster);
+    assert_ne!(first, second);
+    accept_loss(&mut cluster, 0);
+    let lost = lost_keys(&mut cluster, &second);
+    assert!(lost.contains(&50) && lost.contains(&120), "{lost:?}");
+}

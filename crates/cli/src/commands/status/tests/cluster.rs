@@ -38,6 +38,7 @@ fn every_unhealthy_condition_needs_attention() {
                 now.cluster.summary.doubtful_ranges = vec![DoubtfulRange {
                     namespace: "pets".to_owned(),
                     partition: 7,
+                    shard: None,
                     chunks: false,
                     keys: None,
                 }]
