@@ -132,6 +132,10 @@ export function namespacePath(name: string): string {
   return `/v1/namespaces/${percentEncode(name)}`;
 }
 
+export function trashPath(name: string): string {
+  return `/v1/trash/${percentEncode(name)}`;
+}
+
 function percentEncode(data: Data): string {
   if (typeof data === "string") return encodeURIComponent(data);
   const escape = (byte: string) => `%${byte.charCodeAt(0).toString(16).padStart(2, "0")}`;

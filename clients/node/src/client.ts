@@ -1,9 +1,9 @@
 // The client and its settings.
 
-import { Call, headerValue, namespacePath } from "./call.js";
+import { Call, headerValue, namespacePath, trashPath } from "./call.js";
 import { RingwoodError } from "./errors.js";
 import { Executor, type NamespaceJson } from "./executor.js";
-import { only, type Consistency } from "./model.js";
+import { only, whole, type Consistency } from "./model.js";
 import { Namespace } from "./namespace.js";
 import { Requests } from "./requests.js";
 import { parseAddress } from "./ring.js";
@@ -39,8 +39,22 @@ export interface NamespaceInfo {
   policy: Record<string, unknown>;
 }
 
-/** The fields of a namespace's policy that are fixed at its creation. */
-export interface Policy {
+/** The fields of a namespace's policy that `alterNamespace` changes. `null` turns one off. */
+export interface PolicyChange {
+  /** The TTL of later writes that have none, in seconds. */
+  default_ttl?: number | null;
+  /** The storage quota. */
+  bytes_max?: number | null;
+  /** The rate limit. */
+  requests_per_second?: number | null;
+  /** Whether a strong namespace at its quota deletes old keys to accept a write. */
+  evict?: boolean;
+  /** The time for which a strong namespace keeps replaced values. */
+  keep_versions_seconds?: number | null;
+}
+
+/** The policy of a new namespace. */
+export interface Policy extends PolicyChange {
   mode?: "eventual" | "strong";
   conflicts?: "lww" | "siblings" | "pn-counter" | "g-counter" | "or-set" | "g-set";
   shards?: number;
@@ -49,6 +63,27 @@ export interface Policy {
   auto_split?: true;
   /** Makes the shards key ranges, which split as they grow. */
   partitioning?: "range";
+}
+
+/** A namespace in the trash. `keys` and `bytes` are estimates, and may be unknown. */
+export interface DroppedNamespace {
+  id: number;
+  name: string;
+  mode: "eventual" | "strong";
+  cause: "drop" | "restore";
+  droppedAt: Date;
+  keptUntil: Date;
+  keys: number | null;
+  bytes: number | null;
+}
+
+export interface UndropOptions {
+  /** Selects one of several entries with the name. The default is the newest. */
+  id?: number;
+  /** The default is the old name. A name in use throws `NAMESPACE_EXISTS`. */
+  newName?: string;
+  /** Moves the namespace that uses the name to the trash instead. */
+  replace?: boolean;
 }
 
 /** Estimates. `bytes` counts keys and values before compression and replication. */
@@ -116,7 +151,7 @@ export class Client implements AsyncDisposable {
    * existing namespace differs in one of the given fields.
    */
   async ensureNamespace(name: string, policy: Policy = {}): Promise<Namespace> {
-    only(policy, "mode", "conflicts", "shards", "routing", "auto_split", "partitioning");
+    checkPolicy(policy, "mode", "conflicts", "shards", "routing", "auto_split", "partitioning");
     const describe = (...accepted: string[]) =>
       this.#executor.send<NamespaceJson>(
         new Call(namespacePath(name), this.#timeoutMs).accept(...accepted),
@@ -130,12 +165,20 @@ export class Client implements AsyncDisposable {
       reply = await describe();
     }
     for (const [field, wanted] of Object.entries(policy)) {
-      const found = reply.json.policy[field];
+      // The server omits some fields while they are off.
+      const found = reply.json.policy[field] ?? (field === "evict" ? false : null);
       if (wanted !== undefined && found !== wanted) {
         throw new RingwoodError("NAMESPACE_EXISTS", `${name} has ${field} ${found}, not ${wanted}`);
       }
     }
     return this.namespace(name);
+  }
+
+  /** Changes the given fields of a namespace's policy. */
+  async alterNamespace(name: string, change: PolicyChange): Promise<NamespaceInfo> {
+    checkPolicy(change);
+    const call = new Call(namespacePath(name), this.#timeoutMs).json(change).write("PUT", "write");
+    return { name, policy: (await this.#executor.send<NamespaceJson>(call)).json.policy };
   }
 
   /** Lists the namespaces that the token may see, in the order of their names. */
@@ -145,10 +188,42 @@ export class Client implements AsyncDisposable {
     return rows.map(({ name, policy }) => ({ name, policy }));
   }
 
-  /** Deletes a namespace with all its keys. Throws `NAMESPACE_NOT_FOUND` if it is missing. */
-  async dropNamespace(name: string): Promise<void> {
-    const call = new Call(namespacePath(name), this.#timeoutMs);
-    await this.#executor.send(call.write("DELETE", "write"));
+  /**
+   * Drops a namespace with all its keys. Throws `NAMESPACE_NOT_FOUND` if it is missing. The
+   * namespace goes to the trash, unless you pass `purge` or the trash is off.
+   */
+  async dropNamespace(name: string, options: { purge?: boolean } = {}): Promise<void> {
+    // `names.map(dropNamespace)` passes an index in place of the options.
+    const { purge } = typeof options === "number" ? {} : only(options, "purge");
+    const call = new Call(namespacePath(name), this.#timeoutMs).write("DELETE", "write");
+    await this.#executor.send(call.query({ purge: purge || undefined }));
+  }
+
+  /** Lists the trash, newest first. */
+  async droppedNamespaces(): Promise<DroppedNamespace[]> {
+    type Row = DroppedNamespace & { dropped_at: number; kept_until: number };
+    const call = new Call("/v1/trash", this.#timeoutMs);
+    const { json } = await this.#executor.send<{ namespaces: Row[] }>(call);
+    return json.namespaces.map(({ id, name, mode, cause, keys, bytes, ...row }) => {
+      const times = { droppedAt: new Date(row.dropped_at), keptUntil: new Date(row.kept_until) };
+      return { id, name, mode, cause, ...times, keys, bytes };
+    });
+  }
+
+  /** Brings a namespace back from the trash, and returns a handle. Its tokens stay revoked. */
+  async undropNamespace(name: string, options: UndropOptions = {}): Promise<Namespace> {
+    const { id, newName, replace } = only(options, "id", "newName", "replace");
+    const call = new Call(`${trashPath(name)}/undrop`, this.#timeoutMs).write("POST", "write");
+    call.json({ id: whole("id", id), as: newName, replace });
+    return this.namespace((await this.#executor.send<NamespaceInfo>(call)).json.name);
+  }
+
+  /** Deletes the entry `id` of the trash, or all entries with this name. Returns their ids. */
+  async purgeNamespace(name: string, options: { id?: number } = {}): Promise<number[]> {
+    const call = new Call(trashPath(name), this.#timeoutMs).write("DELETE", "write");
+    // The id of an entry that was not found must not select all entries.
+    if ("id" in only(options, "id")) call.query({ id: whole("id", options.id ?? NaN) });
+    return (await this.#executor.send<{ purged: number[] }>(call)).json.purged;
   }
 
   /** Returns the release of one node, such as `0.15.0`. */
@@ -191,6 +266,17 @@ export class Client implements AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
+}
+
+function checkPolicy(policy: Policy, ...fixed: (keyof Policy)[]): void {
+  const numbers = [
+    "default_ttl",
+    "bytes_max",
+    "requests_per_second",
+    "keep_versions_seconds",
+  ] as const;
+  only(policy, ...fixed, ...numbers, "evict");
+  for (const name of numbers) whole(name, policy[name] ?? undefined);
 }
 
 function positive(timeoutMs: number): number {

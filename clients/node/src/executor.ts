@@ -89,13 +89,13 @@ export class Executor {
   }
 
   /** Returns the items in `field` of all pages of a list. */
-  async collect<Item>(firstPage: () => Call, field: string): Promise<Item[]> {
+  async collect<Item>(firstPage: () => Call, field: string, limit = Infinity): Promise<Item[]> {
     type Page = Record<string, Item[]> & { cursor: string | null };
     const items: Item[] = [];
     for (let call = firstPage(); ;) {
       const { json } = await this.send<Page>(call);
       items.push(...(json[field] ?? []));
-      if (json.cursor === null) return items;
+      if (json.cursor === null || items.length >= limit) return items.slice(0, limit);
       call = firstPage().query({ cursor: json.cursor });
     }
   }

@@ -4,10 +4,13 @@ export {
   Client,
   type ClientOptions,
   type Compaction,
+  type DroppedNamespace,
   type NamespaceInfo,
   type NamespaceOptions,
   type NamespaceSize,
   type Policy,
+  type PolicyChange,
+  type UndropOptions,
 } from "./client.js";
 export { RingwoodError, type Outcome } from "./errors.js";
 export type { Lease, LeaseStatus, Lock } from "./leases.js";
@@ -16,13 +19,16 @@ export type {
   Consistency,
   Data,
   Entry,
+  KeyRange,
   OpResult,
+  RangeOptions,
   TxnResult,
   ValueOptions,
   WatchEvent,
   Written,
 } from "./model.js";
-export type { LockOptions, Namespace, ScanOptions } from "./namespace.js";
+export type { GetOptions, LockOptions, Namespace, ScanOptions, WatchOptions } from "./namespace.js";
+export type { Moment, Revert, RevertChange, RevertOptions, Version } from "./past.js";
 export type { WriteOptions } from "./requests.js";
 export type { Download, Scan, Watch } from "./streams.js";
 export type { UpdateOptions } from "./update.js";

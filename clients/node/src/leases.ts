@@ -1,10 +1,11 @@
 // Leases and locks, which timers keep alive.
 
 import { setTimeout as sleep } from "node:timers/promises";
+import { inspect, type InspectOptions } from "node:util";
 import type { Call } from "./call.js";
 import { closed, expected, RingwoodError } from "./errors.js";
 import type { Executor } from "./executor.js";
-import { base64, Condition, serializable, type Data, type EntryJson } from "./model.js";
+import { base64, Condition, describe, serializable, type Data, type EntryJson } from "./model.js";
 import { TICK_MS } from "./monitor.js";
 
 /** The longest wait of one request for a lock. */
@@ -96,6 +97,15 @@ export class HeldLease implements Lease {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.release();
+  }
+
+  [inspect.custom](_: number, options: InspectOptions): string {
+    const token = this.#lock && BigInt(this.#lock.token);
+    return describe(
+      this.#lock ? "Lock" : "Lease",
+      { id: this.id, token, lost: this.lost },
+      options,
+    );
   }
 
   async grant(): Promise<this> {

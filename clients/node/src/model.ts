@@ -19,9 +19,29 @@ export interface ValueOptions {
   lease?: bigint;
 }
 
+export interface KeyRange {
+  prefix?: Data;
+  /** Inclusive. */
+  start?: Data;
+  /** Exclusive. */
+  end?: Data;
+}
+
+export interface RangeOptions extends KeyRange {
+  /** The most entries to return. The default is 1,000. A limit of 0 only counts. */
+  limit?: number;
+  /** The default is `key`. */
+  order?: "key" | "create_revision" | "revision" | "version_count" | "value";
+  /** Also counts the whole range. */
+  count?: boolean;
+  reverse?: boolean;
+  keysOnly?: boolean;
+}
+
 /** A key can expire later than the last time that a `Date` can hold. */
 const DATE_MAX = 8.64e15;
 
+export const KEY_RANGE = ["prefix", "start", "end"] as const;
 export const VALUE_OPTIONS = ["ttlSeconds", "contentType", "context", "lease"] as const;
 
 export interface EntryJson {
@@ -35,12 +55,20 @@ export interface EntryJson {
   content_type?: string;
   expires_at?: number | string;
   lease?: string;
+  version_count?: number | string;
+  not_kept?: boolean;
 }
 
-export type EventJson = EntryJson & { op: string; revision: string; cause?: string };
-export type ResultJson = EntryJson & Problem & { status: string; total?: string };
+export type EventJson = EntryJson & {
+  op: string;
+  revision: string;
+  cause?: string;
+  previous?: EntryJson;
+};
+export type ResultJson = EntryJson &
+  Problem & { status: string; total?: string; items?: EntryJson[]; count?: number; more?: boolean };
 
-/** A key with its value. Only strong namespaces have revisions and leases. */
+/** A key with its value. Only strong namespaces have revisions, version counts and leases. */
 export class Entry {
   /** The key as text. Use `keyBytes` if keys may not be UTF-8. */
   readonly key: string;
@@ -51,6 +79,10 @@ export class Entry {
   readonly contentType: string | undefined;
   readonly expiresAt: Date | undefined;
   readonly lease: bigint | undefined;
+  /** The number of writes since the key was created. */
+  readonly versionCount: number | undefined;
+  /** Marks an entry of the past whose value is not kept, such as a collection or a large value. */
+  readonly notKept: boolean | undefined;
   readonly #key: Data;
   readonly #value: Buffer | undefined;
 
@@ -68,6 +100,8 @@ export class Entry {
       ? new Date(Math.min(Number(json.expires_at), DATE_MAX))
       : undefined;
     this.lease = integer(json.lease);
+    this.versionCount = json.version_count ? Number(json.version_count) : undefined;
+    this.notKept = json.not_kept;
   }
 
   get keyBytes(): Buffer {
@@ -79,9 +113,13 @@ export class Entry {
     return this.#value !== undefined;
   }
 
-  /** The value. Throws `VALUE_OMITTED` unless `hasValue`. */
+  /** The value. Throws `VALUE_OMITTED` or `VALUE_NOT_KEPT` unless `hasValue`. */
   get value(): Buffer {
     if (this.#value) return this.#value;
+    if (this.notKept) {
+      const detail = `this past value of ${JSON.stringify(this.key)} is not kept`;
+      throw new RingwoodError("VALUE_NOT_KEPT", detail);
+    }
     throw new RingwoodError(
       "VALUE_OMITTED",
       `${JSON.stringify(this.key)} is large, has siblings, is a Redis collection or was listed ` +
@@ -106,9 +144,8 @@ export class Entry {
   [inspect.custom](depth: number, options: InspectOptions): string {
     const content =
       this.#value && isUtf8(this.#value) ? { text: this.text } : { value: this.#value };
-    const fields = Object.entries(Object.assign({ key: this.key }, content, this));
-    const present = Object.fromEntries(fields.filter(([, field]) => field !== undefined));
-    return `Entry ${inspect(present, { ...options, depth })}`;
+    const fields = Object.assign({ key: this.key }, content, this);
+    return describe("Entry", fields, { ...options, depth });
   }
 }
 
@@ -126,6 +163,8 @@ export interface WatchEvent {
   revision: bigint;
   entry: Entry | undefined;
   cause: string | undefined;
+  /** The replaced entry, if the watch has the option `previous` and the key existed. */
+  previous?: Entry;
 }
 
 export interface OpResult {
@@ -136,6 +175,12 @@ export interface OpResult {
   total: bigint | undefined;
   /** Only an operation of a batch can fail alone. */
   error: RingwoodError | undefined;
+  /** The entries of a range, up to its limit. */
+  entries?: Entry[];
+  /** The number of all keys in a range, if it was requested. */
+  count?: number;
+  /** Whether the limit of a range has left some entries out. */
+  more?: boolean;
 }
 
 /** Whether the conditions held, and the results of the branch that ran. */
@@ -150,6 +195,17 @@ export class Op {
 
   static get(key: Data): Op {
     return new Op({ op: "get", key64: base64(key) });
+  }
+
+  /** Only for transactions. */
+  static getRange(options: RangeOptions = {}): Op {
+    only(options, ...KEY_RANGE, "limit", "order", "count", "reverse", "keysOnly");
+    const { prefix, start, end, limit, order, count, reverse, keysOnly } = options;
+    const [prefix64, start64, end64] = [prefix, start, end].map((key) =>
+      key === undefined ? key : base64(key),
+    );
+    const fields = { limit: whole("limit", limit), order, count, reverse, keys_only: keysOnly };
+    return new Op({ op: "get_range", prefix64, start64, end64, ...fields });
   }
 
   /** Only a batch accepts `context`, and only a transaction accepts `lease`. */
@@ -180,6 +236,11 @@ export class Op {
   /** Only for transactions. */
   static increment(key: Data, by: number | bigint = 1): Op {
     return new Op({ op: "increment", key64: base64(key), by: BigInt(by).toString() });
+  }
+
+  /** @internal */
+  [inspect.custom](depth: number, options: InspectOptions): string {
+    return describe("Op", decoded(this.fields), { ...options, depth });
   }
 
   /** @internal */
@@ -214,6 +275,24 @@ export class Condition {
     return new Condition({ key64: base64(key), create_revision: revision.toString() });
   }
 
+  /** Compares the key's number of writes since its creation. A missing key has 0. */
+  static versionCount(
+    key: Data,
+    count: number,
+    comparison: "equal" | "not_equal" | "less" | "greater" = "equal",
+  ): Condition {
+    return new Condition({
+      key64: base64(key),
+      version_count: whole("count", count),
+      is: comparison,
+    });
+  }
+
+  /** @internal */
+  [inspect.custom](depth: number, options: InspectOptions): string {
+    return describe("Condition", decoded(this.fields), { ...options, depth });
+  }
+
   /** @internal */
   toJSON(): object {
     return this.fields;
@@ -229,6 +308,28 @@ export function only<T extends object>(options: T, ...names: (keyof T & string)[
     throw new TypeError(`expected an object with only these options: ${names.join(", ")}`);
   }
   return options;
+}
+
+/** Checks an optional number. JSON would turn `NaN` into `null`, which has another meaning. */
+export function whole(name: string, value: number | undefined): number | undefined {
+  if (value === undefined || (Number.isSafeInteger(value) && value >= 0)) return value;
+  throw new RangeError(`${name} must be a whole number, and at least 0`);
+}
+
+/** Formats an object for `console.log`, without its unset fields. */
+export function describe(name: string, fields: object, options: InspectOptions): string {
+  const present = Object.entries(fields).filter(([, field]) => field !== undefined);
+  return `${name} ${inspect(Object.fromEntries(present), options)}`;
+}
+
+/** Turns the base64 fields of a request back into the text or bytes that the application gave. */
+function decoded(request: object): object {
+  const fields = Object.entries(request).map(([name, field]) => {
+    if (field === undefined || !/64$|^value$/.test(name)) return [name, field];
+    const bytes = Buffer.from(field, "base64");
+    return [name.replace("64", ""), isUtf8(bytes) ? bytes.toString() : bytes];
+  });
+  return Object.fromEntries(fields);
 }
 
 export function toBytes(data: Data): Buffer {
@@ -262,6 +363,7 @@ export function entryOfHeaders(key: Data, headers: Headers, value: Buffer): Entr
     content_type: headers["content-type"],
     expires_at: headers["ringwood-expires-at"],
     lease: headers["ringwood-lease"],
+    version_count: headers["ringwood-version-count"],
   };
   return new Entry(json, value);
 }
@@ -283,6 +385,7 @@ export function eventOfJson(json: EventJson): WatchEvent {
     revision: BigInt(json.revision),
     entry: json.op === "put" ? entry : undefined,
     cause: json.cause,
+    ...(json.previous && { previous: new Entry({ ...json.previous, key: entry.keyBytes }) }),
   });
 }
 
@@ -292,6 +395,11 @@ export function resultOfJson(json: ResultJson): OpResult {
     revision: integer(json.revision),
     total: integer(json.total),
     error: json.status === "failed" ? fromProblem(json) : undefined,
+    ...(json.items && {
+      entries: json.items.map((item) => new Entry(item)),
+      count: json.count,
+      more: json.more ?? false,
+    }),
   });
 }
 

@@ -15,16 +15,19 @@ import {
 import {
   base64,
   entryOfHeaders,
+  KEY_RANGE,
   only,
   resultOfJson,
   toBytes,
   VALUE_OPTIONS,
+  whole,
   writtenOfHeaders,
 } from "./model.js";
 import type {
   Condition,
   Data,
   Entry,
+  KeyRange,
   Op,
   OpResult,
   ResultJson,
@@ -32,16 +35,34 @@ import type {
   ValueOptions,
   Written,
 } from "./model.js";
+import { listVersions, momentText, runRevert } from "./past.js";
+import type { Moment, Revert, RevertOptions, Version } from "./past.js";
 import { CONDITIONS, requiredRevision, type Requests, type WriteOptions } from "./requests.js";
 import { Download, Resumable, Scan, Watch } from "./streams.js";
 import { UnguardedUpdate, Update, type Change, type UpdateOptions } from "./update.js";
 
-export interface ScanOptions {
+export interface GetOptions {
+  /** Lets any node respond, with a result of up to this age. */
+  maxStaleMs?: number;
+  /** Reads the past of a namespace that keeps versions. A moment that cannot be read throws. */
+  at?: Moment;
+  /** Like `at`, with a revision of the key's shard. */
+  revision?: bigint;
+}
+
+export interface WatchOptions {
+  key?: Data;
   prefix?: Data;
-  /** Inclusive. */
-  start?: Data;
-  /** Exclusive. */
-  end?: Data;
+  cursor?: string;
+  /** The first revision to deliver. The keys must be in one shard. */
+  startRevision?: bigint;
+  /** Adds the replaced entry to each event. The namespace must keep versions. */
+  previous?: boolean;
+}
+
+export interface ScanOptions extends KeyRange, Pick<GetOptions, "at"> {
+  /** Ends the scan after this many entries. */
+  limit?: number;
   reverse?: boolean;
   keysOnly?: boolean;
   /** By default, pages double from 100 to 3,200 keys. */
@@ -74,14 +95,13 @@ export class Namespace {
     this.#requests = requests;
   }
 
-  /**
-   * Returns the entry, or `null` for a missing key. Throws `SIBLINGS` for several values. With
-   * `maxStaleMs`, any node may respond with a result of up to that age.
-   */
-  async get(key: Data, options: { maxStaleMs?: number } = {}): Promise<Entry | null> {
+  /** Returns the entry, or `null` for a missing key. Throws `SIBLINGS` for several values. */
+  async get(key: Data, options: GetOptions = {}): Promise<Entry | null> {
     // `keys.map(get)` passes an index in place of the options.
-    const { maxStaleMs } = typeof options === "number" ? {} : only(options, "maxStaleMs");
+    const { maxStaleMs, at, revision } =
+      typeof options === "number" ? {} : only(options, "maxStaleMs", "at", "revision");
     const call = this.#requests.raw(key).accept("KEY_NOT_FOUND");
+    call.query({ at: momentText(at), revision });
     // A call without a namespace goes to any node, which spreads the reads of a hot key.
     if (maxStaleMs !== undefined) call.query({ max_stale_ms: maxStaleMs }).namespace = "";
     const reply = await this.#executor.send(call);
@@ -155,14 +175,31 @@ export class Namespace {
 
   /** Iterates over entries in key order. */
   scan(options: ScanOptions = {}): Scan {
-    only(options, "prefix", "start", "end", "reverse", "keysOnly", "pageSize");
-    const { prefix, start, end, reverse, keysOnly, pageSize } = options;
-    const query = { prefix, start, end, reverse, keys_only: keysOnly, limit: pageSize };
-    return new Scan(
-      this.#executor,
-      () => this.#requests.call("kv").query(query),
-      pageSize === undefined,
-    );
+    only(options, ...KEY_RANGE, "reverse", "keysOnly", "pageSize", "limit", "at");
+    const { prefix, start, end, reverse, keysOnly, pageSize, limit, at } = options;
+    const query = { prefix, start, end, reverse, keys_only: keysOnly, at: momentText(at) };
+    const page = () => this.#requests.call("kv").query(query);
+    return new Scan(this.#executor, page, pageSize, whole("limit", limit));
+  }
+
+  /** Counts keys with a scan. The count is exact unless the range changes meanwhile. */
+  async count(options: KeyRange & Pick<GetOptions, "at"> = {}): Promise<number> {
+    return this.scan({ ...only(options, ...KEY_RANGE, "at"), keysOnly: true }).count();
+  }
+
+  /** Lists the kept versions of a key, newest first. Pass a `revision` to `get` to read one. */
+  async versions(key: Data, options: { limit?: number } = {}): Promise<Version[]> {
+    return listVersions(this.#requests, key, whole("limit", only(options, "limit").limit));
+  }
+
+  /**
+   * Returns the keys with a prefix to their state at a moment. Check `skipped` afterwards.
+   *
+   * A revert is not atomic, and skips a key that changes meanwhile. If a response is lost, `changes`
+   * lacks the keys that its request had already reverted.
+   */
+  async revert(options: RevertOptions): Promise<Revert> {
+    return runRevert(this.#requests, options);
   }
 
   /** Runs gets, puts and deletes in one request. Check the `error` of each result. */
@@ -275,12 +312,18 @@ export class Namespace {
   }
 
   /** Watches a key, a prefix or all keys, from `cursor` or from the completion of this call. */
-  async watch(options: { key?: Data; prefix?: Data; cursor?: string } = {}): Promise<Watch> {
-    const { key, prefix, cursor } = only(options, "key", "prefix", "cursor");
-    const call = () => this.#requests.call("watch").query({ key, prefix });
+  async watch(options: WatchOptions = {}): Promise<Watch> {
+    only(options, "key", "prefix", "cursor", "startRevision", "previous");
+    const { key, prefix, cursor, startRevision, previous } = options;
+    if (cursor !== undefined && startRevision !== undefined) {
+      throw new TypeError("pass either cursor or startRevision");
+    }
+    const query = { key, prefix, previous: previous || undefined };
+    const call = () => this.#requests.call("watch").query(query);
     const watch = new Watch(
       new Resumable(this.#executor, call, this.#requests.settings.timeoutMs),
       cursor,
+      startRevision,
     );
     await watch.advance();
     return watch;

@@ -14,7 +14,8 @@ const FIRST_PAGE = 100;
 const GROWN_PAGE_MAX = 3_200;
 
 type PageJson = { items: EntryJson[]; cursor: string | null; watch_cursor?: string };
-type LineJson = { events: EventJson[]; cursor: string; error?: Problem };
+type Position = { cursor?: string; revision?: string };
+type LineJson = Position & { events: EventJson[]; progress?: boolean; error?: Problem };
 
 /** The entries of a scan. After a retryable error, another loop continues it. */
 export class Scan implements AsyncIterable<Entry> {
@@ -24,13 +25,16 @@ export class Scan implements AsyncIterable<Entry> {
   #cursor: string | null | undefined;
   #watchCursor: string | undefined;
   #size = FIRST_PAGE;
-  #sizeMax: number;
+  #sizeMax = GROWN_PAGE_MAX;
+  readonly #pageSize: number | undefined;
+  #remaining: number;
 
   /** @internal */
-  constructor(executor: Executor, call: () => Call, grows: boolean) {
+  constructor(executor: Executor, call: () => Call, pageSize?: number, limit = Infinity) {
     this.#executor = executor;
     this.#call = call;
-    this.#sizeMax = grows ? GROWN_PAGE_MAX : FIRST_PAGE;
+    this.#pageSize = pageSize;
+    this.#remaining = limit;
   }
 
   /** In a strong namespace, once iteration has begun: a watch from here misses no change. */
@@ -41,30 +45,55 @@ export class Scan implements AsyncIterable<Entry> {
   async *[Symbol.asyncIterator](): AsyncIterator<Entry> {
     for (;;) {
       for (let item; (item = this.#items.pop());) yield new Entry(item);
-      if (this.#cursor === null) return;
-      const json = await this.#fetch(this.#cursor);
-      this.#items = json.items.reverse();
-      this.#cursor = json.cursor;
-      this.#watchCursor ??= json.watch_cursor;
+      if (this.#isComplete) return;
+      this.#items = (await this.#nextItems()).reverse();
     }
   }
 
-  async #fetch(cursor: string | undefined): Promise<PageJson> {
+  /** @internal */
+  async count(): Promise<number> {
+    let count = 0;
+    while (!this.#isComplete) count += (await this.#nextItems()).length;
+    return count;
+  }
+
+  get #isComplete(): boolean {
+    return this.#cursor === null || this.#remaining === 0;
+  }
+
+  async #nextItems(): Promise<EntryJson[]> {
+    const page = await this.#fetch();
+    const items = page.items.slice(0, this.#remaining);
+    this.#remaining -= items.length;
+    this.#cursor = page.cursor;
+    this.#watchCursor ??= page.watch_cursor;
+    return items;
+  }
+
+  async #fetch(): Promise<PageJson> {
+    if (this.#pageSize !== undefined) {
+      return this.#request(Math.min(this.#pageSize, this.#remaining));
+    }
     for (;;) {
-      const size = this.#size;
-      const limit = size > FIRST_PAGE ? size : undefined;
+      const size = Math.min(this.#size, this.#sizeMax, this.#remaining);
+      const limit = size === 0 || size === FIRST_PAGE ? undefined : size;
       try {
-        const { json } = await this.#executor.send<PageJson>(this.#call().query({ cursor, limit }));
-        this.#size = Math.min(2 * size, this.#sizeMax);
-        return json;
+        const page = await this.#request(limit);
+        this.#size = 2 * size;
+        return page;
       } catch (error) {
         this.#size = FIRST_PAGE;
         const isInvalid = error instanceof RingwoodError && error.code === "PARAMETER_INVALID";
         if (limit === undefined || !isInvalid) throw error;
-        // The server has a lower limit.
-        this.#size = this.#sizeMax = size / 2;
+        // The server has a lower limit. A size of 0 selects its default.
+        this.#size = this.#sizeMax = size > FIRST_PAGE ? Math.floor(size / 2) : 0;
       }
     }
+  }
+
+  async #request(limit: number | undefined): Promise<PageJson> {
+    const call = this.#call().query({ cursor: this.#cursor ?? undefined, limit });
+    return (await this.#executor.send<PageJson>(call)).json;
   }
 }
 
@@ -126,20 +155,44 @@ export class Resumable {
 export class Watch implements AsyncIterable<WatchEvent> {
   readonly #body: Resumable;
   #unread: Buffer = Buffer.alloc(0);
+  /** The undelivered events, with the next one at the end. */
   #events: WatchEvent[] = [];
-  /** The cursors before and after the latest line. */
-  #before: string | undefined;
-  #after: string | undefined;
+  /** The positions before and after the lines that those events came from. */
+  #before: Position = {};
+  #after: Position;
+  #startRevision: bigint | undefined;
+  #isReading = false;
 
   /** @internal */
-  constructor(body: Resumable, cursor: string | undefined) {
+  constructor(body: Resumable, cursor: string | undefined, startRevision: bigint | undefined) {
     this.#body = body;
-    this.#after = cursor;
+    this.#after = { cursor };
+    this.#startRevision = startRevision;
   }
 
   /** A watch from here misses no undelivered event. It may repeat the latest few. */
   get cursor(): string {
-    return (this.#events.length ? this.#before : this.#after) ?? "";
+    return (this.#events.length ? this.#before : this.#after).cursor ?? "";
+  }
+
+  /** All events up to this revision are delivered. Only a watch of one shard has one. */
+  get revision(): bigint | undefined {
+    const { revision } = this.#events.length ? this.#before : this.#after;
+    return revision ? BigInt(revision) : undefined;
+  }
+
+  /**
+   * Returns the undelivered events of all writes that were acknowledged before this call. It does
+   * not wait for a further write. After an error, the events remain undelivered.
+   */
+  async catchUp(): Promise<WatchEvent[]> {
+    if (this.#isReading) throw new Error("another loop or call is reading this watch");
+    if (this.#body.isClosed) throw closed();
+    this.#body.disconnect();
+    while (!(await this.advance(true)));
+    // An open connection would keep the process running.
+    this.#body.disconnect();
+    return this.#events.splice(0).reverse();
   }
 
   /** Ends the watch, and any loop that is waiting for an event. */
@@ -161,19 +214,30 @@ export class Watch implements AsyncIterable<WatchEvent> {
     }
   }
 
-  /** @internal */
-  async advance(): Promise<void> {
+  /**
+   * Queues the events of the next line. Returns whether that line reports the progress.
+   * @internal
+   */
+  advance(progress?: true): Promise<boolean> {
+    this.#isReading = true;
+    return this.#receive(progress).finally(() => (this.#isReading = false));
+  }
+
+  async #receive(progress?: true): Promise<boolean> {
     const body = this.#body;
+    const query = { cursor: this.#after.cursor, progress, start_revision: this.#startRevision };
     for (;;) {
       if (!body.stream) this.#unread = Buffer.alloc(0);
-      const stream =
-        body.stream ?? (await body.connect(body.call().query({ cursor: this.#after })));
+      const stream = body.stream ?? (await body.connect(body.call().query(query)));
       try {
         const line = JSON.parse(await this.#line(stream)) as LineJson;
         if (line.error) throw fromProblem(line.error);
-        this.#events = line.events.map(eventOfJson).reverse();
-        [this.#before, this.#after, body.failures] = [this.#after, line.cursor, 0];
-        return;
+        if (!this.#events.length) this.#before = this.#after;
+        this.#events = line.events.map(eventOfJson).reverse().concat(this.#events);
+        this.#after = { cursor: line.cursor, revision: line.revision };
+        this.#startRevision = undefined;
+        body.failures = 0;
+        return line.progress ?? false;
       } catch (error) {
         await body.recover(error);
       }

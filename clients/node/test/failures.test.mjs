@@ -76,7 +76,46 @@ test("a scan grows its pages up to the limit of the server", async (context) => 
     for await (const entry of scan) assert.fail(entry.key);
   }
   const limits = requests.map(({ url }) => url.split("limit=")[1]);
-  assert.deepEqual(limits, [undefined, "200", "400", "800", "400", "400", "7", "7&cursor=c"]);
+  assert.deepEqual(limits, [undefined, "200", "400", "800", "400", "400", "7", "7"]);
+});
+
+test("a scan requests no more than its limit", async (context) => {
+  const page = reply({ items: [{ key: "a" }, { key: "b" }], cursor: "c" });
+  const { kv, requests } = await serve(context, [page, problem("PARAMETER_INVALID"), page]);
+  let keys = "";
+  for await (const { key } of kv.scan({ limit: 5 })) keys += key;
+  const limits = requests.map(({ url }) => url.split("limit=")[1]);
+  assert.deepEqual([keys, limits], ["ababa", ["5", "3", undefined, undefined]]);
+});
+
+test("the error of a revert covers its earlier pages", async (context) => {
+  const page = (action) => reply({ changes: [{ key: "k", action }], cursor: "c" });
+  for (const [script, dryRun, outcome] of [
+    [[page("skip")], false, "not_applied"],
+    [[page("restore")], true, "not_applied"],
+    [[page("restore")], false, "unknown"],
+    [[DROP, page("skip")], false, "unknown"],
+  ]) {
+    const { kv } = await serve(context, [...script, problem("FORBIDDEN")]);
+    const revert = kv.revert({ prefix: "k", to: "1m", plan: "p", dryRun });
+    await assert.rejects(revert, { code: "FORBIDDEN", outcome });
+  }
+});
+
+test("a failed catch-up loses no event", async (context) => {
+  function line(revision, progress) {
+    const events = [{ op: "delete", key: "k", revision }];
+    return reply(`${JSON.stringify({ events, cursor: revision, progress })}\n`);
+  }
+  const script = [line("1"), line("2"), problem("FORBIDDEN"), line("3", true)];
+  const { kv, requests } = await serve(context, script);
+  const watch = await kv.watch({ cursor: "0" });
+  await assert.rejects(watch.catchUp(), { code: "FORBIDDEN" });
+  assert.equal(watch.cursor, "0");
+  const events = watch.catchUp();
+  await assert.rejects(watch.catchUp(), /is reading/);
+  assert.equal((await events).map(({ revision }) => revision).join(), "1,2,3");
+  assert.match(requests.at(-1).url, /\?cursor=2&progress=true$/);
 });
 
 test("a refused write is not applied", async (context) => {

@@ -5,6 +5,7 @@ import { createReadStream, readFileSync } from "node:fs";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { after, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { inspect } from "node:util";
 import { Client, Condition, Op } from "ringwood";
 import { Agent, request } from "undici";
@@ -21,6 +22,9 @@ const create = (policy = { mode: "strong" }) =>
   client.ensureNamespace(`node-${namespaces++}`, policy);
 const fails = (code, promise) => assert.rejects(promise, { code, outcome: "not_applied" });
 const all = (items) => Readable.from(items).toArray();
+const column = (rows, field) => rows.map((row) => row[field]);
+const createKept = () => create({ mode: "strong", keep_versions_seconds: 3600 });
+const momentBetweenWrites = () => sleep(20).then(() => sleep(20, new Date()));
 
 test("any key and value survive a round trip", async () => {
   const kv = await create();
@@ -306,4 +310,127 @@ test("the package loads where require() cannot load ES modules, as in Jest", () 
   const script = `import("ringwood").then(({ Client }) => console.log(Client === require("ringwood").Client))`;
   const output = execFileSync(process.execPath, ["--no-experimental-require-module", "-e", script]);
   assert.match(String(output), /true/);
+});
+
+test("printed objects show no internal names", async () => {
+  assert.equal(inspect(Op.put("k", "v")), "Op { op: 'put', key: 'k', value: 'v' }");
+  assert.equal(inspect(Condition.absent("k")), "Condition { key: 'k', exists: false }");
+  const lock = await (await create()).lock("k", { ttlSeconds: 600 });
+  await lock.release();
+  assert.equal(inspect(lock), `Lock { id: ${lock.id}n, token: ${lock.token}n, lost: true }`);
+});
+
+test("a scan has a limit, and keys are counted", async () => {
+  const kv = await create();
+  await kv.batch(Array.from({ length: 120 }, (_, index) => Op.put(`k${100 + index}`, "v")));
+  const ranges = [{}, { prefix: "k11" }, { start: "k105", end: "k108" }];
+  assert.deepEqual(await Promise.all(ranges.map((range) => kv.count(range))), [120, 10, 3]);
+  const scans = await Promise.all([0, 1, 101, 1e9].map((limit) => all(kv.scan({ limit }))));
+  assert.deepEqual(column(scans, "length"), [0, 1, 101, 120]);
+  const last = await all(kv.scan({ reverse: true, limit: 3, pageSize: 2 }));
+  assert.deepEqual(column(last, "key"), ["k219", "k218", "k217"]);
+  assert.throws(() => kv.scan({ limit: -1 }), RangeError);
+});
+
+test("a default TTL and a quota are set and altered", async () => {
+  const wanted = { default_ttl: 600, bytes_max: 1e6, requests_per_second: null, evict: false };
+  await (await client.ensureNamespace("limited", wanted)).put("k", "v");
+  assert.ok((await (await client.ensureNamespace("limited", wanted)).get("k")).expiresAt);
+  await fails("NAMESPACE_EXISTS", client.ensureNamespace("limited", { bytes_max: 5 }));
+  await assert.rejects(client.alterNamespace("limited", { bytes_max: NaN }), RangeError);
+  const { policy } = await client.alterNamespace("limited", { default_ttl: null });
+  assert.deepEqual([policy.default_ttl, policy.bytes_max], [null, 1e6]);
+});
+
+test("the trash returns the chosen namespace", async () => {
+  const undrop = async (options) => (await client.undropNamespace("shop", options)).get("k");
+  for (const value of ["first", "second", "third", "purged"]) {
+    await (await client.ensureNamespace("shop")).put("k", value);
+    await client.dropNamespace("shop", { purge: value === "purged" });
+  }
+  const [, second, first] = await client.droppedNamespaces();
+  assert.deepEqual([first.keys, first.keptUntil - first.droppedAt], [1, 86_400_000]);
+  assert.equal((await undrop({ id: first.id, newName: "shop-old" })).text, "first");
+  await client.ensureNamespace("shop");
+  await fails("NAMESPACE_EXISTS", undrop());
+  assert.equal((await undrop({ replace: true })).text, "third");
+  await assert.rejects(client.purgeNamespace("shop", { id: undefined }), RangeError);
+  assert.deepEqual(await client.purgeNamespace("shop", { id: second.id }), [second.id]);
+  assert.equal((await client.purgeNamespace("shop")).length, 1);
+  await fails("NAMESPACE_NOT_FOUND", undrop());
+});
+
+test("the past is read, and never looks like a missing key", async () => {
+  const kv = await createKept();
+  const { revision } = await kv.put("k", "old");
+  await kv.put("large", LARGE);
+  const at = await momentBetweenWrites();
+  await kv.batch(["k", "large", "new"].map((key) => Op.put(key, "newer")));
+  await kv.delete("k");
+  for (const past of [{ at }, { revision }]) assert.equal((await kv.get("k", past)).text, "old");
+  assert.equal(await kv.get("new", { at: at.toISOString() }), null);
+  assert.equal(await kv.count({ prefix: "k", at }), 1);
+  const [small, large] = await all(kv.scan({ at, pageSize: 1 }));
+  assert.deepEqual([small.text, large.notKept], ["old", true]);
+  const [deletion, newer, old] = await kv.versions("k");
+  assert.deepEqual([deletion.deleted, newer.size, old.revision], [true, 5, revision]);
+  assert.ok(old.time < at && at < newer.time);
+  assert.deepEqual(await kv.versions("k", { limit: 1 }), [deletion]);
+  await fails("VALUE_NOT_KEPT", async () => large.value);
+  await fails("VALUE_NOT_KEPT", kv.get("large", { at }));
+  await fails("PAST_COMPACTED", kv.get("k", { at: "24h" }));
+  await fails("FUTURE_TIME", kv.get("k", { at: Date.now() + 86_400_000 }));
+  await fails("FUTURE_REVISION", kv.get("k", { revision: revision + 1_000_000n }));
+  await fails("VERSIONS_NOT_KEPT", (await create()).get("k", { at }));
+  await assert.rejects(kv.get("k", { at: new Date("yesterday") }), TypeError);
+});
+
+test("a revert skips a key that changed after its dry run", async () => {
+  const kv = await createKept();
+  await kv.batch(["p/a", "p/b", "p/d"].map((key) => Op.put(key, "good")));
+  const to = await momentBetweenWrites();
+  await kv.batch([Op.delete("p/b"), ...["p/a", "p/c", "p/d", "q"].map((k) => Op.put(k, "bad"))]);
+  const { changes, plan } = await kv.revert({ prefix: "p/", to, dryRun: true });
+  assert.deepEqual(column(changes, "action"), ["restore", "recreate", "delete", "restore"]);
+  await kv.put("p/d", "later");
+  const done = await kv.revert({ prefix: "p/", to, plan });
+  assert.deepEqual([done.to, done.changes], [to, changes.slice(0, 3)]);
+  assert.deepEqual(done.skipped, [{ ...changes[3], action: "skip", reason: "changed" }]);
+  assert.deepEqual(column(await all(kv.scan()), "text"), ["good", "good", "later", "bad"]);
+  await assert.rejects(kv.revert({ prefix: undefined, to }), /allKeys/);
+  await kv.revert({ allKeys: true, to });
+  assert.deepEqual(column(await all(kv.scan()), "text"), ["good", "good", "good"]);
+});
+
+test("a watch starts at a revision, and catches up", async () => {
+  const kv = await createKept();
+  await kv.put("k", "1");
+  const { revision: startRevision } = await kv.put("k", "2");
+  const watch = await kv.watch({ startRevision, previous: true });
+  await kv.delete("k");
+  const { revision } = await kv.put("k", "3");
+  const replaced = (await watch.catchUp()).map(({ previous }) => previous?.text);
+  assert.deepEqual(replaced, ["1", "2", undefined]);
+  assert.ok(watch.revision >= revision);
+  assert.deepEqual(await watch.catchUp(), []);
+  await kv.put("k", "4");
+  assert.equal((await watch[Symbol.asyncIterator]().next()).value.entry.versionCount, 2);
+  watch.close();
+});
+
+test("a transaction reads a range and compares version counts", async () => {
+  const kv = await create();
+  for (const key of ["p/a", "p/b", "p/c", "p/a", "q"]) await kv.put(key, key);
+  assert.equal((await kv.get("p/a")).versionCount, 2);
+  assert.ok(!(await kv.txn({ when: [Condition.versionCount("p/a", 2, "less")] })).succeeded);
+  const { results } = await kv.txn({
+    when: [Condition.versionCount("p/a", 2), Condition.versionCount("missing", 0)],
+    then: [
+      Op.getRange({ prefix: "p/", limit: 2, order: "revision", reverse: true, count: true }),
+      Op.getRange({ start: "p/b", end: "q", limit: 0 }),
+    ],
+  });
+  const [latest, counted] = results;
+  assert.deepEqual(column(latest.entries, "text"), ["p/a", "p/c"]);
+  assert.deepEqual([latest.count, latest.more, counted.entries, counted.count], [3, true, [], 2]);
 });

@@ -119,7 +119,60 @@ def test_scan_grows_its_pages_up_to_the_limit_of_the_server(connect, serve) -> N
     kv = connect(server.address).namespace("n")
     assert [*kv.scan(), *kv.scan(page_size=7)] == []
     limits = [path.partition("limit=")[2] for path, _ in server.requests]
-    assert limits == ["", "200", "400", "800", "400", "400", "7", "7&cursor=c"]
+    assert limits == ["", "200", "400", "800", "400", "400", "7", "7"]
+
+
+def test_scan_requests_no_more_than_its_limit(connect: Connect, serve: Serve) -> None:
+    page = reply({"items": [{"key": "k"}] * 2, "cursor": "c"})
+    server = serve(page, problem("PARAMETER_INVALID"), page)
+    assert len(list(connect(server.address).namespace("n").scan(limit=5))) == 5
+    assert [path.partition("limit=")[2] for path, _ in server.requests] == ["5", "3", "", ""]
+
+
+def test_error_of_a_revert_covers_its_earlier_pages(connect: Connect, serve: Serve) -> None:
+    def page(action: str) -> object:
+        return reply({"changes": [{"key": "k", "action": action}], "cursor": "c"})
+
+    for script, dry_run, outcome in [
+        ([page("skip")], False, "not_applied"),
+        ([page("restore")], True, "not_applied"),
+        ([page("restore")], False, "unknown"),
+        ([DROP, page("skip")], False, "unknown"),
+    ]:
+        kv = connect(serve(*script, problem("FORBIDDEN")).address).namespace("n")
+        with pytest.raises(RingwoodError, match="FORBIDDEN") as caught:
+            kv.revert("k", to="1m", plan="p", dry_run=dry_run)
+        assert caught.value.outcome == outcome
+
+
+def test_failed_catch_up_loses_no_event(connect: Connect, serve: Serve) -> None:
+    def line(revision: str, **fields: bool) -> object:
+        events = [{"op": "delete", "key": "k", "revision": revision}]
+        return reply(json.dumps({"events": events, "cursor": revision, **fields}) + "\n")
+
+    server = serve(line("1"), line("2"), problem("FORBIDDEN"), line("3", progress=True))
+    watch = connect(server.address).namespace("n").watch(cursor="0")
+    with pytest.raises(RingwoodError, match="FORBIDDEN"):
+        watch.catch_up()
+    assert watch.cursor == "0"
+    assert [event.revision for event in watch.catch_up()] == [1, 2, 3]
+    assert server.requests[-1][0].endswith("?cursor=2&progress=true")
+
+
+def test_messages_show_no_internal_names(connect: Connect, serve: Serve) -> None:
+    with socket.socket() as unused, pytest.raises(RingwoodError) as caught:
+        unused.bind(("127.0.0.1", 0))
+        url = f"http://127.0.0.1:{unused.getsockname()[1]}"
+        connect(url, timeout=0.3).namespace().get("k")
+    assert caught.exconly() == f"ringwood.RingwoodError: UNREACHABLE: {url}: Connection refused"
+    client = connect(serve(reply("v")).address)
+    entry = client.namespace("n").get("k")
+    assert repr(entry) == "Entry(key='k', value=b'v', version='1', content_type='text/plain')"
+    assert repr(Op.put("k", "v")) == "Op(op='put', key=b'k', value=b'v')"
+    with pytest.raises(TypeError, match=r"^ensure_namespace\(\) got"):
+        client.ensure_namespace("n", ttl=1)
+    with pytest.raises(TypeError, match=r"^Client\(\) got"):
+        connect(url, ttl=1)
 
 
 def test_write_is_not_repeated_after_a_long_suspension(connect, serve, monkeypatch):

@@ -5,9 +5,10 @@ import itertools
 import os
 import random
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 import urllib3
@@ -300,3 +301,129 @@ def test_namespaces_are_listed_and_dropped(client: Client) -> None:
     assert name not in [one.name for one in client.namespaces()]
     with fails("NAMESPACE_NOT_FOUND"):
         client.drop_namespace(name)
+
+
+def test_scan_has_a_limit_and_keys_are_counted(kv: Namespace) -> None:
+    kv.batch([Op.put(f"k{number:03}", "v") for number in range(120)])
+    assert [kv.count(), kv.count("k11"), kv.count(start="k005", end="k008")] == [120, 10, 3]
+    assert [len(list(kv.scan(limit=limit))) for limit in (0, 1, 101, 10**9)] == [0, 1, 101, 120]
+    keys = [entry.key for entry in kv.scan(reverse=True, limit=3, page_size=2)]
+    assert keys == ["k119", "k118", "k117"]
+    with pytest.raises(ValueError, match="limit"):
+        kv.scan(limit=-1)
+
+
+def test_default_ttl_and_quota_are_set_and_altered(client: Client) -> None:
+    name = next(NAMES)
+    client.ensure_namespace(name, default_ttl=timedelta(minutes=10), bytes_max=10**6).put("k", "v")
+    assert client.ensure_namespace(name, default_ttl=600).get("k").expires_at
+    with fails("NAMESPACE_EXISTS"):
+        client.ensure_namespace(name, bytes_max=5)
+    policy = client.alter_namespace(name, default_ttl=None, requests_per_second=50).policy
+    found = [policy[field] for field in ("default_ttl", "bytes_max", "requests_per_second")]
+    assert found == [None, 10**6, 50]
+
+
+def test_trash_returns_the_chosen_namespace(client: Client) -> None:
+    name = next(NAMES)
+    for value in ("first", "second", "third", "purged"):
+        client.ensure_namespace(name).put("k", value)
+        client.drop_namespace(name, purge=value == "purged")
+    _, second, first = (one for one in client.dropped_namespaces() if one.name == name)
+    assert (first.keys, first.kept_until - first.dropped_at) == (1, timedelta(days=1))
+    assert client.undrop_namespace(name, id=first.id, new_name=next(NAMES)).get("k").text == "first"
+    client.ensure_namespace(name)
+    with fails("NAMESPACE_EXISTS"):
+        client.undrop_namespace(name)
+    assert client.undrop_namespace(name, replace=True).get("k").text == "third"
+    assert client.purge_namespace(name, id=second.id) == [second.id]
+    assert len(client.purge_namespace(name)) == 1
+    with fails("NAMESPACE_NOT_FOUND"):
+        client.undrop_namespace(name)
+
+
+@pytest.fixture
+def kept(client: Client) -> Namespace:
+    return client.ensure_namespace(next(NAMES), mode="strong", keep_versions=timedelta(hours=1))
+
+
+def moment_between_writes() -> datetime:
+    time.sleep(0.02)
+    moment = datetime.now(UTC)
+    time.sleep(0.02)
+    return moment
+
+
+def test_past_is_read_and_never_looks_like_a_missing_key(kept: Namespace, kv: Namespace) -> None:
+    first = kept.put("k", "old").revision
+    kept.put("large", LARGE)
+    then = moment_between_writes()
+    kept.batch([Op.put(key, "newer") for key in ("k", "large", "new")])
+    kept.delete("k")
+    assert kept.get("k", at=then).text == kept.get("k", revision=first).text == "old"
+    assert kept.get("new", at=then.isoformat()) is None
+    small, large = kept.scan(at=then, page_size=1)
+    assert (small.text, large.not_kept, kept.count("k", at=then)) == ("old", True, 1)
+    deletion, newer, old = kept.versions("k")
+    assert (deletion.deleted, newer.size, newer.version_count, old.revision) == (True, 5, 2, first)
+    assert old.time < then < newer.time
+    assert kept.versions("k", limit=1) == [deletion]
+    for code, action in [
+        ("VALUE_NOT_KEPT", lambda: large.value),
+        ("VALUE_NOT_KEPT", lambda: kept.get("large", at=then)),
+        ("PAST_COMPACTED", lambda: kept.get("k", at=timedelta(days=1))),
+        ("FUTURE_TIME", lambda: kept.get("k", at=then + timedelta(days=1))),
+        ("FUTURE_REVISION", lambda: kept.get("k", revision=first + 10**6)),
+        ("VERSIONS_NOT_KEPT", lambda: kv.get("k", at=then)),
+    ]:
+        with fails(code):
+            action()
+    with pytest.raises(ValueError, match="time zone"):
+        kept.get("k", at=then.replace(tzinfo=None))
+    with pytest.raises(TypeError):
+        kept.get("k", at=600)
+
+
+def test_revert_skips_a_key_that_changed_after_its_dry_run(kept: Namespace) -> None:
+    kept.batch([Op.put(key, "good") for key in ("p/a", "p/b", "p/d")])
+    then = moment_between_writes()
+    kept.batch([Op.delete("p/b"), *(Op.put(key, "bad") for key in ("p/a", "p/c", "p/d", "q"))])
+    preview = kept.revert("p/", to=then, dry_run=True)
+    assert [one.action for one in preview.changes] == ["restore", "recreate", "delete", "restore"]
+    kept.put("p/d", "later")
+    done = kept.revert("p/", to=then, plan=preview.plan)
+    assert done.changes == preview.changes[:3]
+    assert [(one.key, one.reason) for one in done.skipped] == [("p/d", "changed")]
+    assert [entry.text for entry in kept.scan()] == ["good", "good", "later", "bad"]
+    with pytest.raises(TypeError, match="all_keys"):
+        kept.revert(to=then)
+    kept.revert(all_keys=True, to=then)
+    assert [entry.text for entry in kept.scan()] == ["good"] * 3
+
+
+def test_watch_starts_at_a_revision_and_catches_up(kept: Namespace) -> None:
+    kept.put("k", "1")
+    with kept.watch(start_revision=kept.put("k", "2").revision, previous=True) as watch:
+        assert next(watch).previous.text == "1"
+        kept.delete("k")
+        last = kept.put("k", "3").revision
+        assert [one.previous and one.previous.text for one in watch.catch_up()] == ["2", None]
+        assert watch.revision >= last and watch.catch_up() == []
+        kept.put("k", "4")
+        assert next(watch).entry.version_count == 2
+
+
+def test_transaction_reads_a_range_and_compares_version_counts(kv: Namespace) -> None:
+    for key in ("p/a", "p/b", "p/c", "p/a", "q"):
+        kv.put(key, key)
+    assert kv.get("p/a").version_count == 2
+    assert not kv.txn(when=[Condition.version_count("p/a", 2, "less")])
+    latest, counted = kv.txn(
+        when=[Condition.version_count("p/a", 2), Condition.version_count("missing", 0)],
+        then=[
+            Op.get_range("p/", limit=2, order="revision", reverse=True, count=True),
+            Op.get_range(start="p/b", end="q", limit=0),
+        ],
+    ).results
+    assert [entry.text for entry in latest.entries] == ["p/a", "p/c"]
+    assert (latest.count, latest.more, counted.entries, counted.count) == (3, True, [], 2)

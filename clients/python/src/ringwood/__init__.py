@@ -14,6 +14,7 @@ from ._model import (
     Compaction,
     Condition,
     Consistency,
+    DroppedNamespace,
     Entry,
     Event,
     LeaseStatus,
@@ -25,6 +26,7 @@ from ._model import (
     Written,
 )
 from ._namespace import AsyncNamespace
+from ._past import Moment, Revert, RevertChange, Version
 from ._streams import AsyncDownload, AsyncScan, AsyncWatch
 from ._update import DELETE, Delete
 
@@ -47,21 +49,31 @@ __all__ = [
     "Consistency",
     "Delete",
     "Download",
+    "DroppedNamespace",
     "Entry",
     "Event",
     "Lease",
     "LeaseStatus",
     "Lock",
+    "Moment",
     "Namespace",
     "NamespaceInfo",
     "NamespaceSize",
     "Op",
     "OpResult",
     "Outcome",
+    "Revert",
+    "RevertChange",
     "RingwoodError",
     "RingwoodWarning",
     "Scan",
     "TxnResult",
+    "Version",
     "Watch",
     "Written",
 ]
+
+# Tracebacks and printed objects show the name that applications import.
+for _name in __all__:
+    if isinstance(globals()[_name], type):
+        globals()[_name].__module__ = __name__

@@ -11,7 +11,7 @@ import aiohttp
 from yarl import URL
 
 from ._call import Call, Pool
-from ._errors import RingwoodError, transient
+from ._errors import RingwoodError, connection_failure, transient
 from ._executor import Config, Executor
 from ._executors import ScopedExecutors
 from ._runtime import CHUNK_SIZE, CONNECT_TIMEOUT, Exchange, Signal, T, finish
@@ -191,9 +191,9 @@ class AsyncioExchange(Exchange):
         if isinstance(error, (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)):
             self.may_be_sent = False
         if isinstance(error, aiohttp.ClientSSLError):
-            raise RingwoodError("TLS_FAILED", f"{self._url}: {error}") from error
+            raise RingwoodError("TLS_FAILED", connection_failure(self._url, error)) from error
         code = "CONNECTION_LOST" if self.may_be_sent else "UNREACHABLE"
-        raise transient(code, f"{self._url}: {error}") from error
+        raise transient(code, connection_failure(self._url, error)) from error
 
 
 async def _send_once(

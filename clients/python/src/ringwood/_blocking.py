@@ -33,6 +33,9 @@ def _opening(
 def _adapted(
     method: Callable[Concatenate[Any, P], T], convert: Callable[[T], R]
 ) -> Callable[Concatenate[Any, P], R]:
+    # A `TypeError` about the arguments prints this name, which must suit both APIs.
+    method.__name__ = method.__qualname__ = method.__name__.lstrip("_")
+
     @wraps(method)
     def adapted(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> R:
         return convert(method(self._inner, *args, **kwargs))
@@ -85,6 +88,11 @@ class Watch(_Iterator[Event], _Context):
     def cursor(self) -> str:
         return self._inner.cursor
 
+    @property
+    def revision(self) -> int | None:
+        return self._inner.revision
+
+    catch_up = _blocking(AsyncWatch.catch_up)
     close = _blocking(Resumable.close)
 
 
@@ -135,6 +143,9 @@ class Namespace:
     expire = _blocking(AsyncNamespace.expire)
     modify = _blocking(AsyncNamespace.modify)
     update = _blocking(AsyncNamespace.update)
+    count = _blocking(AsyncNamespace.count)
+    versions = _blocking(AsyncNamespace.versions)
+    revert = _blocking(AsyncNamespace.revert)
     batch = _blocking(AsyncNamespace.batch)
     txn = _blocking(AsyncNamespace.txn)
     increment = _blocking(AsyncNamespace.increment)
@@ -161,6 +172,10 @@ class Client(BaseClient):
     ensure_namespace = _opening(BaseClient._ensure_namespace, Namespace)
     namespaces = _blocking(BaseClient._namespaces)
     drop_namespace = _blocking(BaseClient._drop_namespace)
+    alter_namespace = _blocking(BaseClient._alter_namespace)
+    dropped_namespaces = _blocking(BaseClient._dropped_namespaces)
+    purge_namespace = _blocking(BaseClient._purge_namespace)
+    undrop_namespace = _opening(BaseClient._undrop_namespace, Namespace)
     server_version = _blocking(BaseClient._server_version)
     namespace_sizes = _blocking(BaseClient._namespace_sizes)
     compact = _blocking(BaseClient._compact)

@@ -1,10 +1,12 @@
 """The asynchronous client, and the settings of both clients."""
 
+import dataclasses
 import os
 import ssl
 from collections.abc import Iterable
-from dataclasses import replace
+from datetime import timedelta
 from typing import Literal, Self
+from urllib.parse import quote
 
 from ._call import Call, header_value
 from ._errors import RingwoodError
@@ -13,15 +15,19 @@ from ._executors import Executors
 from ._model import (
     Compaction,
     Consistency,
+    DroppedNamespace,
     Duration,
     NamespaceInfo,
     NamespaceSize,
+    dropped_of_json,
     present,
     seconds,
+    whole_seconds,
 )
 from ._namespace import AsyncNamespace
 from ._requests import Requests
 from ._ring import parse_address
+from ._update import UNSET, Unset
 
 Conflicts = Literal["lww", "siblings", "pn-counter", "g-counter", "or-set", "g-set"]
 
@@ -65,6 +71,9 @@ class BaseClient:
         )
         self._executors = self._new_executors(config)
 
+    # A `TypeError` about the arguments prints this name.
+    __init__.__qualname__ = "Client"
+
     def _new_executors(self, config: Config) -> Executors:
         raise NotImplementedError
 
@@ -97,13 +106,26 @@ class BaseClient:
         routing: str | None = None,
         auto_split: Literal[True] | None = None,
         partitioning: Literal["range"] | None = None,
+        default_ttl: int | timedelta | None = None,
+        bytes_max: int | None = None,
+        requests_per_second: int | None = None,
+        evict: Literal[True] | None = None,
+        keep_versions: int | timedelta | None = None,
     ) -> AsyncNamespace:
         """Returns a handle, after creating the namespace if it is missing.
 
         Raises `NAMESPACE_EXISTS` if an existing namespace differs in one of the given fields.
+        `alter_namespace` describes and changes the fields from `default_ttl` on.
         """
         policy = present(mode=mode, conflicts=conflicts, shards=shards, routing=routing)
         policy |= present(auto_split=auto_split, partitioning=partitioning)
+        policy |= present(
+            default_ttl=whole_seconds(default_ttl),
+            bytes_max=bytes_max,
+            requests_per_second=requests_per_second,
+            evict=evict,
+            keep_versions_seconds=whole_seconds(keep_versions),
+        )
         send, timeout = self._executors.send, self._executors.config.timeout
         # Reading first lets a token without the right to create use an existing namespace.
         reply = await send(
@@ -123,6 +145,37 @@ class BaseClient:
                 )
         return self._namespace(name)
 
+    async def _alter_namespace(
+        self,
+        name: str,
+        *,
+        default_ttl: int | timedelta | Unset | None = UNSET,
+        bytes_max: int | Unset | None = UNSET,
+        requests_per_second: int | Unset | None = UNSET,
+        evict: bool | Unset = UNSET,
+        keep_versions: int | timedelta | Unset | None = UNSET,
+    ) -> NamespaceInfo:
+        """Changes the given fields of a namespace's policy. `None` turns a field off.
+
+        Args:
+            default_ttl: The TTL of later writes that have none.
+            bytes_max: The storage quota.
+            requests_per_second: The rate limit.
+            evict: Whether a strong namespace at its quota deletes old keys to accept a write.
+            keep_versions: The time for which a strong namespace keeps replaced values.
+        """
+        fields = {
+            "default_ttl": whole_seconds(default_ttl),
+            "bytes_max": bytes_max,
+            "requests_per_second": requests_per_second,
+            "evict": evict,
+            "keep_versions_seconds": whole_seconds(keep_versions),
+        }
+        call = Call(namespace_path(name), self._executors.config.timeout, {})
+        call.json({field: value for field, value in fields.items() if value is not UNSET})
+        reply = await self._executors.send(call.write("PUT", "write"))
+        return NamespaceInfo(name=name, policy=reply.json["policy"])
+
     async def _namespaces(self) -> list[NamespaceInfo]:
         """Lists the namespaces that the token may see, in the order of their names."""
         timeout = self._executors.config.timeout
@@ -131,10 +184,42 @@ class BaseClient:
         )
         return [NamespaceInfo(name=row["name"], policy=row["policy"]) for row in rows]
 
-    async def _drop_namespace(self, name: str) -> None:
-        """Deletes a namespace with all its keys. Raises `NAMESPACE_NOT_FOUND` if it is missing."""
+    async def _drop_namespace(self, name: str, *, purge: bool = False) -> None:
+        """Drops a namespace with all its keys. Raises `NAMESPACE_NOT_FOUND` if it is missing.
+
+        The namespace goes to the trash, unless you pass `purge` or the trash is off.
+        """
         call = Call(namespace_path(name), self._executors.config.timeout, {})
-        await self._executors.send(call.write("DELETE", "write"))
+        await self._executors.send(call.query(purge=purge or None).write("DELETE", "write"))
+
+    async def _dropped_namespaces(self) -> list[DroppedNamespace]:
+        """Lists the trash, newest first."""
+        reply = await self._executors.send(Call("/v1/trash", self._executors.config.timeout, {}))
+        return [dropped_of_json(row) for row in reply.json["namespaces"]]
+
+    async def _undrop_namespace(
+        self,
+        name: str,
+        *,
+        id: int | None = None,
+        new_name: str | None = None,
+        replace: bool = False,
+    ) -> AsyncNamespace:
+        """Brings a namespace back from the trash, and returns a handle. Its tokens stay revoked.
+
+        Args:
+            id: Selects one of several entries with this name. The default is the newest.
+            new_name: The default is the old name. A name in use raises `NAMESPACE_EXISTS`.
+            replace: Moves the namespace that uses the name to the trash instead.
+        """
+        call = Call(f"{_trash_path(name)}/undrop", self._executors.config.timeout, {})
+        call.write("POST", "write").json(present(id=id, replace=replace, **{"as": new_name}))
+        return self._namespace((await self._executors.send(call)).json["name"])
+
+    async def _purge_namespace(self, name: str, *, id: int | None = None) -> list[int]:
+        """Deletes the entry `id` of the trash, or all entries with this name. Returns their ids."""
+        call = Call(_trash_path(name), self._executors.config.timeout, {}).query(id=id)
+        return list((await self._executors.send(call.write("DELETE", "write"))).json["purged"])
 
     async def _server_version(self) -> str:
         """Returns the release of one node, such as `0.15.0`."""
@@ -156,7 +241,7 @@ class BaseClient:
         call = Call("/v1/cluster/nodes/self/compact", _positive(timeout), {}, effect="write")
         config = self._executors.config
         urls = [parse_address(address, config.tls is not None)]
-        pinned = self._new_executors(replace(config, urls=urls, discover=False))
+        pinned = self._new_executors(dataclasses.replace(config, urls=urls, discover=False))
         try:
             # A wrong address must fail within the client's timeout, and not within this longer one.
             await pinned.send(Call("/v1/cluster/nodes/self", config.timeout, {}))
@@ -175,7 +260,11 @@ class AsyncClient(BaseClient):
     namespace = BaseClient._namespace
     ensure_namespace = BaseClient._ensure_namespace
     namespaces = BaseClient._namespaces
+    alter_namespace = BaseClient._alter_namespace
     drop_namespace = BaseClient._drop_namespace
+    dropped_namespaces = BaseClient._dropped_namespaces
+    undrop_namespace = BaseClient._undrop_namespace
+    purge_namespace = BaseClient._purge_namespace
     server_version = BaseClient._server_version
     namespace_sizes = BaseClient._namespace_sizes
     compact = BaseClient._compact
@@ -195,6 +284,10 @@ class AsyncClient(BaseClient):
         from ._asyncio import LoopExecutors
 
         return LoopExecutors(config)
+
+
+def _trash_path(name: str) -> str:
+    return f"/v1/trash/{quote(name, safe='')}"
 
 
 def _positive(timeout: Duration) -> float:

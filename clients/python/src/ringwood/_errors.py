@@ -1,5 +1,8 @@
 """The error of all operations, and the warning about unsafe calls."""
 
+import os
+import socket
+import ssl
 import sys
 import warnings
 from typing import Any, Literal
@@ -56,6 +59,20 @@ def from_problem(problem: dict[str, Any]) -> RingwoodError:
 
 def transient(code: str, detail: str) -> RingwoodError:
     return RingwoodError(code, detail, retryable=True)
+
+
+def connection_failure(url: str, error: BaseException) -> str:
+    """Describes the system's error, without the objects that an HTTP library wraps around it."""
+    while error.__cause__ and not isinstance(error, TimeoutError):
+        error = error.__cause__
+    if isinstance(error, TimeoutError):
+        return f"{url}: timed out"
+    # The resolver and OpenSSL have their own error numbers.
+    if isinstance(error, socket.gaierror | ssl.SSLError):
+        return f"{url}: {getattr(error, 'verify_message', None) or error.strerror or error}"
+    if isinstance(error, OSError) and error.errno:
+        return f"{url}: {os.strerror(error.errno)}"
+    return f"{url}: {error}"
 
 
 def closed() -> RingwoodError:

@@ -41,15 +41,17 @@ class Executors(ABC):
     async def sleep(self, seconds: float) -> None:
         await self.current().runtime.sleep(seconds)
 
-    async def collect(self, first_page: Callable[[], Call], field: str) -> list[Json]:
-        """Returns the items in `field` of all pages of a list."""
+    async def collect(
+        self, first_page: Callable[[], Call], field: str, limit: int | None = None
+    ) -> list[Json]:
+        """Returns the items in `field` of all pages of a list, or the first `limit` items."""
         items: list[Json] = []
         cursor = None
         while True:
             page = (await self.send(first_page().query(cursor=cursor))).json
             items += page[field]
-            if (cursor := page["cursor"]) is None:
-                return items
+            if (cursor := page["cursor"]) is None or (limit is not None and len(items) >= limit):
+                return items[:limit]
 
 
 class ScopedExecutors(Executors, Generic[Scope]):

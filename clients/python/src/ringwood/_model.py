@@ -2,7 +2,7 @@
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal, Self, TypeVar
 
@@ -12,6 +12,8 @@ Data = str | bytes
 Duration = float | timedelta
 Ttl = int | timedelta | Literal["never"] | None
 Consistency = Literal["one", "quorum", "each-quorum", "all"]
+Order = Literal["key", "create_revision", "revision", "version_count", "value"]
+Comparison = Literal["equal", "not_equal", "less", "greater"]
 Json = dict[str, Any]
 Other = TypeVar("Other")
 
@@ -23,9 +25,11 @@ MILLISECONDS_MAX = (datetime.max.replace(tzinfo=UTC) - EPOCH) // MILLISECOND
 
 @dataclass(slots=True, kw_only=True)
 class Entry:
-    """A key with its value. Only strong namespaces have revisions and leases.
+    """A key with its value. Only strong namespaces have revisions, version counts and leases.
 
     Bytes of `key` that are not UTF-8 use `surrogateescape`, so any key can be passed back.
+    `version_count` is the number of writes since the key was created. `not_kept` marks an entry of
+    the past whose value is not kept, such as a collection or a large value.
     """
 
     key: str
@@ -37,6 +41,12 @@ class Entry:
     content_type: str | None
     expires_at: datetime | None
     lease: int | None
+    version_count: int | None = None
+    not_kept: bool = False
+
+    def __repr__(self) -> str:
+        shown = {one.name.lstrip("_"): getattr(self, one.name) for one in fields(self)}
+        return _describe(self, shown | {"not_kept": self.not_kept or None})
 
     @property
     def has_value(self) -> bool:
@@ -45,7 +55,12 @@ class Entry:
 
     @property
     def value(self) -> bytes:
-        """The value. Raises `VALUE_OMITTED` unless `has_value`."""
+        """The value. Raises `VALUE_OMITTED` or `VALUE_NOT_KEPT` unless `has_value`."""
+        if self.not_kept:
+            raise RingwoodError(
+                "VALUE_NOT_KEPT",
+                f"this past value of {self.key!r} is not kept",
+            )
         if self._value is None:
             raise RingwoodError(
                 "VALUE_OMITTED",
@@ -88,6 +103,20 @@ class NamespaceInfo:
 
 
 @dataclass(slots=True, kw_only=True)
+class DroppedNamespace:
+    """A namespace in the trash. `keys` and `bytes` are estimates, or `None` if they are unknown."""
+
+    id: int
+    name: str
+    mode: Literal["eventual", "strong"]
+    cause: Literal["drop", "restore"]
+    dropped_at: datetime
+    kept_until: datetime
+    keys: int | None
+    bytes: int | None
+
+
+@dataclass(slots=True, kw_only=True)
 class NamespaceSize:
     """Estimates. `bytes` counts keys and values before compression and replication."""
 
@@ -105,18 +134,23 @@ class Compaction:
 
 @dataclass(slots=True, kw_only=True)
 class Event:
-    """A change of a key. A delete has no `entry`, but a `cause` such as `expired`."""
+    """A change of a key. A delete has no `entry`, but a `cause` such as `expired`.
+
+    `previous` is the replaced entry, if the watch has that option and the key existed.
+    """
 
     key: str
     revision: int
     entry: Entry | None
     cause: str | None
+    previous: Entry | None = None
 
 
 @dataclass(slots=True, kw_only=True)
 class OpResult:
     """The result of an `Op`: the `entry` that a get found, or the `total` after an increment.
 
+    A range has `entries`, `more` if its limit left some out, and a `count` on request.
     Only an operation of a batch can have an `error`.
     """
 
@@ -124,6 +158,9 @@ class OpResult:
     revision: int | None
     total: int | None
     error: RingwoodError | None
+    entries: list[Entry] | None = None
+    count: int | None = None
+    more: bool = False
 
 
 @dataclass(slots=True, kw_only=True)
@@ -143,9 +180,35 @@ class Op:
 
     _json: Json
 
+    def __repr__(self) -> str:
+        return _describe(self, _decoded(self._json))
+
     @classmethod
     def get(cls, key: Data) -> Self:
         return cls({"op": "get", "key64": base64(key)})
+
+    @classmethod
+    def get_range(
+        cls,
+        prefix: Data | None = None,
+        *,
+        start: Data | None = None,
+        end: Data | None = None,
+        limit: int | None = None,
+        order: Order = "key",
+        reverse: bool = False,
+        keys_only: bool = False,
+        count: bool = False,
+    ) -> Self:
+        """Only for transactions. The bounds are those of `scan`.
+
+        The default limit is 1,000. `count` also counts the whole range. A limit of 0 only counts.
+        """
+        bounds = present(prefix64=prefix, start64=start, end64=end)
+        options = present(
+            limit=limit, order=order, reverse=reverse, keys_only=keys_only, count=count
+        )
+        return cls({"op": "get_range"} | {name: base64(bounds[name]) for name in bounds} | options)
 
     @classmethod
     def put(
@@ -186,6 +249,9 @@ class Condition:
 
     _json: Json
 
+    def __repr__(self) -> str:
+        return _describe(self, _decoded(self._json))
+
     @classmethod
     def exists(cls, key: Data) -> Self:
         return cls({"key64": base64(key), "exists": True})
@@ -207,6 +273,11 @@ class Condition:
     def create_revision(cls, key: Data, revision: int) -> Self:
         """This revision created the key. For a lock, it is the fencing token."""
         return cls({"key64": base64(key), "create_revision": str(revision)})
+
+    @classmethod
+    def version_count(cls, key: Data, count: int, comparison: Comparison = "equal") -> Self:
+        """Compares the key's number of writes since its creation. A missing key has 0."""
+        return cls({"key64": base64(key), "version_count": count, "is": comparison})
 
 
 def to_bytes(data: Data) -> bytes:
@@ -230,8 +301,14 @@ def whole_seconds(ttl: timedelta | Other) -> int | Other:
     return -(-ttl // timedelta(seconds=1)) if isinstance(ttl, timedelta) else ttl
 
 
-def present(**fields: object) -> Json:
-    return {name: value for name, value in fields.items() if value is not None}
+def checked_limit(limit: int | None) -> int | None:
+    if limit is not None and (type(limit) is not int or limit < 0):
+        raise ValueError("limit must be a whole number, and at least 0")
+    return limit
+
+
+def present(**values: object) -> Json:
+    return {name: value for name, value in values.items() if value is not None}
 
 
 def entry_of_headers(key: Data, headers: Mapping[str, str], value: bytes) -> Entry:
@@ -244,8 +321,9 @@ def entry_of_headers(key: Data, headers: Mapping[str, str], value: bytes) -> Ent
         create_revision=_number(headers.get("ringwood-create-revision")),
         context=headers.get("ringwood-context"),
         content_type=headers.get("content-type"),
-        expires_at=_time(headers.get("ringwood-expires-at")),
+        expires_at=time_of(headers.get("ringwood-expires-at")),
         lease=_number(headers.get("ringwood-lease")),
+        version_count=_number(headers.get("ringwood-version-count")),
     )
 
 
@@ -257,15 +335,17 @@ def written_of_headers(headers: Mapping[str, str]) -> Written:
 
 def entry_of_json(item: Json) -> Entry:
     return Entry(
-        key=_key_text(item["key"] if "key" in item else urlsafe_b64decode(item["key64"] + "==")),
+        key=key_of_json(item),
         _value=urlsafe_b64decode(item["value"]) if "value" in item else None,
         version=item.get("version"),
         revision=_number(item.get("revision")),
         create_revision=_number(item.get("create_revision")),
         context=item.get("context"),
         content_type=item.get("content_type"),
-        expires_at=_time(item.get("expires_at")),
+        expires_at=time_of(item.get("expires_at")),
         lease=_number(item.get("lease")),
+        version_count=item.get("version_count"),
+        not_kept=item.get("not_kept", False),
     )
 
 
@@ -273,11 +353,13 @@ def event_of_json(item: Json) -> Event:
     if item["op"] not in ("put", "delete"):
         raise RingwoodError("UNEXPECTED_RESPONSE", f"unknown kind of event: {item['op']!r}")
     entry = entry_of_json(item)
+    previous = item.get("previous")
     return Event(
         key=entry.key,
         revision=int(item["revision"]),
         entry=entry if item["op"] == "put" else None,
         cause=item.get("cause"),
+        previous=entry_of_json(previous | {"key": entry.key}) if previous else None,
     )
 
 
@@ -287,7 +369,35 @@ def result_of_json(item: Json) -> OpResult:
         revision=_number(item.get("revision")),
         total=item.get("total"),
         error=from_problem(item) if item["status"] == "failed" else None,
+        entries=list(map(entry_of_json, item["items"])) if item["status"] == "range" else None,
+        count=item.get("count"),
+        more=item.get("more", False),
     )
+
+
+def dropped_of_json(row: Json) -> DroppedNamespace:
+    times: Json = {name: time_of(row[name]) for name in ("dropped_at", "kept_until")}
+    plain: Json = {one.name: row.get(one.name) for one in fields(DroppedNamespace)}
+    return DroppedNamespace(**(plain | times))
+
+
+def key_of_json(item: Json) -> str:
+    return _key_text(item["key"] if "key" in item else urlsafe_b64decode(item["key64"] + "=="))
+
+
+def _describe(item: object, values: Json) -> str:
+    shown = ", ".join(f"{name}={value!r}" for name, value in present(**values).items())
+    return f"{type(item).__name__}({shown})"
+
+
+def _decoded(request: Json) -> Json:
+    """Turns the base64 fields of a request back into the bytes that the application gave."""
+    return {
+        name.removesuffix("64"): (
+            urlsafe_b64decode(value + "==") if name.endswith(("64", "value")) else value
+        )
+        for name, value in request.items()
+    }
 
 
 def _key_text(key: Data) -> str:
@@ -298,7 +408,7 @@ def _number(text: str | None) -> int | None:
     return int(text) if text else None
 
 
-def _time(milliseconds: str | int | None) -> datetime | None:
+def time_of(milliseconds: str | int | None) -> datetime | None:
     return EPOCH + min(int(milliseconds), MILLISECONDS_MAX) * MILLISECOND if milliseconds else None
 
 

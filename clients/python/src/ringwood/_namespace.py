@@ -23,13 +23,16 @@ from ._model import (
     TxnResult,
     Written,
     base64,
+    checked_limit,
     entry_of_headers,
     lease_of_json,
+    present,
     result_of_json,
     seconds,
     to_bytes,
     whole_seconds,
 )
+from ._past import Moment, Revert, Version, list_versions, moment_text, run_revert
 from ._requests import Requests
 from ._runtime import CHUNK_SIZE
 from ._streams import AsyncDownload, AsyncScan, AsyncWatch
@@ -51,12 +54,24 @@ class AsyncNamespace:
     def __init__(self, requests: Requests) -> None:
         self._requests, self._executors = requests, requests.executors
 
-    async def get(self, key: Data, *, max_stale_ms: int | timedelta | None = None) -> Entry | None:
+    async def get(
+        self,
+        key: Data,
+        *,
+        max_stale_ms: int | timedelta | None = None,
+        at: Moment | None = None,
+        revision: int | None = None,
+    ) -> Entry | None:
         """Returns the entry, or `None` for a missing key. Raises `SIBLINGS` for several values.
 
         With `max_stale_ms`, any node may respond with a result of up to that age.
+
+        In a namespace that keeps versions, `at` or `revision` reads the past. `at` is a time or a
+        duration ago. A moment that cannot be read raises an error, and never returns `None`.
         """
         call = self._requests.read(key, "KEY_NOT_FOUND")
+        if at is not None or revision is not None:
+            call.query(at=moment_text(at), revision=revision)
         if isinstance(max_stale_ms, timedelta):
             max_stale_ms //= MILLISECOND
         if max_stale_ms is not None:
@@ -194,14 +209,60 @@ class AsyncNamespace:
         reverse: bool = False,
         keys_only: bool = False,
         page_size: int | None = None,
+        limit: int | None = None,
+        at: Moment | None = None,
     ) -> AsyncScan:
-        """Iterates over entries in key order. `start` is inclusive, and `end` is exclusive."""
+        """Iterates over entries in key order. `start` is inclusive, and `end` is exclusive.
+
+        The scan ends after `limit` entries. `at` reads the past, as in `get`.
+        """
+        moment = moment_text(at)
 
         def page() -> Call:
             call = self._requests.call("kv").query(prefix=prefix, start=start, end=end)
-            return call.query(reverse=reverse, keys_only=keys_only, limit=page_size)
+            return call.query(reverse=reverse, keys_only=keys_only, at=moment)
 
-        return AsyncScan(self._executors, page, grows=page_size is None)
+        return AsyncScan(self._executors, page, page_size, checked_limit(limit))
+
+    async def count(
+        self,
+        prefix: Data | None = None,
+        *,
+        start: Data | None = None,
+        end: Data | None = None,
+        at: Moment | None = None,
+    ) -> int:
+        """Counts keys with a scan. The count is exact unless the range changes meanwhile."""
+        return await self.scan(prefix, start=start, end=end, keys_only=True, at=at)._count()
+
+    async def versions(self, key: Data, *, limit: int | None = None) -> list[Version]:
+        """Lists the kept versions of a key, newest first. `get` reads one by its `revision`."""
+        return await list_versions(self._requests, key, checked_limit(limit))
+
+    async def revert(
+        self,
+        prefix: Data | None = None,
+        *,
+        to: Moment,
+        all_keys: bool = False,
+        dry_run: bool = False,
+        plan: str | None = None,
+    ) -> Revert:
+        """Returns the keys with a prefix to their state at a moment. Check `skipped` afterwards.
+
+        A revert is not atomic, and skips a key that changes meanwhile. If a response is lost,
+        `changes` lacks the keys that its request had already reverted.
+
+        Args:
+            all_keys: Reverts the whole namespace, in place of a prefix.
+            dry_run: Lists the changes, and writes nothing.
+            plan: The `plan` of a dry run. The revert makes only the changes which that run listed,
+                and can be repeated after any error.
+        """
+        if all_keys == (prefix is not None):
+            raise TypeError("pass either a prefix or all_keys=True")
+        keys = {"all": all_keys} if prefix is None else {"prefix64": base64(prefix)}
+        return await run_revert(self._requests, {**keys, "to": moment_text(to)}, dry_run, plan)
 
     async def batch(self, ops: Iterable[Op], *, idempotent: bool = False) -> list[OpResult]:
         """Runs gets, puts and deletes in one request. Check the `error` of each result."""
@@ -331,14 +392,29 @@ class AsyncNamespace:
         return download
 
     async def watch(
-        self, key: Data | None = None, *, prefix: Data | None = None, cursor: str | None = None
+        self,
+        key: Data | None = None,
+        *,
+        prefix: Data | None = None,
+        cursor: str | None = None,
+        start_revision: int | None = None,
+        previous: bool = False,
     ) -> AsyncWatch:
-        """Watches a key, a prefix or all keys, from `cursor` or from the return of this call."""
+        """Watches a key, a prefix or all keys, from `cursor` or from the return of this call.
+
+        Args:
+            start_revision: The first revision to deliver. The keys must be in one shard.
+            previous: Adds the replaced entry to each event. The namespace must keep versions.
+        """
+        if cursor is not None and start_revision is not None:
+            raise TypeError("pass either cursor or start_revision")
+        query = present(key=key, prefix=prefix, previous=previous or None)
         watch = AsyncWatch(
             self._executors,
-            lambda: self._requests.call("watch").query(key=key, prefix=prefix),
+            lambda: self._requests.call("watch").query(**query),
             self._requests.timeout,
             cursor,
+            start_revision,
         )
         try:
             await watch._advance()

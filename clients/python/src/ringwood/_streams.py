@@ -1,17 +1,18 @@
 """Scans, watches and downloads. Each continues on another node without a gap or a repetition."""
 
 import json
+import sys
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from time import monotonic
-from typing import Any, Self
+from typing import NamedTuple, Self
 
 from ._call import Call
 from ._errors import RingwoodError, closed, from_problem, transient
 from ._executor import Executor, backoff
 from ._executors import Executors
-from ._model import Entry, Event, entry_of_json, event_of_json
+from ._model import Entry, Event, Json, entry_of_json, event_of_json
 from ._monitor import Wait
 from ._process import keep_after_fork
 
@@ -25,13 +26,21 @@ GROWN_PAGE_MAX = 3200
 class AsyncScan:
     """An iterator of entries. After a retryable error, it can continue."""
 
-    def __init__(self, executors: Executors, call: Callable[[], Call], grows: bool = False) -> None:
+    def __init__(
+        self,
+        executors: Executors,
+        call: Callable[[], Call],
+        page_size: int | None,
+        limit: int | None,
+    ) -> None:
         self._executors, self._call = executors, call
         self._size = FIRST_PAGE
-        self._size_max = GROWN_PAGE_MAX if grows else FIRST_PAGE
+        self._size_max = GROWN_PAGE_MAX
+        self._page_size = page_size
+        self._remaining = sys.maxsize if limit is None else limit
         self._entries: deque[Entry] = deque()
         self._cursor: str | None = None
-        self._is_last_page = False
+        self._is_last_page = limit == 0
         self._watch_cursor: str | None = None
 
     @property
@@ -46,27 +55,46 @@ class AsyncScan:
         while not self._entries:
             if self._is_last_page:
                 raise StopAsyncIteration
-            page = await self._fetch()
-            self._entries.extend(map(entry_of_json, page["items"]))
-            self._cursor, self._is_last_page = page["cursor"], page["cursor"] is None
-            self._watch_cursor = self._watch_cursor or page.get("watch_cursor")
+            self._entries.extend(map(entry_of_json, await self._next_items()))
         return self._entries.popleft()
 
-    async def _fetch(self) -> dict[str, Any]:
+    async def _count(self) -> int:
+        count = 0
+        while not self._is_last_page:
+            count += len(await self._next_items())
+        return count
+
+    async def _next_items(self) -> list[Json]:
+        page = await self._fetch()
+        items: list[Json] = page["items"][: self._remaining]
+        self._remaining -= len(items)
+        self._cursor = page["cursor"]
+        self._is_last_page = self._cursor is None or not self._remaining
+        self._watch_cursor = self._watch_cursor or page.get("watch_cursor")
+        return items
+
+    async def _fetch(self) -> Json:
+        if self._page_size is not None:
+            return await self._request(min(self._page_size, self._remaining))
         while True:
-            size, self._size = self._size, FIRST_PAGE
-            limit = size if size > FIRST_PAGE else None
-            call = self._call().query(cursor=self._cursor, limit=limit)
+            size = min(self._size, self._size_max, self._remaining)
+            self._size = FIRST_PAGE
+            limit = None if size in (0, FIRST_PAGE) else size
             try:
-                page: dict[str, Any] = (await self._executors.send(call)).json
+                page = await self._request(limit)
             except RingwoodError as error:
                 if limit is None or error.code != "PARAMETER_INVALID":
                     raise
-                # The server has a lower limit.
-                self._size = self._size_max = size // 2
+                # The server has a lower limit. A size of 0 selects its default.
+                self._size = self._size_max = size // 2 if size > FIRST_PAGE else 0
             else:
-                self._size = min(2 * size, self._size_max)
+                self._size = 2 * size
                 return page
+
+    async def _request(self, limit: int | None) -> Json:
+        call = self._call().query(cursor=self._cursor, limit=limit)
+        page: Json = (await self._executors.send(call)).json
+        return page
 
 
 @dataclass(eq=False)
@@ -137,6 +165,13 @@ class Resumable:
         await self._executors.sleep(backoff(self._failures, 0.05))
 
 
+class Position(NamedTuple):
+    """A place in a watch. Only a watch of one shard has revisions."""
+
+    cursor: str | None
+    revision: int | None = None
+
+
 class AsyncWatch(Resumable):
     """An iterator of events, which ends when it is closed.
 
@@ -145,18 +180,45 @@ class AsyncWatch(Resumable):
     """
 
     def __init__(
-        self, executors: Executors, call: Callable[[], Call], timeout: float, cursor: str | None
+        self,
+        executors: Executors,
+        call: Callable[[], Call],
+        timeout: float,
+        cursor: str | None,
+        start_revision: int | None,
     ) -> None:
         super().__init__(executors, call, timeout)
         self._buffer = bytearray()
         self._events: deque[Event] = deque()
-        # The cursors before and after the latest line.
-        self._before = self._after = cursor
+        self._start_revision = start_revision
+        # The positions before and after the lines that `_events` came from.
+        self._before = self._after = Position(cursor)
+        self._is_reading = False
 
     @property
     def cursor(self) -> str:
         """A watch from here misses no undelivered event. It may repeat the latest few."""
-        return (self._before if self._events else self._after) or ""
+        return (self._before if self._events else self._after).cursor or ""
+
+    @property
+    def revision(self) -> int | None:
+        """All events up to this revision are delivered. Only a watch of one shard has one."""
+        return (self._before if self._events else self._after).revision
+
+    async def catch_up(self) -> list[Event]:
+        """Returns the undelivered events of all writes that were acknowledged before this call.
+
+        It does not wait for a further write. After an error, the events remain undelivered.
+        """
+        if self._is_reading:
+            raise RuntimeError("another task or thread is reading this watch")
+        if self._is_closed:
+            raise closed()
+        self._disconnect()
+        while not await self._advance(progress=True):
+            pass
+        events, self._events = self._events, deque()
+        return list(events)
 
     async def __anext__(self) -> Event:
         while not self._is_closed:
@@ -169,24 +231,40 @@ class AsyncWatch(Resumable):
                     raise
         raise StopAsyncIteration
 
-    async def _advance(self) -> None:
+    async def _advance(self, progress: bool = False) -> bool:
+        """Queues the events of the next line. Returns whether that line reports the progress."""
+        self._is_reading = True
+        try:
+            return await self._receive(progress)
+        finally:
+            self._is_reading = False
+
+    async def _receive(self, progress: bool) -> bool:
         while True:
             if not (stream := self._usable_stream()):
                 self._buffer.clear()
-                stream = await self._connect(self._call().query(cursor=self._after))
+                call = self._call().query(cursor=self._after.cursor, progress=progress or None)
+                stream = await self._connect(call.query(start_revision=self._start_revision))
             try:
                 line = json.loads(await self._line(stream))
                 if line.get("error"):
                     raise from_problem(line["error"])
-                self._events = deque(map(event_of_json, line["events"]))
-                self._before, self._after, self._failures = self._after, line["cursor"], 0
-                return
+                self._accept(line)
+                return bool(line.get("progress"))
             except RingwoodError as error:
                 await self._recover(error)
             except (ValueError, KeyError, KeyboardInterrupt):
                 # Bytes may have been consumed, so a further iteration must start at the cursor.
                 self._disconnect()
                 raise
+
+    def _accept(self, line: Json) -> None:
+        events = list(map(event_of_json, line["events"]))
+        after = Position(line["cursor"], int(line["revision"]) if "revision" in line else None)
+        if not self._events:
+            self._before = self._after
+        self._events.extend(events)
+        self._after, self._start_revision, self._failures = after, None, 0
 
     async def _line(self, stream: Connection) -> bytearray:
         searched = 0

@@ -19,7 +19,7 @@ from urllib3.exceptions import HTTPError
 from urllib3.util import parse_url
 
 from ._call import Call, Upload
-from ._errors import RingwoodError, transient
+from ._errors import RingwoodError, connection_failure, transient
 from ._runtime import CHUNK_SIZE, CONNECT_TIMEOUT, Exchange, Signal, T, finish
 
 # A firewall may drop an idle connection silently.
@@ -199,9 +199,9 @@ class ThreadExchange(Exchange):
             and not self.may_be_sent
             and not isinstance(error, ssl.SSLEOFError)
         ):
-            raise RingwoodError("TLS_FAILED", f"{self._url}: {error}") from error
+            raise RingwoodError("TLS_FAILED", connection_failure(self._url, error)) from error
         code = "CONNECTION_LOST" if self.may_be_sent else "UNREACHABLE"
-        raise transient(code, f"{self._url}: {error}") from error
+        raise transient(code, connection_failure(self._url, error)) from error
 
 
 def _chunks(upload: Upload) -> Iterator[bytes]:
