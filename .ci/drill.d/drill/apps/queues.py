@@ -74,12 +74,15 @@ class Queue(RedisApplication):
         self._verifying_from, self._outages = None, self.cluster.outages
 
     def reconnect(self) -> None:
-        """Lets a running worker finish its jobs first."""
+        self.await_jobs()
+        super().reconnect()
+
+    def await_jobs(self) -> None:
+        """Lets a running worker finish its jobs."""
         deadline = time.monotonic() + self.cluster.options.progress_limit
         awaited = self._submitted.keys() if self._processes else set()
         while awaited - self._finished() and time.monotonic() < deadline:
             time.sleep(0.1)
-        super().reconnect()
 
     def _missing(self, jobs: list[int]) -> list[int]:
         """Returns those of the jobs that must still run."""

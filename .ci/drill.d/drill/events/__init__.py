@@ -7,7 +7,17 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 
-from drill.events import data, discovery, failovers, faults, growth, libraries, maintenance, region
+from drill.events import (
+    data,
+    discovery,
+    failovers,
+    faults,
+    growth,
+    libraries,
+    maintenance,
+    mistakes,
+    region,
+)
 from drill.options import Options
 from drill.stage import Stage
 
@@ -46,6 +56,8 @@ SHUFFLED = [
     Event(data.restore, "`FLUSHALL`, and restore everything"),
     Event(data.export_import, "Export and import"),
     Event(data.recreate, "Drop and recreate the namespace"),
+    Event(mistakes.undrop, "Drop the namespace, and undrop it"),
+    Event(mistakes.revert, "Revert a bad batch of writes"),
     Event(faults.killed_node, "A node is killed"),
     Event(faults.frozen_node, "A node freezes"),
     Event(faults.cut_off_node, "A node is cut off from its peers"),

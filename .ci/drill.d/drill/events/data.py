@@ -107,6 +107,8 @@ def compact(stage: Stage) -> None:
         sizes = [json.loads(line)["bytes_after"] for line in lines]
         eventually(max(sizes) < STORE_BYTES_MAX, f"the compacted stores have {sizes} bytes")
 
+    if "purge" in stage.cluster.cli("namespace --help"):
+        stage.cluster.cli("namespace purge --all --yes")
     retry(check, stage.options.limit, pause=10)
 
 
