@@ -253,7 +253,8 @@ export function data(cluster, pageTest) {
       await attempt(page, "Drop namespace", { "Type limited to confirm": "limit" });
       await cluster.call("GET", "v1/namespaces/limited");
       await submit(page, "Drop namespace", { "Type limited to confirm": "limited" });
-      await row(page, /limited/).waitFor({ state: "detached" });
+      await button(page, "Drop limited").waitFor({ state: "detached" });
+      await button(page, "Undrop limited").waitFor();
     },
   );
 

@@ -16,6 +16,7 @@ import { operations } from "./operations.js";
 import { regions } from "./regions.js";
 import { launch, newTab, signIn } from "./support/browser.js";
 import { Cluster } from "./support/cluster.js";
+import { undo } from "./undo.js";
 import { views } from "./views.js";
 
 const [cluster, browser] = await Promise.all([
@@ -61,6 +62,7 @@ describe("console", () => {
     functions,
     access,
     data,
+    undo,
     collections,
     views,
     diagnostics,

@@ -12,6 +12,7 @@ import { editKey } from "./editor.js";
 import { keyDetails } from "./key-details.js";
 import { KeyList } from "./key-list.js";
 import { holdsValues, policyFacts } from "./policy.js";
+import { findVersions } from "./versions.js";
 
 /** @import { Context } from "../../app/routes.js" */
 
@@ -20,16 +21,16 @@ import { holdsValues, policyFacts } from "./policy.js";
  * @param {Context} context
  */
 export function openBrowser(name, context) {
-  const [body, actions] = [h("div", { class: "stack" }), h("span")];
+  const [body, actions] = [h("div", { class: "stack" }), h("span", { class: "actions" })];
   async function load() {
     replace(body, loadingState());
     try {
-      const { content, newKey } = browser(
+      const { content, versions, newKey } = browser(
         await request("GET", namespacePath(name), { signal: context.signal }),
         context,
       );
       replace(body, content);
-      replace(actions, newKey);
+      replace(actions, versions, newKey);
     } catch (error) {
       replace(body, errorState(error, load));
     }
@@ -85,6 +86,9 @@ function browser(namespace, { session, parameters, signal }) {
       h("div", { class: "card" }, policyFacts(namespace.policy)),
       h("div", { class: "browser" }, list.element, details),
     ],
+    versions:
+      Boolean(namespace.policy.keep_versions_seconds) &&
+      button("Find versions", () => findVersions(list.prefix, select)),
     newKey:
       canCreate &&
       button("New key", () => editKey(namespace, { prefix: list.prefix }, onChange), {

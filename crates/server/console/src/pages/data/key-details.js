@@ -1,4 +1,4 @@
-/** @file The selected key: its value or its siblings, the actions on it, and its replicas. */
+/** @file The selected key: its value or its siblings, the actions on it, its versions and its replicas. */
 
 import { ApiError } from "../../api/client.js";
 import { readElements } from "../../api/collections.js";
@@ -16,6 +16,7 @@ import { editKey } from "./editor.js";
 import { holdsValues } from "./policy.js";
 import { replicasCard } from "./replicas.js";
 import { largeValueView, valueView } from "./value-view.js";
+import { versionsCard } from "./versions.js";
 
 /** @import { Entry } from "../../api/keys.js" */
 
@@ -50,6 +51,7 @@ export function keyDetails(subject) {
   );
   return [
     card({ title: keyText(key), actions }, content),
+    Boolean(namespace.policy.keep_versions_seconds) && versionsCard(namespace.name, key, signal),
     replicasCard(namespace.name, key, signal),
   ];
 }
@@ -199,6 +201,7 @@ function confirmKeep({ namespace, key, onChange }, entry, sibling, title) {
  * @param {Entry} entry
  */
 function confirmDelete({ namespace, key, onChange }, entry) {
+  const kept = entry.value !== undefined && namespace.policy.keep_versions_seconds;
   openDialog({
     title: "Delete this key?",
     content: h(
@@ -206,7 +209,8 @@ function confirmDelete({ namespace, key, onChange }, entry) {
       {},
       "This deletes ",
       keyText(key, 200),
-      ` from ${namespace.name}. It cannot be undone.`,
+      ` from ${namespace.name}. `,
+      kept ? `Its value stays among the versions for ${duration(kept)}.` : "It cannot be undone.",
     ),
     action: "Delete key",
     isDestructive: true,

@@ -1,17 +1,17 @@
-/** @file The list of namespaces with their sizes, policies and quotas, and the forms to create and drop one. */
+/** @file The list of namespaces with their sizes, policies and quotas, and the form to create one. */
 
 import { get, request } from "../../api/client.js";
-import { namespacePath } from "../../api/keys.js";
 import { address } from "../../lib/address.js";
 import { h, patch } from "../../lib/dom.js";
 import { bytes, count, duration, words } from "../../lib/format.js";
 import { button, field, numberIn, numberInput, select, textInput } from "../../ui/controls.js";
-import { openDialog, toast, typedConfirmation } from "../../ui/dialog.js";
+import { openDialog, toast } from "../../ui/dialog.js";
 import { meter, muted, pageHeader, table } from "../../ui/layout.js";
 import { emptyState, live } from "../../ui/states.js";
 import { homeField, moveHome } from "./home.js";
 import { editPolicy } from "./policy-editor.js";
 import { kindOf } from "./policy.js";
+import { dropNamespace, trashCard } from "./trash.js";
 
 /** @import { NamespaceReply, QuotaRow, SizeRow } from "../../api/types.js" */
 
@@ -27,6 +27,12 @@ export function openNamespaces({ session, parameters, signal }) {
   /** @type {SizeRow[]} */
   let sizes = [];
   let estimated = { at: 0, names: "" };
+  const trash = session.can("monitor") && trashCard(session.can("administer"), signal, refreshAll);
+
+  function refreshAll() {
+    estimated.at = -Infinity;
+    page.refresh();
+  }
 
   /**
    * The list does not wait for the estimates, and works without them.
@@ -37,6 +43,7 @@ export function openNamespaces({ session, parameters, signal }) {
     const [at, names] = [performance.now(), namespaces.map(({ name }) => name).join()];
     if (names === estimated.names && at < estimated.at + SIZES_INTERVAL_MS) return;
     estimated = { at, names };
+    if (trash) trash.load();
     const reply = get("v1/cluster/sizes", { query: { cursor: query.cursor }, signal });
     ({ sizes } = await reply.catch(() => ({ sizes: [] })));
     page.refresh();
@@ -55,14 +62,14 @@ export function openNamespaces({ session, parameters, signal }) {
     patch(
       list,
       namespaces.length > 0
-        ? namespaceTable(namespaces, quotas, sizes, session, page.refresh)
+        ? namespaceTable(namespaces, quotas, sizes, session, refreshAll)
         : emptyState("No namespaces", "An administrator can create one."),
       cursor !== null &&
         h("footer", {}, h("a", { href: address("data", { cursor }) }, "Next page")),
     );
   }
 
-  const page = live(signal, update, list);
+  const page = live(signal, update, list, trash && trash.element);
   const create =
     session.can("administer") &&
     button("New namespace", () => createNamespace(page.refresh), { style: "primary" });
@@ -229,27 +236,6 @@ function createNamespace(onDone) {
       const body = { name: name.value.trim(), policy, home: region };
       await request("POST", "v1/namespaces", { body });
       toast(`Created ${name.value}`);
-      onDone();
-    },
-  });
-}
-
-/**
- * @param {string} name
- * @param {() => void} onDone
- */
-function dropNamespace(name, onDone) {
-  openDialog({
-    title: `Drop ${name}?`,
-    content: [
-      h("p", {}, "This deletes all its keys and revokes its tokens. It cannot be undone."),
-      typedConfirmation(name),
-    ],
-    action: "Drop namespace",
-    isDestructive: true,
-    async submit() {
-      await request("DELETE", namespacePath(name));
-      toast(`Dropped ${name}`);
       onDone();
     },
   });

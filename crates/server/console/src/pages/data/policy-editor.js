@@ -7,7 +7,7 @@ import { request } from "../../api/client.js";
 import { namespacePath } from "../../api/keys.js";
 import { POLICY_FIELDS } from "../../api/policy-fields.js";
 import { h } from "../../lib/dom.js";
-import { bytes, words } from "../../lib/format.js";
+import { bytes, duration, words } from "../../lib/format.js";
 import { field, numberIn, numberInput, select, textInput } from "../../ui/controls.js";
 import { openDialog, toast } from "../../ui/dialog.js";
 
@@ -35,6 +35,10 @@ const WORDING = {
   evict: { label: "At the quota", states: ["reject puts", "delete old keys"] },
   evict_volatile: { label: "Keys to evict", states: ["all", "only with a TTL"] },
   history_seconds: { label: "Watch history in seconds" },
+  keep_versions_seconds: {
+    label: "Version history in seconds",
+    hint: "Empty to keep no past versions",
+  },
   shards_max: { label: "Most shards" },
   split_bytes: { label: "Split size in MiB", unit: 1 << 20 },
 };
@@ -69,9 +73,17 @@ export function editPolicy({ name, policy }, session, onDone) {
         toast(`Changed the policy of ${name}`);
         onDone();
       };
-      const quota = tighterEvictionQuota(policy, { ...policy, ...body });
-      if (quota === undefined || policy.protected) await save();
-      else setTimeout(() => confirmEviction(name, quota, save));
+      const after = { ...policy, ...body };
+      const quota = tighterEvictionQuota(policy, after);
+      const kept = after.keep_versions_seconds ?? 0;
+      const losses = [
+        quota !== undefined &&
+          `This deletes old keys whenever the namespace exceeds ${bytes(quota)}.`,
+        kept < (policy.keep_versions_seconds ?? 0) &&
+          `This discards all past versions${kept ? ` older than ${duration(kept)}` : ""}.`,
+      ].filter((loss) => loss !== false);
+      if (losses.length === 0 || policy.protected) await save();
+      else setTimeout(() => confirmLosses(name, losses, quota !== undefined, save));
     },
   });
 }
@@ -90,14 +102,15 @@ function tighterEvictionQuota(before, after) {
 
 /**
  * @param {string} name
- * @param {number} quota
+ * @param {string[]} losses
+ * @param {boolean} evicts
  * @param {() => Promise<void>} save
  */
-function confirmEviction(name, quota, save) {
+function confirmLosses(name, losses, evicts, save) {
   openDialog({
-    title: `Evict keys from ${name}?`,
-    content: h("p", {}, `This deletes old keys whenever the namespace exceeds ${bytes(quota)}.`),
-    action: "Save and evict",
+    title: evicts ? `Evict keys from ${name}?` : `Discard versions of ${name}?`,
+    content: losses.map((loss) => h("p", {}, loss)),
+    action: evicts ? "Save and evict" : "Save and discard",
     isDestructive: true,
     submit: save,
   });

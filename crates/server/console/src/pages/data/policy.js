@@ -46,6 +46,10 @@ export function policyFacts(policy) {
     ["Durability", words(policy.durability)],
     ["Routing", policy.routing],
     ["Default TTL", typeof policy.default_ttl === "number" && duration(policy.default_ttl)],
+    [
+      "Keeps versions for",
+      typeof policy.keep_versions_seconds === "number" && duration(policy.keep_versions_seconds),
+    ],
     ["Largest value", typeof policy.value_len_max === "number" && bytes(policy.value_len_max)],
     ["Storage quota", typeof policy.bytes_max === "number" && bytes(policy.bytes_max)],
     ["At the quota", policy.evict === true && "Evicts old keys"],
