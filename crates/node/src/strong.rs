@@ -214,6 +214,10 @@ impl Strong {
                     .sharding(shared.identity.ring)
                     .with_table(view.groups.table(namespace.id()).cloned()),
                 history: namespace.policy().history(),
+                keep_versions_ms: namespace
+                    .policy()
+                    .keep_versions_seconds
+                    .map(|seconds| seconds * 1000),
                 is_quota_reached: self.quotas.iter().any(is_full),
             };
             (namespace.id(), options)

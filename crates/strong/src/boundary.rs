@@ -12,7 +12,7 @@ use ringwood_lsm::{Db, Iter, Keyspace, ReadOptions};
 use ringwood_protocol::topology::GroupId;
 use ringwood_types::Routing;
 
-use crate::format::{STATE_KEYSPACE, Slot, Table, decode_record};
+use crate::format::{STATE_KEYSPACE, Slot, Table, Window, decode_record};
 use crate::log::{self, LOG_KEYSPACE, unreadable};
 use crate::model::{Error, KeyRange, Record, Revision};
 
@@ -42,8 +42,8 @@ pub fn of_group(db: &Db, group: GroupId, routing: Routing) -> Result<Option<Boun
     latest_copy(db, group)?.map_or(Ok(None), |(state, slot)| find(&state, slot, routing))
 }
 
-/// Returns whether this node has a copy of `group` that stores no keys and no idempotency records. Such a
-/// shard can merge instead of splitting. This blocks on disk I/O.
+/// Returns whether this node has a copy of `group` that stores no keys, past versions or idempotency records.
+/// Such a shard can merge instead of splitting. This blocks on disk I/O.
 ///
 /// # Errors
 /// [`Error::Storage`].
@@ -51,6 +51,11 @@ pub fn is_empty(db: &Db, group: GroupId) -> Result<bool, Error> {
     let Some((state, slot)) = latest_copy(db, group)? else {
         return Ok(false);
     };
+    if let Some(row) = state.get(&slot.key(Table::Past, &[])).map_err(unreadable)?
+        && log::decode::<Window>("window of past versions", &row)?.bytes() > 0
+    {
+        return Ok(false);
+    }
     let has_rows = |table| rows_of(&state, slot, table).map(|rows| rows.valid());
     Ok(!has_rows(Table::Requests)? && !has_rows(Table::Results)? && !has_rows(Table::Keys)?)
 }

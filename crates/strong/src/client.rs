@@ -26,7 +26,7 @@ mod watch;
 
 use ringwood_protocol::Time;
 
-use crate::model::{Error, PinnedRead, Revision, ShardId, Sharding};
+use crate::model::{Error, PastRequest, PinnedRead, Revision, ShardId, Sharding};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use batch::Batch;
@@ -119,12 +119,17 @@ impl Client {
             Request::Get { .. }
             | Request::Lease { .. }
             | Request::Leases { .. }
+            | Request::GetAt { .. }
+            | Request::Versions { .. }
+            | Request::RaiseFloor { .. }
             | Request::Snapshot { .. }
             | Request::Load { .. }
             | Request::Queue { .. } => true,
-            Request::Scan(_) | Request::Watch(_) | Request::Lock(_) | Request::Pinned { .. } => {
-                false
-            }
+            Request::Scan(_)
+            | Request::ScanAt { .. }
+            | Request::Watch(_)
+            | Request::Lock(_)
+            | Request::Pinned { .. } => false,
         }
     }
 
@@ -195,7 +200,22 @@ impl Client {
                     forward(ShardRequest::Transact { transaction })
                 }
             }
-            Request::Scan(scan) => State::Scan(Box::new(MergedScan::start(layout, scan, calls)?)),
+            Request::Scan(scan) => {
+                State::Scan(Box::new(MergedScan::start(layout, scan, None, calls)?))
+            }
+            Request::ScanAt { request, at } => State::Scan(Box::new(MergedScan::start(
+                layout,
+                *request,
+                Some(at),
+                calls,
+            )?)),
+            Request::GetAt { key, at } => forward(PastRequest::Get { key, at }.into()),
+            Request::Versions { key, before, limit } => {
+                forward(PastRequest::Versions { key, before, limit }.into())
+            }
+            Request::RaiseFloor { revision, .. } => {
+                forward(PastRequest::RaiseFloor { revision }.into())
+            }
             Request::Watch(watch) => {
                 State::Watch(Box::new(Watch::start(now, layout, watch, deadline, calls)?))
             }
@@ -292,6 +312,7 @@ pub(crate) fn forwarded(response: ShardResponse) -> Outcome {
         ShardResponse::Turn { has_come } => Ok(Response::Turn { has_come }),
         ShardResponse::Leases { page } => Ok(Response::Leases(page)),
         ShardResponse::Load { load } => Ok(Response::Load(load)),
+        ShardResponse::Versions { page } => Ok(Response::Versions(page)),
         ShardResponse::Rows { page } => Ok(Response::Rows(page)),
         ShardResponse::Record { record, revision } => Ok(Response::Record { record, revision }),
         ShardResponse::Lease {

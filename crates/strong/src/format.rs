@@ -15,6 +15,7 @@ mod command;
 mod effects;
 mod key_rows;
 mod lease;
+mod past;
 mod results;
 mod rows;
 mod split;
@@ -27,6 +28,7 @@ pub use key_rows::KeyRows;
 pub(crate) use lease::{
     LeaseCheckpoint, LeaseHome, LeaseKind, LeaseRow, lease_key, lease_member_key, lease_of_key,
 };
+pub(crate) use past::{ChangeKey, ChangeRow, PastPeriod, Window, time_of_mark};
 pub(crate) use results::{Period, ResultKey};
 pub(crate) use rows::{Deadline, DecisionRow, Expiring, PreparedRow, RequestRow, record_header};
 pub use rows::{decode_record, is_valid_row};

@@ -47,7 +47,7 @@ use std::sync::Arc;
 use ringwood_lsm::{Batch, Durability};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::GroupId;
-use ringwood_types::NodeId;
+use ringwood_types::{Epoch, NodeId};
 
 use crate::commit;
 use crate::format::Slot;
@@ -75,6 +75,7 @@ pub struct Group {
     config: Option<Config>,
     is_destroyed: bool,
     is_quota_reached: bool,
+    epoch: Epoch,
     /// The peers that the driver has reported as lost.
     lost: BTreeSet<NodeId>,
 
@@ -125,6 +126,7 @@ impl Group {
             config: None,
             is_destroyed: false,
             is_quota_reached: false,
+            epoch: Epoch::default(),
             lost: BTreeSet::new(),
             copy: Copy::Missing,
             failed_at: None,
@@ -160,6 +162,11 @@ impl Group {
         self.close(now, out);
         (self.config, self.is_destroyed) = (None, true);
         self.reconcile(now, out);
+    }
+
+    /// Sets the epoch of the view that the configuration comes from. This does not wake the group.
+    pub const fn set_epoch(&mut self, epoch: Epoch) {
+        self.epoch = epoch;
     }
 
     /// Sets whether the namespace has reached its quota.
@@ -396,6 +403,7 @@ impl Group {
             config,
             lost: &self.lost,
             is_quota_reached: self.is_quota_reached,
+            epoch: self.epoch,
             out,
         };
         let result = call(replica, &mut turn);

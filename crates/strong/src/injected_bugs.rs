@@ -15,6 +15,14 @@ pub(crate) use invariant;
 /// A bug that can be injected into the code of strong namespaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
+    // Past versions
+    /// A period of past versions is deleted as soon as it has ended.
+    PastPrunedEarly,
+    /// The deletion of a period leaves the floor where it was.
+    PruningKeepsFloor,
+    /// A split does not copy the replaced records.
+    SplitDropsPast,
+
     // Reads
     /// A leader answers a failed condition without a read-index round.
     FailureWithoutReadIndex,

@@ -245,7 +245,7 @@ impl Replay {
                     table: Table::Elements,
                     from: start,
                 } => self.elements.delete(KeyRange { start, end: None }),
-                Effect::Truncate { .. } | Effect::Undo { .. } => {}
+                Effect::Truncate { .. } | Effect::Undo { .. } | Effect::Replaced { .. } => {}
                 Effect::DropElements { id } => self.elements.delete(id.rows()),
                 Effect::Row {
                     table: Table::Split,

@@ -92,7 +92,7 @@ use serve::Server;
 use staging::Staging;
 use state::{State, Through};
 use tasks::Tasks;
-use timers::LeaseTimers;
+use timers::{LeaseTimers, Recorder};
 use turn::{Tenure, Turn};
 use view::{Extent, View, malformed};
 
@@ -197,6 +197,7 @@ impl Shard {
             view.rows::<DecisionRow>(Table::Decisions)?;
             view.bytes(Table::Staged, &[])?;
             Records::load(view)?;
+            Recorder::load(view)?;
             LeaseTimers::load(view).map(drop)
         }
         let in_memory = self.state.view(Through::Applied, ReadTier::Memory);
@@ -349,6 +350,11 @@ impl Shard {
         self.state.usage()
     }
 
+    /// Returns the approximate size of the past versions at the applied revision, in bytes.
+    pub(crate) const fn past_len(&self) -> u64 {
+        self.state.past_len
+    }
+
     /// Returns the amount of data in the state of the latest [`write`](Self::write).
     pub(crate) const fn stored_usage(&self) -> Usage {
         self.state.stored_usage()
@@ -461,7 +467,8 @@ impl Shard {
         self.state.has_unwritten_drops()
     }
 
-    /// Lets the leader continue its part in a split. The group also calls this after [`lead`](Self::lead).
+    /// Lets the leader continue its part in a split, and follow the policy on past versions. The group also
+    /// calls this after [`lead`](Self::lead).
     pub(crate) fn review_split(
         &mut self,
         context: Context,
@@ -533,6 +540,7 @@ impl Shard {
             committer.restore_decision(now, decision);
         }
         self.tenure.timers.records = Records::load(&view)?;
+        self.tenure.timers.past = Recorder::load(&view)?;
         if self.tenure.timers.leases.count() == 0 || !is_planted(Plant::DeposedLeaderRevokesLease) {
             self.tenure.timers.leases = LeaseTimers::load(&view)?;
             self.tenure.timers.resume(now, self.tenure.began);

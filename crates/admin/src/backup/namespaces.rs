@@ -216,6 +216,8 @@ impl<'a> RestoredNamespaces<'a> {
             value_len_max: None,
             requests_per_second: None,
             bytes_max: None,
+            // The past starts after the restore, so no moment shows a part of the backup.
+            keep_versions_seconds: None,
             ..saved
         })
     }

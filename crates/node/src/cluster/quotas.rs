@@ -105,7 +105,7 @@ impl ClusterQuotas<'_> {
         let Some(view) = self.node.groups() else {
             return;
         };
-        let mut sizes = BTreeMap::<NamespaceId, u64>::new();
+        let mut sizes = BTreeMap::<NamespaceId, (u64, u64)>::new();
         for copy in &report.copies {
             if (view.groups.get(copy.group)).is_some_and(|group| group.voters.contains(&view.me))
                 && view
@@ -113,13 +113,17 @@ impl ClusterQuotas<'_> {
                     .state(copy.group)
                     .is_some_and(ShardState::serves)
             {
-                *sizes.entry(copy.group.namespace).or_default() += copy.bytes;
+                let (present, past) = sizes.entry(copy.group.namespace).or_default();
+                *present += copy.bytes;
+                *past += copy.past_bytes;
             }
         }
         for namespace in self.node.shared.catalog.list() {
             if namespace.policy().is_strong() {
-                let bytes = sizes.get(&namespace.id()).copied();
-                namespace.bytes.set_counted(bytes.unwrap_or(0));
+                let (present, past) = sizes.get(&namespace.id()).copied().unwrap_or_default();
+                // Eviction cannot free past versions, so a cache does not count them.
+                let past = if namespace.policy().evict { 0 } else { past };
+                namespace.bytes.set_counted(present + past);
             }
         }
     }

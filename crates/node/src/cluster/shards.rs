@@ -63,6 +63,8 @@ pub struct CopyReport {
     pub keys: u64,
     /// The size of the keys and values, in bytes.
     pub bytes: u64,
+    /// The approximate size of the past versions, in bytes. It is 0 in the report of a peer.
+    pub past_bytes: u64,
 }
 
 /// Whether a copy takes part in its group. A later variant is the better copy.
@@ -113,7 +115,7 @@ encoded_fields!(CopyReport {
     voters,
     keys,
     bytes
-});
+} without { past_bytes: 0 });
 
 impl Encoded for ShardsRequest {
     fn write(&self, _: &mut Writer) {}
@@ -336,6 +338,7 @@ mod tests {
     pub(super) fn report(topology: &Topology, n: u64, last: (u64, u64)) -> (NodeId, ShardsReport) {
         let group = topology.groups().iter().next().unwrap();
         let copy = CopyReport {
+            past_bytes: 0,
             group: group.id,
             generation: group.generation,
             condition: CopyCondition::Running,

@@ -118,6 +118,7 @@ fn describe(group: GroupId, status: Status) -> Option<CopyReport> {
             .max()
             .unwrap_or(0),
         voters: status.voter_sets,
+        past_bytes: status.past_len,
         keys: status.usage.keys.try_into().unwrap_or(0),
         bytes: status.usage.bytes.try_into().unwrap_or(0),
     })

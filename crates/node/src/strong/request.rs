@@ -193,6 +193,20 @@ impl Node {
                 read: PinnedRead::Keep { .. },
                 ..
             } => self.require(Feature::ScanProgress)?,
+            Request::GetAt { key, .. } | Request::Versions { key, .. } => {
+                check_key(key)?;
+                self.require_past(namespace)?;
+                self.shared.counters.keys_read.add(1);
+            }
+            Request::ScanAt { .. } | Request::RaiseFloor { .. } => self.require_past(namespace)?,
+            Request::Scan(scan)
+                if scan
+                    .cursor
+                    .as_ref()
+                    .is_some_and(|cursor| cursor.moment().is_some()) =>
+            {
+                self.require_past(namespace)?
+            }
             Request::Load { .. } => self.require(Feature::BulkTransfers)?,
             Request::Leases { .. } => self.require(Feature::Expire)?,
             Request::Queue { .. } => self.require(Feature::WaitQueues)?,
@@ -248,6 +262,14 @@ impl Node {
             (_, Error::NoLeader) => (self.unreachable_home(namespace)).unwrap_or(error.into()),
             _ => NodeError::Strong(error),
         }
+    }
+
+    fn require_past(&self, namespace: &Namespace) -> Result<(), NodeError> {
+        namespace
+            .policy()
+            .keep_versions_seconds
+            .ok_or(Error::VersionsNotKept)?;
+        self.require(Feature::PastVersions)
     }
 
     fn unreachable_home(&self, namespace: &Namespace) -> Option<NodeError> {
@@ -328,6 +350,12 @@ impl Node {
                 self.check_lease(namespace, lease, key)?;
             } else if matches!(operation, Operation::Grant { .. }) {
                 self.enable_if_supported(Feature::LeaseCheckpoints)?;
+            } else if matches!(operation, Operation::Range { .. }) {
+                self.require(Feature::RangeReads)?;
+                // The record of an idempotency key stores the result.
+                if transaction.idempotency.is_some() {
+                    self.enable_if_supported(Feature::RangeReads)?;
+                }
             }
         }
         if transaction.sets_deadline() {

@@ -145,6 +145,10 @@ features! {
     /// A node keeps a local index of the keys of an eventual namespace, which earlier releases would
     /// not maintain. See `docs/internals/key-index.md`.
     58 => KeyIndex, protocol 16, "a key index";
+    /// A shard keeps the records that writes replace, and serves reads of the past.
+    93 => PastVersions, protocol 16, "keeping past versions";
+    /// A transaction reads a range of keys.
+    94 => RangeReads, protocol 16, "a range read in a transaction";
     /// A replica replaces an expired value by its tombstone, which the scrub of an earlier release
     /// would take for corruption.
     80 => ExpiredValueDrop, protocol 16, "dropping expired values before tombstone GC";

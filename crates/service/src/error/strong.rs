@@ -56,6 +56,8 @@ pub(super) fn code_of(error: &Error) -> Code {
         Error::IdempotencyKeyReused => Code::IdempotencyKeyReused,
         Error::BadCursor { .. } => Code::CursorInvalid,
         Error::HistoryCompacted { .. } => Code::HistoryCompacted,
+        Error::BeforeWindow { .. } | Error::VersionsNotKept => Code::HistoryCompacted,
+        Error::FutureMoment { .. } => Code::FutureRevision,
         Error::PinLost => Code::SnapshotExpired,
         Error::QuotaExceeded => Code::QuotaExceeded,
         Error::DiskFull => Code::DiskFull,

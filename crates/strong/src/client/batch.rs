@@ -38,10 +38,8 @@ impl Batch {
     /// shards needs two-phase commit, since its one result could not describe a partial failure.
     #[inline]
     pub(super) fn applies_to(transaction: &Transaction, sharding: &Sharding) -> bool {
-        let has_one_shard = |operation: &Operation| match operation {
-            Operation::DeleteRange { range } if sharding.is_ranged() => {
-                sharding.is_one_group(range)
-            }
+        let has_one_shard = |operation: &Operation| match operation.range() {
+            Some(range) if sharding.is_ranged() => sharding.is_one_group(range),
             _ => operation.shard(sharding).is_some(),
         };
         transaction.independent

@@ -23,7 +23,7 @@ use ringwood_types::NamespaceId;
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::model::{Condition, Error, KeyRange, RangeState, Revision, Scan, ShardId};
+use crate::model::{Condition, Error, KeyRange, Moment, RangeState, Revision, Scan, ShardId};
 
 use super::layout::Layout;
 
@@ -71,6 +71,52 @@ impl WatchCursor {
             origin: Origin::of(layout),
             revisions: revisions.into_iter().collect(),
         }
+    }
+
+    /// Returns the position after the revision `after` of the shard that had all keys in `range` then.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the keys spanned several shards, and [`Error::HistoryCompacted`] if their shard
+    /// has merged since.
+    pub fn after_revision(
+        layout: &Layout,
+        range: &KeyRange,
+        after: Revision,
+    ) -> Result<Self, Error> {
+        let sharding = &layout.sharding;
+        let shard = sharding
+            .owner_at(range, after)
+            .ok_or_else(Error::revision_across_shards)?;
+        match sharding.filled_at(shard) {
+            Some(floor) if after < floor && sharding.merge_of(shard).is_some() => {
+                Err(Error::HistoryCompacted { floor })
+            }
+            filled => Ok(Self::new(
+                layout,
+                [(shard, after.max(filled.unwrap_or_default()))],
+            )),
+        }
+    }
+
+    /// Returns whether a watch at this position has delivered every event up to `target`, which is a
+    /// position for the same keys.
+    #[must_use]
+    pub fn has_reached(&self, target: &Self, layout: &Layout) -> bool {
+        // The revisions of a shard exceed those of all earlier owners of its keys.
+        let may_share_keys = |a: ShardId, b: ShardId| {
+            let spans = layout.sharding.span(a).zip(layout.sharding.span(b));
+            spans.is_none_or(|(a, b)| a.overlaps(&b))
+        };
+        target
+            .revisions
+            .iter()
+            .all(|&(shard, wanted)| match self.get(shard) {
+                Some(reached) => reached >= wanted,
+                None => self
+                    .revisions
+                    .iter()
+                    .all(|&(other, reached)| reached >= wanted || !may_share_keys(shard, other)),
+            })
     }
 
     /// Returns the namespace that issued the cursor.
@@ -164,16 +210,46 @@ pub struct ScanCursor {
     scan: u64,
     /// The last key that the page covers.
     pub(super) last: Bytes,
+    /// Set if the scan reads the past. The encoding ends before this field otherwise.
+    at: Option<Moment>,
 }
 
-encoded_fields!(ScanCursor {
-    start,
-    is_pinned,
-    scan,
-    last
-});
+impl Encoded for ScanCursor {
+    fn write(&self, to: &mut Writer) {
+        self.start.write(to);
+        (self.is_pinned, self.scan).write(to);
+        self.last.write(to);
+        if let Some(at) = self.at {
+            at.write(to);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            start: Encoded::read(from)?,
+            is_pinned: Encoded::read(from)?,
+            scan: Encoded::read(from)?,
+            last: Encoded::read(from)?,
+            at: if from.is_empty() {
+                None
+            } else {
+                Some(Encoded::read(from)?)
+            },
+        })
+    }
+}
 
 impl ScanCursor {
+    /// Returns the moment of a scan of the past.
+    #[must_use]
+    pub const fn moment(&self) -> Option<Moment> {
+        self.at
+    }
+
+    pub(super) fn at(self, at: Option<Moment>) -> Self {
+        Self { at, ..self }
+    }
+
     /// Returns whether the scan reads a snapshot.
     #[must_use]
     pub const fn is_pinned(&self) -> bool {
@@ -186,6 +262,7 @@ impl ScanCursor {
             is_pinned,
             scan: hash(scan),
             last,
+            at: None,
         }
     }
 

@@ -7,8 +7,9 @@ use ringwood_protocol::Time;
 
 use crate::commit::home_shard;
 use crate::model::{
-    Condition, Event, Item, KeyRange, Lease, LeaseId, LeasePage, LoadStep, Page, PinnedRead,
-    QueueRequest, ReadMode, Record, Revision, RowPage, Scan, ShardId, Transaction, Verdict,
+    Condition, Event, Item, KeyRange, Lease, LeaseId, LeasePage, LoadStep, Moment, Page,
+    PastRequest, PinnedRead, QueueRequest, ReadMode, Record, Revision, RowPage, Scan, ShardId,
+    Transaction, Verdict, VersionPage,
 };
 use crate::shard::ShardRequest;
 
@@ -36,6 +37,37 @@ pub enum Request {
     Transact(Transaction),
     /// Reads one page of a range. The response is [`Response::Page`].
     Scan(ScanRequest),
+    /// Reads a key as it was at a moment. The response is [`Response::Record`].
+    GetAt {
+        /// The key.
+        key: Bytes,
+        /// The moment.
+        at: Moment,
+    },
+    /// Reads one page of a range as it was at a moment. The response is [`Response::Page`].
+    ScanAt {
+        /// The page. The leaders serve it, so `mode` and `snapshot` have no effect.
+        request: Box<ScanRequest>,
+        /// The moment of the first page. Later pages use the moment in their cursor.
+        at: Moment,
+    },
+    /// Lists the versions of a key, newest first. The response is [`Response::Versions`].
+    Versions {
+        /// The key.
+        key: Bytes,
+        /// An exclusive upper bound on the revisions.
+        before: Option<Revision>,
+        /// The maximum number of versions.
+        limit: u32,
+    },
+    /// Sends [`PastRequest::RaiseFloor`]. The response is [`Response::Versions`] without versions. After any
+    /// error the request may have taken effect, and can be repeated.
+    RaiseFloor {
+        /// The shard.
+        shard: ShardId,
+        /// The oldest revision that stays readable.
+        revision: Revision,
+    },
     /// Waits for changes. The response is [`Response::Events`].
     Watch(WatchRequest),
     /// Describes a lease. The response is [`Response::Lease`].
@@ -101,6 +133,13 @@ impl Request {
             ShardRequest::Get { key, mode } => Some(Self::Get { key, mode }),
             ShardRequest::Lease { lease, keep_alive } => Some(Self::Lease { lease, keep_alive }),
             ShardRequest::Leases { from, limit } => Some(Self::Leases { from, limit }),
+            ShardRequest::Past { request } => match *request {
+                PastRequest::Get { key, at } => Some(Self::GetAt { key, at }),
+                PastRequest::Versions { key, before, limit } => {
+                    Some(Self::Versions { key, before, limit })
+                }
+                PastRequest::Scan { .. } | PastRequest::RaiseFloor { .. } => None,
+            },
             ShardRequest::Transact { transaction } if !transaction.has_programs() => {
                 Some(Self::Transact(transaction))
             }
@@ -182,6 +221,8 @@ pub enum Response {
     Verdict(Verdict),
     /// One page of a scan.
     Page(ScanPage),
+    /// One page of the versions of a key.
+    Versions(Box<VersionPage>),
     /// The next events of a watch.
     Events(WatchPage),
     /// Some rows of a collection.
@@ -246,7 +287,9 @@ impl Layout {
     pub fn home_of(&self, request: &Request) -> ShardId {
         let sharding = &self.sharding;
         match request {
-            Request::Get { key, .. } => sharding.of_key(key),
+            Request::Get { key, .. }
+            | Request::GetAt { key, .. }
+            | Request::Versions { key, .. } => sharding.of_key(key),
             Request::Transact(transaction) => home_shard(transaction, sharding),
             Request::Lease { lease, .. } | Request::Leases { from: lease, .. } => {
                 sharding.of_lease(*lease)
@@ -254,9 +297,11 @@ impl Layout {
             Request::Lock(lock) => sharding.of_key(&lock.key),
             Request::Queue { shard, .. }
             | Request::Load { shard, .. }
+            | Request::RaiseFloor { shard, .. }
             | Request::Pinned { shard, .. }
             | Request::Snapshot { shard, .. } => *shard,
             Request::Scan(page) => self.home_of_range(&page.scan.range),
+            Request::ScanAt { request, .. } => self.home_of_range(&request.scan.range),
             Request::Watch(watch) => self.home_of_range(&watch.range),
         }
     }

@@ -81,9 +81,13 @@ fn stays_together<'a>(transaction: &'a Transaction, sharding: &Sharding) -> bool
             Condition::Range { range, .. } => of_range(range),
         });
     let operations = transaction.operations().map(|operation| match operation {
-        // With hash partitioning, every shard runs the delete of a range that is not a prefix.
-        Operation::DeleteRange { range } => of_range(range)
-            .filter(|_| sharding.is_ranged() || *range == KeyRange::prefix(range.start.clone())),
+        // With hash partitioning, every shard runs an operation on a range that is not a prefix.
+        Operation::DeleteRange { .. } | Operation::Range { .. } => operation
+            .range()
+            .filter(|range| {
+                sharding.is_ranged() || **range == KeyRange::prefix(range.start.clone())
+            })
+            .and_then(of_range),
         Operation::Grant { lease, .. } => Some(Unit::Position(lease.position())),
         Operation::Revoke { lease } => Some(Unit::Position(lease.position())),
         _ => operation.key().map(|key| of_key(key)),

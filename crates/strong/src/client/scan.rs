@@ -13,7 +13,9 @@ use std::mem;
 
 use bytes::Bytes;
 
-use crate::model::{Error, Item, KeyRange, Page, RangeState, ReadMode, Revision, Scan, ShardId};
+use crate::model::{
+    Error, Item, KeyRange, Moment, Page, PastRequest, RangeState, ReadMode, Revision, Scan, ShardId,
+};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use super::Call;
@@ -35,6 +37,8 @@ pub(super) struct MergedScan {
     rest: KeyRange,
     mode: ReadMode,
     is_pinned: bool,
+    /// Set if the scan reads the past.
+    at: Option<Moment>,
     stage: Stage,
     /// The revisions of the first page, once they are known.
     start: Option<WatchCursor>,
@@ -61,6 +65,7 @@ impl MergedScan {
     pub(super) fn start(
         layout: &Layout,
         request: ScanRequest,
+        at: Option<Moment>,
         calls: &mut Vec<Call>,
     ) -> Result<Self, Error> {
         let ScanRequest {
@@ -77,9 +82,11 @@ impl MergedScan {
             rest: scan.range.clone(),
             scan,
             mode,
-            is_pinned: snapshot,
+            is_pinned: snapshot && at.is_none(),
+            at,
             stage: Stage::Reading,
-            start: None,
+            // A scan of the past offers no position for a watch.
+            start: at.map(|_| WatchCursor::new(layout, [])),
             unread: Vec::new(),
             unanswered: 0,
             pages: BTreeMap::new(),
@@ -87,10 +94,17 @@ impl MergedScan {
         };
         if let Some(cursor) = cursor {
             cursor.check(layout, &merged.scan)?;
+            if at.is_some() && cursor.moment().is_none() {
+                return Err(Error::bad_cursor(
+                    "the cursor belongs to a scan of the present; start again without it",
+                ));
+            }
+            merged.at = cursor.moment();
             merged.rest = merged.scan.rest_after(&cursor.last);
             merged.is_pinned = cursor.is_pinned;
             merged.start = Some(cursor.start);
         }
+        merged.check_revision()?;
         match merged.is_pinned && merged.start.is_none() {
             true => merged.stage = Stage::Cutting(Cut::start(layout, calls)),
             false => merged.start_reading(calls)?,
@@ -131,6 +145,7 @@ impl MergedScan {
             (_, Ok(_)) => return Err(Error::mismatched_response()),
             (_, Err(Error::Moved)) if self.is_pinned => return Err(Error::PinLost),
             (_, Err(Error::Moved)) => {
+                self.check_revision()?;
                 self.positions.remove(&shard);
                 self.unread.retain(|&one| one != shard);
                 let sharding = &self.layout.sharding;
@@ -158,6 +173,22 @@ impl MergedScan {
             self.request_positions(calls);
         }
         Ok((self.unanswered == 0).then(|| self.merge()))
+    }
+
+    /// Refuses a revision that is not common to all shards of the range.
+    fn check_revision(&self) -> Result<(), Error> {
+        match self.at {
+            Some(Moment::Revision { revision })
+                if self
+                    .layout
+                    .sharding
+                    .owner_at(&self.rest, revision)
+                    .is_none() =>
+            {
+                Err(Error::revision_across_shards())
+            }
+            _ => Ok(()),
+        }
     }
 
     fn start_reading(&mut self, calls: &mut Vec<Call>) -> Result<(), Error> {
@@ -236,6 +267,10 @@ impl MergedScan {
         self.unanswered += count;
         calls.extend(self.unread.drain(..count).map(|shard| {
             let (scan, mode) = (scan.clone(), self.mode);
+            if let Some(at) = self.at {
+                let request = PastRequest::Scan { scan, at }.into();
+                return Call { shard, request };
+            }
             let request = match self.start.as_ref().and_then(|start| start.get(shard)) {
                 Some(revision) if self.is_pinned => ShardRequest::ScanPinned { scan, revision },
                 // A page from a replica that is behind the first page would lack changes that
@@ -281,8 +316,9 @@ impl MergedScan {
         let covered = self.covered(last.as_ref());
         ScanPage {
             items: items.into_iter().map(|(_, item)| item).collect(),
-            cursor: last
-                .map(|last| ScanCursor::new(&self.scan, start.clone(), self.is_pinned, last)),
+            cursor: last.map(|last| {
+                ScanCursor::new(&self.scan, start.clone(), self.is_pinned, last).at(self.at)
+            }),
             token: RangeToken::new(&self.layout, covered, states.into_iter().collect()),
             watch: start,
         }

@@ -21,7 +21,6 @@ use super::Call;
 use super::cursor::WatchCursor;
 use super::layout::Layout;
 use super::request::{WatchPage, WatchRequest, end_of_wait, millis_until};
-use super::watch;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Event, KeyRange, RangeIndex, Revision, ShardId};
 use crate::shard::ShardRequest;
@@ -348,7 +347,7 @@ impl Tail {
                 }
                 return last;
             }
-            (last, len) = (event.revision, len + watch::size(event));
+            (last, len) = (event.revision, len + event.size());
             page.push(event.clone());
         }
         self.through.max(after)
@@ -366,5 +365,5 @@ impl Tail {
 }
 
 fn memory(event: &Event) -> usize {
-    size_of::<Event>() + watch::size(event)
+    size_of::<Event>() + event.size()
 }

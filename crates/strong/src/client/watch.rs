@@ -18,7 +18,7 @@ use std::time::Duration;
 use ringwood_protocol::Time;
 
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Change, Error, Event, KeyRange, Revision, ShardId};
+use crate::model::{Error, Event, KeyRange, Revision, ShardId};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use super::cursor::WatchCursor;
@@ -154,7 +154,7 @@ impl Watch {
     fn accept(&mut self, shard: ShardId, events: Vec<Event>, through: Revision) {
         let is_full = !self.events.is_empty() && self.events_len >= self.len_max as usize;
         if !is_full {
-            self.events_len += events.iter().map(size).sum::<usize>();
+            self.events_len += events.iter().map(Event::size).sum::<usize>();
             self.events.extend(events);
         } else if !events.is_empty() && !is_planted(Plant::SlowWatcherLosesEvents) {
             return;
@@ -218,12 +218,5 @@ impl Watch {
         };
         calls.push(Call { shard, request });
         self.unanswered_calls += 1;
-    }
-}
-
-pub(super) fn size(event: &Event) -> usize {
-    match &event.change {
-        Change::Put { record } => event.key.len() + record.value.len(),
-        Change::Delete { .. } => event.key.len(),
     }
 }

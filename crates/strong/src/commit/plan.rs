@@ -15,10 +15,8 @@ pub fn home_shard(transaction: &Transaction, sharding: &Sharding) -> ShardId {
     if let Some(condition) = transaction.conditions.first() {
         return condition.shard(sharding);
     }
-    let home = |operation: &Operation| match operation {
-        Operation::DeleteRange { range } if sharding.is_ranged() => {
-            Some(sharding.of_key(&range.start))
-        }
+    let home = |operation: &Operation| match operation.range() {
+        Some(range) if sharding.is_ranged() => Some(sharding.of_key(&range.start)),
         _ => operation.shard(sharding),
     };
     transaction
@@ -156,11 +154,29 @@ impl Plan {
                 merged[position] = Some(combine(merged[position].take(), result));
             }
         }
+        self.finish_ranges(&mut merged);
         let results = merged.into_iter().collect::<Option<_>>();
         Ok(Verdict {
             results: results.ok_or_else(Error::mismatched_response)?,
             ..Verdict::default()
         })
+    }
+
+    /// Orders and limits the items that the shards have returned for each range read.
+    fn finish_ranges(&self, merged: &mut [Option<OpResult>]) {
+        let mut reads = BTreeMap::new();
+        for part in self.parts.values() {
+            for (&position, operation) in part.operations.iter().zip(&part.transaction.then) {
+                if let Operation::Range { read } = operation {
+                    reads.insert(position, read);
+                }
+            }
+        }
+        for (position, read) in reads {
+            if let Some(OpResult::Range { items, more, .. }) = &mut merged[position] {
+                *more |= read.finish(items);
+            }
+        }
     }
 }
 
@@ -173,6 +189,25 @@ fn combine(earlier: Option<OpResult>, next: OpResult) -> OpResult {
         (Some(OpResult::Pinned { mut revisions }), OpResult::Pinned { revisions: more }) => {
             revisions.extend(more);
             OpResult::Pinned { revisions }
+        }
+        (
+            Some(OpResult::Range {
+                mut items,
+                count,
+                more,
+            }),
+            OpResult::Range {
+                items: other_items,
+                count: other_count,
+                more: other_more,
+            },
+        ) => {
+            items.extend(other_items);
+            OpResult::Range {
+                items,
+                count: count.zip(other_count).map(|(a, b)| a.saturating_add(b)),
+                more: more || other_more,
+            }
         }
         (Some(failed @ OpResult::Failed { .. }), _) => failed,
         (_, next) => next,

@@ -473,6 +473,7 @@ const fn is_bulk_read(request: &ShardRequest) -> bool {
         ShardRequest::Scan { scan, .. } | ShardRequest::ScanPinned { scan, .. } => {
             scan.limit as usize > Class::SHORT_KEYS_MAX
         }
+        ShardRequest::Past { request } => request.limit() as usize > Class::SHORT_KEYS_MAX,
         other => matches!(other, ShardRequest::ReadPinned { .. }),
     }
 }

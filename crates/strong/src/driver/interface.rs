@@ -233,6 +233,8 @@ pub struct NamespaceOptions {
     pub sharding: Sharding,
     /// How long the log is kept for watches.
     pub history: Duration,
+    /// How long replaced records are kept, in milliseconds.
+    pub keep_versions_ms: Option<u64>,
     /// Whether the namespace has reached its storage quota.
     pub is_quota_reached: bool,
 }

@@ -9,9 +9,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_wire::{Encoded, Malformed, Reader, Writer, encoded_fields, encoded_variants};
 
+use super::past::{ChangeKey, ChangeRow};
 use super::staged::{LOAD_PIECE, piece_key};
 use super::table::Table;
-use crate::model::{Change, CollectionId, DeleteCause, Event, KeyRange, Record, Revision, Usage};
+use crate::model::{
+    Change, CollectionId, DeleteCause, Event, KeyRange, Previous, Record, Revision, Usage,
+};
 
 /// The format of a log entry.
 const FORMAT: u8 = 1;
@@ -54,6 +57,9 @@ pub enum Effect {
         id: CollectionId,
         patches: Option<Vec<Patch>>,
     },
+    /// Changes no row. It directly precedes the change of `key`, and `row` has the record that the change
+    /// replaces. The leader turns it into a row of [`Table::Past`] when it logs the change.
+    Replaced { key: Bytes, row: Bytes },
 }
 
 /// A part of the value that a string had before an entry.
@@ -74,6 +80,7 @@ encoded_variants!(Effect {
     4 => DropElements { id },
     5 => Truncate { table, from },
     20 => Undo { id, patches },
+    30 => Replaced { key, row },
 });
 
 impl Effect {
@@ -88,6 +95,7 @@ impl Effect {
             Self::Delete { key, .. } => key.len() + 6,
             Self::Row { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len) + 11,
             Self::DropElements { .. } => 15,
+            Self::Replaced { key, row } => ChangeKey::len_for(key) + row.len() + 11,
             Self::Truncate { from, .. } => from.len() + 6,
             Self::Undo { patches, .. } => patches
                 .iter()
@@ -118,7 +126,10 @@ impl Effect {
         match self {
             Self::Put { key, .. } | Self::Delete { key, .. } => Some((Table::Keys, key)),
             Self::Row { table, key, .. } => Some((*table, key)),
-            Self::DropElements { .. } | Self::Truncate { .. } | Self::Undo { .. } => None,
+            Self::DropElements { .. }
+            | Self::Truncate { .. }
+            | Self::Undo { .. }
+            | Self::Replaced { .. } => None,
         }
     }
 }
@@ -189,19 +200,36 @@ impl Effects {
 
     /// Returns the events in `range` of the entry with these effects at `revision`.
     pub fn into_events(self, revision: Revision, range: &KeyRange) -> impl Iterator<Item = Event> {
+        let mut replaced: Option<Bytes> = None;
         self.changes.into_iter().filter_map(move |effect| {
+            let row = replaced.take();
             let (key, change) = match effect {
                 Effect::Put { key, record } => {
                     let record = record.written_at(revision);
                     (key, Change::Put { record })
                 }
                 Effect::Delete { key, cause } => (key, Change::Delete { cause }),
+                Effect::Row {
+                    table: Table::Past,
+                    key,
+                    value,
+                } if ChangeKey::parse(&key).is_some() => {
+                    replaced = value;
+                    return None;
+                }
                 _ => return None,
+            };
+            let row = row.and_then(|row| ChangeRow::decode(&row, |value| row.slice_ref(value)));
+            let previous = match row.map(|row| row.previous) {
+                None => Previous::Unknown,
+                Some(None) => Previous::Absent,
+                Some(Some(record)) => Previous::Record(Box::new(record)),
             };
             range.contains(&key).then_some(Event {
                 revision,
                 key,
                 change,
+                previous,
             })
         })
     }

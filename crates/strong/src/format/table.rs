@@ -96,8 +96,6 @@ impl Encoded for Slot {
 }
 
 /// A kind of row in the state of a shard. The numbers are stored.
-///
-/// The number 10 is reserved for past records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Table {
@@ -119,6 +117,8 @@ pub enum Table {
     Usage = 8,
     /// The elements of collections, by the id of their collection.
     Elements = 9,
+    /// The records that writes have replaced, and the times of the writes.
+    Past = 10,
     /// One row with the time of the latest [fence](crate::model::Operation::Fence).
     Fence = 11,
     /// The pieces and the progress of a write that exceeds one log entry.
@@ -135,7 +135,7 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their keys.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Keys,
         Self::Deadlines,
         Self::Leases,
@@ -145,6 +145,7 @@ impl Table {
         Self::Requests,
         Self::Usage,
         Self::Elements,
+        Self::Past,
         Self::Fence,
         Self::Staged,
         Self::Split,
@@ -158,10 +159,7 @@ impl Table {
 
     /// Returns the table's position in [`ALL`](Self::ALL).
     pub(crate) const fn index(self) -> usize {
-        match self as usize {
-            number @ ..10 => number - 1,
-            number => number - 2,
-        }
+        self as usize - 1
     }
 }
 

@@ -166,6 +166,8 @@ pub struct Config {
     pub sharding: Sharding,
     /// How long the log keeps applied entries for watches.
     pub history: Duration,
+    /// How long replaced records are kept, in milliseconds.
+    pub keep_versions_ms: Option<u64>,
 }
 
 /// A request to the group's shard.
@@ -257,6 +259,8 @@ pub struct Status {
     pub history_len: u64,
     /// The amount of data in a running copy.
     pub usage: Usage,
+    /// The approximate size of the past versions, in bytes.
+    pub past_len: u64,
     /// The number of prepared transactions in a running copy.
     pub prepared: usize,
     /// Whether the group runs no Raft timers.

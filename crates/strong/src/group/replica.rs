@@ -66,6 +66,7 @@ pub(super) struct Turn<'a> {
     pub(super) config: &'a Config,
     pub(super) lost: &'a BTreeSet<NodeId>,
     pub(super) is_quota_reached: bool,
+    pub(super) epoch: ringwood_types::Epoch,
     pub(super) out: &'a mut Output,
 }
 

@@ -21,7 +21,7 @@ use ringwood_protocol::Time;
 use crate::format::{Effects, Slot};
 use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::log::{self, Command, Entry, Store};
-use crate::model::{Change, Error, Event, KeyRange, RangeIndex, Revision};
+use crate::model::{Error, Event, KeyRange, RangeIndex, Revision};
 use crate::shard::{RequestId, ShardResponse};
 
 /// The bytes of history that one job reads at most, whether or not they contain events.
@@ -158,10 +158,7 @@ impl Collector {
         let starts_entry = !self.is_full() && event.revision > self.through;
         if (continues_entry || starts_entry) && self.range.contains(&event.key) {
             self.through = event.revision;
-            self.len += EVENT_OVERHEAD + event.key.len();
-            if let Change::Put { record } = &event.change {
-                self.len += record.value.len();
-            }
+            self.len += EVENT_OVERHEAD + event.size();
             self.events.push(event.clone());
         }
     }

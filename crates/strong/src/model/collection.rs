@@ -13,6 +13,8 @@ pub struct Kind(pub u8);
 impl Kind {
     /// A key that holds one value.
     pub const PLAIN: Self = Self(0);
+    /// A past record whose value is [not kept](super::Record::is_kept). No present key has this type.
+    pub const NOT_KEPT: Self = Self(253);
     /// A key that holds a [chunked](super::Chunked) string.
     pub const CHUNKED: Self = Self(254);
     /// A key that holds the manifest of a large value. A program may delete or replace the key and

@@ -6,6 +6,7 @@ use ringwood_wire::encoded_variants;
 
 use super::id::{LeaseId, Revision};
 use super::limits;
+use super::past::Readable;
 
 /// The reason why a request failed. Except for [`Error::OutcomeUnknown`], a write that fails was
 /// not applied and never will be.
@@ -134,6 +135,23 @@ pub enum Error {
         /// The position of the lease on the hash ring.
         position: u16,
     },
+    /// A read names a moment whose versions the shard does not have.
+    #[error("the moment is before the kept versions; the shard can be read at {readable}")]
+    BeforeWindow {
+        /// The moments that can be read.
+        readable: Box<Readable>,
+    },
+    /// A read names a moment that the shard has not reached.
+    #[error("the moment is in the future; the shard can be read at {readable}")]
+    FutureMoment {
+        /// The moments that can be read.
+        readable: Box<Readable>,
+    },
+    /// A read of the past has reached a shard that keeps no versions.
+    #[error(
+        "the namespace keeps no past versions; set keep_versions_seconds to keep them from now on"
+    )]
+    VersionsNotKept,
 }
 
 encoded_variants!(Error {
@@ -162,6 +180,9 @@ encoded_variants!(Error {
     23 => Moved {},
     24 => Conflict {},
     30 => LeaseMoved { position },
+    40 => BeforeWindow { readable },
+    41 => FutureMoment { readable },
+    42 => VersionsNotKept {},
 });
 
 /// The text of [`Error::other_shard`]. It identifies that error, also from the leaders of earlier releases.
@@ -185,6 +206,12 @@ impl Error {
     #[must_use]
     pub fn invalid(why: impl Into<String>) -> Self {
         Self::Invalid { why: why.into() }
+    }
+
+    pub(crate) fn revision_across_shards() -> Self {
+        Self::invalid(
+            "a revision belongs to one shard, but these keys span several; use a time or a cursor, or the keys of one shard",
+        )
     }
 
     pub(crate) fn bad_cursor(why: impl Into<String>) -> Self {

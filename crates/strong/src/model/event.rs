@@ -1,7 +1,7 @@
 //! The events that a watch delivers.
 
 use bytes::Bytes;
-use ringwood_wire::{encoded_fields, encoded_variants};
+use ringwood_wire::{Encoded, Reader, Writer, encoded_variants};
 
 use super::id::Revision;
 use super::record::Record;
@@ -15,13 +15,75 @@ pub struct Event {
     pub key: Bytes,
     /// The change.
     pub change: Change,
+    /// The state of the key before the change.
+    pub previous: Previous,
 }
 
-encoded_fields!(Event {
-    revision,
-    key,
-    change
-});
+/// The state of a key before an [`Event`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Previous {
+    /// The shard kept no versions at the time of the event.
+    #[default]
+    Unknown,
+    /// The key did not exist.
+    Absent,
+    /// The key had this record, whose value may not be [kept](Record::is_kept).
+    Record(Box<Record>),
+}
+
+/// The tags of a known previous state, which precedes the change. They need peer protocol 16.
+const WAS_ABSENT: u8 = 3;
+const HAD_RECORD: u8 = 4;
+
+impl Event {
+    /// Returns the size of the key and the values, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        let mut len = self.key.len();
+        if let Change::Put { record } = &self.change {
+            len += record.value.len();
+        }
+        if let Previous::Record(record) = &self.previous {
+            len += record.value.len();
+        }
+        len
+    }
+}
+
+impl Encoded for Event {
+    fn write(&self, to: &mut Writer) {
+        self.revision.write(to);
+        self.key.write(to);
+        match &self.previous {
+            Previous::Unknown => {}
+            Previous::Absent => to.u8(WAS_ABSENT),
+            Previous::Record(record) => {
+                to.u8(HAD_RECORD);
+                record.write(to);
+            }
+        }
+        self.change.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let (revision, key) = Encoded::read(from)?;
+        let previous = match *from.0.first()? {
+            WAS_ABSENT => from.u8().map(|_| Previous::Absent)?,
+            HAD_RECORD => {
+                from.u8()?;
+                Previous::Record(Encoded::read(from)?)
+            }
+            _ => Previous::Unknown,
+        };
+        let change = Encoded::read(from)?;
+        Some(Self {
+            revision,
+            key,
+            change,
+            previous,
+        })
+    }
+}
 
 /// The new state of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -43,7 +43,8 @@ pub const RECORDED_OUTPUT_LEN_MAX: usize = 4 << 10;
 /// The maximum size of the heads and elements that one command of a program may read.
 pub const READ_LEN_MAX: usize = 256 << 20;
 
-/// The maximum number of keys that one program may pass over, including deleted ones.
+/// The maximum number of keys that one program, or the range reads of one transaction, may pass over in a
+/// shard. Deleted keys count too.
 pub const KEYS_VISITED_MAX: usize = 1_000_000;
 
 /// The maximum number of keys attached to one lease. One log entry deletes them all.
@@ -54,6 +55,9 @@ pub const LEASES_MAX: usize = 100_000;
 
 /// The maximum number of leases in one page of their list.
 pub const LEASE_PAGE_MAX: u16 = 1000;
+
+/// The maximum number of versions of a key in one page of their list.
+pub const VERSION_PAGE_MAX: u32 = 1000;
 
 /// The maximum time to live of a lease, in seconds: one year.
 pub const LEASE_SECONDS_MAX: u32 = 365 * 24 * 60 * 60;

@@ -9,6 +9,7 @@ use super::id::{LeaseId, ShardId};
 use super::limits;
 use super::program::{Program, parts_len};
 use super::range::KeyRange;
+use super::range_read::RangeRead;
 use super::record::MANIFEST_CONTENT_TYPE;
 use super::sharding::Sharding;
 use super::validate::{validate_key, validate_range};
@@ -51,6 +52,8 @@ pub enum Operation {
     /// Replaces the `expiry` of `key` and keeps everything else. The result is that of a put, or that
     /// of a get if the key is missing. It needs peer protocol 13.
     Expire { key: Bytes, expiry: Expiry },
+    /// Performs `read` in every shard that can have keys of its range. It needs peer protocol 16.
+    Range { read: Box<RangeRead> },
 }
 
 encoded_variants!(Operation {
@@ -66,6 +69,7 @@ encoded_variants!(Operation {
     10 => Run { program },
     11 => Fence { key, time },
     20 => Expire { key, expiry },
+    30 => Range { read },
 });
 
 impl Operation {
@@ -94,6 +98,7 @@ impl Operation {
             | Self::Expire { key, .. }
             | Self::Fence { key, .. } => Some(key),
             Self::DeleteRange { .. }
+            | Self::Range { .. }
             | Self::Grant { .. }
             | Self::Revoke { .. }
             | Self::Pin
@@ -101,11 +106,21 @@ impl Operation {
         }
     }
 
+    /// Returns the keys of an operation on a range.
+    #[must_use]
+    pub fn range(&self) -> Option<&KeyRange> {
+        match self {
+            Self::DeleteRange { range } => Some(range),
+            Self::Range { read } => Some(&read.range),
+            _ => None,
+        }
+    }
+
     /// Returns whether the operation cannot change a key or a lease.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
         match self {
-            Self::Get { .. } | Self::Pin => true,
+            Self::Get { .. } | Self::Pin | Self::Range { .. } => true,
             Self::Run { program } => program.is_read_only,
             _ => false,
         }
@@ -131,15 +146,8 @@ impl Operation {
     #[must_use]
     pub fn shard(&self, sharding: &Sharding) -> Option<ShardId> {
         match self {
-            Self::DeleteRange { range } if sharding.is_ranged() => {
-                match sharding.of_range(range)[..] {
-                    [only] => Some(only),
-                    _ => None,
-                }
-            }
-            Self::DeleteRange { range } => sharding.of_prefix(&range.start).filter(|_| {
-                sharding.count() == 1 || *range == KeyRange::prefix(range.start.clone())
-            }),
+            Self::DeleteRange { range } => only_shard(range, sharding),
+            Self::Range { read } => only_shard(&read.range, sharding),
             Self::Grant { lease, .. } => Some(sharding.at(lease.position())),
             Self::Revoke { lease } => Some(sharding.of_lease(*lease)),
             Self::Run { program } => Some(program.shard),
@@ -150,9 +158,9 @@ impl Operation {
     /// Returns all shards that run the operation, in id order.
     #[must_use]
     pub fn shards(&self, sharding: &Sharding) -> Vec<ShardId> {
-        match (self, self.shard(sharding)) {
+        match (self.range(), self.shard(sharding)) {
             (_, Some(only)) => vec![only],
-            (Self::DeleteRange { range }, _) if sharding.is_ranged() => sharding.of_range(range),
+            (Some(range), _) if sharding.is_ranged() => sharding.of_range(range),
             _ => sharding.shards().collect(),
         }
     }
@@ -162,6 +170,7 @@ impl Operation {
             Self::Put { put } => put.value.len() + put.content_type.as_ref().map_or(0, String::len),
             Self::Lock { value, .. } => value.len(),
             Self::DeleteRange { range } => range.size(),
+            Self::Range { read } => read.range.size(),
             Self::Run { program } => parts_len(&program.code),
             _ => 0,
         };
@@ -181,6 +190,16 @@ impl Operation {
         }
         match self {
             Self::DeleteRange { range } => validate_range(range),
+            Self::Range { read } if read.limit as usize > limits::RANGE_KEYS_MAX => {
+                Err(Error::invalid(format!(
+                    "the limit of a range read must be at most {}",
+                    limits::RANGE_KEYS_MAX
+                )))
+            }
+            Self::Range { read } if read.at.is_some() && self.shard(sharding).is_none() => {
+                Err(Error::revision_across_shards())
+            }
+            Self::Range { read } => validate_range(&read.range),
             Self::Run { program } if !sharding.knows(program.shard) => {
                 let why = format!("the namespace has no shard {}", program.shard);
                 Err(Error::invalid(why))
@@ -196,6 +215,19 @@ impl Operation {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the shard that runs an operation on `range`, unless several do.
+fn only_shard(range: &KeyRange, sharding: &Sharding) -> Option<ShardId> {
+    if sharding.is_ranged() {
+        return match sharding.of_range(range)[..] {
+            [only] => Some(only),
+            _ => None,
+        };
+    }
+    sharding
+        .of_prefix(&range.start)
+        .filter(|_| sharding.count() == 1 || *range == KeyRange::prefix(range.start.clone()))
 }
 
 /// A value to store under a key.

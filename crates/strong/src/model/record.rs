@@ -164,6 +164,14 @@ pub struct Item {
 
 encoded_fields!(Item { key, record });
 
+impl Item {
+    /// Returns an estimate of the item's encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let content_type = self.record.content_type.as_ref().map_or(0, String::len);
+        64 + self.key.len() + self.record.value.len() + content_type
+    }
+}
+
 /// A lease that has not ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {

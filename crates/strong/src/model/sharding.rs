@@ -316,6 +316,20 @@ impl Sharding {
         std::iter::successors(Some(shard), |&one| self.parent(one))
     }
 
+    /// Returns the present or former shard that had all keys in `range` at its `revision`.
+    pub(crate) fn owner_at(&self, range: &KeyRange, revision: Revision) -> Option<ShardId> {
+        let shards = self.of_range(range);
+        let has_revision = |shard: &ShardId| {
+            self.sealed_at(*shard)
+                .is_none_or(|sealed| revision <= sealed)
+        };
+        let owner = self.lineage(shards[0]).take_while(has_revision).last()?;
+        shards
+            .iter()
+            .all(|&shard| self.descends_from(shard, owner))
+            .then_some(owner)
+    }
+
     /// Returns the revision of a child after which its events begin, once that is reported.
     #[must_use]
     pub fn filled_at(&self, child: ShardId) -> Option<Revision> {

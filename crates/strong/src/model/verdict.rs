@@ -7,7 +7,7 @@ use ringwood_wire::{Encoded, Reader, Writer, encoded_variants};
 use super::error::Error;
 use super::id::Revision;
 use super::program::parts_len;
-use super::record::{Lease, Record};
+use super::record::{Item, Lease, Record};
 
 /// The result of a transaction that was evaluated to its end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -122,6 +122,15 @@ pub enum OpResult {
         /// The output of the interpreter.
         output: Vec<Bytes>,
     },
+    /// The result of a range read.
+    Range {
+        /// The selected keys, in the order of the read.
+        items: Vec<Item>,
+        /// The number of keys in the whole range, if the read asks for it.
+        count: Option<u64>,
+        /// Whether the limit has excluded a key.
+        more: bool,
+    },
 }
 
 encoded_variants!(OpResult {
@@ -135,10 +144,11 @@ encoded_variants!(OpResult {
     8 => Failed { error },
     9 => Pinned { revisions },
     10 => Ran { output },
+    11 => Range { items, count, more },
 });
 
 impl OpResult {
-    /// Returns the size in bytes of the stored value or the output that the result contains.
+    /// Returns the size in bytes of the stored value, the items or the output that the result contains.
     #[must_use]
     pub fn value_len(&self) -> usize {
         match self {
@@ -146,6 +156,7 @@ impl OpResult {
                 record: Some(record),
             } => record.value.len(),
             Self::Ran { output } => parts_len(output),
+            Self::Range { items, .. } => items.iter().map(Item::size).sum(),
             _ => 0,
         }
     }

@@ -46,6 +46,7 @@ impl DirectReader {
             has_sparse_deadlines: false,
             is_disk_full: false,
             is_quota_reached: false,
+            keeps_versions: false,
             entry_len_max: usize::MAX,
             may_be_large: false,
             needs_locks: false,

@@ -9,6 +9,8 @@
 
 mod deadlines;
 mod evict;
+mod past;
+mod range;
 mod store;
 mod strings;
 mod undo;
@@ -62,6 +64,8 @@ pub(super) struct Environment {
     pub(super) has_sparse_deadlines: bool,
     pub(super) is_disk_full: bool,
     pub(super) is_quota_reached: bool,
+    /// Whether the effects must include the records that they replace.
+    pub(super) keeps_versions: bool,
     /// The maximum size of a log entry, in bytes.
     pub(super) entry_len_max: usize,
     /// Whether larger effects can be [staged](super::staging), and a larger output can be sent.
@@ -148,6 +152,10 @@ pub(super) struct Draft<'a> {
     kept: Option<(Bytes, Option<Record>)>,
     /// The number of keys that range reads have returned.
     range_keys: usize,
+    /// The number of keys that [`read_range`](Self::read_range) has passed over.
+    visited_keys: usize,
+    /// Whether the draft deletes the victims of an eviction.
+    is_eviction: bool,
     /// The number of collection ids that this draft has used.
     collections: u32,
     /// Whether the draft may have created, changed or removed a chunked string.
@@ -160,6 +168,8 @@ struct Tally {
     usage: Usage,
     /// An upper bound on the size of the effects, in bytes.
     len: usize,
+    /// The approximate size of the replaced records, if the shard keeps versions.
+    replaced_len: usize,
     is_write: bool,
     grows: bool,
 }
@@ -182,6 +192,8 @@ impl<'a> Draft<'a> {
             overdue: Vec::new(),
             kept: None,
             range_keys: 0,
+            visited_keys: 0,
+            is_eviction: false,
             collections: 0,
             has_chunked: false,
         };
@@ -386,7 +398,9 @@ impl<'a> Draft<'a> {
         if self.environment.is_disk_full {
             return Err(Error::DiskFull);
         }
-        let grows = growth > 0 && self.tally.usage.bytes + growth > 0;
+        // If the shard keeps versions, an overwrite frees nothing.
+        let grows =
+            self.environment.keeps_versions || growth > 0 && self.tally.usage.bytes + growth > 0;
         match grows && self.environment.is_quota_reached {
             true => Err(Error::QuotaExceeded),
             false => Ok(()),
@@ -492,6 +506,10 @@ impl<'a> Draft<'a> {
         let replaced = match self.writes.keys.entry(key.clone()) {
             Entry::Vacant(entry) => {
                 self.tally.len += entry.insert(new).size(key);
+                if self.environment.keeps_versions {
+                    self.tally.replaced_len +=
+                        key.len() + before.map_or(0, |before| before.past_len());
+                }
                 None
             }
             Entry::Occupied(mut entry) => {
@@ -540,6 +558,9 @@ impl<'a> Draft<'a> {
         changes.deleted = writes.finish(&self.environment, &mut changes.effects);
         if let Some(undo) = undo {
             strings::add_undo(&mut changes.effects, undo);
+        }
+        if self.environment.keeps_versions && !changes.effects.clears() {
+            self.add_replaced(&mut changes.effects)?;
         }
         changes.effects.usage = self.tally.usage;
         changes.is_write = self.tally.is_write;

@@ -152,6 +152,11 @@ fn run(
             let keys = listed.len() as u64;
             Ok(OpResult::Deleted { keys })
         }
+        Operation::Range { read } => {
+            let result = draft.read_range(read)?;
+            count_result(result.value_len(), results_len)?;
+            Ok(result)
+        }
         Operation::Increment { key, by, expiry } => increment(draft, key, *by, *expiry),
         Operation::Expire { key, expiry } => set_expiry(draft, key, *expiry),
         Operation::Grant { lease, ttl_seconds } => leases::grant(draft, *lease, *ttl_seconds),

@@ -76,7 +76,7 @@ pub(super) fn expire(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<(), Halt> 
     let mut keys_len = 0;
     for (earlier, key) in keys.iter().enumerate() {
         keys_len += key.len();
-        if !has_room(draft, earlier, keys_len) {
+        if !has_room(draft, earlier, keys_len) || draft.has_replaced_enough() {
             break;
         }
         if let Some(record) = draft.get(key)?
@@ -115,6 +115,9 @@ pub(super) fn sweep(draft: &mut Draft<'_>, plan: &SweepPlan) -> Result<Option<By
             Ok(ControlFlow::Continue(()))
         })?;
     for deadline in due {
+        if draft.has_replaced_enough() {
+            return Ok(next.into_iter().chain([deadline.row_key()]).min());
+        }
         match deadline.kind {
             Expiring::Key => {
                 let moved = sweep_key(draft, deadline)?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ringwood_lsm::{Db, Keyspace};
+use ringwood_types::Epoch;
 
 use super::job::Job;
 use super::request::{RequestId, ShardResponse};
@@ -31,6 +32,10 @@ pub struct Context {
     pub is_disk_full: bool,
     /// Whether the namespace has reached its quota. The leader then refuses to let the shard grow.
     pub is_quota_reached: bool,
+    /// How long the namespace keeps replaced records, in milliseconds.
+    pub keep_versions_ms: Option<u64>,
+    /// The epoch of the view that `keep_versions_ms` comes from.
+    pub epoch: Epoch,
     /// Whether every member can read the checkpoints and the homes of leases.
     pub has_lease_tables: bool,
     /// Whether every member can read the table of results, and sweep an index row that precedes its deadline.
@@ -51,6 +56,8 @@ impl Default for Context {
             last_index: Revision::NONE,
             is_disk_full: false,
             is_quota_reached: false,
+            keep_versions_ms: None,
+            epoch: Epoch::default(),
             has_lease_tables: true,
             has_sparse_deadlines: true,
             entry_len_max: limits::TRANSACTION_LEN_MAX,

@@ -9,6 +9,8 @@
 //!
 //! A [long evaluation](super::long) is also a job, and its result counts.
 
+mod past;
+
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -26,6 +28,8 @@ use super::view::{Found, Frozen, View};
 use crate::format::{Slot, Table};
 use crate::model::{Error, Item, Page, PinnedRead, Record, Revision, RowPage, Scan, limits};
 use crate::program::Halt;
+
+pub(super) use past::PastRead;
 
 /// The maximum number of deleted keys that one page skips.
 const SKIPS_MAX: usize = 10_000;
@@ -49,6 +53,7 @@ enum Read {
     Inspect,
     Search(Box<ChunkSearch>),
     Pinned(Box<(PinnedRead, Environment)>),
+    Past(Box<PastRead>),
 }
 
 /// The result of a [`Job`].
@@ -71,6 +76,8 @@ pub(super) enum Done {
     Page(Result<Page, Error>),
     /// The response to a read of the pinned snapshot with this revision.
     Pinned(Result<ShardResponse, Error>, Revision),
+    /// The response to a read of the past, from the state at this revision.
+    Past(Result<ShardResponse, Error>, Revision),
 }
 
 impl Job {
@@ -117,6 +124,10 @@ impl Job {
         Self::new(ticket, state, Read::Pinned(Box::new((read, environment))))
     }
 
+    pub(super) fn past(ticket: u64, state: Frozen, read: PastRead) -> Self {
+        Self::new(ticket, Arc::new(state), Read::Past(Box::new(read)))
+    }
+
     pub(super) fn long(ticket: u64, state: Frozen, evaluation: LongEvaluation) -> Self {
         Self::new(ticket, Arc::new(state), Read::Long(Box::new(evaluation)))
     }
@@ -149,6 +160,7 @@ impl Job {
             Read::Scan(scan) | Read::PinnedScan(scan) => {
                 scan.limit as usize > Class::SHORT_KEYS_MAX
             }
+            Read::Past(read) => read.request.limit() as usize > Class::SHORT_KEYS_MAX,
             Read::Long(_) | Read::Pinned(_) => true,
         }
     }
@@ -197,6 +209,9 @@ impl Read {
             Self::PinnedScan(scan) => {
                 Done::Page(read_page(&view.without_caching(), &scan).map_err(Halt::into_error))
             }
+            Self::Past(read) => {
+                Done::Past(read.run(&view).map_err(Halt::into_error), view.revision())
+            }
             Self::Pinned(pinned) => {
                 let response = read_pinned(&view, &pinned.0, pinned.1);
                 Done::Pinned(response.map_err(Halt::into_error), view.revision())
@@ -237,7 +252,12 @@ fn read_pinned(
         }),
         PinnedRead::Transact { transaction } if transaction.is_read_only() => {
             let body = |draft: &mut Draft<'_>| evaluate::transact(draft, transaction);
-            let evaluated = Draft::evaluate(view, environment.clone(), body);
+            // A snapshot lacks the recent rows of the past.
+            let environment = Environment {
+                keeps_versions: false,
+                ..environment
+            };
+            let evaluated = Draft::evaluate(view, environment, body);
             let verdict = evaluated.map_err(|_| Halt::WouldBlock)?.result?;
             Ok(ShardResponse::Verdict { verdict })
         }
@@ -246,51 +266,81 @@ fn read_pinned(
 }
 
 fn read_page(view: &View<'_>, scan: &Scan) -> Result<Page, Halt> {
-    let mut page = Page {
-        revision: view.revision(),
-        ..Page::default()
-    };
-    let limit = (scan.limit as usize).min(limits::RANGE_KEYS_MAX);
-    if limit == 0 {
-        return Ok(page);
+    let mut builder = PageBuilder::new(scan, view.revision());
+    if scan.limit == 0 {
+        return Ok(builder.page);
     }
-    let len_max = (scan.len_max as usize).clamp(1, limits::RESULTS_LEN_MAX);
-    let (mut len, mut skips) = (0, 0);
-    let mut last = Vec::new();
     view.visit(Table::Keys, &scan.range, scan.reverse, |key, found| {
         let record = found.record(|value| match scan.keys_only {
             true => Bytes::new(),
             false => Bytes::copy_from_slice(value),
         })?;
-        let is_full = page.items.len() == limit || len >= len_max;
         let record = match record {
-            Some(record) if record.is_chunked() && !is_full => read_string(view, found, scan)?,
+            Some(record) if record.is_chunked() && !builder.is_full() => {
+                read_string(view, found, scan)?
+            }
             other => other,
         };
+        Ok(builder.push(key, record))
+    })?;
+    Ok(builder.page)
+}
+
+/// Collects the keys of a scan up to the limits of a page.
+struct PageBuilder<'a> {
+    scan: &'a Scan,
+    page: Page,
+    len: usize,
+    skips: usize,
+    /// The last key that the page covers.
+    last: Vec<u8>,
+}
+
+impl<'a> PageBuilder<'a> {
+    fn new(scan: &'a Scan, revision: Revision) -> Self {
+        Self {
+            scan,
+            page: Page {
+                revision,
+                ..Page::default()
+            },
+            len: 0,
+            skips: 0,
+            last: Vec::new(),
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.page.items.len() == (self.scan.limit as usize).min(limits::RANGE_KEYS_MAX)
+            || self.len >= (self.scan.len_max as usize).clamp(1, limits::RESULTS_LEN_MAX)
+    }
+
+    /// Adds the next key, which is deleted if it has no record. Breaks if the key belongs to the next page.
+    #[inline]
+    fn push(&mut self, key: &[u8], record: Option<Record>) -> ControlFlow<()> {
         let size = record
             .as_ref()
             .map_or(0, |record| key.len() + record.value.len());
         // A large value starts the next page, so that a page fits into a frame.
-        let overflows = len > 0 && len + size > limits::TRANSACTION_LEN_MAX;
-        if skips == SKIPS_MAX || record.is_some() && (is_full || overflows) {
-            page.resume_after = Some(Bytes::copy_from_slice(&last));
-            return Ok(ControlFlow::Break(()));
+        let overflows = self.len > 0 && self.len + size > limits::TRANSACTION_LEN_MAX;
+        if self.skips == SKIPS_MAX || record.is_some() && (self.is_full() || overflows) {
+            self.page.resume_after = Some(Bytes::copy_from_slice(&self.last));
+            return ControlFlow::Break(());
         }
-        key.clone_into(&mut last);
+        key.clone_into(&mut self.last);
         match record {
             Some(mut record) => {
-                if scan.keys_only {
+                if self.scan.keys_only {
                     record.value = Bytes::new();
                 }
-                len += key.len() + record.value.len();
+                self.len += key.len() + record.value.len();
                 let key = Bytes::copy_from_slice(key);
-                page.items.push(Item { key, record });
+                self.page.items.push(Item { key, record });
             }
-            None => skips += 1,
+            None => self.skips += 1,
         }
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(page)
+        ControlFlow::Continue(())
+    }
 }
 
 /// Returns the record of a chunked string as a scan shows it.

@@ -145,6 +145,12 @@ impl LongResult {
                         correct(&mut record.revision);
                         correct(&mut record.created);
                     }
+                    OpResult::Range { items, .. } => {
+                        for item in items {
+                            correct(&mut item.record.revision);
+                            correct(&mut item.record.created);
+                        }
+                    }
                     _ => {}
                 }
             }

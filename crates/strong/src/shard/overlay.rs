@@ -151,7 +151,7 @@ impl Overlay {
                 self.dropped.insert(id, revision);
                 return self.remove_range(Table::Elements, &id.rows());
             }
-            Effect::Undo { .. } => return,
+            Effect::Undo { .. } | Effect::Replaced { .. } => return,
         };
         self.insert(table, &key, Version { revision, row });
     }

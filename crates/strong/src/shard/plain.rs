@@ -18,7 +18,7 @@ use super::tasks::{Task, Work};
 use super::turn::Turn;
 use super::view::View;
 use crate::commit::Committer;
-use crate::format::{Effect, Effects};
+use crate::format::{ChangeKey, ChangeRow, Effect, Effects};
 use crate::model::{
     OpResult, Operation, Program, ReadMode, Record, Transaction, Usage, Verdict, limits,
 };
@@ -185,10 +185,18 @@ fn effects_of_put(
     {
         return None;
     }
+    let keeps_versions = turn.tenure.timers.past.is_on();
+    let mut replaced = None;
     let old = view
         .inspect(&key, |old, value| {
             (record.created, record.version) = (old.created, old.version);
             let is_plain = old.lease.is_none() && old.collection.is_none() && !old.is_overdue(now);
+            if keeps_versions {
+                if old.is_manifest() {
+                    return None;
+                }
+                replaced = Some(ChangeRow::encode(None, Some((old, value))));
+            }
             is_plain.then_some((Indexed::of(old), key.len() + value.len()))
         })
         .ok()?;
@@ -199,7 +207,7 @@ fn effects_of_put(
         bytes: i64::try_from(key.len() + record.value.len()).ok()? - i64::try_from(old_len).ok()?,
     };
     let mut effects = Effects {
-        changes: Vec::with_capacity(2),
+        changes: Vec::with_capacity(2 + usize::from(keeps_versions)),
         usage,
     };
     move_deadline(
@@ -209,6 +217,11 @@ fn effects_of_put(
         Some(&mut record),
         context.has_sparse_deadlines.then(|| context.now.latest()),
     );
+    if keeps_versions {
+        let key = ChangeKey::fits(&key).then(|| key.clone())?;
+        let row = replaced.unwrap_or_else(|| ChangeRow::encode(None, None));
+        effects.changes.push(Effect::Replaced { key, row });
+    }
     effects.changes.push(Effect::Put { key, record });
     Some(effects)
 }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use ringwood_wire::encoded_variants;
 
 use crate::model::{
-    Event, KeyRange, Lease, LeaseId, LeasePage, LoadStep, Page, PinnedRead, QueueRequest, ReadMode,
-    Record, Revision, RowPage, Scan, Transaction, Verdict,
+    Event, KeyRange, Lease, LeaseId, LeasePage, LoadStep, Page, PastRequest, PinnedRead,
+    QueueRequest, ReadMode, Record, Revision, RowPage, Scan, Transaction, Verdict, VersionPage,
 };
 
 /// The number that the caller gave a request. It is unique among the shard's unanswered requests.
@@ -47,6 +47,8 @@ pub enum ShardRequest {
     Queue { request: QueueRequest },
     /// Takes a `step` of the `load` that an earlier response has named. It needs peer protocol 15.
     Load { load: Revision, step: LoadStep },
+    /// Passes a `request` about past versions to the leader. It needs peer protocol 16.
+    Past { request: Box<PastRequest> },
 }
 
 encoded_variants!(ShardRequest {
@@ -60,7 +62,16 @@ encoded_variants!(ShardRequest {
     60 => Queue { request },
     70 => Leases { from, limit },
     80 => Load { load, step },
+    90 => Past { request },
 });
+
+impl From<PastRequest> for ShardRequest {
+    fn from(request: PastRequest) -> Self {
+        Self::Past {
+            request: Box::new(request),
+        }
+    }
+}
 
 impl ShardRequest {
     /// Returns the mode of a get or a scan.
@@ -111,6 +122,7 @@ impl ShardRequest {
             Self::ReadPinned { read, .. } => read.size(),
             Self::Queue { request } => request.size(),
             Self::Load { step, .. } => step.size(),
+            Self::Past { request } => request.size(),
             Self::Lease { .. } | Self::Leases { .. } => 0,
         }
     }
@@ -144,6 +156,8 @@ pub enum ShardResponse {
     Turn { has_come: bool },
     /// The id of a `load`, or `None` if the shard refuses the step.
     Load { load: Option<Revision> },
+    /// One `page` of the versions of a key.
+    Versions { page: Box<VersionPage> },
 }
 
 encoded_variants!(ShardResponse {
@@ -156,4 +170,5 @@ encoded_variants!(ShardResponse {
     60 => Turn { has_come },
     70 => Leases { page },
     80 => Load { load },
+    90 => Versions { page },
 });

@@ -9,6 +9,7 @@ pub(super) mod load;
 mod merge;
 mod misses;
 mod offload;
+mod past;
 mod reads;
 mod split;
 mod staged;
@@ -99,6 +100,7 @@ impl Server<'_> {
             }
             ShardRequest::Lease { lease, keep_alive } => Work::Lease { lease, keep_alive },
             ShardRequest::Leases { from, limit } => self.select_leases(from, limit),
+            ShardRequest::Past { request } => Work::Past(request),
             ShardRequest::Queue { request } => Work::Queue(request),
             ShardRequest::Events { .. } | ShardRequest::Load { .. } => {
                 let error = Error::invalid("the group serves events and loads, not the shard");
@@ -139,6 +141,11 @@ impl Server<'_> {
             (Some((task, _)), Done::Pinned(result, revision)) => {
                 if let Some((id, _)) = task.caller {
                     self.turn.respond(id, result, Barrier::Observed(revision));
+                }
+            }
+            (Some((task, _)), Done::Past(result, revision)) => {
+                if let Some((id, _)) = task.caller {
+                    self.turn.respond(id, result, Barrier::Confirmed(revision));
                 }
             }
             (Some((task, _)), Done::Long(result)) => self.long_done(task, result),
@@ -203,7 +210,10 @@ impl Server<'_> {
             },
             yields_to_claim: match &task.work {
                 Work::Transact(transaction) => !transaction.is_optimistic(),
-                other => matches!(other, Work::Get { .. } | Work::Scan(_) | Work::Sweep),
+                other => matches!(
+                    other,
+                    Work::Get { .. } | Work::Scan(_) | Work::Past(_) | Work::Sweep
+                ),
             },
         }
     }
@@ -215,6 +225,7 @@ impl Server<'_> {
             Work::Transact(transaction) => self.transact(run, transaction),
             Work::Get { key, mode } => self.get(run, key, *mode),
             Work::Scan(work) => self.scan(run, work),
+            Work::Past(request) => self.read_past(run, request),
             Work::PinnedScan => Err(Wait::Page),
             Work::Lease { lease, keep_alive } => self.lease(run, *lease, *keep_alive),
             Work::Leases { ids, next } => self.leases(run, ids, *next),
@@ -231,7 +242,7 @@ impl Server<'_> {
             Wait::Held => return self.hold(task, tier, true),
             // The job starts at the end of the call, after the held tasks have run.
             Wait::Long => self.turn.tenure.pacing.queued.push_back(task.ticket),
-            Wait::Page | Wait::Locks | Wait::Turn => {}
+            Wait::Page | Wait::Locks | Wait::Turn | Wait::Clock => {}
         }
         self.tasks.park(task, wait);
     }

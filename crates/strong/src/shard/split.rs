@@ -18,8 +18,8 @@
 //! - `split-5`: a child's replica serves and expires nothing until a view shows the finish and the
 //!   replica has applied all imports. Imports yield no events.
 //! - `split-6`: a retired parent is removed only without decisions and pins.
-//! - `split-7`: a parent merges only if it has no keys and no idempotency records at its committed seal.
-//!   The child logs the higher fence of its parents with its activation.
+//! - `split-7`: a parent merges only if it has no keys, past versions or idempotency records at its committed
+//!   seal. The child logs the higher fence of its parents with its activation, and its past starts there.
 //! - `split-8`: only a retired parent releases its rows. Its events stay readable, and the entry marks the
 //!   copy, so that no recovery takes it for a source of keys.
 
@@ -94,7 +94,7 @@ pub(super) fn discard_imports(usage: Usage, recent_tables: Vec<Table>) -> Effect
     effects.usage -= usage;
     let tables = copier::TABLES
         .into_iter()
-        .filter(|&table| table < Table::LeaseCheckpoints);
+        .filter(|&table| table < Table::LeaseCheckpoints && table != Table::Past);
     for table in tables.chain([Table::Elements]).chain(recent_tables) {
         let from = Bytes::new();
         effects.changes.push(Effect::Truncate { table, from });

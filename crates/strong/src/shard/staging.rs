@@ -156,7 +156,11 @@ impl Unstored {
             len += effect.size();
             len <= self.piece_len
         });
-        let rows = 1 + fitting.count();
+        let mut rows = 1 + fitting.count();
+        // INVARIANT past-1: a replaced record stays with the change that follows it.
+        if matches!(self.changes[rows - 1], Effect::Replaced { .. }) {
+            rows = if rows == 1 { 2 } else { rows - 1 };
+        }
         let piece = Effects {
             changes: self.changes.drain(..rows).collect(),
             usage: mem::take(&mut self.usage),

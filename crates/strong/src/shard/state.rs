@@ -26,7 +26,7 @@ use super::view::{Extent, Frozen, View, malformed};
 use crate::commit::LockSet;
 use crate::format::{
     Command, Effect, Effects, Origin, PreparedRow, Progress, Seal, Slot, SplitRows, Stage, Table,
-    record_header,
+    Window, record_header,
 };
 use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::model::{Error, KeyRange, Revision, Usage};
@@ -51,6 +51,8 @@ pub(super) struct State {
     proposed_usage: Usage,
     /// The usage at `writing`.
     stored_usage: Usage,
+    /// The approximate size of the past versions at `applied`, in bytes.
+    pub(super) past_len: u64,
     /// The locks of the transactions that are prepared at `applied`, by the key of their row. A
     /// committed staged write has the empty key.
     locks: BTreeMap<Bytes, LockSet>,
@@ -91,6 +93,7 @@ pub(crate) struct DecodedEntry {
 enum CachedChange {
     Locks(Bytes, Option<LockSet>),
     Staged(Option<Progress>),
+    PastLen(u64),
     Split(Bytes, Option<Bytes>),
 }
 
@@ -130,8 +133,11 @@ impl State {
                     .ok_or_else(|| malformed(Table::Split))?;
             }
         }
+        // Only the quota needs this row on a follower, so its damage must not close the copy.
+        let window = view.row::<Window>(Table::Past, &[]).ok().flatten();
         Ok(Self {
             locks,
+            past_len: window.map_or(0, |window| window.bytes()),
             is_loading: staged == Some(Progress::LOADING),
             loaded_at: Revision::NONE,
             split,
@@ -222,7 +228,18 @@ impl State {
     /// Like [`propose`](Self::propose), for an entry whose first rows a job has built.
     pub(super) fn propose_built(&mut self, rows: EntryRows, effects: Effects) {
         self.proposed.merge(rows.overlay);
-        for effect in &effects.changes[rows.count..] {
+        let (built, added) = effects.changes.split_at(rows.count);
+        // The rows of the past have got their keys after the job.
+        let past = built.iter().filter(|effect| {
+            matches!(
+                effect,
+                Effect::Row {
+                    table: Table::Past,
+                    ..
+                }
+            )
+        });
+        for effect in past.chain(added) {
             self.proposed.apply(effect.clone(), rows.revision);
         }
         self.proposed_usage += effects.usage;
@@ -339,6 +356,7 @@ impl State {
                     progress.and_then(locks_of_staged),
                 ));
             }
+            CachedChange::PastLen(len) => self.past_len = len,
             CachedChange::Split(key, row) => drop(self.split.set(&key, row.as_deref())),
         }
     }
@@ -468,13 +486,25 @@ fn decode(revision: Revision, entry: &Arc<[u8]>) -> Result<Effects, Error> {
 #[inline]
 fn cached_change(effect: &Effect) -> Option<Result<CachedChange, Error>> {
     let Effect::Row {
-        table: table @ (Table::Prepared | Table::Staged | Table::Split),
+        table: table @ (Table::Prepared | Table::Staged | Table::Split | Table::Past),
         key,
         value,
     } = effect
     else {
         return None;
     };
+    if *table == Table::Past {
+        return key.is_empty().then(|| {
+            let window = value
+                .as_deref()
+                .map(Window::decode)
+                .transpose()
+                .map_err(|_| malformed(Table::Past))?;
+            Ok(CachedChange::PastLen(
+                window.map_or(0, |window| window.bytes()),
+            ))
+        });
+    }
     if *table == Table::Split {
         let checked = SplitRows::default()
             .set(key, value.as_deref())

@@ -13,7 +13,7 @@ use super::request::RequestId;
 use super::{evaluate, expiry, idempotency};
 use crate::commit::AttemptId;
 use crate::format::{Table, piece_key};
-use crate::model::{LeaseId, QueueRequest, ReadMode, Scan, Transaction};
+use crate::model::{LeaseId, PastRequest, QueueRequest, ReadMode, Scan, Transaction};
 use crate::program::Halt;
 
 /// The maximum number of tasks that wait in one shard before it refuses requests.
@@ -40,6 +40,7 @@ pub(super) enum Work {
         mode: ReadMode,
     },
     Scan(ScanWork),
+    Past(Box<PastRequest>),
     /// A scan of a pinned snapshot, which its job completes.
     PinnedScan,
     Lease {
@@ -114,6 +115,10 @@ impl Work {
             Self::Queue(QueueRequest::Wait { waiter, .. }) => {
                 (waiter.keys.iter()).try_for_each(|key| draft.get(key).map(drop))
             }
+            Self::Past(request) => match &**request {
+                PastRequest::Versions { key, .. } => draft.get(key).map(drop),
+                _ => Ok(()),
+            },
             Self::PinnedScan | Self::Queue(_) => Ok(()),
             Self::Lease { lease, .. } => draft.lease(*lease).map(drop),
             Self::Leases { ids, .. } => evaluate::live_leases(draft, ids).map(drop),
@@ -138,6 +143,8 @@ pub(super) enum Wait {
     Long,
     /// For the long evaluation of another task, or for the next turn of the lane.
     Held,
+    /// For the time that it reads to pass.
+    Clock,
 }
 
 /// The tasks that wait, by ticket.

@@ -1,10 +1,11 @@
 //! The leader's timers: for each lease, for the next sweep of the deadline index, and for the oldest
-//! period of idempotency records.
+//! periods of idempotency records and of past versions.
 //!
 //! Timers are not replicated. A new leader continues each lease from its latest checkpoint, and sweeps
 //! the index from the start.
 
 mod leases;
+mod past;
 
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use crate::format::{Deadline, Effect, Effects, Table};
 use crate::model::{Now, Revision, Sharding};
 
 pub(super) use leases::LeaseTimers;
+pub(super) use past::Recorder;
 
 /// The minimum time between two sweeps without a backlog. It bounds the number of log entries.
 const SWEEP_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -33,6 +35,7 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Timers {
     pub(super) leases: LeaseTimers,
     pub(super) records: Records,
+    pub(super) past: Recorder,
     /// The time of the next check for expired records.
     records_due: Option<Time>,
     /// No row of the deadline index precedes this key. `None` if the index is empty.
@@ -56,10 +59,15 @@ impl Timers {
             Sweep::At(time) => Some(time),
             Sweep::Idle | Sweep::Running => None,
         };
-        [sweep, self.records_due, self.leases.next_deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            sweep,
+            self.records_due,
+            self.leases.next_deadline(),
+            self.past.next_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Starts and stops timers for an entry that the leader is about to append.
@@ -169,7 +177,7 @@ impl Timers {
         effects
     }
 
-    /// Returns those tables of peer protocol 15 that may have rows. An entry must name no other of them,
+    /// Returns those tables of peer protocols 15 and 16 that may have rows. An entry must name no other of them,
     /// because an earlier release could not decode it.
     pub(super) fn recent_tables(&self) -> Vec<Table> {
         let of_leases = self
@@ -180,6 +188,7 @@ impl Timers {
             .into_iter()
             .flatten()
             .chain(self.records.next_expiry().map(|_| Table::Results))
+            .chain(self.past.is_on().then_some(Table::Past))
             .collect()
     }
 

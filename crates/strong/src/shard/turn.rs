@@ -112,6 +112,7 @@ impl Turn<'_> {
             has_sparse_deadlines: self.context.has_sparse_deadlines,
             is_disk_full: self.context.is_disk_full,
             is_quota_reached: self.context.is_quota_reached,
+            keeps_versions: self.tenure.timers.past.is_on(),
             entry_len_max: self.context.entry_len_max.min(limits::TRANSACTION_LEN_MAX),
             may_be_large: false,
             needs_locks,
@@ -201,6 +202,13 @@ impl Turn<'_> {
         let revision = self.context.last_index.next();
         self.context.last_index = revision;
         self.tenure.timers.on_append(self.context.now, effects);
+        // The imports of a split bring their own past.
+        if self.tenure.timers.past.is_on() && !self.tenure.split.is_closed {
+            self.tenure
+                .timers
+                .past
+                .record(self.context.now, revision, effects);
+        }
         self.out.push(Output::Append {
             revision,
             entry: Command::encode_effects(effects, grows, &mut self.tenure.buffer),

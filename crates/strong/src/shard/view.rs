@@ -3,6 +3,8 @@
 //! A [`View`] borrows the live state for one evaluation. A [`Frozen`] state owns an engine snapshot
 //! and a copy of the overlays, so another thread can read it while the shard moves on.
 
+mod past;
+
 use std::cell::Cell;
 use std::cmp::Ordering;
 use std::iter;
@@ -20,6 +22,8 @@ use super::queues::Queues;
 use crate::format::{Slot, Table, decode_record, lease_of_key};
 use crate::model::{Error, KeyRange, LeaseId, Record, Revision, Scan, Usage};
 use crate::program::{Halt, ROW_WORK};
+
+pub(super) use past::{AsOf, Seen};
 
 /// The state of a row that a truncation hides.
 static TRUNCATED: Row = Row::Deleted;
@@ -219,13 +223,25 @@ impl<'a> View<'a> {
         table: Table,
         range: &KeyRange,
         reverse: bool,
+        visit: impl FnMut(&[u8], Found<'_>) -> Result<ControlFlow<()>, Halt>,
+    ) -> Result<(), Halt> {
+        self.visit_rows(table, range, reverse, u32::MAX, visit)
+    }
+
+    /// Like [`visit`](Self::visit), but [omits](Found::is_omitted) the rows above `len_max` bytes in a value log.
+    fn visit_rows(
+        &self,
+        table: Table,
+        range: &KeyRange,
+        reverse: bool,
+        len_max: u32,
         mut visit: impl FnMut(&[u8], Found<'_>) -> Result<ControlFlow<()>, Halt>,
     ) -> Result<(), Halt> {
         if range.is_empty() {
             return Ok(());
         }
         let mut changed = self.changed_in(table, range, reverse).peekable();
-        let mut stored = self.seek(table, &self.below(2, table, range), reverse)?;
+        let mut stored = self.seek(table, &self.below(2, table, range), reverse, len_max)?;
         loop {
             let stored_key = stored.valid().then(|| &stored.key()[Table::PREFIX_LEN..]);
             let next_changed = changed.next_if(|&(key, _)| {
@@ -377,13 +393,20 @@ impl<'a> View<'a> {
         Ok(entry.map(|entry| entry.value))
     }
 
-    fn seek(&self, table: Table, range: &KeyRange, reverse: bool) -> Result<Iter, Halt> {
+    fn seek(
+        &self,
+        table: Table,
+        range: &KeyRange,
+        reverse: bool,
+        len_max: u32,
+    ) -> Result<Iter, Halt> {
         let (start, end) = self.slot.bounds(table, range);
         let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
         let mut iter = self
             .keyspace
             .range(bounds, &self.options)?
-            .with_hidden_keys();
+            .with_hidden_keys()
+            .without_values_above(len_max);
         match reverse {
             true => iter.seek_to_last()?,
             false => iter.seek_to_first()?,
@@ -398,6 +421,11 @@ impl<'a> Found<'a> {
             Self::Changed(row) => matches!(row, Row::Deleted),
             Self::Stored(iter) => iter.is_hidden(),
         }
+    }
+
+    /// Returns whether the row is in a value log, and has not been read.
+    pub(super) fn is_omitted(self) -> bool {
+        matches!(self, Self::Stored(iter) if !iter.is_hidden() && iter.is_value_omitted())
     }
 
     /// Returns the record in a row of [`Table::Keys`], unless the row is deleted. `value` converts a

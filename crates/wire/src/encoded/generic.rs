@@ -139,6 +139,16 @@ impl<T: Encoded> Encoded for Vec<T> {
     }
 }
 
+impl<T: Encoded> Encoded for Box<T> {
+    fn write(&self, to: &mut Writer) {
+        T::write(self, to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        T::read(from).map(Self::new)
+    }
+}
+
 impl<A: Encoded, B: Encoded> Encoded for (A, B) {
     fn write(&self, to: &mut Writer) {
         self.0.write(to);

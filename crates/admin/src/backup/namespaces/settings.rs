@@ -143,6 +143,7 @@ impl RestoredNamespaces<'_> {
                 Weakening::Durability => "durability",
                 Weakening::WriteLevel => "write_consistency",
                 Weakening::Sloppy => "sloppy",
+                Weakening::Versions => "keep_versions_seconds",
             };
             if settings.may_lower {
                 Guard::check(self.backend, Risk::Namespace(existing, weakening.action()))?;

@@ -73,6 +73,14 @@ policy_fields! {
         range: Some((0..=2_592_000, "must be from 0 to 2592000 seconds (30 days)")),
     }
 
+    /// How long a strong namespace keeps overwritten and deleted values, in seconds. By default, it
+    /// keeps none.
+    #[serde(skip_serializing_if = "is_default")]
+    keep_versions_seconds: Option<u64> = None, change(Option<u64>) {
+        kind: Seconds, scope: Strong, feature: Some(Feature::PastVersions),
+        range: Some((1..=31_536_000, "must be from 1 to 31536000 seconds (365 days); omit it to keep no versions")),
+    }
+
     // A stored policy always has 1, and the API substitutes the cluster's value (decision 63).
     /// The replication factor. It always equals the replication factor of the cluster.
     replicas: u8 = 1, {

@@ -19,6 +19,8 @@ pub enum Weakening {
     WriteLevel,
     /// Hints start to count towards the write quorum.
     Sloppy,
+    /// Past versions are kept for a shorter time, or no longer.
+    Versions,
 }
 
 impl Weakening {
@@ -31,6 +33,7 @@ impl Weakening {
             Self::Durability => "set to acknowledge writes before they are synced",
             Self::WriteLevel => "set to acknowledge writes on fewer replicas",
             Self::Sloppy => "set to count hints towards its write quorum",
+            Self::Versions => "set to delete past versions sooner",
         }
     }
 
@@ -63,6 +66,7 @@ impl Policy {
             (is_synced(self) && !is_synced(new)).then_some(Weakening::Durability),
             (level(new) < level(self) && !new.is_strong()).then_some(Weakening::WriteLevel),
             (new.sloppy && !self.sloppy).then_some(Weakening::Sloppy),
+            (new.keep_versions_seconds < self.keep_versions_seconds).then_some(Weakening::Versions),
         ];
         found.into_iter().flatten().collect()
     }

@@ -30,6 +30,7 @@ fn event(key: &'static str, revision: u64, len: usize) -> Event {
         revision: Revision::new(revision),
         key: key.into(),
         change: Change::Put { record },
+        previous: crate::model::Previous::Unknown,
     }
 }
 

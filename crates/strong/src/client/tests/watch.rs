@@ -25,6 +25,7 @@ fn events(revisions: &[u64]) -> Vec<Event> {
     let event = |&revision| Event {
         revision: Revision::new(revision),
         key: "key".into(),
+        previous: crate::model::Previous::Unknown,
         change: Change::Delete {
             cause: DeleteCause::Requested,
         },

@@ -32,6 +32,9 @@ impl Hosted {
                 && known.protocol == configuration.protocol
         };
         if self.configuration.as_ref().is_some_and(is_same) {
+            for entry in self.groups.values_mut() {
+                entry.group.set_epoch(configuration.view.epoch);
+            }
             return Ok(());
         }
         let groups = &configuration.view.groups;
@@ -130,9 +133,11 @@ impl Hosted {
             group: described.clone(),
             sharding: options.sharding.clone(),
             history: options.history,
+            keep_versions_ms: options.keep_versions_ms,
         };
         self.with(described.id, |group, now, out| {
             group.set_quota_reached(options.is_quota_reached);
+            group.set_epoch(configuration.view.epoch);
             group.configure(now, config, out);
             // The group has heard nothing about a node while that node was not one of its hosts.
             for &node in described.hosts.iter().filter(|node| !before.contains(node)) {

@@ -62,6 +62,7 @@ impl Replica {
             floor: log::revision(self.record().floor.index),
             history_len: self.storage.history_len(),
             usage: self.storage.shard.usage(),
+            past_len: self.storage.shard.past_len(),
             prepared: self.storage.shard.prepared(),
             is_resting: self.raft_deadline().is_none(),
             is_receiving_snapshot: false,

@@ -285,6 +285,8 @@ impl Replica {
             last_index: log::revision(self.raft.last()),
             is_disk_full: self.host.store.db.is_disk_full() || self.is_quorum_full(),
             is_quota_reached: turn.is_quota_reached,
+            keep_versions_ms: turn.config.keep_versions_ms,
+            epoch: turn.epoch,
             has_lease_tables: self.host.supports(Feature::LeaseCheckpoints),
             has_sparse_deadlines: self.host.supports(Feature::SparseDeadlines),
             entry_len_max: self.host.settings.entry_len_max,

@@ -472,6 +472,7 @@ impl Cluster {
                 sharding: Sharding::new(PartitionCount::new(1).unwrap(), 0, Routing::WholeKey)
                     .with_table(self.metadata.table.clone()),
                 history: self.history,
+                keep_versions_ms: None,
             };
             self.with(node, |group, now, out| group.configure(now, config, out));
         }

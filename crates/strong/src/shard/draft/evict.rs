@@ -64,10 +64,12 @@ impl Draft<'_> {
 
     /// Deletes as many `victims` as fit into an entry, and returns their number.
     pub(super) fn evict(&mut self, victims: &[Candidate]) -> Result<u64, Halt> {
+        self.is_eviction = true;
         let (mut deleted, mut keys_len) = (0, 0);
         for victim in victims {
             keys_len += victim.key.len();
             if deleted > 0 && deletion_size(deleted, keys_len) > self.environment.entry_len_max / 2
+                || self.has_replaced_enough()
             {
                 break;
             }

@@ -375,7 +375,9 @@ impl Store for ShardStore<'_, '_> {
 
     fn is_spent(&self) -> bool {
         let len = self.draft.tally.len;
-        self.read_len.max(len) >= SPENT_LEN || len >= self.draft.environment.entry_len_max / 4
+        self.read_len.max(len) >= SPENT_LEN
+            || len >= self.draft.environment.entry_len_max / 4
+            || self.draft.has_replaced_enough()
     }
 }
 

@@ -61,6 +61,13 @@ impl From<&Record> for Footprint {
 }
 
 impl Footprint {
+    /// Returns the approximate size of the record as a past version, in bytes.
+    pub(super) fn past_len(&self) -> usize {
+        let string = self.collection.filter(|_| self.kind == Kind::CHUNKED);
+        let chunks_len = string.and_then(|string| usize::try_from(string.elements_len).ok());
+        64 + self.value_len + chunks_len.unwrap_or(0)
+    }
+
     pub(super) fn reversible_id(&self) -> Option<CollectionId> {
         Some(self.collection?.id).filter(|id| id.is_reversible())
     }

@@ -267,7 +267,7 @@ const fn is_fresh(mode: ReadMode) -> bool {
 }
 
 /// Returns the part of a scan's range up to and including the key `last`.
-fn covered(scan: &Scan, last: &Bytes) -> KeyRange {
+pub(super) fn covered(scan: &Scan, last: &Bytes) -> KeyRange {
     scan.range.intersection(&match scan.reverse {
         true => KeyRange {
             start: last.clone(),

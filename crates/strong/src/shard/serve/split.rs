@@ -30,6 +30,7 @@ impl Server<'_> {
     pub(in crate::shard) fn review_split(&mut self, settings: SplitSettings) -> Option<Report> {
         let (now, standing) = (self.turn.context.now.monotonic, self.standing);
         self.follow_view();
+        self.review_past();
         let report = match &standing.role {
             Role::Splitting(division) => self.hand_over(division, settings),
             // A deposed leader may lack the seal, and the decisions before it.
@@ -166,6 +167,7 @@ impl Server<'_> {
             effects = split::discard_imports(usage, timers.recent_tables());
         }
         split::adopt_checkpoints(&mut effects, origin.through, self.turn.context.last_index);
+        self.turn.tenure.timers.past.observe_import(&effects);
         self.append_origin(origin, effects);
         // A replica applies this entry only after it has stored the range deletes of all imports.
         if self.turn.tenure.split.rows.stage() == Some(Stage::Filled) {
@@ -202,9 +204,17 @@ impl Server<'_> {
             // The child does not know which keys its parent has deleted.
             self.turn.state.deletions = Deletions::new(applied, self.turn.sharding);
             let mut effects = Effects::default();
+            let past = &mut self.turn.tenure.timers.past;
             // INVARIANT split-7
             if let Some(merge) = self.turn.sharding.merge_of(self.turn.shard) {
                 effects.put_row(Table::Fence, Bytes::new(), merge.fence.to_vec().into());
+                past.start(&self.turn.context, merge.fence, &mut effects);
+            } else {
+                past.inherit(
+                    &self.turn.context,
+                    origin.stage == Stage::Filled,
+                    &mut effects,
+                );
             }
             self.append_origin(
                 Origin {

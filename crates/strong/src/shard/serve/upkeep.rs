@@ -27,7 +27,7 @@ impl Server<'_> {
             self.turn.tenure.pacing.end(task.ticket);
             let error = match wait {
                 Wait::Locks | Wait::Turn => Error::Contended,
-                Wait::Load | Wait::Page | Wait::Long | Wait::Held => Error::TimedOut,
+                Wait::Load | Wait::Page | Wait::Long | Wait::Held | Wait::Clock => Error::TimedOut,
             };
             if let Some((id, _)) = task.caller {
                 self.turn.respond(id, Err(error), Barrier::None);
@@ -51,6 +51,7 @@ impl Server<'_> {
             self.start(None, Work::EndLease(lease));
         }
         self.log_checkpoints();
+        self.wake_past();
         let may_write = !self.turn.tenure.pacing.holds_writes();
         if let Some(effects) = self.turn.tenure.timers.take_expired_records(now, may_write) {
             self.turn.append(effects, false);

@@ -17,7 +17,7 @@ use ringwood_protocol::topology::AbortReason;
 use super::chunks::{Chunk, Chunks};
 use super::leases::Homes;
 use super::standing::Division;
-use crate::format::{Deadline, Effect, Effects, Expiring, Table, lease_of_key};
+use crate::format::{ChangeKey, Deadline, Effect, Effects, Expiring, Table, lease_of_key};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{CollectionId, DeleteCause, KeyRange, LeaseId, Record, Revision, Usage};
 use crate::program::Halt;
@@ -25,12 +25,13 @@ use crate::shard::draft::usage_change;
 use crate::shard::view::{Found, Frozen, View, malformed};
 
 /// The tables that the cursor passes over, in order. Prepares and decisions stay in the parent.
-pub(super) const TABLES: [Table; 8] = [
+pub(super) const TABLES: [Table; 9] = [
     Table::Keys,
     Table::Deadlines,
     Table::Leases,
     Table::LeaseKeys,
     Table::Requests,
+    Table::Past,
     Table::Fence,
     Table::LeaseCheckpoints,
     Table::Results,
@@ -349,6 +350,15 @@ impl Step {
                 }
                 Some(side)
             }
+            Table::Past => match ChangeKey::parse(key) {
+                Some(_) if is_planted(Plant::SplitDropsPast) => return Ok(()),
+                Some(change) => {
+                    let mut key = Vec::new();
+                    change.read_key(&mut key);
+                    Some(division.side_of_key(&key))
+                }
+                None => None,
+            },
             // INVARIANT records-1: a child deletes the marker itself, together with the records.
             Table::Results if value.is_none() => return Ok(()),
             Table::Requests | Table::Results if is_planted(Plant::RecordsFollowFirstKey) => Some(0),

@@ -11,7 +11,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::topology::AbortReason;
 
 use super::standing::Report;
-use crate::format::Table;
+use crate::format::{Seal, Table, Window};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{KeyRange, Revision, ShardId};
 use crate::program::Halt;
@@ -109,10 +109,21 @@ pub(in crate::shard) fn inspect(view: &View<'_>) -> Inspection {
     {
         return Err(AbortReason::NotEmpty);
     }
-    Ok(view
-        .row(Table::Fence, &[])
+    // The child's past starts at the fence, so the shard must have been empty since then. A fence may
+    // rise to any time that a majority has reached.
+    let sealed_at = view
+        .row::<(u8, Seal)>(Table::Split, Seal::KEY)
         .map_err(unreadable)?
-        .unwrap_or(0))
+        .map_or(0, |(_, seal)| seal.time);
+    let empty_since = match view.row::<Window>(Table::Past, &[]).map_err(unreadable)? {
+        Some(window) if window.bytes() > 0 || window.floor.time > sealed_at => {
+            return Err(AbortReason::NotEmpty);
+        }
+        Some(window) => window.floor.time,
+        None => sealed_at,
+    };
+    let fence = view.row(Table::Fence, &[]).map_err(unreadable)?;
+    Ok(empty_since.max(fence.unwrap_or(0)))
 }
 
 fn has_records(view: &View<'_>) -> Result<bool, Halt> {

@@ -84,6 +84,8 @@ fn split_7_child_inherits_the_fence() {
                 time: 10,
             })
             .unwrap();
+        // The seal must not be later than the fence, or it would raise the fence.
+        parent.context.now.wall = 5;
     });
     let Some(Report::Ready {
         revision, fence, ..

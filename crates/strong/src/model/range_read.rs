@@ -1,0 +1,123 @@
+//! [`RangeRead`]: the read of a range inside a transaction.
+
+use bytes::Bytes;
+use ringwood_wire::{encoded_fields, encoded_variants};
+
+use super::id::Revision;
+use super::range::KeyRange;
+use super::record::{Item, Record};
+
+const LAST_REVISION: Revision = Revision::new(u64::MAX);
+
+/// Selects the first keys of a range in some order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RangeRead {
+    /// The keys to read.
+    pub range: KeyRange,
+    /// The maximum number of items, from 0 to [`RANGE_KEYS_MAX`](super::limits::RANGE_KEYS_MAX).
+    pub limit: u32,
+    /// The order of the items. The key decides between equal ones.
+    pub sort_by: SortBy,
+    /// Whether the order is reversed.
+    pub descending: bool,
+    /// Whether to leave the values empty.
+    pub keys_only: bool,
+    /// Whether to count all keys in the range. The count ignores the limit and both filters.
+    pub count: bool,
+    /// Inclusive bounds on the revision that created an item.
+    pub created: (Revision, Revision),
+    /// Inclusive bounds on the revision of an item's latest write.
+    pub written: (Revision, Revision),
+    /// A past revision to read. The range must then lie in one shard.
+    pub at: Option<Revision>,
+}
+
+encoded_fields!(RangeRead {
+    range,
+    limit,
+    sort_by,
+    descending,
+    keys_only,
+    count,
+    created,
+    written,
+    at
+});
+
+/// The field by which a [`RangeRead`] orders its items. The revisions of different shards are unrelated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SortBy {
+    /// The key. Only this order lets the read stop at its limit.
+    #[default]
+    Key,
+    /// The version count.
+    Version,
+    /// The revision that created the key.
+    Created,
+    /// The revision of the latest write.
+    Revision,
+    /// The bytes of the value.
+    Value,
+}
+
+encoded_variants!(SortBy {
+    1 => Key {},
+    2 => Version {},
+    3 => Created {},
+    4 => Revision {},
+    5 => Value {},
+});
+
+/// The position of an item in ascending order: a number or a value, and then the key.
+pub(crate) type Rank = (u64, Bytes, Bytes);
+
+impl RangeRead {
+    /// Returns the read of the first `limit` keys in `range`, with their present values.
+    #[must_use]
+    pub const fn new(range: KeyRange, limit: u32) -> Self {
+        Self {
+            range,
+            limit,
+            sort_by: SortBy::Key,
+            descending: false,
+            keys_only: false,
+            count: false,
+            created: (Revision::NONE, LAST_REVISION),
+            written: (Revision::NONE, LAST_REVISION),
+            at: None,
+        }
+    }
+
+    /// Returns whether `record` passes the filters. A revision that is not assigned yet counts as the last.
+    pub(crate) fn accepts(&self, record: &Record) -> bool {
+        (self.created.0..=self.created.1).contains(&record.created.or(LAST_REVISION))
+            && (self.written.0..=self.written.1).contains(&record.revision.or(LAST_REVISION))
+    }
+
+    pub(crate) fn rank(&self, Item { key, record }: &Item) -> Rank {
+        let number = match self.sort_by {
+            SortBy::Key => 0,
+            SortBy::Version => record.version,
+            SortBy::Created => record.created.or(LAST_REVISION).get(),
+            SortBy::Revision => record.revision.or(LAST_REVISION).get(),
+            SortBy::Value => return (0, record.value.clone(), key.clone()),
+        };
+        (number, Bytes::new(), key.clone())
+    }
+
+    /// Turns the candidates from all shards into the result. Returns whether the limit has removed any.
+    pub(crate) fn finish(&self, items: &mut Vec<Item>) -> bool {
+        items.sort_by_cached_key(|item| self.rank(item));
+        if self.descending {
+            items.reverse();
+        }
+        let has_more = items.len() > self.limit as usize;
+        items.truncate(self.limit as usize);
+        if self.keys_only {
+            for item in items {
+                item.record.value = Bytes::new();
+            }
+        }
+        has_more
+    }
+}

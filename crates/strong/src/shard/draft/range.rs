@@ -1,0 +1,193 @@
+//! Evaluates a [`RangeRead`]. It holds only the best candidates in memory, however large the range is.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::Draft;
+use crate::format::{Table, Window};
+use crate::model::{
+    Error, Item, Limit, OpResult, Point, RangeRead, Rank, Readable, Record, Revision, SortBy,
+    limits,
+};
+use crate::program::{Halt, ROW_WORK};
+use crate::shard::view::{AsOf, Seen};
+
+/// The maximum size of the candidates, in bytes. Later keys may still replace large candidates.
+const CANDIDATES_LEN_MAX: usize = 4 * limits::RESULTS_LEN_MAX;
+
+/// The first items, in the order of a read, among the keys that it has passed.
+struct Selection<'a> {
+    read: &'a RangeRead,
+    items: BTreeMap<Rank, Item>,
+    len: usize,
+    count: u64,
+    has_more: bool,
+}
+
+impl Draft<'_> {
+    #[inline(never)]
+    pub(in crate::shard) fn read_range(&mut self, read: &RangeRead) -> Result<OpResult, Halt> {
+        let mut selection = Selection {
+            read,
+            items: BTreeMap::new(),
+            len: 0,
+            count: 0,
+            has_more: false,
+        };
+        if let Some(revision) = read.at {
+            let window = &self.window_with(revision)?;
+            self.select_stored(Some(AsOf { window, revision }), &mut selection)?;
+        } else {
+            self.lock_range(&read.range);
+            self.select_written(&mut selection)?;
+            if self.writes.cleared.is_none() {
+                self.select_stored(None, &mut selection)?;
+            }
+        }
+        let mut items = Vec::from_iter(selection.items.into_values());
+        // The coordinator finishes the result of a transaction across shards.
+        if self.environment.revision != Revision::NONE {
+            read.finish(&mut items);
+        }
+        let has_several = items.len() > 1;
+        let result = OpResult::Range {
+            items,
+            count: read.count.then_some(selection.count),
+            more: selection.has_more,
+        };
+        if has_several && result.value_len() > limits::RESULTS_LEN_MAX {
+            return Err(Limit::ResultsLen.into());
+        }
+        Ok(result)
+    }
+
+    fn select_written(&self, selection: &mut Selection<'_>) -> Result<(), Halt> {
+        let read = selection.read;
+        for (key, change) in self.writes.keys.range::<[u8], _>(read.range.bounds()) {
+            self.view.spend(ROW_WORK)?;
+            if let Ok(record) = &change.after {
+                selection.count += 1;
+                selection.offer(
+                    key,
+                    self.join(record.clone())?
+                        .written_at(self.environment.revision),
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    fn select_stored(
+        &mut self,
+        at: Option<AsOf<'_>>,
+        selection: &mut Selection<'_>,
+    ) -> Result<(), Halt> {
+        let view = self.view;
+        let read = selection.read;
+        let reverse = read.descending && read.sort_by == SortBy::Key;
+        view.visit_at(at, &read.range, reverse, &mut |key, seen| {
+            let is_complete = selection.is_complete_at(key);
+            if is_complete && !read.count {
+                return Ok(ControlFlow::Break(()));
+            }
+            self.visited_keys += 1;
+            if self.visited_keys > limits::KEYS_VISITED_MAX {
+                return Err(Limit::KeysVisited.into());
+            }
+            if !seen.exists() || at.is_none() && self.writes.keys.contains_key(key) {
+                return Ok(ControlFlow::Continue(()));
+            }
+            selection.count += 1;
+            // A count reads no value log, so it leaves an overdue key with such a value to the sweep.
+            let can_check_expiry =
+                at.is_none() && matches!(seen, Seen::Present(found) if !found.is_omitted());
+            if (!is_complete || can_check_expiry)
+                && let Some(record) =
+                    view.load(at, key, seen, !is_complete && selection.needs_values())?
+            {
+                view.spend(record.value.len())?;
+                if at.is_none() && record.is_overdue(self.environment.now) {
+                    self.overdue.push(Bytes::copy_from_slice(key));
+                }
+                if !is_complete {
+                    selection.offer(key, record)?;
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    /// Returns the shard's window, if it contains `revision`.
+    fn window_with(&self, revision: Revision) -> Result<Window, Halt> {
+        let environment = &self.environment;
+        self.view.observe(environment.last);
+        let window = self.view.row::<Window>(Table::Past, &[])?;
+        let window = window
+            .filter(|_| environment.keeps_versions)
+            .ok_or(Error::VersionsNotKept)?;
+        let readable = Box::new(Readable {
+            oldest: window.floor,
+            newest: Point {
+                revision: environment.last,
+                time: environment.now.max(window.floor.time),
+            },
+        });
+        if revision > environment.last {
+            return Err(Error::FutureMoment { readable }.into());
+        }
+        if revision < window.floor.revision {
+            return Err(Error::BeforeWindow { readable }.into());
+        }
+        Ok(window)
+    }
+}
+
+impl Selection<'_> {
+    fn needs_values(&self) -> bool {
+        !self.read.keys_only || self.read.sort_by == SortBy::Value
+    }
+
+    /// Returns whether the stored keys from `key` on can change only the count.
+    fn is_complete_at(&self, key: &[u8]) -> bool {
+        let descending = self.read.descending;
+        let last = if descending {
+            self.items.first_key_value()
+        } else {
+            self.items.last_key_value()
+        };
+        self.has_more
+            && last.is_none_or(|(_, last)| {
+                self.read.sort_by == SortBy::Key && (*last.key < *key) != descending
+            })
+    }
+
+    fn offer(&mut self, key: &[u8], mut record: Record) -> Result<(), Limit> {
+        if !self.read.accepts(&record) {
+            return Ok(());
+        }
+        if !self.needs_values() {
+            record.value = Bytes::new();
+        }
+        let item = Item {
+            key: Bytes::copy_from_slice(key),
+            record,
+        };
+        self.len += item.size();
+        self.items.insert(self.read.rank(&item), item);
+        if self.items.len() > self.read.limit as usize {
+            let last = if self.read.descending {
+                self.items.pop_first()
+            } else {
+                self.items.pop_last()
+            };
+            self.len -= last.map_or(0, |(_, item)| item.size());
+            self.has_more = true;
+        }
+        if self.len > CANDIDATES_LEN_MAX {
+            return Err(Limit::ResultsLen);
+        }
+        Ok(())
+    }
+}

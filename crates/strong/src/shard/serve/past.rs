@@ -1,0 +1,160 @@
+//! The leader's handling of reads of the past, and the upkeep of the past.
+
+use std::time::Duration;
+
+use ringwood_lsm::ReadTier;
+
+use super::reads::covered;
+use super::{Run, Server};
+use crate::model::{Error, KeyRange, Moment, PastRequest, Point, Readable, limits};
+use crate::shard::interface::{Barrier, Output};
+use crate::shard::job::{Job, PastRead};
+use crate::shard::state::Through;
+use crate::shard::tasks::Wait;
+
+/// A read waits for a time that is at most this far ahead, because the caller has its own clock.
+const CLOCK_LEAD_MAX_MS: u64 = 1000;
+/// A page copies the keys of the overlays up to its limit, but may always copy this many.
+const COPIED_KEYS_MIN: usize = 256;
+
+impl Server<'_> {
+    #[cold]
+    pub(super) fn read_past(&mut self, run: Run, request: &PastRequest) -> Result<(), Wait> {
+        let prepared = self.await_moment(run, request)?;
+        match prepared.and_then(|()| self.past_job(run, request.clone())) {
+            Ok(job) => {
+                self.turn.out.push(Output::Run(job));
+                Err(Wait::Page)
+            }
+            Err(error) => {
+                self.respond(
+                    run,
+                    Err(error),
+                    Barrier::Confirmed(self.turn.context.last_index),
+                );
+                Ok(())
+            }
+        }
+    }
+
+    /// Runs the timers of the past.
+    pub(super) fn wake_past(&mut self) {
+        let now = self.turn.context.now.monotonic;
+        if self.turn.tenure.timers.past.is_due(now) {
+            self.review_past();
+        }
+        while let Some(&(time, ticket)) = self.turn.tenure.timers.past.waiting.first()
+            && time <= now
+        {
+            self.turn.tenure.timers.past.waiting.pop_first();
+            if let Some((task, _)) = self.tasks.take(ticket) {
+                self.run(task, ReadTier::Memory);
+            }
+        }
+    }
+
+    /// Follows the policy, and deletes the versions that have left the window.
+    pub(super) fn review_past(&mut self) {
+        let tenure = &mut *self.turn.tenure;
+        let context = &self.turn.context;
+        let past = &mut tenure.timers.past;
+        let is_in_use = past.is_on() || context.keep_versions_ms.is_some();
+        // The pieces of a staged write must not get different times.
+        if is_in_use && (tenure.split.is_closed || tenure.staging.is_some()) {
+            return past.postpone(context.now);
+        }
+        // The copy of a split does not pass range deletes on to the children.
+        let effects = past.review(context, tenure.split.handover.is_none());
+        if !effects.is_empty() {
+            self.turn.append(effects, false);
+        }
+    }
+
+    /// Waits until no later entry can change the result of `request`.
+    fn await_moment(&mut self, run: Run, request: &PastRequest) -> Result<Result<(), Error>, Wait> {
+        let readable = match self.readable() {
+            Ok(readable) => readable,
+            Err(error) => return Ok(Err(error)),
+        };
+        if let PastRequest::Versions { key, .. } = request {
+            // INVARIANT shard-3: the list includes the present.
+            return Ok(self.admit(run, |draft| draft.get(key).map(drop))?.result);
+        }
+        let present = readable.newest;
+        let past = &mut self.turn.tenure.timers.past;
+        match request.moment() {
+            Some(Moment::Revision { revision }) if revision <= present.revision => {}
+            Some(Moment::Time { time }) if time < past.clock() => {}
+            // INVARIANT past-2
+            Some(Moment::Time { time }) if time < present.time => {
+                let effects = past.advance_clock(&self.turn.context);
+                self.turn.append(effects, false);
+            }
+            Some(Moment::Time { time }) if time - present.time <= CLOCK_LEAD_MAX_MS => {
+                let wait = Duration::from_millis(time - present.time + 1);
+                past.waiting
+                    .insert((self.turn.context.now.monotonic.after(wait), run.ticket));
+                return Err(Wait::Clock);
+            }
+            _ => {
+                return Ok(Err(Error::FutureMoment {
+                    readable: Box::new(readable),
+                }));
+            }
+        }
+        if let PastRequest::RaiseFloor { revision } = *request
+            && let Some(effects) = self.turn.tenure.timers.past.raise_floor(revision)
+        {
+            self.turn.append(effects, false);
+            self.review_past();
+        }
+        Ok(Ok(()))
+    }
+
+    fn past_job(&self, run: Run, mut request: PastRequest) -> Result<Job, Error> {
+        let window = self
+            .turn
+            .tenure
+            .timers
+            .past
+            .window()
+            .ok_or(Error::VersionsNotKept)?;
+        let view = self.turn.state.view(Through::Proposed, ReadTier::Disk);
+        // The window and the latest time may be uncommitted.
+        view.observe(self.turn.context.last_index);
+        let mut resume_after = None;
+        let range = match &mut request {
+            PastRequest::Get { key, .. } | PastRequest::Versions { key, .. } => {
+                KeyRange::key(key.clone())
+            }
+            PastRequest::Scan { scan, .. } => {
+                let count = (scan.limit as usize).clamp(COPIED_KEYS_MIN, limits::RANGE_KEYS_MAX);
+                resume_after = view.nth_changed_key(scan, count);
+                if let Some(last) = &resume_after {
+                    scan.range = covered(scan, last);
+                }
+                scan.range.clone()
+            }
+            PastRequest::RaiseFloor { .. } => KeyRange::before(bytes::Bytes::new()),
+        };
+        let state = view.freeze_past(self.turn.state.store().db.snapshot(), window, range);
+        let read = PastRead {
+            request,
+            window: window.clone(),
+            readable: self.readable()?,
+            resume_after,
+        };
+        Ok(Job::past(run.ticket, state, read))
+    }
+
+    fn readable(&self) -> Result<Readable, Error> {
+        let past = &self.turn.tenure.timers.past;
+        Ok(Readable {
+            oldest: past.window().ok_or(Error::VersionsNotKept)?.floor,
+            newest: Point {
+                revision: self.turn.context.last_index,
+                time: past.time(self.turn.context.now),
+            },
+        })
+    }
+}
