@@ -156,7 +156,7 @@ impl Rewrite {
                 Effect::Truncate { table, from: start } => {
                     self.delete_range(table, &KeyRange { start, end: None })
                 }
-                Effect::Undo { .. } => Ok(()),
+                Effect::Undo { .. } | Effect::Replaced { .. } => Ok(()),
             })
     }
 
