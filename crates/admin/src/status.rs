@@ -10,6 +10,7 @@ mod quotas;
 mod shard_metrics;
 mod sizes;
 mod slow_requests;
+mod trash;
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -223,6 +224,7 @@ impl<'a> Status<'a> {
         // A node that has left its cluster still reports the metrics above.
         if let Ok(snapshot) = ClusterSnapshot::take(backend).await {
             cluster_metrics::render(&backend.node, &snapshot, page);
+            trash::render_metrics(&backend.node, &snapshot.topology, page);
             regions::render_metrics(&backend.node, &snapshot, page);
             shard_metrics::render(backend, &snapshot.topology, page).await;
         }

@@ -69,8 +69,8 @@ pub use kv::{
 };
 pub use lease::{LeaseBody, LeaseList, LeaseReply, LockBody, LockReply, RevokeReply};
 pub use namespace::{
-    CreateBody, DropReply, HomeBody, HomeReply, NamespaceList, NamespaceReply, Policy,
-    PolicyChange, SplitBody, SplitReply, UnsplitShard,
+    CreateBody, DropReply, DroppedNamespace, HomeBody, HomeReply, NamespaceList, NamespaceReply,
+    Policy, PolicyChange, PurgeReply, SplitBody, SplitReply, TrashReply, UndropBody, UnsplitShard,
 };
 pub use node::{
     CheckpointBody, CheckpointReply, CheckpointState, CompactReply, ConfigReply, ConfigRow, Damage,

@@ -44,6 +44,9 @@ pub struct Ledger {
     last_commit: Option<u64>,
     /// The [series](Origin::series) of this cluster's backups.
     series: Option<BackupId>,
+    /// The namespaces that have left the trash during the running job.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    undropped: Vec<u32>,
 }
 
 /// The latest backup that the cluster has completed.
@@ -153,6 +156,7 @@ impl Ledger {
     /// Ends the running job, and returns it.
     pub fn end(&mut self, now: UnixMillis, outcome: Outcome) -> Option<&Job> {
         let mut job = self.running.take()?;
+        self.undropped.clear();
         job.progress.cuts = Cuts::default();
         if let Work::Restore(restore) = &mut job.work {
             // This records the names. `cleanup_since` derives the same request from the earlier ledger.

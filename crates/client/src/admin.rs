@@ -6,6 +6,7 @@
 mod regions;
 mod storage;
 mod tokens;
+mod trash;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use crate::time::whole_seconds;
 pub use regions::RegionInfo;
 pub use storage::{Compaction, NamespaceSize};
 pub use tokens::{Identity, NewToken, Revocation, Role, TokenInfo, TokenSpec};
+pub use trash::{DroppedNamespace, UndropOptions};
 
 /// The policy of a new namespace, or a change to the policy of an existing one. A field that is not
 /// set has the server's default, or keeps its value.

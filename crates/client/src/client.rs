@@ -5,6 +5,7 @@ mod regions;
 mod splits;
 mod storage;
 mod tokens;
+mod trash;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -179,7 +180,8 @@ impl Client {
         self.request(Method::Post, &path).json(&body).await?.json()
     }
 
-    /// Drops a namespace and all its keys.
+    /// Drops a namespace and all its keys. If the trash is on, [`undrop_namespace`](Self::undrop_namespace)
+    /// brings them back.
     ///
     /// # Errors
     /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_PROTECTED`, or the errors of any write.

@@ -27,7 +27,7 @@ use ringwood_api::json::NamespaceReply;
 use tokio::time::{Instant, sleep_until};
 
 pub(crate) use self::attempt::Received;
-pub(crate) use self::call::{Call, Effect, namespace_path, region_path, token_path};
+pub(crate) use self::call::{Call, Effect, namespace_path, region_path, token_path, trash_path};
 use self::discovery::Discovery;
 pub(crate) use self::liveness::Liveness;
 use self::retry::{Next, Retry};

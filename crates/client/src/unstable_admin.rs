@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::admin::SplitOutcome;
 use crate::client::Client;
 use crate::error::Result;
-use crate::executor::{namespace_path, region_path, token_path};
+use crate::executor::{namespace_path, region_path, token_path, trash_path};
 use crate::request::{Method, RawRequest};
 
 /// The administrative calls of a client. Use a [pinned](Client::pinned) client for the calls that
@@ -161,6 +161,18 @@ calls! {
         = Post(&format!("{}/home", namespace_path(name))).json(body);
     /// Drops a namespace and all its keys.
     drop_namespace(name: &str) -> DropReply = Delete(&namespace_path(name));
+    /// Drops a namespace, and deletes its keys at once.
+    drop_and_purge_namespace(name: &str) -> DropReply
+        = Delete(&namespace_path(name)).query("purge", "true");
+    /// Lists the dropped namespaces.
+    trash() -> TrashReply = Get("/v1/trash");
+    /// Brings a dropped namespace back.
+    undrop_namespace(name: &str, body: &UndropBody) -> NamespaceReply
+        = Post(&format!("{}/undrop", trash_path(name))).json(body);
+    /// Deletes all dropped namespaces that had this name.
+    purge_namespace(name: &str) -> PurgeReply = Delete(&trash_path(name));
+    /// Deletes one dropped namespace.
+    purge_entry(name: &str, id: u32) -> PurgeReply = Delete(&trash_path(name)).query("id", id.to_string());
 
     /// Lists the issued tokens.
     tokens() -> TokenList = Get("/v1/tokens");

@@ -77,6 +77,9 @@ pub struct NodeConfig {
     /// The mode of the namespace `default` in a new store or cluster. An existing store, and a node that
     /// joins a cluster, ignore it. Default: eventual.
     pub default_mode: Mode,
+    /// How long a new store or cluster keeps a dropped namespace. An existing store, and a node that joins
+    /// a cluster, ignore it. Default: one day.
+    pub trash_period: Duration,
     /// The number of partitions. `None` accepts the number in an existing store and uses 256 for a
     /// new one.
     pub partitions: Option<PartitionCount>,
@@ -146,6 +149,7 @@ impl NodeConfig {
             small_syncs,
             data: KeyspaceOptions::default(),
             default_mode: Mode::Eventual,
+            trash_period: Duration::from_secs(24 * 3600),
             partitions: None,
             joins: None,
             hold_upgrade: false,

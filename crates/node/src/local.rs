@@ -112,7 +112,7 @@ pub(crate) fn get(
 ) -> Result<Reply, NodeError> {
     consistency.check_sole_replica()?;
     check_key(key)?;
-    namespace.check_alive()?;
+    namespace.check_open()?;
     let entry = shared.store.get(namespace, key, tier)?;
     shared.counters.keys_read.add(1);
     Ok(Reply::Key(match entry {

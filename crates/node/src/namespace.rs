@@ -11,7 +11,7 @@ mod policy;
 mod quota;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 
 use ringwood_protocol::topology::{Generation, is_hidden};
 use ringwood_strong::model::Sharding;
@@ -44,6 +44,8 @@ pub struct Namespace {
     pub(crate) generation: Generation,
     /// The namespace that had this name on this node, until a restore replaced it with this one.
     pub(crate) predecessor: Option<NamespaceId>,
+    /// How often the namespace had gone to the trash, since this node started, when the handle was made.
+    pub(crate) drops: u32,
     /// Shared by all handles of the namespace.
     pub(crate) status: Arc<AtomicState>,
     /// Shared by all handles whose policy has the same rate limit.
@@ -74,6 +76,8 @@ enum Purpose {
 pub(crate) struct AtomicState {
     state: AtomicU8,
     is_replaced: AtomicBool,
+    /// The highest [`Namespace::drops`] of any published handle.
+    drops: AtomicU32,
     is_sealed: AtomicBool,
     /// Whether some handles have an outdated routing.
     is_rerouted: AtomicBool,
@@ -121,6 +125,7 @@ impl Namespace {
             policy,
             generation: Generation::FIRST,
             predecessor: None,
+            drops: 0,
             status: Arc::default(),
             requests: Arc::default(),
             share: Arc::default(),
@@ -146,6 +151,7 @@ impl Namespace {
             },
             generation: Generation::FIRST,
             predecessor: None,
+            drops: self.drops,
             status: Arc::clone(&self.status),
             requests: Arc::default(),
             share: Arc::default(),
@@ -187,7 +193,7 @@ impl Namespace {
         .with_chunks()
     }
 
-    /// Returns whether this is a hidden namespace of a restore.
+    /// Returns whether this is a hidden namespace of a restore or of the trash.
     pub(crate) fn is_hidden(&self) -> bool {
         is_hidden(&self.name)
     }
@@ -298,16 +304,50 @@ impl Namespace {
         }
     }
 
-    /// Fails if the namespace has been dropped or its drop is in doubt.
+    /// Returns a handle to the same namespace after it has gone to the trash.
+    pub(crate) fn after_drop(self) -> Self {
+        Self {
+            drops: self.drops + 1,
+            predecessor: None,
+            ..self
+        }
+        .with_chunks()
+    }
+
+    /// Makes the handles from before the latest drop fail [`check_open`](Self::check_open).
+    pub(crate) fn close_earlier_handles(&self) {
+        self.status.drops.fetch_max(self.drops, Ordering::Release);
+    }
+
+    /// Like [`check_alive`](Self::check_alive), and also fails if the namespace has gone to the trash since
+    /// the handle was made. This ends the long requests of clients. Replication must continue in the trash,
+    /// so it never makes this check.
+    #[inline]
+    pub(crate) fn check_open(&self) -> Result<(), NodeError> {
+        if self.status.drops.load(Ordering::Acquire) > self.drops {
+            return Err(self.dropped());
+        }
+        self.check_alive()
+    }
+
+    #[cold]
+    fn dropped(&self) -> NodeError {
+        let name = self.name.clone();
+        if self.is_replaced() {
+            NodeError::NamespaceReplaced { name }
+        } else {
+            NodeError::NoSuchNamespace { name }
+        }
+    }
+
+    /// Fails if the namespace has been deleted or its deletion is in doubt.
     pub(crate) fn check_alive(&self) -> Result<(), NodeError> {
-        let name = || self.name.clone();
         match self.status.get() {
             State::Alive => Ok(()),
-            State::Dropped if self.is_replaced() => {
-                Err(NodeError::NamespaceReplaced { name: name() })
-            }
-            State::Dropped => Err(NodeError::NoSuchNamespace { name: name() }),
-            State::InDoubt => Err(NodeError::NamespaceInDoubt { name: name() }),
+            State::Dropped => Err(self.dropped()),
+            State::InDoubt => Err(NodeError::NamespaceInDoubt {
+                name: self.name.clone(),
+            }),
         }
     }
 }

@@ -25,6 +25,7 @@ pub(crate) mod staging;
 pub(crate) mod statistics;
 pub(crate) mod tokens;
 pub(crate) mod traffic;
+pub(crate) mod trash;
 mod upgrade_hold;
 mod uploads;
 
@@ -155,6 +156,7 @@ pub(crate) struct NodeInner {
     on_idle: fn(),
     /// The mode of `default` in a cluster that this node founds together with other empty nodes.
     pub(crate) founding_mode: Mode,
+    pub(crate) trash: trash::LocalTrash,
     pub(crate) limits: Limits,
     /// The configured options for keyspaces of users' data.
     pub(crate) data_options: ringwood_lsm::KeyspaceOptions,

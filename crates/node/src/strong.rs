@@ -219,6 +219,7 @@ impl Strong {
                     .keep_versions_seconds
                     .map(|seconds| seconds * 1000),
                 is_quota_reached: self.quotas.iter().any(is_full),
+                drops: namespace.drops,
             };
             (namespace.id(), options)
         };

@@ -138,7 +138,7 @@ impl<'a> Validator<'a> {
         now: UnixMillis,
     ) -> Result<(), NodeError> {
         let (namespace, conflicts) = (self.namespace, self.namespace.policy().conflicts);
-        namespace.check_alive()?;
+        namespace.check_open()?;
         if conflicts.counts() || conflicts.has_sets() {
             return Err(NodeError::WrongNamespaceType {
                 name: namespace.name().into(),

@@ -2773,10 +2773,98 @@ pub struct DeleteNamespaceRequest {
     /// The name, which is required.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// Whether to delete the keys at once, without the trash.
+    #[prost(bool, tag = "2")]
+    pub purge: bool,
 }
 /// The response of `NamespaceService.DeleteNamespace`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeleteNamespaceResponse {}
+pub struct DeleteNamespaceResponse {
+    /// The end of the period in the trash, in Unix milliseconds. Not set if the keys were deleted at once.
+    #[prost(uint64, optional, tag = "1")]
+    pub kept_until_ms: ::core::option::Option<u64>,
+}
+/// A namespace in the trash.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DroppedNamespace {
+    /// The id, which distinguishes the entries that have the same name.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The name that the namespace had.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The consistency mode.
+    #[prost(enumeration = "NamespaceMode", tag = "3")]
+    pub mode: i32,
+    /// Whether a restore has overwritten the namespace.
+    #[prost(bool, tag = "4")]
+    pub overwritten: bool,
+    /// The time of the drop, in Unix milliseconds.
+    #[prost(uint64, tag = "5")]
+    pub dropped_at_ms: u64,
+    /// The end of its period, in Unix milliseconds. A shortage of room deletes it earlier.
+    #[prost(uint64, tag = "6")]
+    pub kept_until_ms: u64,
+    /// The estimated number of keys, if a node has reported it.
+    #[prost(uint64, optional, tag = "7")]
+    pub keys: ::core::option::Option<u64>,
+    /// The estimated size of one copy in bytes, if a node has reported it.
+    #[prost(uint64, optional, tag = "8")]
+    pub bytes: ::core::option::Option<u64>,
+}
+/// The request of `NamespaceService.ListDroppedNamespaces`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListDroppedNamespacesRequest {}
+/// The response of `NamespaceService.ListDroppedNamespaces`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListDroppedNamespacesResponse {
+    /// The entries, newest first.
+    #[prost(message, repeated, tag = "1")]
+    pub namespaces: ::prost::alloc::vec::Vec<DroppedNamespace>,
+    /// How long an entry stays. 0 means that the trash is off.
+    #[prost(uint64, tag = "2")]
+    pub period_ms: u64,
+}
+/// The request of `NamespaceService.UndropNamespace`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndropNamespaceRequest {
+    /// The name that the namespace had.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The entry. Defaults to the newest one with the name.
+    #[prost(uint32, optional, tag = "2")]
+    pub id: ::core::option::Option<u32>,
+    /// Another name for the namespace.
+    #[prost(string, tag = "3")]
+    pub new_name: ::prost::alloc::string::String,
+    /// Whether a namespace that has the name goes to the trash, in the same commit.
+    #[prost(bool, tag = "4")]
+    pub replace: bool,
+}
+/// The response of `NamespaceService.UndropNamespace`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndropNamespaceResponse {
+    /// The namespace.
+    #[prost(message, optional, tag = "1")]
+    pub namespace: ::core::option::Option<Namespace>,
+}
+/// The request of `NamespaceService.PurgeNamespace`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeNamespaceRequest {
+    /// The name that the namespaces had.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The only entry to delete. By default, all with the name are deleted.
+    #[prost(uint32, optional, tag = "2")]
+    pub id: ::core::option::Option<u32>,
+}
+/// The response of `NamespaceService.PurgeNamespace`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeNamespaceResponse {
+    /// The ids of the deleted entries, oldest first.
+    #[prost(uint32, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<u32>,
+}
 /// The request of `NamespaceService.SetNamespaceHome`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetNamespaceHomeRequest {
@@ -3143,7 +3231,7 @@ pub mod namespace_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Deletes a namespace and all its keys. The namespace `default` cannot be deleted.
+        /// Drops a namespace and all its keys, into the trash if that is on. `default` cannot be dropped.
         pub async fn delete_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteNamespaceRequest>,
@@ -3167,6 +3255,90 @@ pub mod namespace_service_client {
             req.extensions_mut()
                 .insert(
                     GrpcMethod::new("ringwood.v1.NamespaceService", "DeleteNamespace"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the namespaces in the trash.
+        pub async fn list_dropped_namespaces(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListDroppedNamespacesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListDroppedNamespacesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.NamespaceService/ListDroppedNamespaces",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "ringwood.v1.NamespaceService",
+                        "ListDroppedNamespaces",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Brings a namespace back from the trash. Its tokens stay revoked.
+        pub async fn undrop_namespace(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UndropNamespaceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UndropNamespaceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.NamespaceService/UndropNamespace",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.NamespaceService", "UndropNamespace"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes namespaces from the trash.
+        pub async fn purge_namespace(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PurgeNamespaceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeNamespaceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.NamespaceService/PurgeNamespace",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.NamespaceService", "PurgeNamespace"),
                 );
             self.inner.unary(req, path, codec).await
         }

@@ -58,6 +58,7 @@ mod span;
 mod staging;
 mod state;
 mod token;
+mod trash;
 mod upgrade;
 mod view;
 
@@ -97,6 +98,7 @@ pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation, Witnesses};
 pub use token::{
     Role, TOKEN_PREFIX_LEN_MAX, TOKENS_MAX, Token, TokenHash, TokenRefusal, TokenScope, Tokens,
 };
+pub use trash::{Removal, RemovalCause, Trash, TrashEntry, TrashStep, is_in_trash, is_overwritten};
 pub use upgrade::UpgradeState;
 pub use view::{View, ViewNode};
 

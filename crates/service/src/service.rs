@@ -14,7 +14,7 @@ use ringwood_node::{Namespace, Node};
 use ringwood_protocol::scheduling::Class;
 use tokio::sync::watch;
 
-use crate::admin::Namespaces;
+use crate::admin::{DroppedNamespaces, Namespaces};
 use crate::admission::Stage;
 use crate::admission::{Limits, RequestKind, RequestPermit, Tenant, WaiterPermit, Waiters};
 use crate::audit::AuditLog;
@@ -325,6 +325,15 @@ impl Service {
     #[must_use]
     pub fn namespaces(&self) -> Guarded<'_, Namespaces<'_>> {
         self.gate.guard(Namespaces::new(&self.backend))
+    }
+
+    /// Returns the operations on the namespaces in the trash.
+    #[must_use]
+    pub fn trash(&self) -> Guarded<'_, DroppedNamespaces<'_>> {
+        self.gate.guard(DroppedNamespaces {
+            backend: &self.backend,
+            backups: &self.backups,
+        })
     }
 
     /// Returns the state from which `ringwood-admin` builds its operations.

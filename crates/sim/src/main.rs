@@ -78,6 +78,9 @@ struct Arguments {
     /// Also create and revoke tokens.
     #[arg(long, conflicts_with = "strong")]
     tokens: bool,
+    /// Also drop the clients' namespace and bring it back.
+    #[arg(long, conflicts_with_all = ["backups", "progress", "long_leases", "regions"])]
+    trash: bool,
     /// Print the configuration, the events and the report of each run.
     #[arg(long)]
     explain: bool,
@@ -127,6 +130,7 @@ impl Arguments {
         }
         mix.cold_data = self.cold_data;
         mix.tokens = self.tokens;
+        mix.trash = self.trash;
         mix.recovers = self.recover;
         mix.threads = self.threads;
         mix.faults_for = self.seconds.map_or(mix.faults_for, |count| count * SECOND);

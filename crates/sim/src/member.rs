@@ -176,6 +176,8 @@ impl Member {
         config.engine.memory_budget = 4 << 20;
         config.engine.log_segment_len = 1 << 20;
         config.partitions = PartitionCount::new(PARTITIONS);
+        // The runs that use the trash turn it on, as the operator of an upgraded cluster does.
+        config.trash_period = std::time::Duration::ZERO;
         Self {
             site: NodeInfo {
                 name: format!("n{at}"),

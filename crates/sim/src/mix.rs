@@ -96,6 +96,8 @@ pub struct Mix {
     pub avoids_outliers: bool,
     /// Whether most reads wait for blocks of the disk, and scans use key indexes.
     pub cold_data: bool,
+    /// Whether an operator drops the clients' namespace and brings it back.
+    pub trash: bool,
     /// Probability that a request draws its own consistency level and sloppy flag instead of using
     /// a strict quorum.
     pub levels: f64,
@@ -401,6 +403,7 @@ impl Mix {
             slow_disk: rate(&random, 0.3, 0.5),
             avoids_outliers: false,
             cold_data: false,
+            trash: false,
             kept: *random.pick(&[
                 ConflictPolicy::Siblings,
                 ConflictPolicy::OrSet,

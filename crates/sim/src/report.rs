@@ -103,6 +103,8 @@ pub struct Report {
     pub tokens_revoked: u64,
     /// Changes of tokens that were checked for reaching every node in time.
     pub tokens_spread: u64,
+    /// Times that the clients' namespace came back from the trash.
+    pub undrops: u64,
     /// Uploads of large values that their clients abandoned.
     pub large_abandoned: u64,
     /// Cuts of the link between the regions.

@@ -7,7 +7,7 @@
 //!
 //! - `state` holds the time, the nodes and the network.
 //! - `control` and `data` drive the nodes' control plane and data plane, which `checks` observes.
-//! - `faults`, `eventual`, `strong`, `backup`, `large`, `tokens` and `regions` are the workloads.
+//! - `faults`, `eventual`, `strong`, `backup`, `large`, `tokens`, `trash` and `regions` are the workloads.
 
 mod backup;
 mod checks;
@@ -28,6 +28,7 @@ mod state;
 mod streams;
 mod strong;
 mod tokens;
+mod trash;
 mod workload;
 
 use bytes::Bytes;
@@ -66,6 +67,7 @@ use state::Sim;
 use strong::driver::{on_strong_written, receive_frame};
 use strong::{Strong, StrongEvent};
 use tokens::TokenOperator;
+use trash::TrashOperator;
 use workload::{Context, Workload};
 
 pub use state::story::Story;
@@ -170,6 +172,8 @@ pub(crate) enum Event {
     Strong(StrongEvent),
     /// The operator creates or revokes a token.
     ChangeToken,
+    /// The operator drops a namespace, or brings it back.
+    ChangeTrash,
     /// Every serving node must have applied the tokens of this epoch.
     TokenDeadline(Epoch),
     /// A step of a run with large values.
@@ -210,6 +214,7 @@ pub struct World {
     strong: Strong,
     large: LargeValues,
     tokens: TokenOperator,
+    trash: TrashOperator,
     regions: Regions,
 }
 
@@ -230,6 +235,7 @@ impl World {
             strong: Strong::default(),
             large: LargeValues::default(),
             tokens: TokenOperator::default(),
+            trash: TrashOperator::default(),
             regions: Regions::default(),
         }
     }
@@ -261,6 +267,7 @@ impl World {
         self.run_until(self.sim.began + self.sim.mix.faults_for);
         self.sim.take_violation()?;
         self.heal();
+        self.finish_trash()?;
         // Changes that were proposed earlier may still be committed.
         self.run_until(self.sim.now + CHANGES_WITHIN);
         let healed = self.until_healthy(self.sim.now + self.sim.mix.healing_for);
@@ -330,6 +337,7 @@ impl World {
         (self.sim.began, self.sim.healing) = (self.sim.now, false);
         self.eventual.start(&mut self.sim);
         self.faults.start(&mut self.sim);
+        self.trash.start(&mut self.sim);
         if self.sim.mix.cold_data {
             cold_data::start(&mut self.sim);
         }
@@ -451,6 +459,7 @@ impl World {
             Event::Strong(event) => self.strong.on_event(cx, event),
             Event::Large(action) => self.large.on_event(cx, action),
             Event::ChangeToken => self.tokens.on_event(cx, ()),
+            Event::ChangeTrash => self.trash.on_event(cx, ()),
             Event::TokenDeadline(epoch) => {
                 cx.sim.report.tokens_spread += 1;
                 cx.control.tokens.check_tokens_spread(cx.sim, epoch);

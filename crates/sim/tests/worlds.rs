@@ -130,6 +130,24 @@ fn batches_wait_for_blocks_and_scans_use_key_indexes() {
 
 #[test]
 #[ignore = "slow"]
+fn dropped_namespaces_come_back_whole_despite_moves_and_wrong_clocks() {
+    fn eventual(mix: &mut Mix) {
+        with_moves(mix);
+        mix.trash = true;
+        mix.leap_every = SECOND;
+        mix.crash_every = 3 * SECOND;
+    }
+    let strong = |mix: &mut Mix| {
+        *mix = mix.clone().with_strong();
+        mix.trash = true;
+        mix.crash_every = 3 * SECOND;
+    };
+    assert_reached(eventual, |report| report.undrops.min(report.leaps));
+    assert_reached(strong, |report| report.undrops);
+}
+
+#[test]
+#[ignore = "slow"]
 fn dot_journals_are_folded() {
     assert_probe(with_moves, CoverageProbe::JournalFolded);
 }

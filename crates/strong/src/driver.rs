@@ -52,7 +52,7 @@ mod waits;
 mod window;
 mod writer;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -61,7 +61,7 @@ use std::task::Waker;
 use ringwood_lsm::{Db, KeyspaceOptions};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::Feature;
-use ringwood_types::NodeId;
+use ringwood_types::{NamespaceId, NodeId};
 
 use crate::group::{DirectReads, Group};
 use crate::injected_bugs::{Plant, is_planted};
@@ -101,6 +101,8 @@ pub struct Driver {
     clients: Clients,
     calls: Calls,
     routes: Routes,
+    /// The [drops](NamespaceOptions::drops) of each namespace, as last configured.
+    drops: BTreeMap<NamespaceId, u32>,
     served: Served,
     transfers: Transfers,
     hosted: Hosted,
@@ -165,6 +167,7 @@ impl Driver {
             clients: Clients::new(lane.clone()),
             calls: Calls::new(Arc::clone(&lane.all.forwarded)),
             routes: Routes::default(),
+            drops: BTreeMap::new(),
             served: Served::new(lane.all.served.share()),
             transfers: Transfers::default(),
             writer: BatchWriter::new(),
@@ -226,7 +229,14 @@ impl Driver {
         let groups = &configuration.view.groups;
         let before = self.routes.groups().into_iter().flat_map(|all| all.iter());
         let dropped = before.filter(|group| groups.home_of(group.id.namespace).is_none());
-        let dropped: BTreeSet<_> = dropped.map(|group| group.id.namespace).collect();
+        let mut dropped: BTreeSet<_> = dropped.map(|group| group.id.namespace).collect();
+        self.drops
+            .retain(|id, _| configuration.namespaces.contains_key(id));
+        for (&id, options) in &configuration.namespaces {
+            if self.drops.insert(id, options.drops).unwrap_or(0) < options.drops {
+                dropped.insert(id);
+            }
+        }
         for namespace in dropped {
             self.clients
                 .fail_watches(self.now, namespace, &mut self.calls);

@@ -232,7 +232,11 @@ impl PhaseRunner<'_> {
                     Some(member) => member.inspect(look).await.flatten(),
                     None => None,
                 };
-                let namespaces = backend.node.namespace_admin().all();
+                let mut namespaces = backend.node.namespace_admin().all();
+                // ORDER: this update follows every undrop that the list shows.
+                let read = |ledger: &mut Ledger| Ok(ledger.undropped().to_vec());
+                let undropped = self.runtime.ledger.update(read).await?;
+                namespaces.retain(|one| !undropped.contains(&one.id().get()));
                 let origin =
                     self.ledger
                         .origin(self.job, &catalog::list(&target).await?, &own, &namespaces);

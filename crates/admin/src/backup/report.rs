@@ -146,7 +146,12 @@ pub(super) fn cluster_settings(topology: &Topology) -> ClusterSettings {
     settings.replicas = largest.unwrap_or(settings.replicas);
     let mut json = serde_json::to_value(settings).expect("settings are JSON");
     if let Some(fields) = json.as_object_mut() {
-        for field in ["auto_rebalance", "region_replicas", "max_lag_seconds"] {
+        for field in [
+            "auto_rebalance",
+            "region_replicas",
+            "max_lag_seconds",
+            "trash_period",
+        ] {
             fields.remove(field);
         }
     }

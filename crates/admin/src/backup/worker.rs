@@ -131,6 +131,16 @@ impl Worker {
         if hosted == 0 || free >= needed {
             return Ok(());
         }
+        // The trash gives way as the restore fills the disk.
+        let node = self.backend.node.clone();
+        let measure = move || {
+            let in_trash = node.trash_space().map_or(0, |space| space.total());
+            Ok(in_trash + node.engine().statistics().disk_available.unwrap_or(0))
+        };
+        let measured = self.backend.run_blocking(&deadline, measure).await;
+        let Some(free) = measured.ok().filter(|&free| free < needed) else {
+            return Ok(());
+        };
         let detail = format!(
             "the disk cannot hold both the current and the restored data: {} MiB are free, and at least {} MiB are needed",
             free >> 20,

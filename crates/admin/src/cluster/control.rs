@@ -16,7 +16,7 @@ use ringwood_api::json::{
 };
 use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::{self, Command, CommandId, Doubt, Refused, Request, Topology};
-use ringwood_service::admin::{ClusterSnapshot, ShardReports, commit, is_departing};
+use ringwood_service::admin::{ClusterSnapshot, ShardReports, change_trash, commit, is_departing};
 use ringwood_service::internals::Backend;
 use ringwood_service::{RequestContext, Result, ServiceError};
 use ringwood_types::{Epoch, NodeId};
@@ -284,10 +284,22 @@ impl<'a> ClusterControl<'a> {
         changes: &SettingsBody,
     ) -> Result<SettingsReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
-        let commands = settings::commands(&snapshot.topology, changes)?;
+        let mut commands = settings::commands(&snapshot.topology, changes)?;
         let after = settings::describe(&dry_run(&snapshot, &commands)?);
-        self.execute(context, &snapshot, commands).await?;
-        Ok(after)
+        // The period of the trash is the only setting that a standalone node has.
+        let local =
+            commands.pop_if(|last| !snapshot.is_clustered && matches!(last, Command::Trash { .. }));
+        let guard = self.guard_trash_period(context, &snapshot, after.trash_period.0);
+        let mut result = self.execute(context, &snapshot, commands).await.map(drop);
+        if result.is_ok()
+            && let Some(Command::Trash { step }) = local
+        {
+            result = change_trash(self.backend, context, step).await;
+        }
+        if let Some(guard) = guard {
+            guard.finish_if(&result, |()| true);
+        }
+        result.map(|()| after)
     }
 
     /// Removes a region with all its nodes and replicas. Its unshipped writes are lost.

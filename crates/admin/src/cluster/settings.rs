@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{Seconds, SettingsBody, SettingsReply};
-use ringwood_protocol::topology::{Command, Feature, Settings, Topology};
+use ringwood_protocol::topology::{Command, Feature, Settings, Topology, TrashStep};
 use ringwood_service::{Result, ServiceError};
 
 use super::regions;
+
+const TRASH_PERIOD_MS_MAX: u64 = 365 * 24 * 3_600_000;
 
 pub(crate) fn describe(topology: &Topology) -> SettingsReply {
     let settings = topology.settings();
@@ -27,6 +29,7 @@ pub(crate) fn describe(topology: &Topology) -> SettingsReply {
         auto_rebalance: topology.auto_rebalance().is_on(),
         region_replicas: regions::replicas(topology.regions()),
         max_lag_seconds: topology.regions().max_lag_seconds(),
+        trash_period: seconds(topology.trash().period_ms),
     }
 }
 
@@ -56,6 +59,15 @@ pub(super) fn commands(topology: &Topology, changes: &SettingsBody) -> Result<Ve
         }
         let replicas = replicas.into_iter().collect();
         commands.push(Command::SetRegionReplicas { replicas });
+    }
+    let period_ms = millis(changes.trash_period, 0)?;
+    if period_ms > TRASH_PERIOD_MS_MAX {
+        let detail = "trash_period must be at most 365 days";
+        return Err(ServiceError::new(Code::SettingsInvalid, detail));
+    }
+    if changes.trash_period.is_some() && (period_ms > 0 || topology.supports(Feature::Trash)) {
+        let step = TrashStep::SetPeriod { period_ms };
+        commands.push(Command::Trash { step });
     }
     Ok(commands)
 }

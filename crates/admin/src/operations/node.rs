@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use ringwood_api::json::{
     CheckpointReply, CompactReply, ConfigReply, EncryptionState, EventsReply, FindingsReply,
     HistoryReply, HotKeysReply, NodeReply, NodeState, NodeStatsReply, QuotasReply, SizesReply,
-    SlowRequestsReply, VerifyReply,
+    SlowRequestsReply, TrashReply, VerifyReply,
 };
 use ringwood_node::Namespace;
 use ringwood_service::auth::{Operation, Target};
@@ -31,6 +31,7 @@ guarded!(Status {
         namespace: Option<&'a Namespace>, node: Option<&'a str>, limit: Option<usize>
     ) -> SlowRequestsReply, Target::NONE;
     ClusterSizes: fn sizes(cursor: Option<&'a str>) -> SizesReply, Target::NONE;
+    TrashList: fn trash() -> TrashReply, Target::NONE;
     ClusterQuotas: fn quotas() -> QuotasReply, Target::NONE;
 });
 

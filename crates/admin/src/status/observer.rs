@@ -102,8 +102,10 @@ where
 /// Returns a hash that changes with the facts of the cluster. It costs far less than a snapshot.
 async fn fingerprint(backend: &Backend, hasher: RandomState) -> Option<u64> {
     let Some(member) = backend.member() else {
-        let namespaces = backend.node.namespace_admin().all();
-        return Some(hasher.hash_one(Vec::from_iter(namespaces.iter().map(|one| one.id()))));
+        let namespaces = backend.node.namespace_admin().all_with_hidden();
+        return Some(hasher.hash_one(Vec::from_iter(
+            namespaces.iter().map(|one| (one.id(), one.name())),
+        )));
     };
     let hash = member.inspect(move |cluster| {
         let states = Vec::from_iter(cluster.members().map(|one| one.state));
@@ -224,6 +226,7 @@ fn of_cluster(snapshot: &ClusterSnapshot) -> Facts {
         "protocol",
         format!("All nodes support peer protocol {}", topology.protocol()),
     );
+    super::trash::add_removals(topology, &mut facts);
     add_placement(snapshot, &mut facts);
     facts
 }

@@ -44,36 +44,45 @@ impl Status<'_> {
             }
         };
         let snapshot = ClusterSnapshot::take(backend).await?;
-        let shards = ShardReports::collect(backend, &snapshot)
-            .await
-            .list()
-            .shards;
-        // A strong namespace keeps its large values in an eventual namespace of chunks.
-        let sampled = namespaces.iter().map(|one| one.name().to_owned()).collect();
-        let samples = sample_partitions(backend, &snapshot, sampled).await;
-        let partitions = node.identity().ring.partitions().get().into();
-        let row = |(namespace, sample): (&Arc<Namespace>, SizeSample)| {
-            let sampled = sample.extended_to(partitions);
-            let (keys, bytes) = if namespace.policy().is_strong() {
-                let counted = sum_shards(&shards, namespace.name())?;
-                (
-                    counted.keys,
-                    counted
-                        .bytes
-                        .saturating_add(sampled.unwrap_or_default().bytes),
-                )
-            } else {
-                (sampled?.keys, sampled?.bytes)
-            };
-            Some(SizeRow {
-                namespace: namespace.name().to_owned(),
-                keys,
-                bytes,
-            })
-        };
-        let sizes = namespaces.iter().zip(samples).filter_map(row).collect();
+        let sizes = estimate(backend, &snapshot, &namespaces).await;
         Ok(SizesReply { sizes, cursor })
     }
+}
+
+/// Returns the sizes of those `namespaces` on which a node has reported.
+pub(super) async fn estimate(
+    backend: &Backend,
+    snapshot: &ClusterSnapshot,
+    namespaces: &[Arc<Namespace>],
+) -> Vec<SizeRow> {
+    if namespaces.is_empty() {
+        return Vec::new();
+    }
+    let shards = ShardReports::collect(backend, snapshot).await.list().shards;
+    // A strong namespace keeps its large values in an eventual namespace of chunks.
+    let sampled = namespaces.iter().map(|one| one.name().to_owned()).collect();
+    let samples = sample_partitions(backend, snapshot, sampled).await;
+    let partitions = backend.node.identity().ring.partitions().get().into();
+    let row = |(namespace, sample): (&Arc<Namespace>, SizeSample)| {
+        let sampled = sample.extended_to(partitions);
+        let (keys, bytes) = if namespace.policy().is_strong() {
+            let counted = sum_shards(&shards, namespace.name())?;
+            (
+                counted.keys,
+                counted
+                    .bytes
+                    .saturating_add(sampled.unwrap_or_default().bytes),
+            )
+        } else {
+            (sampled?.keys, sampled?.bytes)
+        };
+        Some(SizeRow {
+            namespace: namespace.name().to_owned(),
+            keys,
+            bytes,
+        })
+    };
+    namespaces.iter().zip(samples).filter_map(row).collect()
 }
 
 fn sum_shards(shards: &[ShardRow], namespace: &str) -> Option<SizeSample> {

@@ -160,6 +160,10 @@ pub struct SettingsReply {
     /// Whether a joining node gets its share of the partitions without a manual rebalance.
     #[serde(default)]
     pub auto_rebalance: bool,
+    /// Seconds for which a dropped or overwritten namespace stays in the trash. 0 means no trash.
+    #[serde(default)]
+    #[schema(value_type = f64)]
+    pub trash_period: Seconds,
 }
 
 /// A change to the cluster-wide settings. Omitted fields keep their values.
@@ -204,6 +208,10 @@ pub struct SettingsBody {
     /// Switching this on also balances the present nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_rebalance: Option<bool>,
+    /// Seconds for which a dropped or overwritten namespace stays in the trash, up to 365 days. It also
+    /// applies to the present entries, and 0 deletes them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trash_period: Option<f64>,
 }
 
 /// A duration that appears in JSON as seconds: an integer if possible, otherwise a fraction.

@@ -1,4 +1,4 @@
-//! Bodies of `/v1/namespaces`.
+//! Bodies of `/v1/namespaces` and `/v1/trash`.
 //!
 //! The types that contain a policy are generic over its type `P`. The server substitutes the
 //! policy type of the node, which has the same JSON form and validates the values.
@@ -9,6 +9,8 @@
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
+
+use super::Seconds;
 
 use super::strict_json::object;
 
@@ -126,6 +128,64 @@ pub struct DropReply {
     pub name: String,
     /// Always `dropped`.
     pub status: String,
+    /// The end of its period in the trash, in Unix milliseconds. Absent if it was deleted at once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_until: Option<u64>,
+}
+
+/// The trash, which keeps dropped and overwritten namespaces.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct TrashReply {
+    /// The setting `trash_period`, in seconds. 0 means that the trash is off.
+    #[schema(value_type = f64)]
+    pub period: Seconds,
+    /// The entries, newest first.
+    pub namespaces: Vec<DroppedNamespace>,
+}
+
+/// A namespace in the trash.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct DroppedNamespace {
+    /// The id, which distinguishes the entries that have the same name.
+    pub id: u32,
+    /// The name that the namespace had.
+    pub name: String,
+    /// `eventual` or `strong`.
+    pub mode: String,
+    /// `drop`, or `restore` if a restore has overwritten the namespace.
+    pub cause: String,
+    /// The time of the drop, in Unix milliseconds.
+    pub dropped_at: u64,
+    /// The end of its period, in Unix milliseconds. A shortage of room deletes it earlier.
+    pub kept_until: u64,
+    /// The estimated number of keys, or `null` if no node has reported it.
+    pub keys: Option<u64>,
+    /// The estimated size of one copy in bytes, or `null` if no node has reported it.
+    pub bytes: Option<u64>,
+}
+
+/// A request to bring a namespace back from the trash.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UndropBody {
+    /// The entry. The default is the newest one with the name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<u32>,
+    /// Another name for the namespace.
+    #[serde(rename = "as", skip_serializing_if = "Option::is_none")]
+    pub new_name: Option<String>,
+    /// Whether a namespace that has the name goes to the trash, in the same commit.
+    #[serde(default)]
+    pub replace: bool,
+}
+
+/// The entries that were deleted from the trash.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct PurgeReply {
+    /// The name that they had.
+    pub name: String,
+    /// Their ids, oldest first.
+    pub purged: Vec<u32>,
 }
 
 /// The policy of a namespace.

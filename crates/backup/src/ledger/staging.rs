@@ -148,6 +148,20 @@ impl Job {
 }
 
 impl Ledger {
+    /// Records that a namespace leaves the trash. This must be committed together with the undrop.
+    pub fn note_undrop(&mut self, namespace: u32) {
+        if self.running().is_some() && !self.undropped.contains(&namespace) {
+            self.undropped.push(namespace);
+        }
+    }
+
+    /// Returns the namespaces that the running backup must omit. It has skipped their keys while they
+    /// were in the trash.
+    #[must_use]
+    pub fn undropped(&self) -> &[u32] {
+        &self.undropped
+    }
+
     /// Returns the running restore if its job has this number and is in this phase.
     pub fn restore_in_mut(&mut self, number: u64, phase: Phase) -> Option<&mut Restore> {
         match &mut self.job_in_mut(number, phase)?.work {
@@ -166,6 +180,13 @@ impl Ledger {
             .is_some_and(|one| one.token == owner.token);
         if is_needed || is_injected(InjectedBug::HiddenNamespacesKept) {
             return None;
+        }
+        // A restore in place has deleted the old data at its first switch.
+        let has_overwritten = owner.staging.is_some_and(|one| {
+            one.has_switched && !one.is_in_place && !one.has_emptied && !one.spares_writes
+        });
+        if has_overwritten {
+            return Some(StagingRequest::DropReplaced);
         }
         // INVARIANT staging-5: a job that fails before it has checked the replaced namespaces keeps them all.
         owner

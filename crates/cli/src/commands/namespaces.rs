@@ -3,6 +3,7 @@
 mod flags;
 mod home;
 mod splits;
+mod trash;
 mod weakening;
 
 use std::io;
@@ -13,8 +14,8 @@ use ringwood_api::error::Code;
 use ringwood_api::json::NamespaceReply;
 use ringwood_cli_core::client::{Client, Reply};
 use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
-use ringwood_cli_core::ui::{confirm, human};
 use ringwood_cli_core::units::Span;
 use ringwood_client::blocking::Wait as _;
 use serde_json::json;
@@ -27,7 +28,11 @@ pub(crate) use flags::flag_id;
 pub(crate) enum Namespace {
     /// List all namespaces with their policies and estimated sizes.
     #[command(visible_alias = "ls")]
-    List,
+    List {
+        /// List the namespaces in the trash instead, newest first.
+        #[arg(long)]
+        dropped: bool,
+    },
     /// Create a namespace.
     Create(New),
     /// Change the policy of a namespace. Omitted options keep their values.
@@ -50,15 +55,17 @@ pub(crate) enum Namespace {
     Home(home::NewHome),
     /// Drop a namespace and all its keys.
     ///
-    /// Also revokes the tokens that are limited to it. Asks for confirmation on a terminal and
-    /// requires --yes otherwise.
-    Drop {
-        /// Name of the namespace.
-        name: String,
-        /// Skip the confirmation prompt.
-        #[arg(short, long)]
-        yes: bool,
-    },
+    /// The keys stay in the trash for the cluster's trash period. The tokens that are limited to the
+    /// namespace are revoked. Asks for confirmation on a terminal and requires --yes otherwise.
+    Drop(trash::DropNamespace),
+    /// Bring a dropped or overwritten namespace back from the trash.
+    ///
+    /// It has its keys and its policy. Its tokens stay revoked.
+    Undrop(trash::Undrop),
+    /// Delete dropped namespaces from the trash.
+    ///
+    /// This cannot be undone. Asks for confirmation on a terminal and requires --yes otherwise.
+    Purge(trash::Purge),
 }
 
 /// A namespace name with policy options.
@@ -99,7 +106,8 @@ impl Namespace {
     /// Runs the subcommand.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         match self {
-            Self::List => list(client, format)?,
+            Self::List { dropped: false } => list(client, format)?,
+            Self::List { dropped: true } => trash::list(client, format)?,
             Self::Create(new) => {
                 let mut body = json!({ "name": new.named.name, "policy": new.named.policy.0 });
                 if let Some(home) = new.home {
@@ -125,27 +133,9 @@ impl Namespace {
             }
             Self::Split { name } => return splits::run(client, &name, format),
             Self::Home(home) => return home.run(client, format),
-            Self::Drop { name, yes } => {
-                let question = format!("drop namespace {name} with all its keys and tokens?");
-                let refused = format!(
-                    "dropping namespace {name} deletes all its keys and revokes its tokens; nothing was dropped"
-                );
-                if !yes && !confirm::ask(&question, &refused)? {
-                    output::info(format, "nothing was dropped");
-                    return Ok(Outcome::Error);
-                }
-                client.admin().drop_namespace(&name).wait()?;
-                match format {
-                    Format::Json => {
-                        let dropped = json!({ "name": name, "status": "dropped" });
-                        output::json(&mut io::stdout(), &dropped)?;
-                    }
-                    Format::Table => output::note(
-                        format,
-                        format_args!("dropped namespace {name} with all its keys and tokens"),
-                    ),
-                }
-            }
+            Self::Drop(drop) => return drop.run(client, format),
+            Self::Undrop(undrop) => undrop.run(client, format)?,
+            Self::Purge(purge) => return purge.run(client, format),
         }
         Ok(Outcome::Done)
     }
@@ -167,9 +157,7 @@ fn list(client: &Client, format: Format) -> Result<()> {
             let (keys, bytes) = (sizes[at].keys, sizes[at].bytes);
             namespace.json["estimated_keys"] = keys.into();
             namespace.json["estimated_bytes"] = bytes.into();
-            let unit = if keys == 1 { "key" } else { "keys" };
-            cells.push(format!("~{} {unit}", human::count(keys)));
-            cells.push(format!("~{}", human::bytes(bytes)));
+            cells.extend(size_cells(keys, bytes));
         }
         rows.push(cells);
     }
@@ -178,6 +166,14 @@ fn list(client: &Client, format: Format) -> Result<()> {
         &json!({ "namespaces": namespaces }),
         |_| rows,
     )?)
+}
+
+fn size_cells(keys: u64, bytes: u64) -> [String; 2] {
+    let unit = if keys == 1 { "key" } else { "keys" };
+    [
+        format!("~{} {unit}", human::count(keys)),
+        format!("~{}", human::bytes(bytes)),
+    ]
 }
 
 /// Prints the namespace as JSON, or confirms the change on a terminal.

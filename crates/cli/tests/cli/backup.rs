@@ -18,6 +18,7 @@ mod restore;
 mod retention;
 mod shards;
 mod tenants;
+mod trash;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

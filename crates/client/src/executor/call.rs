@@ -177,6 +177,12 @@ pub(crate) fn namespace_path(name: &str) -> String {
     format!("/v1/namespaces/{name}")
 }
 
+/// Returns the path of the dropped namespaces that had this name.
+pub(crate) fn trash_path(name: &str) -> String {
+    let name = percent_encode(name.as_bytes(), COMPONENT);
+    format!("/v1/trash/{name}")
+}
+
 /// Returns the path of a region.
 pub(crate) fn region_path(name: &str) -> String {
     let name = percent_encode(name.as_bytes(), COMPONENT);

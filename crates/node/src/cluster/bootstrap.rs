@@ -126,7 +126,8 @@ impl Cluster {
         let shards = Catalog::initialize_origin(&mut origin, node.shared.founding_mode);
         let first = Topology::found(origin, voters)
             .map_err(|_| invalid("requires a valid name, zone and weight on every node"))?
-            .with_groups(shards.as_slice(), Generation::FIRST);
+            .with_groups(shards.as_slice(), Generation::FIRST)
+            .with_trash(&node.shared.trash.stored.load());
         Metadata::bootstrap(db, system.clone(), state.node, &first.limited_to(protocol))
     }
 

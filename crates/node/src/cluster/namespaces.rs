@@ -7,7 +7,7 @@ use ringwood_protocol::topology::{self, Command, Feature, Generation, Home, Topo
 use super::Cluster;
 use crate::error::NodeError;
 use crate::namespace::{Policy, PolicyChange};
-use crate::storage::catalog;
+use crate::storage::catalog::{self, policy_of};
 
 impl Cluster {
     /// Returns the command that creates a namespace.
@@ -94,7 +94,20 @@ impl Cluster {
         })
     }
 
-    /// Returns the command that drops a namespace and all of its keys.
+    /// Returns the command that drops a namespace, into the trash if that is on at the commit.
+    ///
+    /// # Errors
+    /// As [`drop_namespace`](Self::drop_namespace).
+    pub fn drop_to_trash(&self, name: &str) -> Result<Command, NodeError> {
+        match self.topology().filter(|one| one.supports(Feature::Trash)) {
+            Some(topology) => Ok(Command::Trash {
+                step: self.cx.node.drop_step(topology, name)?,
+            }),
+            None => self.drop_namespace(name),
+        }
+    }
+
+    /// Returns the command that deletes a namespace and all of its keys at once.
     ///
     /// # Errors
     /// [`NodeError::NoSuchNamespace`] or [`NodeError::ProtectedNamespace`].
@@ -119,11 +132,4 @@ impl Cluster {
         let found = known.find(|one| one.name == name && !topology::is_hidden(name));
         found.ok_or_else(|| catalog::no_such(name))
     }
-}
-
-fn policy_of(namespace: &topology::Namespace) -> Result<Policy, NodeError> {
-    catalog::decode(&namespace.policy).ok_or(NodeError::UnsupportedPolicy {
-        field: "of a newer version",
-        why: "this node cannot read it; ask a node that runs that version",
-    })
 }

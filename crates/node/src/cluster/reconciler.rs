@@ -2,7 +2,8 @@
 //!
 //! On each tick the leader adjusts the Raft voters (`voters`), places missing replicas, aborts
 //! moves that cannot finish, starts planned moves, removes leaving nodes that have died, gives
-//! joining nodes their share (`auto_rebalance`), opens and removes `regions`, and runs incarnation GC. Every step follows from
+//! joining nodes their share (`auto_rebalance`), opens and removes `regions`, expires the trash,
+//! and runs incarnation GC. Every step follows from
 //! the committed topology and the health of the members, so a new leader continues where the
 //! previous one stopped.
 //!
@@ -137,6 +138,12 @@ impl Reconciler {
         commands.extend(remove_dead_leavers(topology, &status, is_healthy));
         commands.extend(regions::finish_removals(topology, &status));
         commands.extend(self.advance_moves(topology));
+        if cx.node.has_trash()
+            && let Some(time) = cx.node.confirmed_time()
+        {
+            let due = topology.due_trash_step(time.reached, time.latest);
+            commands.extend(due.map(|step| Command::Trash { step }));
+        }
         let is_complete = self.complete == Some(layout);
         (self.rebalancer).tick(&mut cx.outbox, now, topology, is_complete, is_healthy);
         if let Some(change) = change {

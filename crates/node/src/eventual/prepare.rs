@@ -109,7 +109,7 @@ pub(crate) fn get(
     consistency: Consistency,
 ) -> Result<Prepared, NodeError> {
     let partition = Validator::new(&node.shared, &namespace).locate(&key)?;
-    namespace.check_alive()?;
+    namespace.check_open()?;
     node.shared.counters.keys_read.add(1);
     key_op(node, (namespace, partition), consistency, KeyOp::Read(key))
 }

@@ -169,6 +169,7 @@ impl Upload {
         let Active {
             node, namespace, ..
         } = &self.active;
+        namespace.check_open()?;
         // The handle of the namespace is a snapshot, and the quota may have changed since.
         let current = node.shared.catalog.find_id(namespace.id());
         Validator::new(&node.shared, current.as_ref().unwrap_or(namespace)).check_space(1)?;
@@ -214,6 +215,7 @@ impl Upload {
             let name = self.active.namespace.name().to_owned();
             return Err(NodeError::NamespaceReplaced { name }.into());
         }
+        self.active.namespace.check_open()?;
         Ok(Sealed {
             namespace: Arc::new(self.active.namespace.for_manifest()),
             put: Put {

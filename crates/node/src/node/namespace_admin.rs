@@ -106,7 +106,8 @@ impl NodeInner {
     pub(crate) fn first_topology(&self, me: NewNode, cluster: ClusterId) -> Topology {
         let shards = self.catalog.standalone_shards();
         let first = Topology::bootstrap(self.origin(me, cluster))
-            .with_groups(&shards, self.catalog.highest_generation());
+            .with_groups(&shards, self.catalog.highest_generation())
+            .with_trash(&self.trash.stored.load());
         match self.upgrade_hold.held() {
             Some(protocol) => first.held_at(protocol),
             None => first,
@@ -160,10 +161,16 @@ impl NamespaceAdmin<'_> {
         self.shared.catalog.visible()
     }
 
-    /// Like [`all`](Self::all), followed by the hidden namespaces of a restore.
+    /// Like [`all`](Self::all), followed by the hidden namespaces of a restore and of the trash.
     #[must_use]
     pub fn all_with_hidden(self) -> Vec<Arc<Namespace>> {
         self.shared.catalog.list()
+    }
+
+    /// Returns the namespace that has this hidden name.
+    #[must_use]
+    pub fn hidden(self, name: &str) -> Option<Arc<Namespace>> {
+        self.shared.catalog.hidden(name)
     }
 
     /// Returns the hidden namespace that a restore will give the name `name`.
@@ -274,7 +281,7 @@ impl NamespaceAdmin<'_> {
         Ok(())
     }
 
-    /// Drops a namespace with all its keys, and revokes the tokens that are scoped to it.
+    /// Deletes a namespace with all its keys at once, and revokes the tokens that are scoped to it.
     ///
     /// # Errors
     /// [`NodeError::NoSuchNamespace`], [`NodeError::DefaultNamespace`],

@@ -30,6 +30,7 @@ use super::slow_peers::SlowPeers;
 use super::statistics::Counters;
 use super::tokens::TokenTable;
 use super::traffic::Traffic;
+use super::trash::LocalTrash;
 use super::upgrade_hold::UpgradeHold;
 use super::uploads::Uploads;
 use super::{DATA, HINTS, Node, NodeInner, SYSTEM};
@@ -169,6 +170,7 @@ impl Node {
         let hints = HintStore::open(db.clone(), system.clone(), hints)?;
         let key_indexes = KeyIndexes::open(&db, config.key_index, elsewhere, index_rows)?;
         let catalog = Catalog::load(&system)?;
+        let trash = LocalTrash::load(&system)?;
         let tokens = TokenTable::load(&system, &catalog, is_standalone)?;
         tracing::info!(node = %identity.node, partitions = %identity.ring.partitions(), "node started");
         let has_shards = (catalog.list().iter()).any(|one| one.policy().is_strong());
@@ -214,6 +216,7 @@ impl Node {
                 idle: IdleTracker::default(),
                 on_idle: config.on_idle,
                 founding_mode: config.default_mode,
+                trash,
                 small_syncs: Arc::clone(&config.small_syncs),
                 limits: Limits::of(&config),
                 data_options: KeyspaceOptions {
@@ -322,6 +325,7 @@ fn load_or_create_identity(
         BootIds::put_first(db, system, &mut batch, *start, welcome.generation)?;
     }
     UpgradeHold::initialize(system, &mut batch)?;
+    LocalTrash::initialize(system, &mut batch, config.trash_period)?;
     Catalog::initialize(system, &mut batch, mode)?;
     db.write(&batch, Durability::Synced)?;
     Ok(identity)

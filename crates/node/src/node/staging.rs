@@ -3,17 +3,24 @@
 //! The rules of each step are in `ringwood_protocol::topology`. A cluster commits the step through the
 //! metadata group. A standalone node applies it to the topology that it would found, and stores the result.
 
+use std::sync::Arc;
+
 use ringwood_lsm::Batch;
 use ringwood_protocol::topology::{
     Feature, Generation, Home, NewNamespace, Refused, Replacement, StagingStep, Topology,
-    staged_name,
+    TrashStep, staged_name,
 };
+use ringwood_types::NamespaceId;
 
+use super::trash::LocalTrash;
 use super::{Node, registers};
 use crate::error::NodeError;
 use crate::identity::NodeFormat;
 use crate::namespace::Policy;
 use crate::storage::catalog;
+
+/// Derives the next topology of a standalone node from its present one.
+type LocalChange<'a> = dyn Fn(Topology) -> Result<Result<Topology, Refused>, NodeError> + 'a;
 
 /// A request for a [`StagingStep`].
 #[derive(Clone, Debug)]
@@ -25,10 +32,21 @@ pub enum StagingRequest {
     /// Like `Switch`, for a restore that deletes no keys (`staging-5`). A protected namespace passes its
     /// protection to its replacement.
     SwitchEmpty(Vec<StagedNamespace>),
-    /// Drops all hidden namespaces.
+    /// Deletes the staged and the replaced namespaces.
     Discard,
     /// Like `Discard`, but the replaced namespace of each first name is kept under the second name.
     Keep(Vec<(String, String)>),
+    /// Like `Discard`, but the replaced namespaces go to the trash if that is on.
+    DropReplaced,
+    /// Takes a namespace out of the trash. See [`Node::undrop_step`].
+    Undrop {
+        /// The namespace.
+        id: NamespaceId,
+        /// Its new name.
+        name: String,
+        /// Whether a namespace that has this name goes to the trash.
+        replaces: bool,
+    },
 }
 
 /// One namespace of a [`StagingRequest`].
@@ -84,7 +102,15 @@ impl Node {
                     namespaces: namespaces.collect::<Result<_, _>>()?,
                 }
             }
-            StagingRequest::Discard => StagingStep::Discard,
+            StagingRequest::DropReplaced if topology.trash().period_ms > 0 => StagingStep::Trash {
+                step: TrashStep::DropReplaced {
+                    at: self.period_start(),
+                },
+            },
+            StagingRequest::Undrop { id, name, replaces } => StagingStep::Trash {
+                step: self.undrop_step(topology, *id, name, *replaces)?,
+            },
+            StagingRequest::Discard | StagingRequest::DropReplaced => StagingStep::Discard,
             // During an upgrade, such a restore only adds a copy under an unused name.
             StagingRequest::Keep(_) if !self.supports(Feature::GuardedRestores) => {
                 StagingStep::Discard
@@ -128,6 +154,19 @@ impl Node {
         value: &[u8],
     ) -> Result<Result<(), Refused>, NodeError> {
         self.enable_staging()?;
+        self.change_topology_locally(Some((register, value)), &|before| {
+            let step = self.staging_step(&before, request)?;
+            Ok(before.after_staging(&step))
+        })
+    }
+
+    /// Stores the namespaces, the tokens and the trash that result from `change`, and the name and value
+    /// of a `register`, in one batch.
+    pub(super) fn change_topology_locally(
+        &self,
+        register: Option<(&str, &[u8])>,
+        change: &LocalChange<'_>,
+    ) -> Result<Result<(), Refused>, NodeError> {
         let (catalog, store) = (&self.shared.catalog, &self.shared.store);
         let tokens = self.tokens().lock_local()?;
         loop {
@@ -136,15 +175,25 @@ impl Node {
                 .shared
                 .standalone_topology()
                 .with_tokens(tokens.valid());
-            let step = self.staging_step(&before, request)?;
-            let after = match before.after_staging(&step) {
+            let after = match change(before)? {
                 Ok(after) => after,
                 Err(refused) => return Ok(Err(refused)),
             };
             let mut batch = Batch::new().allow_on_full_disk();
-            batch.put(store.system().id(), &registers::key_of(register), value)?;
+            if let Some((name, value)) = register {
+                batch.put(store.system().id(), &registers::key_of(name), value)?;
+            }
+            let trash = after.trash();
+            if !trash.entries.is_empty() {
+                // An earlier release would discard the entries at the end of a restore.
+                self.raise_format(NodeFormat::of(Feature::Trash))?;
+            }
+            if trash != **self.shared.trash.stored.load() {
+                LocalTrash::put(store.system(), &mut batch, &trash)?;
+            }
             tokens.add_changes(after.tokens(), &mut batch)?;
             if catalog.adopt_staged(store, &after, based_on, batch)? {
+                self.shared.trash.stored.store(Arc::new(trash));
                 tokens.publish(after.tokens());
                 return Ok(Ok(()));
             }

@@ -150,7 +150,11 @@ impl<'a> TokenRegistry<'a> {
     pub fn create(self, token: Token) -> Result<(), NodeError> {
         self.change(|tokens| {
             if let Some(scope) = &token.scope
-                && self.shared.catalog.find_id(scope.namespace_id).is_err()
+                && !self
+                    .shared
+                    .catalog
+                    .find_id(scope.namespace_id)
+                    .is_ok_and(|one| one.name() == scope.namespace)
             {
                 return Err(catalog::no_such(&scope.namespace));
             }

@@ -34,7 +34,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use ringwood_lsm::{Batch, Db, Durability, Keyspace, ReadOptions};
-use ringwood_protocol::topology::{self, GROUPS_MAX, Generation, StandaloneShards, staged_name};
+use ringwood_protocol::topology::{
+    self, GROUPS_MAX, Generation, StandaloneShards, is_in_trash, staged_name,
+};
 use ringwood_types::NamespaceId;
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +75,8 @@ pub(crate) struct Catalog {
     /// The highest generation that this node has used while standalone. Changed under that lock.
     highest_generation: AtomicU16,
     changes: AtomicU64,
+    /// When this node last deleted a namespace from the trash, in Unix milliseconds.
+    last_purge: AtomicU64,
 }
 
 impl Catalog {
@@ -91,6 +95,7 @@ impl Catalog {
             next: Mutex::new(NamespaceId::new(next)),
             highest_generation: AtomicU16::new(u16::from_le_bytes(highest)),
             changes: AtomicU64::new(0),
+            last_purge: AtomicU64::new(0),
         })
     }
 
@@ -126,6 +131,7 @@ impl Catalog {
             next: Mutex::new(NamespaceId::MAX),
             highest_generation: AtomicU16::new(0),
             changes: AtomicU64::new(0),
+            last_purge: AtomicU64::new(0),
         })
     }
 
@@ -160,8 +166,21 @@ impl Catalog {
 
     /// Returns the hidden namespace that will replace `name`.
     pub(crate) fn staged(&self, name: &str) -> Option<Arc<Namespace>> {
-        let (names, name) = (self.names.load(), staged_name(name));
+        self.hidden(&staged_name(name))
+    }
+
+    pub(crate) fn hidden(&self, name: &str) -> Option<Arc<Namespace>> {
+        let names = self.names.load();
         names.hidden.values().find(|one| one.name == name).cloned()
+    }
+
+    pub(crate) fn has_trash(&self) -> bool {
+        let names = self.names.load();
+        names.hidden.values().any(|one| is_in_trash(&one.name))
+    }
+
+    pub(crate) fn last_purge(&self) -> u64 {
+        self.last_purge.load(Acquire)
     }
 
     /// Returns the ids that the name of `namespace` had before the last restore and will have after the
@@ -247,7 +266,11 @@ impl Catalog {
     ) -> Result<Arc<Namespace>, NodeError> {
         let mut next = self.lock();
         self.check_new(name, &policy, count_max)?;
-        let groups = self.standalone_shards().into_iter().map(|one| one.shards);
+        let counted = self
+            .list()
+            .into_iter()
+            .filter(|one| !is_in_trash(&one.name));
+        let groups = counted.filter_map(|one| Some(shards_of(&one)?.shards));
         let groups: usize = groups.chain([policy.shard_count()]).map(usize::from).sum();
         if policy.is_strong() && groups > GROUPS_MAX {
             return Err(NodeError::UnsupportedPolicy {
@@ -321,6 +344,9 @@ impl Catalog {
         let mut batch = Batch::new().allow_on_full_disk();
         batch.delete(store.system().id(), &key_of(namespace.id))?;
         store.drop_namespace(namespace, &mut batch)?;
+        if is_in_trash(name) {
+            self.last_purge.store(store.db().now(), Release);
+        }
         self.replace(|names| {
             names.remove(namespace.id);
         });
@@ -387,6 +413,14 @@ pub(crate) fn encode(policy: &Policy) -> Box<[u8]> {
 /// Decodes a policy from the topology. Returns `None` if a newer version of Ringwood wrote it.
 pub(crate) fn decode(policy: &[u8]) -> Option<Policy> {
     serde_json::from_slice(policy).ok()
+}
+
+/// Like [`decode`], for a request that cannot continue without the policy.
+pub(crate) fn policy_of(namespace: &topology::Namespace) -> Result<Policy, NodeError> {
+    decode(&namespace.policy).ok_or(NodeError::UnsupportedPolicy {
+        field: "of a newer version",
+        why: "this node cannot read it; ask a node that runs that version",
+    })
 }
 
 fn write(db: &Db, batch: &Batch) -> Result<(), NodeError> {

@@ -92,7 +92,7 @@ pub(crate) struct PartitionStore {
     pub(super) db: Db,
     pub(super) system: Keyspace,
     /// Change its records only through `put_record` and `delete_record`, which keep the indexes current.
-    pub(super) data: Keyspace,
+    pub(crate) data: Keyspace,
     pub(crate) key_indexes: KeyIndexes,
     ring: Ring,
     pub(super) allocator: VersionAllocator,

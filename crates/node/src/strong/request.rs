@@ -131,7 +131,7 @@ impl Node {
         durability: Option<Durability>,
         deadline: Time,
     ) -> Result<ClientRequest, NodeError> {
-        namespace.check_alive()?;
+        namespace.check_open()?;
         if !namespace.policy().is_strong() {
             return Err(NodeError::WrongNamespaceType {
                 name: namespace.name().into(),
@@ -257,7 +257,7 @@ impl Node {
     /// namespace was dropped, or because its home region is out of reach, gets that as the reason.
     #[must_use]
     pub fn explain_strong(&self, namespace: &Namespace, error: Error) -> NodeError {
-        match (namespace.check_alive(), &error) {
+        match (namespace.check_open(), &error) {
             (Err(dropped), Error::NoLeader | Error::TimedOut) => dropped,
             (_, Error::NoLeader) => (self.unreachable_home(namespace)).unwrap_or(error.into()),
             _ => NodeError::Strong(error),

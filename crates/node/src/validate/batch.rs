@@ -168,7 +168,7 @@ impl Validator<'_> {
                 limit,
             });
         }
-        self.namespace.check_alive()
+        self.namespace.check_open()
     }
 }
 

@@ -26,7 +26,7 @@ impl ValidatedScan {
         namespace: &Namespace,
         scan: &Scan,
     ) -> Result<Self, NodeError> {
-        namespace.check_alive()?;
+        namespace.check_open()?;
         shared.limits.check_page(scan.limit)?;
         let bounds = Bounds::of(scan)?;
         let range = bounds.fingerprint();

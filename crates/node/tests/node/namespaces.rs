@@ -485,4 +485,14 @@ fn member_that_skips_topologies_tells_a_new_namespace_from_a_restored_one() {
     assert!(follows(11));
     adopt(&[(12, "a~replaced"), (13, "a")]);
     assert!(follows(12));
+
+    // Neither a drop nor an undrop lets the tokens and contexts of one namespace pass to another.
+    adopt(&[(13, "a~dropped-13"), (14, "a")]);
+    assert!(!follows(13));
+    adopt(&[(13, "a"), (14, "a~dropped-14")]);
+    assert!(!follows(12) && !follows(14));
+    adopt(&[(13, "b"), (15, "a")]);
+    assert!(!follows(13));
+    adopt(&[(15, "a~overwritten-15"), (16, "a")]);
+    assert!(follows(15));
 }

@@ -15,6 +15,7 @@ use super::shard_table::AbortReason;
 use super::span::Boundary;
 use super::staging::StagingStep;
 use super::token::Token;
+use super::trash::TrashStep;
 use crate::region::RegionId;
 
 /// Uniquely identifies a command, so that a duplicate is applied only once.
@@ -385,6 +386,11 @@ pub enum Command {
         value: Box<[u8]>,
         /// The change.
         step: StagingStep,
+    },
+    /// Changes the trash.
+    Trash {
+        /// The change.
+        step: TrashStep,
     },
     /// Records that every member supports a version of the peer protocol. Has no effect unless the
     /// version is higher than the recorded one.

@@ -17,7 +17,7 @@
 //! with protocol 8. It adds the commands for regions, and appends `regions | homes`. Format 11 begins
 //! with protocol 13. It adds the commands for splits, and appends `leaders | tables`. Format 12 begins
 //! with protocol 14, and adds merges to the commands and the tables. Format 14 begins with protocol 16.
-//! It adds the commands for refills, and appends `doubts`. Each command and
+//! It adds the commands for refills and the trash, and appends `doubts`. Each command and
 //! snapshot is written in the lowest format that can hold it, so that earlier releases can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
@@ -131,6 +131,11 @@ impl Command {
             | Self::AcceptDoubts { .. }
             | Self::FreezeGroup { .. } => FORMAT_WITH_DOUBTS,
             Self::RaiseProtocol { version } => Release::of(*version).metadata_format,
+            Self::Trash { .. }
+            | Self::Stage {
+                step: StagingStep::Trash { .. },
+                ..
+            } => Release::of(Feature::Trash.protocol()).metadata_format,
             Self::Stage {
                 step: StagingStep::Keep { .. },
                 ..
@@ -413,6 +418,7 @@ encoded_variants!(Command {
     96 => BeginMerge { lower, upper },
     97 => ReadyToMerge { group, child, index, fence },
     110 => Stage { register, revision, value, step },
+    111 => Trash { step },
 });
 
 encoded_variants!(Refused {

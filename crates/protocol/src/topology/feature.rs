@@ -102,6 +102,8 @@ features! {
     24 => StagedRestores, protocol 15, "a restore that keeps the old data until it ends";
     /// Every restore fills hidden namespaces, can resume in them, and keeps the writes of clients.
     72 => GuardedRestores, protocol 16, "a restore that keeps the writes of clients";
+    /// A dropped or overwritten namespace stays in the trash for a period.
+    90 => Trash, protocol 16, "the trash";
     /// A policy protects a namespace from being dropped, flushed or overwritten.
     25 => ProtectedNamespaces, protocol 15, "a protected namespace";
     /// A shard logs the remaining time of its leases, and a split moves a lease to its keys.

@@ -2,7 +2,8 @@
 //!
 //! A restore creates `NAME~staged` and fills it. One command, the *switch*, then renames `NAME` to
 //! `NAME~replaced` and `NAME~staged` to `NAME`. The replaced namespace still serves the requests that are
-//! in flight, until a last command discards it. No valid name has a `~`, so clients cannot address a
+//! in flight, until a last command discards it or moves it to the trash.
+//! No valid name has a `~`, so clients cannot address a
 //! hidden namespace. In all other respects it is replicated, moved and repaired like any other.
 //!
 //! # Invariants
@@ -25,6 +26,7 @@ use ringwood_wire::{encoded_fields, encoded_variants};
 
 use super::group::Generation;
 use super::home::Home;
+use super::trash::TrashStep;
 
 /// Returns whether `name` is that of a hidden namespace.
 #[must_use]
@@ -57,12 +59,17 @@ pub enum StagingStep {
         /// The namespaces.
         namespaces: Vec<Replacement>,
     },
-    /// Drops all hidden namespaces.
+    /// Deletes the staged and the replaced namespaces.
     Discard,
-    /// Makes some replaced namespaces visible again, and drops the other hidden namespaces.
+    /// Makes some replaced namespaces visible again, and discards the others.
     Keep {
         /// The name before the switch, and the new name, of each namespace to keep if it exists.
         names: Vec<(String, String)>,
+    },
+    /// Changes the trash, in a way that concerns a backup or a restore.
+    Trash {
+        /// The change.
+        step: TrashStep,
     },
 }
 
@@ -122,6 +129,7 @@ encoded_variants!(StagingStep {
     2 => Switch { namespaces },
     3 => Discard {},
     4 => Keep { names },
+    5 => Trash { step },
 });
 
 encoded_fields!(NewNamespace {

@@ -45,6 +45,7 @@ mod splits;
 mod staging;
 mod survivors;
 mod tokens;
+mod trash;
 
 use restarts::Kept;
 
@@ -191,6 +192,16 @@ impl Topology {
         }
         let outcome = self.change(&request.command).map(|changed| {
             if changed != Changed::Nothing {
+                self.make_room_for_groups();
+                if matches!(
+                    request.command,
+                    Command::BeginSplit { .. }
+                        | Command::BeginMerge { .. }
+                        | Command::CreateStrongNamespace { .. }
+                        | Command::CreateHomedNamespace { .. }
+                ) {
+                    self.make_room_for_tables();
+                }
                 self.epoch = self.next_epoch();
                 self.retarget_groups();
             }
@@ -330,6 +341,7 @@ impl Topology {
                 value,
                 step,
             } => self.stage(register, *revision, value, step),
+            Command::Trash { step } => self.change_trash(step),
             Command::RaiseProtocol { version } => Ok(self.raise_protocol(*version)),
             Command::SetAutoRebalance { enabled } => self.set_auto_rebalance(*enabled),
             Command::AutoRebalance { based_on, wanted } => {

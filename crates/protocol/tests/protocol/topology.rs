@@ -18,3 +18,4 @@ pub mod regions;
 mod splits;
 mod staging;
 mod tokens;
+mod trash;

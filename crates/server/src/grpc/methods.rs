@@ -192,6 +192,9 @@ methods! {
     "/ringwood.v1.NamespaceService/ListNamespaces" "namespace_list" unary namespaces::list;
     "/ringwood.v1.NamespaceService/UpdateNamespace" "namespace_set" unary namespaces::update;
     "/ringwood.v1.NamespaceService/DeleteNamespace" "namespace_drop" unary namespaces::delete;
+    "/ringwood.v1.NamespaceService/ListDroppedNamespaces" "trash_list" unary namespaces::list_dropped;
+    "/ringwood.v1.NamespaceService/UndropNamespace" "namespace_undrop" unary namespaces::undrop;
+    "/ringwood.v1.NamespaceService/PurgeNamespace" "namespace_purge" unary namespaces::purge;
     "/ringwood.v1.NamespaceService/SetNamespaceHome" "namespace_home" unary namespaces::set_home;
     "/ringwood.v1.NamespaceService/SplitNamespace" "namespace_split" unary namespaces::split;
     "/ringwood.v1.ClusterService/GetClusterStatus" "cluster_get" unary cluster::status;

@@ -199,6 +199,81 @@ async fn overwrite_that_does_not_fit_changes_nothing_and_offers_to_restore_in_pl
     assert_eq!(refused.code(), "DISK_FULL");
 }
 
+/// Waits until the trash has exactly these entries.
+async fn await_trash(client: &mut Client, expected: &[&str]) {
+    let until = Instant::now() + PATIENCE;
+    loop {
+        let trash = client.get("/v1/trash").await.json();
+        let entries = trash["namespaces"].as_array().unwrap().iter();
+        if Vec::from_iter(entries.map(|one| one["name"].as_str().unwrap())) == expected {
+            return;
+        }
+        assert!(Instant::now() < until, "{trash}");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn oldest_entry_of_the_trash_gives_its_space_to_a_restore() {
+    const CAPACITY: u64 = 32 << 20;
+    for mode in ["eventual", "strong"] {
+        let disk = FaultyDisk::new(1);
+        disk.set_capacity(Some(CAPACITY));
+        let server = crate::disk::serving(&disk, ServerConfig::default());
+        let target = tempfile::tempdir().unwrap();
+        let url = format!("file://{}/backups", target.path().display());
+        let client = &mut Client::connect(server.address).await;
+        run_job(client, "/v1/backups", json!({"url": url})).await;
+        disk.set_capacity(None);
+        let random = SeededRandom::new(1);
+        for (name, keys) in [("older", 100), ("newer", 2)] {
+            client
+                .create_namespace(&json!({"name": name, "policy": {"mode": mode}}))
+                .await;
+            let path = format!("/v1/namespaces/{name}");
+            for key in 0..keys {
+                let value =
+                    Vec::from_iter((0..12_000).flat_map(|_| random.next_u64().to_le_bytes()));
+                assert_eq!(
+                    client
+                        .put(&format!("{path}/raw/{key}"), &value)
+                        .await
+                        .status,
+                    204
+                );
+            }
+            assert_eq!(client.delete(&path).await.status, 200);
+        }
+        server.node.engine().flush().unwrap();
+        leave_little_space(&disk, &server.node);
+        run_job(
+            client,
+            "/v1/backups/restore",
+            json!({"url": url, "overwrite": true}),
+        )
+        .await;
+        await_trash(client, &["default", "newer"]).await;
+        let until = Instant::now() + PATIENCE;
+        loop {
+            let engine = server.node.engine().statistics();
+            let events = client.get("/v1/cluster/events").await.json().to_string();
+            if engine.disk_available > Some(2 * engine.disk_headroom)
+                && events.contains("a disk was nearly full")
+            {
+                break;
+            }
+            assert!(Instant::now() < until, "{mode}: {engine:?} {events}");
+            sleep(Duration::from_millis(50)).await;
+        }
+        await_trash(client, &["default", "newer"]).await;
+        client
+            .json("PUT", "/v1/cluster/settings", &json!({"trash_period": 0.1}))
+            .await;
+        await_trash(client, &[]).await;
+    }
+}
+
 /// Shrinks the disk until its free space is only slightly above the engine's headroom.
 fn leave_little_space(disk: &FaultyDisk, node: &Node) {
     const AMPLE: u64 = 1 << 40;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome, Reason};
-use ringwood_api::json::{NamespaceList, NamespaceReply};
+use ringwood_api::json::{DropReply, NamespaceList, NamespaceReply};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{
     Cluster, ConflictPolicy, Creator, DEFAULT_NAMESPACE, Mode, Namespace, NodeError, Policy,
@@ -24,6 +24,7 @@ use ringwood_redis::session::Database;
 use tokio::time::{Instant, sleep};
 
 use super::commit::{commit, wait_for_namespace, wait_for_peers};
+use super::snapshot::ClusterSnapshot;
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -195,30 +196,68 @@ impl<'a> Namespaces<'a> {
         Guard::begin(self.backend, context, risk, operation).map(Some)
     }
 
-    /// Drops a namespace and all its keys.
+    /// Drops a namespace. It goes to the trash, unless that is off or `purge` is set.
     ///
     /// # Errors
     /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_PROTECTED`, `CHANGED_MEANWHILE` or `CLUSTER_UNDECIDED`.
-    pub async fn remove(self, context: &RequestContext<'_>, name: &str) -> Result<()> {
-        let deletion = Guard::report(self.backend, context, format!("Drop of namespace {name}"));
-        let (node, name) = (self.backend.node.clone(), name.to_owned());
+    pub async fn remove(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        purge: bool,
+    ) -> Result<DropReply> {
+        let verb = if purge { "Drop and purge" } else { "Drop" };
+        let deletion = Guard::report(self.backend, context, format!("{verb} of namespace {name}"));
+        let node = self.backend.node.clone();
+        let owned_name = name.to_owned();
         deletion.finish(match self.backend.member() {
-            None => {
-                self.change_locally(context, move || node.namespace_admin().remove(&name))
+            None if purge => {
+                self.change_locally(context, move || node.namespace_admin().remove(&owned_name))
                     .await
             }
+            None => {
+                let dropped = self.change_locally(context, move || node.drop_locally(&owned_name));
+                dropped.await.and_then(|outcome| Ok(outcome?))
+            }
             Some(member) => {
-                let command = move |cluster: &Cluster| cluster.drop_namespace(&name);
+                let build = if purge {
+                    Cluster::drop_namespace
+                } else {
+                    Cluster::drop_to_trash
+                };
+                let command = move |cluster: &Cluster| build(cluster, &owned_name);
                 self.change_in_cluster(context, member, command).await
             }
+        })?;
+        Ok(DropReply {
+            name: name.to_owned(),
+            status: "dropped".to_owned(),
+            kept_until: if purge {
+                None
+            } else {
+                self.kept_until(name).await
+            },
         })
     }
 
-    /// Returns the tenant of a new namespace. It needs none while there is no code to inherit.
+    /// Returns the end of the period of the newest entry `name` in the trash.
+    async fn kept_until(self, name: &str) -> Option<u64> {
+        let trash = ClusterSnapshot::take(self.backend)
+            .await
+            .ok()?
+            .topology
+            .trash();
+        let entry = trash.entries.iter().rfind(|one| one.name == name)?;
+        let start = entry.dropped_at.unwrap_or_else(|| self.backend.node.now());
+        Some(start.saturating_add(trash.period_ms))
+    }
+
+    /// Returns the tenant of a new namespace. It needs none while there is no code to inherit, and no
+    /// namespace in the trash that could inherit its code.
     pub fn new_tenant(self) -> Option<u64> {
         let node = &self.backend.node;
-        let has_code = node.namespace(SCRIPTS_NAMESPACE).is_ok();
-        (has_code && node.supports(Feature::FunctionsById)).then(|| SystemRandom.next_u64())
+        let is_needed = node.namespace(SCRIPTS_NAMESPACE).is_ok() || node.has_trash();
+        (is_needed && node.supports(Feature::FunctionsById)).then(|| SystemRandom.next_u64())
     }
 
     /// Resolves the namespace of a Redis database. If none has this name, it creates a strong
@@ -367,7 +406,7 @@ impl<'a> Namespaces<'a> {
     }
 
     /// Looks up a namespace whose creation or change this request has committed.
-    fn find_committed(self, name: &str) -> Result<Arc<Namespace>> {
+    pub(super) fn find_committed(self, name: &str) -> Result<Arc<Namespace>> {
         self.backend.node.namespace(name).map_err(|_| {
             let detail = format!(
                 "the change of namespace {name:?} is committed, but this node has not applied it \

@@ -73,8 +73,13 @@ impl<'a> ShardReports<'a> {
             *bytes = leader.bytes.max(*bytes);
         }
         let outgrown = |one: &Namespace| self.outgrown(one, *largest.get(&one.id)?);
-        summary.outgrown = topology.namespaces().filter_map(outgrown).collect();
-        let budgets = topology.namespaces().filter_map(|one| {
+        let in_use = || {
+            topology
+                .namespaces()
+                .filter(|one| !topology.is_in_trash(one.id))
+        };
+        summary.outgrown = in_use().filter_map(outgrown).collect();
+        let budgets = in_use().filter_map(|one| {
             let used = topology.split_budget_used(one.id)?;
             Some((one.name.clone(), used.max(self.room_used)))
         });

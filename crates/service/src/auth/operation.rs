@@ -131,6 +131,9 @@ operations! {
     NamespaceCreate "namespace_create" Admin Administer;
     NamespaceSet "namespace_set" Admin Configure;
     NamespaceDrop "namespace_drop" Admin Administer;
+    NamespaceUndrop "namespace_undrop" Admin Administer;
+    NamespacePurge "namespace_purge" Admin Administer;
+    TrashList "trash_list" Monitoring Monitor;
     NamespaceHome "namespace_home" Admin Administer;
     NamespaceSplit "namespace_split" Admin Administer;
     NamespaceFailover "namespace_failover" Admin Administer;

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use ringwood_api::error::Code;
-use ringwood_api::json::{HomeBody, HomeReply, NamespaceList, NamespaceReply, SplitReply};
+use ringwood_api::json::{
+    DropReply, HomeBody, HomeReply, NamespaceList, NamespaceReply, PurgeReply, SplitReply,
+    UndropBody,
+};
 use ringwood_node::{DEFAULT_NAMESPACE, FieldAccess, Namespace, Policy, PolicyChange, PolicyField};
 
-use crate::admin::Namespaces;
+use crate::admin::{DroppedNamespaces, Namespaces};
 use crate::auth::{Operation, Target};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -18,7 +21,12 @@ guarded!(Namespaces {
     ) -> NamespaceReply<Policy>,
         Target::namespace(&name);
     NamespaceSplit: fn split(name: &str, below: Option<u32>) -> SplitReply, Target::namespace(name);
-    NamespaceDrop: fn remove(name: &str) -> (), Target::namespace(name);
+});
+
+guarded!(DroppedNamespaces {
+    NamespaceUndrop: fn undrop(name: &str, body: &UndropBody) -> NamespaceReply<Policy>,
+        Target { subject: body.new_name.as_deref(), ..Target::namespace(name) };
+    NamespacePurge: fn purge(name: &str, id: Option<u32>) -> PurgeReply, Target::namespace(name);
 });
 
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
@@ -67,6 +75,21 @@ impl Guarded<'_, Namespaces<'_>> {
             }),
             Err(error) => Err(error),
         })
+    }
+
+    /// Runs [`Namespaces::remove`]. The audit log marks a drop that bypasses the trash.
+    pub async fn remove(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        purge: bool,
+    ) -> Result<DropReply> {
+        let target = Target {
+            subject: purge.then_some("purge"),
+            ..Target::namespace(name)
+        };
+        let (namespaces, pass) = self.enter(context, Operation::NamespaceDrop, target)?;
+        pass.finish(namespaces.remove(context, name, purge).await)
     }
 
     /// Runs [`Namespaces::set_home`]. A request that accepts a loss has its own name in the audit log.

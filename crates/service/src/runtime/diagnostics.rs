@@ -122,7 +122,8 @@ impl Diagnostics {
 fn sample_sizes(node: &Node, names: &[String], partitions: &[PartitionId]) -> Vec<SizeSample> {
     let budget = (REQUEST_RECORDS_MAX / names.len().max(1)).min(NAMESPACE_RECORDS_MAX);
     let sample = |name: &String| {
-        let namespace = node.in_namespace(name, Arc::clone)?;
+        let hidden = node.namespace_admin().hidden(name);
+        let namespace = hidden.map_or_else(|| node.in_namespace(name, Arc::clone), Ok)?;
         // Only the large values of a strong namespace are stored in partitions.
         let chunks = namespace
             .chunks()

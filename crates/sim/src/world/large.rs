@@ -75,6 +75,7 @@ impl World {
         self.run_for(self.sim.mix.faults_for)?;
 
         self.heal();
+        self.finish_trash()?;
         self.large.is_stopping = true;
         self.run_for(CHANGES_WITHIN)?;
         self.until_healed()?;

@@ -156,6 +156,7 @@ impl World {
         }
 
         self.heal();
+        self.finish_trash()?;
         self.strong.slow_down_clients();
         self.run_for(CHANGES_WITHIN)?;
         self.until_healed()?;

@@ -237,6 +237,8 @@ pub struct NamespaceOptions {
     pub keep_versions_ms: Option<u64>,
     /// Whether the namespace has reached its storage quota.
     pub is_quota_reached: bool,
+    /// How often the namespace has gone to the trash. Each time ends the requests that wait in it.
+    pub drops: u32,
 }
 
 /// The intervals and limits of the driver. All nodes of a cluster use the same intervals.

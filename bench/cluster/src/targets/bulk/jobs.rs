@@ -204,7 +204,9 @@ impl<'a> Site<'a> {
         if !self.system.has_namespace(name) {
             return Ok(false);
         }
-        self.execute(&format!("namespace drop {name} --yes"))?;
+        // Releases before 0.18.0 have no trash, and reject the option.
+        self.execute(&format!("namespace drop {name} --purge --yes"))
+            .or_else(|_| self.execute(&format!("namespace drop {name} --yes")))?;
         let room = wait::until(RECLAIM_TIMEOUT, POLL_INTERVAL, "the disk has room", || {
             let writable = self.system.cluster.count("ringwood_disk_writable_bytes")?;
             // The nodes share the disk, so each of them reports the same space.

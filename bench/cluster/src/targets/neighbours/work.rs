@@ -139,6 +139,8 @@ impl<'a> Site<'a> {
         if matches!(neighbour, Neighbour::Upload | Neighbour::Restore) {
             let mut http = http::Connection::open(self.system.cluster.address(0), PATIENCE)?;
             http.ask("DELETE", &format!("/v1/namespaces/{SCRATCH}"), b"")?;
+            // Releases before 0.18.0 have no trash, and reject this request.
+            let _ = http.ask("DELETE", &format!("/v1/trash/{SCRATCH}"), b"");
         }
         self.system.cluster.until_whole()?;
         wait::until(

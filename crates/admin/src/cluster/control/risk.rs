@@ -4,6 +4,9 @@
 //! the command. Removing nodes that are down is only reported: their copies are already out of reach, and
 //! protection must not block a recovery.
 
+use std::time::Duration;
+
+use ringwood_api::human;
 use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::{Command, NodeRole, NodeState, Region, Topology};
 use ringwood_service::admin::ClusterSnapshot;
@@ -13,6 +16,20 @@ use ringwood_service::{RequestContext, Result};
 use super::ClusterControl;
 
 impl<'a> ClusterControl<'a> {
+    /// Returns a guard if `period` is shorter than the present period of the trash. A protected namespace
+    /// never gets there, so protection allows the change.
+    pub(super) fn guard_trash_period(
+        self,
+        context: &RequestContext<'_>,
+        snapshot: &ClusterSnapshot,
+        period: Duration,
+    ) -> Option<Guard<'a>> {
+        let present = Duration::from_millis(snapshot.topology.trash().period_ms);
+        let [from, to] = [present, period].map(human::duration);
+        let operation = format!("Reduction of the trash period from {from} to {to}");
+        (period < present).then(|| Guard::report(self.backend, context, operation))
+    }
+
     /// Returns the guard of `commands`, which lead to the topology `after`, if they need one.
     pub(super) fn guard(
         self,

@@ -1,6 +1,7 @@
 //! The `cluster settings` command, which reads and changes cluster-wide settings at run time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -62,7 +63,11 @@ pub(crate) struct Settings {
     /// on also balances the present nodes.
     #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
     auto_rebalance: Option<bool>,
-    /// Skip the confirmation that a terminal shows before the number of replicas is lowered.
+    /// How long a dropped or overwritten namespace stays in the trash. It also applies to the present
+    /// entries, and 0s deletes them and turns the trash off.
+    #[arg(long, value_name = "TIME")]
+    trash_period: Option<Span>,
+    /// Skip the confirmation before the number of replicas or the trash period is lowered.
     #[arg(short, long)]
     yes: bool,
 }
@@ -71,7 +76,10 @@ impl Settings {
     /// Applies the given changes, if any, and prints the settings.
     pub(super) fn run(&self, client: &Client, format: Format) -> Result<()> {
         check_distinct(self.region_replicas.as_deref().unwrap_or_default())?;
-        ensure!(self.confirm(client)?, "nothing was changed");
+        ensure!(
+            self.confirm(client)? && self.confirm_trash_period(client)?,
+            "nothing was changed"
+        );
         let changes = self.changes();
         let call = match json!(changes) == json!({}) {
             true => client.admin().settings(),
@@ -96,6 +104,19 @@ impl Settings {
         Ok(!lowers || confirm::ask(&format!("{effect}. Continue?"), effect)?)
     }
 
+    /// Asks for confirmation if the change shortens the period of namespaces that are in the trash.
+    fn confirm_trash_period(&self, client: &Client) -> Result<bool> {
+        let Some(period) = self.trash_period.filter(|_| !self.yes) else {
+            return Ok(true);
+        };
+        let trash = client.admin().trash().wait()?;
+        if trash.namespaces.is_empty() || trash.period.0 <= Duration::from(period) {
+            return Ok(true);
+        }
+        let effect = "this deletes the namespaces in the trash sooner, possibly at once";
+        confirm::ask(&format!("{effect}. Continue?"), effect)
+    }
+
     /// Builds the request body from the options that were given.
     fn changes(&self) -> SettingsBody {
         #[expect(
@@ -116,6 +137,7 @@ impl Settings {
             streaming_throughput: self.streaming_throughput.map(ByteRate::or_unlimited),
             failures_at_once: self.failures_at_once,
             auto_rebalance: self.auto_rebalance,
+            trash_period: self.trash_period.map(seconds),
         }
     }
 }
@@ -129,7 +151,7 @@ fn rows(settings: &Value) -> Vec<Vec<String>> {
             ("streaming_throughput", Some(UNLIMITED_RATE..), _) => "unlimited".to_owned(),
             ("streaming_throughput", Some(rate), _) => format!("{}/s", human::bytes(rate)),
             ("replicas" | "failures_at_once", Some(count), _) => count.to_string(),
-            ("max_lag_seconds", Some(0), _) => "off".to_owned(),
+            ("max_lag_seconds" | "trash_period", Some(0), _) => "off".to_owned(),
             ("region_replicas", ..) => region_replicas(value),
             (_, _, Some(seconds)) => Span(human::round(seconds * 1000.0)).to_string(),
             _ if *value == true => "on".to_owned(),

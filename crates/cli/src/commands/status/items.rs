@@ -31,6 +31,21 @@ pub(super) fn lines(now: &Reading, figures: &Figures, width: usize) -> Vec<Line>
         .collect()
 }
 
+/// Describes the trash, unless it is empty.
+fn trash(now: &Reading) -> Option<String> {
+    let count = Some(now.integer("ringwood_trash_namespaces")).filter(|&count| count > 0)?;
+    let entries = now.trash.iter().flat_map(|trash| &trash.namespaces);
+    let bytes = entries
+        .filter_map(|one| one.bytes)
+        .reduce(u64::saturating_add);
+    let size = bytes.map(|bytes| format!(", ~{}", human::bytes(bytes)));
+    Some(format!(
+        "{count} {}{}; see `ringwood namespace list --dropped`",
+        plural(count, "namespace"),
+        size.unwrap_or_default()
+    ))
+}
+
 fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
     let item = |name, text| Item {
         name,
@@ -83,6 +98,7 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
         ),
     ];
     items.extend(reads(now).map(|text| item("disk reads", text)));
+    items.extend(trash(now).map(|text| item("trash", text)));
     // The cluster section describes the shards of a member.
     let shards = now.cluster.summary.shards.count as u64;
     if shards > 0 && now.members.is_empty() {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use futures_util::future::join;
 use ringwood_admin::findings::{self, DATA_SPACES, Facts, Samples};
 use ringwood_api::json::{
-    BackupStatus, ClusterReply, Finding, NodeReply, NodeRow, NodeState, Progress,
+    BackupStatus, ClusterReply, Finding, NodeReply, NodeRow, NodeState, Progress, TrashReply,
 };
 use ringwood_cli_core::client::{Client, ClientError, Probe};
 use ringwood_client::ErrorKind;
@@ -15,6 +15,8 @@ use serde::Serialize;
 
 /// Maximum number of namespaces fetched, which bounds the cost of each refresh.
 pub(super) const NAMESPACES_MAX: usize = 10_000;
+
+const TRASH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The engine's keyspaces with the keys of eventual namespaces and of strong ones.
 const KEY_SPACES: [&str; 2] = ["data", "strong"];
@@ -33,6 +35,9 @@ pub(super) struct Reading {
     /// The backup jobs and the schedule, if the server reports them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) backups: Option<BackupStatus>,
+    /// The trash, if it has entries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) trash: Option<TrashReply>,
     /// The conditions that need an operator, the severe ones first.
     pub(super) findings: Vec<Finding>,
     pub(super) metrics: Samples,
@@ -119,6 +124,8 @@ pub(super) const KINDS: [Kind; 11] = [
             "namespace_home",
             "namespace_split",
             "namespace_drop",
+            "namespace_undrop",
+            "namespace_purge",
         ],
     },
 ];
@@ -166,6 +173,7 @@ impl Reading {
             cluster,
             members,
             backups,
+            trash: None,
             findings: Vec::new(),
             metrics: Samples::default(),
             at: Instant::now(),
@@ -174,6 +182,15 @@ impl Reading {
         reading
             .metrics
             .read(&client.admin().probe(Probe::Metrics).wait()?);
+        if reading.integer("ringwood_trash_namespaces") > 0 {
+            // The page matters most during an outage, so it does not wait long for the sizes.
+            reading.trash = client
+                .with_timeout(TRASH_TIMEOUT)
+                .admin()
+                .trash()
+                .wait()
+                .ok();
+        }
         match findings {
             Some(findings) => reading.findings = findings,
             None => reading.derive_findings(),

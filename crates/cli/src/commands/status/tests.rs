@@ -79,6 +79,7 @@ fn reading(state: NodeState, metrics: &str) -> Reading {
         cluster: Cluster::default(),
         members: Vec::new(),
         backups: None,
+        trash: None,
         findings: Vec::new(),
         metrics: Samples::default(),
         at: Instant::now(),

@@ -82,6 +82,7 @@ fn assert_clients_follow_the_restore(site: &Site, node: &Server, address: &str) 
         ["jobs job", "log 1-1 f v"]
     );
     assert!(send("GET", b"").1 == large);
+    site.run(node, "namespace purge redis --yes");
     assert_eq!(shards(node), [("redis".to_owned(), 17)]);
 }
 

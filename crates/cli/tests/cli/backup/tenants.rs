@@ -68,7 +68,7 @@ impl<'a> Secured<'a> {
     }
 
     fn recreate(&self) {
-        self.admin("namespace drop shop --yes");
+        self.admin("namespace drop shop --purge --yes");
         self.admin("namespace create shop --mode strong");
     }
 }

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use ringwood_lsm::Batch;
-use ringwood_protocol::topology::{self, Topology, replaced_name};
+use ringwood_protocol::topology::{
+    self, Topology, is_hidden, is_in_trash, is_overwritten, replaced_name, staged_name,
+};
 use ringwood_types::NamespaceId;
 
 use super::{Catalog, HIGHEST_GENERATION, decode, put_namespace, put_next, write};
@@ -31,7 +33,7 @@ impl Catalog {
         self.retain(store, committed)
     }
 
-    /// Stores the result of a staging step on a standalone node, atomically with `batch`. Returns
+    /// Stores the result of a step of a restore or of the trash on a standalone node, atomically with `batch`. Returns
     /// `false` and stores nothing if [`changes`](Self::changes) is no longer `based_on`.
     pub(crate) fn adopt_staged(
         &self,
@@ -91,6 +93,10 @@ impl Catalog {
             };
             let mut namespace = match names.with_id(one.id) {
                 Some(known) if known.policy == policy && known.name == one.name => continue,
+                Some(known) if was_dropped(&known.name, &one.name) => known
+                    .with_policy(policy)
+                    .with_name(one.name.clone())
+                    .after_drop(),
                 Some(known) => known.with_policy(policy).with_name(one.name.clone()),
                 None => Namespace::new(one.id, one.name.clone(), policy),
             };
@@ -99,11 +105,16 @@ impl Catalog {
                 .get(&one.name)
                 .filter(|former| former.id != one.id)
             {
-                // Only a restore renames a namespace. Otherwise the name was dropped and created again.
-                let is_kept = committed.iter().any(|other| other.id == former.id);
-                let is_restored = is_kept || names.with_id(one.id).is_some();
+                // Unless a restore has passed the name on, its former owner was dropped.
+                let kept = committed.iter().find(|other| other.id == former.id);
+                let is_restored = match names.with_id(one.id) {
+                    Some(known) => known.name == staged_name(&one.name),
+                    None => kept.is_some_and(|kept| {
+                        kept.name == replaced_name(&one.name) || is_overwritten(&kept.name)
+                    }),
+                };
                 namespace.predecessor = is_restored.then_some(former.id);
-                if !is_kept {
+                if kept.is_none() {
                     changed.push(former.with_name(replaced_name(&one.name)));
                 }
             }
@@ -136,6 +147,8 @@ impl Catalog {
                 if !one.is_hidden() {
                     one.status.set_replaced(false);
                 }
+                // ORDER: a request that the new catalog ends finds its handle closed.
+                one.close_earlier_handles();
                 names.remove(one.id);
                 names.insert(Arc::new(one));
             }
@@ -157,4 +170,10 @@ impl Catalog {
         dropped.retain(|one| committed.iter().all(|other| other.id != one.id));
         dropped.iter().try_for_each(|one| self.remove(store, one))
     }
+}
+
+/// Returns whether a change of name shows that a namespace has gone to the trash. If this node has skipped
+/// topologies, the namespace may already be back under another name.
+fn was_dropped(old: &str, new: &str) -> bool {
+    old != new && (is_in_trash(new) || !(is_hidden(old) || is_hidden(new)))
 }

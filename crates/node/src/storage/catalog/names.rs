@@ -1,6 +1,6 @@
 //! [`Names`]: one version of the catalog in memory.
 //!
-//! The hidden namespaces of a restore are kept apart, so that no lookup by name can find one.
+//! The hidden namespaces of a restore and of the trash are kept apart, so that no lookup by name can find one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -98,8 +98,9 @@ impl Topology {
     }
 
     pub(super) fn check_room_for_groups(&self, shards: u16) -> Result<(), Refused> {
-        if self.groups.len() + usize::from(shards) > GROUPS_MAX {
-            let existing = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
+        let existing = self.groups_outside_trash();
+        if existing + usize::from(shards) > GROUPS_MAX {
+            let existing = u32::try_from(existing).unwrap_or(u32::MAX);
             return Err(Refused::TooManyGroups { existing });
         }
         Ok(())

@@ -15,6 +15,12 @@ pub(super) const DEFAULT_NAME: &str = "default";
 pub const DEFAULT_NAMESPACE: NamespaceId = NamespaceId::new(1);
 
 impl Topology {
+    /// Returns the namespace with this id, which may be hidden.
+    #[must_use]
+    pub fn namespace(&self, id: NamespaceId) -> Option<&Namespace> {
+        self.namespaces.get(&id)
+    }
+
     /// Returns the namespace with this name, which may be hidden.
     #[must_use]
     pub fn namespace_named(&self, name: &str) -> Option<&Namespace> {

@@ -8,6 +8,7 @@ use super::super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature}
 use super::super::group::Groups;
 use super::super::model::{AutoRebalance, NodeRole, Settings};
 use super::super::staging::StagingStep;
+use super::super::trash::Trash;
 use super::{Changed, Topology};
 
 impl Topology {
@@ -24,11 +25,12 @@ impl Topology {
     }
 
     /// Limits a topology that has just been created to the protocol `version`, because one of its
-    /// first members supports no later one. A topology with regions, groups, tokens or restored
+    /// first members supports no later one. A topology with regions, groups, tokens, or restored or dropped
     /// namespaces keeps the version that they need.
     #[must_use]
     pub fn limited_to(mut self, version: u16) -> Self {
         let needed = match (self.tokens.is_empty(), *self.groups == Groups::default()) {
+            _ if !self.trash().entries.is_empty() => Feature::Trash.protocol(),
             _ if self.needs_staging() => Feature::StagedRestores.protocol(),
             _ if self.regions.are_used() => Feature::Regions.protocol(),
             (false, _) => Feature::Tokens.protocol(),
@@ -41,6 +43,9 @@ impl Topology {
             true => self.protocol.min(version),
             false => BASELINE_PROTOCOL,
         };
+        if !self.supports(Feature::Trash) {
+            self.registers.remove(Trash::REGISTER);
+        }
         if !self.supports(Feature::AutoRebalance) {
             self.auto_rebalance = AutoRebalance::Off;
         }
@@ -99,6 +104,11 @@ impl Command {
             Self::ReissueReplicas { .. } | Self::AddDoubts { .. } | Self::AcceptDoubts { .. } => {
                 Some(Feature::Refills)
             }
+            Self::Trash { .. }
+            | Self::Stage {
+                step: StagingStep::Trash { .. },
+                ..
+            } => Some(Feature::Trash),
             Self::Stage {
                 step: StagingStep::Keep { .. },
                 ..

@@ -16,6 +16,7 @@ use super::super::home::Home;
 use super::super::injected_bugs::Plant;
 use super::super::model::{Node, NodeState, Partition, REPLICAS_MAX, Replica, majority};
 use super::super::region::{Region, RegionRefusal, RegionState, Regions};
+use super::super::trash::RemovalCause;
 use super::{Change, Changed, Topology, distinct};
 use crate::region::RegionId;
 
@@ -122,6 +123,12 @@ impl Topology {
         }
         self.check_groups_survive(id)?;
         self.check_copies_outside(id)?;
+        self.evict(RemovalCause::RegionRemoved, |topology, namespace| {
+            topology
+                .groups
+                .of(namespace)
+                .any(|group| topology.depends_on_region(group, id))
+        });
         if self.planted.has(Plant::RegionReadmittedWithData) {
             return Ok(self.suspend_region(id));
         }
@@ -133,12 +140,7 @@ impl Topology {
     /// leader.
     fn check_groups_survive(&self, id: RegionId) -> Result<(), Refused> {
         let depends = |group: &&Group| {
-            let is_local = |voter: &GroupMember| self.region_of(voter.node) == id;
-            let others =
-                (group.voters.iter()).filter(|one| !is_local(one) && self.is_usable(**one));
-            group.region == Home::Region(id)
-                || group.voters.iter().any(is_local)
-                    && others.count() < majority(group.voters.len())
+            self.depends_on_region(group, id) && !self.is_in_trash(group.id.namespace)
         };
         match self.groups.iter().find(depends) {
             Some(group) => Err(RegionRefusal::IsHome {
@@ -147,6 +149,13 @@ impl Topology {
             .into()),
             None => Ok(()),
         }
+    }
+
+    fn depends_on_region(&self, group: &Group, id: RegionId) -> bool {
+        let is_local = |voter: &GroupMember| self.region_of(voter.node) == id;
+        let others = (group.voters.iter()).filter(|one| !is_local(one) && self.is_usable(**one));
+        group.region == Home::Region(id)
+            || group.voters.iter().any(is_local) && others.count() < majority(group.voters.len())
     }
 
     /// INVARIANT topology-21: a region with the only in-sync replicas of a partition is not

@@ -22,7 +22,7 @@ const DEPTH_MAX: u16 = 4096;
 /// The generation from which a namespace has no budget.
 const GENERATION_MAX: u16 = 5 * DEPTH_MAX;
 /// The budget for the tables of all namespaces, in bytes. A snapshot must fit into one stored value.
-const TABLES_LEN_MAX: usize = 4 << 20;
+pub(super) const TABLES_LEN_MAX: usize = 4 << 20;
 
 impl Generation {
     /// INVARIANT spans-5: returns how many generations after this one range shards can use.

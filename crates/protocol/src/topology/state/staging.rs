@@ -41,13 +41,17 @@ impl Topology {
                 }
                 return self.after_staging(&StagingStep::Discard);
             }
+            StagingStep::Trash { step } => return self.after_trash(step),
             StagingStep::Discard => {
-                let hidden = self.namespaces().filter(|one| is_hidden(&one.name));
+                let hidden = self
+                    .namespaces()
+                    .filter(|one| is_hidden(&one.name) && !self.is_in_trash(one.id));
                 for id in Vec::from_iter(hidden.map(|one| one.id)) {
                     self.drop_namespace(id)?;
                 }
             }
         }
+        self.make_room_for_groups();
         Ok(self)
     }
 

@@ -255,3 +255,16 @@ fn check_format(format: u8, protocol: u8) {
     let expected = [format, 0x77, 0, 0, 0, 0, 0, 0, 0, 1, 0x29, protocol, 0];
     assert_eq!(request.to_bytes(), expected);
 }
+
+#[test]
+fn namespace_in_the_trash_is_deleted_with_its_home() {
+    for (region, is_kept) in [("us", true), ("eu", false)] {
+        let mut cluster = two_regions();
+        cluster.must(super::trash::set_period(1));
+        cluster.must(super::trash::drop_new(LOCKS));
+        cluster.must(Command::RemoveRegion {
+            name: region.into(),
+        });
+        assert_eq!(cluster.topology.is_in_trash(LOCKS), is_kept);
+    }
+}

@@ -2,7 +2,7 @@
 
 mod policy;
 
-use ringwood_api::json::{HomeBody, NamespaceReply, UnsplitShard};
+use ringwood_api::json::{DroppedNamespace, HomeBody, NamespaceReply, UndropBody, UnsplitShard};
 use ringwood_node::Policy;
 use ringwood_proto::v1 as pb;
 use ringwood_service::Result;
@@ -65,8 +65,64 @@ pub(in crate::grpc) async fn delete(
     request: pb::DeleteNamespaceRequest,
 ) -> Result<pb::DeleteNamespaceResponse> {
     let (context, namespaces) = (call.context(), call.app.service.namespaces());
-    namespaces.remove(&context, &request.name).await?;
-    Ok(pb::DeleteNamespaceResponse {})
+    let dropped = namespaces.remove(&context, &request.name, request.purge);
+    let kept_until_ms = dropped.await?.kept_until;
+    Ok(pb::DeleteNamespaceResponse { kept_until_ms })
+}
+
+pub(in crate::grpc) async fn list_dropped(
+    call: &Call,
+    _: pb::ListDroppedNamespacesRequest,
+) -> Result<pb::ListDroppedNamespacesResponse> {
+    let context = call.context();
+    let trash = call.app.admin.status().trash(&context).await?;
+    let entry = |one: DroppedNamespace| pb::DroppedNamespace {
+        id: one.id,
+        name: one.name,
+        mode: match one.mode.as_str() {
+            "strong" => pb::NamespaceMode::Strong.into(),
+            _ => pb::NamespaceMode::Eventual.into(),
+        },
+        overwritten: one.cause == "restore",
+        dropped_at_ms: one.dropped_at,
+        kept_until_ms: one.kept_until,
+        keys: one.keys,
+        bytes: one.bytes,
+    };
+    Ok(pb::ListDroppedNamespacesResponse {
+        namespaces: trash.namespaces.into_iter().map(entry).collect(),
+        period_ms: trash.period.0.as_millis().try_into().unwrap_or(u64::MAX),
+    })
+}
+
+pub(in crate::grpc) async fn undrop(
+    call: &Call,
+    request: pb::UndropNamespaceRequest,
+) -> Result<pb::UndropNamespaceResponse> {
+    let body = UndropBody {
+        id: request.id,
+        new_name: non_empty(request.new_name.as_str()).map(str::to_owned),
+        replace: request.replace,
+    };
+    let context = call.context();
+    let trash = call.app.service.trash();
+    let namespace = Some(describe(
+        trash.undrop(&context, &request.name, &body).await?,
+    ));
+    Ok(pb::UndropNamespaceResponse { namespace })
+}
+
+pub(in crate::grpc) async fn purge(
+    call: &Call,
+    request: pb::PurgeNamespaceRequest,
+) -> Result<pb::PurgeNamespaceResponse> {
+    let context = call.context();
+    let trash = call.app.service.trash();
+    let ids = trash
+        .purge(&context, &request.name, request.id)
+        .await?
+        .purged;
+    Ok(pb::PurgeNamespaceResponse { ids })
 }
 
 pub(in crate::grpc) async fn set_home(

@@ -1,9 +1,9 @@
 //! Handlers for `/v1/namespaces`: create, list, read, change and drop namespaces, move
-//! their homes and split their shards.
+//! their homes and split their shards. `/v1/trash` has the dropped ones.
 
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
-use ringwood_api::json::{CreateBody, DropReply, SplitBody};
+use ringwood_api::json::{CreateBody, SplitBody};
 use ringwood_node::Policy;
 use serde::Deserialize;
 
@@ -30,7 +30,17 @@ actions! {
         reply: json::<NamespaceReply>();
     /// Drop a namespace and all its keys
     DELETE "/v1/namespaces/{ns}" => remove,
-        "namespace_drop" AdminWrite NamespaceDrop, reply: json::<DropReply>();
+        "namespace_drop" AdminWrite NamespaceDrop, reply: json::<DropReply>(), query: "purge";
+    /// List the dropped namespaces
+    GET "/v1/trash" => forward(status.trash),
+        "trash_list" AdminRead TrashList, reply: json::<TrashReply>();
+    /// Bring a dropped namespace back
+    POST "/v1/trash/{ns}/undrop" => undrop,
+        "namespace_undrop" AdminWrite NamespaceUndrop, body: json::<UndropBody>(),
+        reply: json::<NamespaceReply>();
+    /// Delete the dropped namespaces that had this name
+    DELETE "/v1/trash/{ns}" => purge,
+        "namespace_purge" AdminWrite NamespacePurge, reply: json::<PurgeReply>(), query: "id";
     /// Move the home of a strong namespace
     POST "/v1/namespaces/{ns}/home" => set_home,
         "namespace_home" AdminWrite NamespaceHome, body: json::<HomeBody>(),
@@ -122,14 +132,30 @@ async fn split(call: &mut Call<'_>) -> Result<FullResponse> {
 }
 
 async fn remove(call: &mut Call<'_>) -> Result<FullResponse> {
+    let purges = call.query.take_flag("purge")?;
     call.query.finish()?;
     let name = call.namespace_name()?.unwrap_or_default();
     let namespaces = call.app.service.namespaces();
-    namespaces.remove(&call.context, &name).await?;
-    Ok(json::ok(&DropReply {
-        name: name.into_owned(),
-        status: "dropped".to_owned(),
-    }))
+    Ok(json::ok(
+        &namespaces.remove(&call.context, &name, purges).await?,
+    ))
+}
+
+async fn undrop(call: &mut Call<'_>) -> Result<FullResponse> {
+    call.query.finish()?;
+    let name = call.namespace_name()?.unwrap_or_default();
+    let body = parse(&call.read_json().await?.bytes)?;
+    let trash = call.app.service.trash();
+    Ok(json::ok(&trash.undrop(&call.context, &name, &body).await?))
+}
+
+async fn purge(call: &mut Call<'_>) -> Result<FullResponse> {
+    let id = call.query.take_number("id", 0, u32::MAX.into())?;
+    let id = id.map(|id| u32::try_from(id).expect("the range was checked"));
+    call.query.finish()?;
+    let name = call.namespace_name()?.unwrap_or_default();
+    let trash = call.app.service.trash();
+    Ok(json::ok(&trash.purge(&call.context, &name, id).await?))
 }
 
 #[cfg(test)]

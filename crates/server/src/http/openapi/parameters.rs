@@ -70,6 +70,8 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
         "node" => (String, "The name or id of one node"),
         "names" => (String, "The only metrics to return, separated by commas"),
         "seconds" => (Integer, "The length of the history, from 1 to 600"),
+        "purge" => (Boolean, "Delete the keys at once, without the trash"),
+        "id" => (Integer, "The only entry of the trash to delete"),
         "url" => (String, "The backup target"),
         "version" => (
             String,

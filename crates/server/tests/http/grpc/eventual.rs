@@ -270,13 +270,35 @@ async fn namespace_update_sets_and_clears_only_the_named_fields() {
     let list = namespaces.list_namespaces(pb::ListNamespacesRequest::default());
     assert_eq!(list.await.unwrap().into_inner().namespaces[1], expected);
 
-    let delete = |name: &str| pb::DeleteNamespaceRequest { name: name.into() };
+    let delete = |name: &str| pb::DeleteNamespaceRequest {
+        name: name.into(),
+        purge: false,
+    };
     assert!(namespaces.delete_namespace(delete("")).await.is_err());
     let dropped = namespaces.delete_namespace(delete("n")).await;
     refused(dropped, Code::FailedPrecondition, "NAMESPACE_PROTECTED");
     change.protected = Some(false);
     namespaces.update_namespace(update(&change)).await.unwrap();
-    namespaces.delete_namespace(delete("n")).await.unwrap();
+    let dropped = namespaces.delete_namespace(delete("n")).await.unwrap();
+    let list = namespaces.list_dropped_namespaces(pb::ListDroppedNamespacesRequest {});
+    let entry = list.await.unwrap().into_inner().namespaces.remove(0);
+    assert_eq!(
+        dropped.into_inner().kept_until_ms,
+        Some(entry.kept_until_ms)
+    );
+    let undrop = pb::UndropNamespaceRequest {
+        name: entry.name,
+        id: Some(entry.id),
+        new_name: "m".into(),
+        replace: false,
+    };
+    namespaces.undrop_namespace(undrop).await.unwrap();
+    namespaces.delete_namespace(delete("m")).await.unwrap();
+    let purge = namespaces.purge_namespace(pb::PurgeNamespaceRequest {
+        name: "m".into(),
+        id: None,
+    });
+    assert_eq!(purge.await.unwrap().into_inner().ids, [entry.id]);
     let get = namespaces.get_namespace(pb::GetNamespaceRequest { name: "n".into() });
     assert_eq!(
         fails(get.await, Code::NotFound, "NAMESPACE_NOT_FOUND"),

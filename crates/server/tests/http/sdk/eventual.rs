@@ -186,6 +186,24 @@ async fn namespaces_and_the_cluster_are_described() {
     client.drop_namespace("a.b").await.unwrap();
     let dropped = client.describe_namespace("a.b").await.unwrap_err();
     assert!(dropped.is(Code::NamespaceNotFound));
+    let id = client.dropped_namespaces().await.unwrap()[0].id;
+    let options = ringwood_client::admin::UndropOptions::new()
+        .id(id)
+        .new_name("c");
+    client
+        .create_namespace("c", PolicySpec::new())
+        .await
+        .unwrap();
+    client
+        .undrop_namespace("a.b", options.replace())
+        .await
+        .unwrap();
+    assert_eq!(
+        client.describe_namespace("c").await.unwrap().policy,
+        altered.policy
+    );
+    client.drop_and_purge_namespace("c").await.unwrap();
+    assert_eq!(client.purge_namespace("c", None).await.unwrap(), [id + 1]);
     assert_eq!(client.cluster_status().await.unwrap().nodes["healthy"], 1);
     assert_eq!(client.nodes().await.unwrap().len(), 1);
     assert_eq!(client.limits().await.unwrap().value_len, 1 << 20);

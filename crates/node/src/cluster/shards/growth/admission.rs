@@ -183,7 +183,8 @@ impl<'a> Admission<'a> {
             return Err(SplitObstacle::ShardLimit);
         }
         match self.survey.topology.has_exhausted_splits(id)
-            || groups.len() + 2 * (self.admitted.len() + 1) > GROUPS_MAX
+            || self.survey.topology.groups_outside_trash() + 2 * (self.admitted.len() + 1)
+                > GROUPS_MAX
         {
             true => Err(SplitObstacle::Exhausted),
             false => Ok(()),

@@ -78,10 +78,12 @@ fn requests(method: &str, namespace: &str, lease: u64) -> Vec<(Allowed, Vec<u8>)
         "CreateNamespace" => (ADMINISTER, request!(CreateNamespaceRequest { name: name() })),
         "GetNamespace" => (SEE_NAMESPACE, request!(GetNamespaceRequest { name: name() })),
         "DeleteNamespace" => (ADMINISTER, request!(DeleteNamespaceRequest { name: name() })),
+        "UndropNamespace" => (ADMINISTER, request!(UndropNamespaceRequest { name: name() })),
+        "PurgeNamespace" => (ADMINISTER, request!(PurgeNamespaceRequest { name: name() })),
         "SplitNamespace" => (ADMINISTER, request!(SplitNamespaceRequest { name: name() })),
         "SetNamespaceHome" => (ADMINISTER, request!(SetNamespaceHomeRequest { name: name(), region: "us".into() })),
         "ListNamespaces" => (ANY_TOKEN, Vec::new()),
-        "GetClusterStatus" | "ListNodes" => (MONITOR, Vec::new()),
+        "GetClusterStatus" | "ListNodes" | "ListDroppedNamespaces" => (MONITOR, Vec::new()),
         "Health/Check" | "Health/Watch" => (ANYONE, Vec::new()),
         // The field `list_services`, with an empty value.
         "ServerReflectionInfo" => (ANY_TOKEN, vec![0x3a, 0]),

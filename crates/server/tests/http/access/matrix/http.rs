@@ -71,9 +71,16 @@ fn case(action: &str, lease: u64) -> Case {
             let requests = [false, true].map(|loss| (ADMINISTER, "", body(loss)));
             (&[STRONG], requests.into())
         }
-        "namespace_split" => (&[STRONG], vec![(ADMINISTER, "", json!({}))]),
+        "namespace_split" | "namespace_undrop" => (&[STRONG], vec![(ADMINISTER, "", json!({}))]),
         // The default namespace cannot be dropped.
-        "namespace_drop" => (&["default"], vec![(ADMINISTER, "", none())]),
+        "namespace_drop" => (
+            &["default"],
+            vec![
+                (ADMINISTER, "", none()),
+                (ADMINISTER, "?purge=true", none()),
+            ],
+        ),
+        "namespace_purge" => (&[STRONG], vec![(ADMINISTER, "", none())]),
         _ => (&[STRONG], vec![single_request(action, lease)]),
     };
     Case {
@@ -124,7 +131,7 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
         "cluster_hot_keys" => READ_CLUSTER,
         "metrics" | "backup_status" | "cluster_get" | "cluster_nodes" | "cluster_partitions"
         | "cluster_shards" | "cluster_moves" | "cluster_settings" | "cluster_history"
-        | "cluster_regions" | "cluster_quotas" => MONITOR,
+        | "cluster_regions" | "cluster_quotas" | "trash_list" => MONITOR,
         "cluster_node_stats" | "cluster_events" | "cluster_findings" | "node_config" => MONITOR,
         "cluster_plan"
         | "cluster_apply"

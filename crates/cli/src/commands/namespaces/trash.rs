@@ -1,0 +1,187 @@
+//! The commands that move namespaces to the trash, list them, bring them back and delete them.
+
+use std::io;
+
+use anyhow::Result;
+use clap::Args;
+use ringwood_api::error::Code;
+use ringwood_api::json::{DroppedNamespace, UndropBody};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::ui::{confirm, human};
+use ringwood_client::blocking::Wait as _;
+use serde_json::json;
+
+/// Arguments of `namespace drop`.
+#[derive(Args, Debug)]
+pub(crate) struct DropNamespace {
+    /// Name of the namespace.
+    name: String,
+    /// Delete the keys at once, instead of keeping them in the trash.
+    #[arg(long)]
+    purge: bool,
+    /// Skip the confirmation prompt.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// Arguments of `namespace undrop`.
+#[derive(Args, Debug)]
+pub(crate) struct Undrop {
+    /// Name that the namespace had.
+    name: String,
+    /// Give the namespace another name.
+    #[arg(long = "as", value_name = "NEW")]
+    new_name: Option<String>,
+    /// Entry to bring back, from `namespace list --dropped`. The default is the newest with the name.
+    #[arg(long)]
+    id: Option<u32>,
+    /// If a namespace has the name, move that one to the trash and revoke its tokens.
+    #[arg(long)]
+    replace: bool,
+}
+
+/// Arguments of `namespace purge`.
+#[derive(Args, Debug)]
+pub(crate) struct Purge {
+    /// Name that the namespace had.
+    #[arg(required_unless_present = "all")]
+    name: Option<String>,
+    /// Delete only this entry, from `namespace list --dropped`. The default is all with the name.
+    #[arg(long)]
+    id: Option<u32>,
+    /// Empty the whole trash.
+    #[arg(long, conflicts_with_all = ["name", "id"])]
+    all: bool,
+    /// Skip the confirmation prompt.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl DropNamespace {
+    pub(super) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        let name = &self.name;
+        let verb = if self.purge {
+            "permanently delete"
+        } else {
+            "drop"
+        };
+        let question = format!("{verb} namespace {name} with all its keys and tokens?");
+        let refused = format!(
+            "dropping namespace {name} deletes all its keys and revokes its tokens; nothing was dropped"
+        );
+        if !self.yes && !confirm::ask(&question, &refused)? {
+            output::info(format, "nothing was dropped");
+            return Ok(Outcome::Error);
+        }
+        let admin = client.admin();
+        let call = if self.purge {
+            admin.drop_and_purge_namespace(name)
+        } else {
+            admin.drop_namespace(name)
+        };
+        let dropped = call.wait()?;
+        if format == Format::Json {
+            output::json(&mut io::stdout(), &dropped)?;
+            return Ok(Outcome::Done);
+        }
+        output::note(
+            format,
+            format_args!("dropped namespace {name} with all its keys and tokens"),
+        );
+        if let Some(until) = dropped.kept_until.map(human::timestamp) {
+            output::note(
+                format,
+                format_args!(
+                    "`ringwood namespace undrop {name}` brings the keys back until {until}"
+                ),
+            );
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+impl Undrop {
+    pub(super) fn run(self, client: &Client, format: Format) -> Result<()> {
+        let body = UndropBody {
+            id: self.id,
+            new_name: self.new_name,
+            replace: self.replace,
+        };
+        let call = client.admin().undrop_namespace(&self.name, &body);
+        super::report(&call.with_json().wait()?, "brought back", format)
+    }
+}
+
+impl Purge {
+    pub(super) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        let subject = match (&self.name, self.id) {
+            (Some(name), Some(id)) => format!("the dropped namespace {name} with the id {id}"),
+            (Some(name), None) => format!("every dropped namespace called {name}"),
+            (None, _) => "all dropped namespaces".to_owned(),
+        };
+        let refused = format!("this permanently deletes {subject}; nothing was deleted");
+        if !self.yes && !confirm::ask(&format!("permanently delete {subject}?"), &refused)? {
+            output::info(format, "nothing was deleted");
+            return Ok(Outcome::Error);
+        }
+        let admin = client.admin();
+        let mut purged = match (&self.name, self.id) {
+            (Some(name), Some(id)) => admin.purge_entry(name, id).wait()?.purged,
+            (Some(name), None) => admin.purge_namespace(name).wait()?.purged,
+            (None, _) => Vec::new(),
+        };
+        if self.all {
+            for one in admin.trash().wait()?.namespaces.iter().rev() {
+                match admin.purge_entry(&one.name, one.id).wait() {
+                    // The entry has left the trash in the meantime.
+                    Err(error) if error.is(Code::NamespaceNotFound) => {}
+                    reply => purged.extend(reply?.purged),
+                }
+            }
+        }
+        match format {
+            Format::Json => output::json(&mut io::stdout(), &json!({ "purged": purged }))?,
+            Format::Table => output::note(format, format_args!("deleted {subject}")),
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+/// Prints the namespaces in the trash, newest first.
+pub(super) fn list(client: &Client, format: Format) -> Result<()> {
+    let trash = client.admin().trash().with_json().wait()?;
+    if format == Format::Json || !trash.namespaces.is_empty() {
+        output::show(format, &trash, |trash| {
+            trash.namespaces.iter().map(row).collect()
+        })?;
+    } else if trash.period.0.is_zero() {
+        output::note(
+            format,
+            "the trash is off; `ringwood cluster settings --trash-period 1d` turns it on",
+        );
+    } else {
+        output::note(format, "the trash is empty");
+    }
+    Ok(())
+}
+
+fn row(one: &DroppedNamespace) -> Vec<String> {
+    let verb = if one.cause == "restore" {
+        "overwritten"
+    } else {
+        "dropped"
+    };
+    let mut cells = vec![
+        output::printable(one.name.as_bytes()),
+        format!("id {}", one.id),
+        output::printable(one.mode.as_bytes()),
+        format!("{verb} {}", human::timestamp(one.dropped_at)),
+        format!("kept until {}", human::timestamp(one.kept_until)),
+    ];
+    if let Some((keys, bytes)) = one.keys.zip(one.bytes) {
+        cells.extend(super::size_cells(keys, bytes));
+    }
+    cells
+}

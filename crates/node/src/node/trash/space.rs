@@ -1,0 +1,143 @@
+//! Measures the disk space of the trash on this node, and chooses the entries that a filling disk needs.
+//!
+//! A deletion frees its space only after a compaction. For a while, that space therefore counts as free.
+//! Otherwise one shortage would empty the whole trash.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+
+use ringwood_lsm::Keyspace;
+use ringwood_protocol::topology::{Trash, is_in_trash};
+use ringwood_strong::format::STATE_KEYSPACE;
+use ringwood_strong::log::LOG_KEYSPACE;
+use ringwood_types::NamespaceId;
+
+use crate::error::NodeError;
+use crate::namespace::owner_id;
+use crate::node::Node;
+
+/// How long compactions get to free the space of a deleted entry, in milliseconds.
+const RECLAIMED_WITHIN_MS: u64 = 60_000;
+
+/// The disk space that the trash can give back on one node, in bytes. Memtables do not count.
+#[derive(Clone, Debug, Default)]
+pub struct TrashSpace {
+    entries: BTreeMap<NamespaceId, u64>,
+    /// The space that compactions have yet to free after a recent deletion.
+    deleted: u64,
+    /// Whether that deletion is still in a memtable, where it frees nothing.
+    pub needs_flush: bool,
+}
+
+impl Node {
+    /// Measures the trash. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// The errors of a read.
+    pub fn trash_space(&self) -> Result<TrashSpace, NodeError> {
+        let catalog = &self.shared.catalog;
+        let mut space = TrashSpace::default();
+        let mut owners = BTreeMap::new();
+        for one in catalog.by_id() {
+            owners.insert(u64::from(one.id().get()), owner_id(one.id()));
+            if is_in_trash(one.name()) {
+                space.entries.insert(owner_id(one.id()), 0);
+            }
+        }
+        let db = self.engine();
+        let is_reclaiming = self.is_reclaiming_trash();
+        space.add::<4>(&self.shared.store.data, &owners, is_reclaiming)?;
+        if let Some(store) = self.shared.healing.shard_store.get() {
+            let copies = store.copies()?.into_iter();
+            let mut slots =
+                BTreeMap::from_iter(copies.map(|one| (one.slot.get(), one.group.namespace)));
+            slots.retain(|_, id| owners.contains_key(&u64::from(id.get())));
+            for name in [STATE_KEYSPACE, LOG_KEYSPACE] {
+                space.add::<8>(&db.keyspace(name)?, &slots, is_reclaiming)?;
+            }
+        }
+        self.shared
+            .trash
+            .bytes
+            .store(space.entries.values().sum(), Relaxed);
+        Ok(space)
+    }
+
+    /// Returns whether this node has deleted an entry so recently that its space may not be free yet.
+    #[must_use]
+    pub fn is_reclaiming_trash(&self) -> bool {
+        let purged_at = self.shared.catalog.last_purge();
+        purged_at > 0 && self.now().abs_diff(purged_at) < RECLAIMED_WITHIN_MS
+    }
+
+    /// Returns the size of the entries at the last call of [`trash_space`](Self::trash_space).
+    #[must_use]
+    pub fn trash_bytes(&self) -> u64 {
+        if self.has_trash() {
+            self.shared.trash.bytes.load(Relaxed)
+        } else {
+            0
+        }
+    }
+}
+
+impl TrashSpace {
+    /// Returns the space that becomes free if all entries are deleted.
+    #[must_use]
+    pub fn total(&self) -> u64 {
+        self.deleted + self.entries.values().sum::<u64>()
+    }
+
+    /// Returns the oldest entries that free `wanted` bytes together, or as many as possible. It spares
+    /// the entries that use no space on this node.
+    #[must_use]
+    pub fn oldest(&self, trash: &Trash, wanted: u64) -> Vec<NamespaceId> {
+        // Another node may have deleted entries since the measurement.
+        let gone = self
+            .entries
+            .iter()
+            .filter(|(id, _)| trash.entry(**id).is_none());
+        let mut freed = self.deleted + gone.map(|(_, bytes)| bytes).sum::<u64>();
+        let mut chosen = Vec::new();
+        for entry in &trash.entries {
+            let bytes = self.entries.get(&entry.id).copied().unwrap_or(0);
+            if freed < wanted && bytes > 0 {
+                freed += bytes;
+                chosen.push(entry.id);
+            }
+        }
+        chosen
+    }
+
+    /// Measures a keyspace whose keys start with a big-endian number of `WIDTH` bytes, from 1 on. The
+    /// numbers that are not in `owners` belong to deleted data.
+    fn add<const WIDTH: usize>(
+        &mut self,
+        keyspace: &Keyspace,
+        owners: &BTreeMap<u64, NamespaceId>,
+        is_reclaiming: bool,
+    ) -> Result<(), NodeError> {
+        let between = |start: u64, end: u64| {
+            keyspace.approximate_len(
+                &start.to_be_bytes()[8 - WIDTH..],
+                &end.to_be_bytes()[8 - WIDTH..],
+            )
+        };
+        let mut next = 1;
+        for (&number, owner) in owners {
+            if is_reclaiming && next < number {
+                self.deleted += between(next, number)?;
+            }
+            next = number + 1;
+            if let Some(bytes) = self.entries.get_mut(owner) {
+                *bytes += between(number, next)?;
+            }
+        }
+        if is_reclaiming {
+            self.deleted +=
+                between(next, u64::MAX)? + keyspace.statistics().value_log_garbage_bytes;
+            self.needs_flush |= keyspace.has_unflushed_range_deletes();
+        }
+        Ok(())
+    }
+}

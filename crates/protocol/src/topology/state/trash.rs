@@ -1,0 +1,291 @@
+//! The steps that move namespaces into and out of the trash, and the limits of the trash.
+//!
+//! A step works on a copy of the topology, so a refusal has no effect.
+
+use alloc::vec::Vec;
+
+use ringwood_types::NamespaceId;
+use ringwood_wire::Encoded;
+
+use super::super::command::Refused;
+use super::super::feature::Feature;
+use super::super::group::GROUPS_MAX;
+use super::super::model::{Namespace, Register, is_name};
+use super::super::staging::{is_hidden, replaced_name};
+use super::super::trash::{
+    Removal, RemovalCause, Trash, TrashEntry, TrashStep, is_in_trash, name_in_trash,
+};
+use super::namespaces::DEFAULT_NAME;
+use super::split_budget::TABLES_LEN_MAX;
+use super::{Change, Changed, Topology};
+use crate::injection::invariant;
+
+impl Topology {
+    /// Returns the trash. The names of the namespaces decide which entries it has.
+    #[must_use]
+    pub fn trash(&self) -> Trash {
+        let stored = self.find_register(Trash::REGISTER);
+        let stored = stored.and_then(|one| Trash::decode(&one.value).ok());
+        let mut trash = stored.unwrap_or_default();
+        trash.entries.retain(|one| self.is_in_trash(one.id));
+        for one in self.namespaces().filter(|one| is_in_trash(&one.name)) {
+            if trash.entry(one.id).is_none() {
+                trash.entries.push(entry_of(one, None));
+            }
+        }
+        trash
+    }
+
+    /// Returns whether a namespace is in the trash.
+    #[must_use]
+    pub fn is_in_trash(&self, id: NamespaceId) -> bool {
+        self.namespace(id).is_some_and(|one| is_in_trash(&one.name))
+    }
+
+    /// Returns the number of groups that count towards [`GROUPS_MAX`].
+    #[must_use]
+    pub fn groups_outside_trash(&self) -> usize {
+        let dropped = self.namespaces().filter(|one| is_in_trash(&one.name));
+        self.groups.len() - dropped.flat_map(|one| self.groups.of(one.id)).count()
+    }
+
+    /// Adds the trash of the node from which this topology has just been created.
+    #[must_use]
+    pub fn with_trash(mut self, trash: &Trash) -> Self {
+        self.store_trash(trash);
+        self
+    }
+
+    /// INVARIANT trash-1: returns the step that is due when a majority of the clocks has reached the
+    /// time `reached`, and has not passed `latest`.
+    #[must_use]
+    pub fn due_trash_step(&self, reached: u64, latest: u64) -> Option<TrashStep> {
+        let trash = self.trash();
+        match trash.entries.iter().find(|one| one.dropped_at.is_none()) {
+            Some(entry) => Some(TrashStep::StartPeriod {
+                namespace: (entry.id, self.namespace(entry.id)?.revision),
+                // Rounding keeps the step the same while its proposal is in flight.
+                at: latest.checked_next_multiple_of(1000)?,
+            }),
+            None => trash.expiry(reached),
+        }
+    }
+
+    /// Returns this topology with the namespaces, groups and tokens that result from `step`.
+    ///
+    /// # Errors
+    /// [`Refused`] if any part of the step is rejected.
+    pub fn after_trash(mut self, step: &TrashStep) -> Result<Self, Refused> {
+        let feature = Feature::Trash;
+        if !self.supports(feature) {
+            return Err(Refused::NotUpgraded { feature });
+        }
+        let mut trash = self.trash();
+        self.take_trash_step(&mut trash, step)?;
+        if trash.period_ms == 0 {
+            while let Some(entry) = trash.entries.pop() {
+                self.drop_namespace(entry.id)?;
+            }
+        }
+        self.store_trash(&trash);
+        invariant!(
+            self.planted,
+            self.trash() == trash && !self.has_orphaned_tokens(),
+            "trash-4: every entry has its namespace, and no token"
+        );
+        self.make_room_for_groups();
+        Ok(self)
+    }
+
+    pub(super) fn change_trash(&mut self, step: &TrashStep) -> Change {
+        let next = self.clone().after_trash(step)?;
+        if next.namespaces == self.namespaces && next.registers == self.registers {
+            return Ok(Changed::Nothing);
+        }
+        *self = next;
+        Ok(Changed::Something)
+    }
+
+    /// INVARIANT trash-3: deletes the oldest entries with shards while the cluster has too many groups.
+    pub(super) fn make_room_for_groups(&mut self) {
+        if self.groups.len() > GROUPS_MAX {
+            self.evict(RemovalCause::ShardLimit, |topology, id| {
+                topology.groups.len() > GROUPS_MAX && topology.groups.home_of(id).is_some()
+            });
+        }
+    }
+
+    /// INVARIANT trash-3: deletes the oldest entries with shard tables before these use up the budget
+    /// of splits.
+    pub(super) fn make_room_for_tables(&mut self) {
+        self.evict(RemovalCause::ShardLimit, |topology, id| {
+            topology.groups.table(id).is_some() && topology.groups.tables_len() > TABLES_LEN_MAX / 2
+        });
+    }
+
+    /// Visits the entries from the oldest on, and deletes each one that `must_go` at that moment.
+    pub(super) fn evict(
+        &mut self,
+        cause: RemovalCause,
+        must_go: impl Fn(&Self, NamespaceId) -> bool,
+    ) {
+        let mut trash = self.trash();
+        for entry in trash.entries.clone() {
+            if must_go(self, entry.id) {
+                self.delete_entry(&mut trash, entry.id, Some(cause));
+            }
+        }
+        self.store_trash(&trash);
+    }
+
+    fn take_trash_step(&mut self, trash: &mut Trash, step: &TrashStep) -> Result<(), Refused> {
+        match step {
+            TrashStep::SetPeriod { period_ms } => trash.period_ms = *period_ms,
+            TrashStep::Drop { namespace, at } => {
+                let dropped = self.unchanged(*namespace, |name| !is_hidden(name))?;
+                if dropped.name == DEFAULT_NAME {
+                    return Err(Refused::DefaultNamespace);
+                }
+                self.move_to_trash(trash, alloc::vec![dropped], *at);
+            }
+            TrashStep::DropReplaced { at } => {
+                let suffix = replaced_name("");
+                let replaced = self.namespaces().filter(|one| one.name.ends_with(&suffix));
+                let replaced = replaced.cloned().collect();
+                self.move_to_trash(trash, replaced, *at);
+                self.drop_staged()?;
+            }
+            TrashStep::Undrop {
+                namespace,
+                name,
+                policy,
+                replaces,
+                at,
+            } => {
+                let mut undropped = self.unchanged(*namespace, is_in_trash)?;
+                trash.entries.retain(|one| one.id != undropped.id);
+                if let Some(replaced) = *replaces {
+                    let replaced = self.unchanged(replaced, |present| present == name)?;
+                    self.move_to_trash(trash, alloc::vec![replaced], *at);
+                }
+                if !is_name(name) {
+                    return Err(Refused::InvalidNamespaceName);
+                }
+                self.check_name_is_free(name)?;
+                undropped.name.clone_from(name);
+                undropped.policy.clone_from(policy);
+                undropped.revision += 1;
+                self.namespaces.insert(undropped.id, undropped);
+                self.check_room_for_groups(0)?;
+            }
+            TrashStep::StartPeriod { namespace, at } => {
+                let id = self.unchanged(*namespace, is_in_trash)?.id;
+                for entry in trash.entries.iter_mut().filter(|one| one.id == id) {
+                    entry.dropped_at.get_or_insert(*at);
+                }
+            }
+            TrashStep::Expire { reached } => {
+                // INVARIANT trash-1: the period may have grown since the step was proposed.
+                for entry in trash.entries.clone() {
+                    if trash.deadline(&entry).is_some_and(|end| end <= *reached) {
+                        self.delete_entry(trash, entry.id, Some(RemovalCause::Expired));
+                    }
+                }
+            }
+            TrashStep::Purge { ids, cause } => {
+                for &id in ids {
+                    self.delete_entry(trash, id, *cause);
+                    if self.namespace(id).is_some() {
+                        return Err(Refused::NamespaceChanged { id });
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a copy of a namespace, provided that it has this revision and an expected name.
+    fn unchanged(
+        &self,
+        (id, revision): (NamespaceId, u64),
+        is_expected: impl Fn(&str) -> bool,
+    ) -> Result<Namespace, Refused> {
+        match self.namespace(id).filter(|one| is_expected(&one.name)) {
+            Some(one) if one.revision == revision => Ok(one.clone()),
+            Some(_) => Err(Refused::NamespaceChanged { id }),
+            None => Err(Refused::UnknownNamespace { id }),
+        }
+    }
+
+    /// INVARIANT trash-3: adds entries, and deletes earlier ones until the trash is within its limits.
+    fn move_to_trash(&mut self, trash: &mut Trash, namespaces: Vec<Namespace>, at: Option<u64>) {
+        let earlier = Vec::from_iter(trash.entries.iter().map(|one| one.id));
+        for mut one in namespaces {
+            trash.entries.push(entry_of(&one, at));
+            one.name = name_in_trash(&one.name, one.id);
+            one.revision += 1;
+            self.namespaces.insert(one.id, one);
+        }
+        self.revoke_orphaned_tokens();
+        for id in earlier {
+            if trash.entries.len() <= Trash::ENTRIES_MAX {
+                // The largest entry is exempt, so that a small drop never displaces one wide namespace.
+                let shards = trash
+                    .entries
+                    .iter()
+                    .map(|one| self.groups.of(one.id).count());
+                if shards.clone().sum::<usize>() - shards.max().unwrap_or(0) <= Trash::SHARDS_MAX {
+                    break;
+                }
+                if self.groups.home_of(id).is_none() {
+                    continue;
+                }
+            }
+            self.delete_entry(trash, id, Some(RemovalCause::TrashFull));
+        }
+    }
+
+    /// INVARIANT trash-2: deletes a namespace only if it has an entry.
+    fn delete_entry(&mut self, trash: &mut Trash, id: NamespaceId, cause: Option<RemovalCause>) {
+        let Some(index) = trash.entries.iter().position(|one| one.id == id) else {
+            return;
+        };
+        let entry = trash.entries.remove(index);
+        let is_deleted = self.is_in_trash(id) && self.drop_namespace(id).is_ok();
+        invariant!(
+            self.planted,
+            is_deleted,
+            "trash-2: an entry names a namespace in the trash"
+        );
+        if let Some(cause) = cause {
+            if trash.removals.len() >= Trash::ENTRIES_MAX {
+                trash.removals.remove(0);
+            }
+            trash.removals.push(Removal { entry, cause });
+            let is_early = cause != RemovalCause::Expired;
+            trash.evictions = trash.evictions.saturating_add(is_early.into());
+        }
+    }
+
+    /// A topology that has never had a trash gets no register, so earlier releases can read it.
+    fn store_trash(&mut self, trash: &Trash) {
+        if *trash == Trash::default() {
+            self.registers.remove(Trash::REGISTER);
+            return;
+        }
+        let register = Register {
+            name: Trash::REGISTER.into(),
+            revision: 1,
+            value: trash.to_vec().into(),
+        };
+        self.registers.insert(register.name.clone(), register);
+    }
+}
+
+fn entry_of(namespace: &Namespace, dropped_at: Option<u64>) -> TrashEntry {
+    TrashEntry {
+        id: namespace.id,
+        name: namespace.name.split('~').next().unwrap_or_default().into(),
+        dropped_at,
+    }
+}

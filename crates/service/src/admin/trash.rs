@@ -1,0 +1,132 @@
+//! Takes namespaces out of the trash, and deletes them there. `ringwood-admin` lists the trash.
+
+use ringwood_api::error::Code;
+use ringwood_api::json::{NamespaceReply, PurgeReply, UndropBody};
+use ringwood_node::{Policy, StagingRequest};
+use ringwood_protocol::topology::{Command, TrashStep};
+use ringwood_types::NamespaceId;
+
+use super::commit::{commit, wait_for_peers};
+use super::namespaces::Namespaces;
+use super::snapshot::ClusterSnapshot;
+use crate::backend::Backend;
+use crate::backup::LedgerRegister;
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+use crate::guard::Guard;
+
+/// The operations on the namespaces in the trash.
+#[derive(Clone, Copy)]
+pub struct DroppedNamespaces<'a> {
+    pub(crate) backend: &'a Backend,
+    pub(crate) backups: &'a LedgerRegister,
+}
+
+impl DroppedNamespaces<'_> {
+    /// Brings back the namespace `name` that was dropped last, or the one that `body` selects.
+    ///
+    /// # Errors
+    /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_EXISTS`, `NAMESPACE_INVALID`, `NAMESPACE_PROTECTED`,
+    /// `NAMESPACES_EXHAUSTED`, `CHANGED_MEANWHILE` or `CLUSTER_UNDECIDED`.
+    pub async fn undrop(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        body: &UndropBody,
+    ) -> Result<NamespaceReply<Policy>> {
+        let id = self.find(name, body.id).await?[0];
+        let new_name = body.new_name.as_deref().unwrap_or(name);
+        let is_taken = self.backend.node.namespace(new_name).is_ok();
+        if is_taken && !body.replace {
+            let detail = format!(
+                "namespace {new_name:?} exists, so nothing was changed; choose another name with \
+                 `--as NEW`, or move the present namespace to the trash with `--replace`"
+            );
+            return Err(ServiceError::new(Code::NamespaceExists, detail));
+        }
+        let operation = format!("Replacement of namespace {new_name} from the trash");
+        let guard = is_taken.then(|| Guard::report(self.backend, context, operation));
+        let undrop = self.backups.update_and_stage(|ledger| {
+            ledger.note_undrop(id.get());
+            let request = StagingRequest::Undrop {
+                id,
+                name: new_name.to_owned(),
+                replaces: body.replace,
+            };
+            Ok(((), Some(request)))
+        });
+        let result = Box::pin(undrop).await;
+        if let Some(guard) = guard {
+            guard.finish_if(&result, |()| true);
+        }
+        result?;
+        if let Some(view) = self.backend.node.view() {
+            wait_for_peers(self.backend, view.epoch()).await;
+        }
+        let namespaces = Namespaces::new(self.backend);
+        let namespace = namespaces.find_committed(new_name)?;
+        Ok(namespaces.describe(context, &namespace).await)
+    }
+
+    /// Deletes all dropped namespaces called `name`, or only the one with `id`.
+    ///
+    /// # Errors
+    /// `NAMESPACE_NOT_FOUND`, `CHANGED_MEANWHILE` or `CLUSTER_UNDECIDED`.
+    pub async fn purge(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        id: Option<u32>,
+    ) -> Result<PurgeReply> {
+        let ids = self.find(name, id).await?;
+        let purged = ids.iter().rev().map(|one| one.get()).collect();
+        let operation = format!("Purge of the dropped namespace {name}");
+        let guard = Guard::report(self.backend, context, operation);
+        let step = TrashStep::Purge { ids, cause: None };
+        guard.finish(change_trash(self.backend, context, step).await)?;
+        Ok(PurgeReply {
+            name: name.to_owned(),
+            purged,
+        })
+    }
+
+    /// Returns the matching entries, newest first. Fails if there is none.
+    async fn find(self, name: &str, id: Option<u32>) -> Result<Vec<NamespaceId>> {
+        let mut trash = ClusterSnapshot::take(self.backend).await?.topology.trash();
+        trash
+            .entries
+            .retain(|one| one.name == name && id.is_none_or(|id| id == one.id.get()));
+        if !trash.entries.is_empty() {
+            return Ok(trash.entries.iter().rev().map(|one| one.id).collect());
+        }
+        let with_id = id
+            .map(|id| format!(" with the id {id}"))
+            .unwrap_or_default();
+        let advice = match trash.period_ms {
+            0 => "it is off, because the setting trash_period is 0",
+            _ => "`ringwood namespace list --dropped` shows its entries",
+        };
+        let detail = format!("the trash has no namespace {name:?}{with_id}; {advice}");
+        Err(ServiceError::new(Code::NamespaceNotFound, detail))
+    }
+}
+
+/// Applies `step` in the cluster, or on a standalone node.
+///
+/// # Errors
+/// The refusal of the step, `CLUSTER_UNDECIDED`, or the errors of a write.
+pub async fn change_trash(
+    backend: &Backend,
+    context: &RequestContext<'_>,
+    step: TrashStep,
+) -> Result<()> {
+    if backend.member().is_some() {
+        let applied = commit(backend, context, Command::Trash { step }).await??;
+        wait_for_peers(backend, applied.epoch).await;
+        return Ok(());
+    }
+    let node = backend.node.clone();
+    let change = move || node.change_trash_locally(&step);
+    let deadline = context.deadline.restarted();
+    Ok(backend.run_blocking(&deadline, change).await??)
+}
