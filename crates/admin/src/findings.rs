@@ -25,6 +25,7 @@ use std::time::Duration;
 use ringwood_api::human;
 use ringwood_api::json::{Finding, FindingsReply};
 use ringwood_env::{Clock, SystemClock};
+use ringwood_protocol::topology::is_in_trash;
 use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::internals::Backend;
 use ringwood_service::telemetry::Page;
@@ -97,6 +98,8 @@ pub fn detect(now: &Facts<'_>) -> Vec<Finding> {
     let damaged_shards = now
         .metrics
         .of("ringwood_strong_shards_damaged")
+        // A restore cures a damaged namespace, and the copy in the trash fails no request.
+        .filter(|(labels, _)| !is_in_trash(labels))
         .map(|(_, count)| count);
     let mut all: Vec<_> = node::storage(now).chain(clock).chain(faults).collect();
     all.extend(tls::detect(now));
@@ -116,6 +119,9 @@ pub fn detect(now: &Facts<'_>) -> Vec<Finding> {
     all.extend(now.backups.into_iter().flat_map(backups::detect));
     if let Some(state) = &now.node.encryption {
         all.extend(encryption::detect(state, now.backups));
+    }
+    for finding in all.iter_mut().filter(|one| is_in_trash(&one.message)) {
+        finding.action += " To delete a namespace in the trash, run `ringwood namespace purge`.";
     }
     all.sort_by_key(|finding| !finding.severe);
     all

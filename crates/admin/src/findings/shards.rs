@@ -53,7 +53,7 @@ fn split_budget(name: &str, percent: usize) -> Finding {
         ),
         action:
             "Raise its `--split-bytes` so that it splits less often, or copy its keys into a new \
-                 namespace and drop this one. A `storage.log_segment_len` below 16 MiB lowers the budget."
+                 namespace and drop this one with `--purge`. A `storage.log_segment_len` below 16 MiB lowers the budget."
                 .to_owned(),
         ..Finding::of_kind("shards_split_budget")
     }

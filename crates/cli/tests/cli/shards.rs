@@ -97,9 +97,12 @@ fn converted_namespace_splits_once_its_node_forms_a_cluster() {
         |node: &Server, words: &str| node.run_with(&Vec::from_iter(words.split(' ')), b"").code;
     must(&node, "namespace set s --shards auto --shards-max 4 --yes");
     assert_ne!(code(&node, "namespace split s"), 0);
+    // The new cluster also takes over the trash.
+    must(&node, "namespace drop s --yes");
     assert_eq!(node.stop(), Some(0));
 
     let node = Server::start_with(&data, &["--name", "n1", "--peer-listen", &free_address()]);
+    must(&node, "namespace undrop s");
     assert_eq!(count_keys(&node), KEYS);
     assert_eq!(must(&node, "-o json namespace split s").json()["shards"], 4);
     assert_eq!(count_keys(&node), KEYS);

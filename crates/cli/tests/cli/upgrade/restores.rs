@@ -44,6 +44,9 @@ fn a_cluster_of_release_0_17_0_keeps_its_restores_tenants_leases_and_hold() {
     });
     let dropped = node.run(&["namespace", "drop", "shop", "--yes"]);
     dropped.assert_stderr("protected");
+    assert_eq!(read(&node, "trash")["period"], 0);
+    node.run(&["cluster", "settings", "--trash-period", "1d"])
+        .assert_stderr("UPGRADE_REQUIRED");
 
     let summary = read(&node, "cluster");
     assert!(summary["upgrade_held"] == true && summary["peer_protocol"] == 15);

@@ -46,14 +46,14 @@ impl Node {
         }
         let db = self.engine();
         let is_reclaiming = self.is_reclaiming_trash();
-        space.add::<4>(&self.shared.store.data, &owners, is_reclaiming)?;
+        space.add::<4>(&self.shared.store.data, &owners, is_reclaiming);
         if let Some(store) = self.shared.healing.shard_store.get() {
             let copies = store.copies()?.into_iter();
             let mut slots =
                 BTreeMap::from_iter(copies.map(|one| (one.slot.get(), one.group.namespace)));
             slots.retain(|_, id| owners.contains_key(&u64::from(id.get())));
             for name in [STATE_KEYSPACE, LOG_KEYSPACE] {
-                space.add::<8>(&db.keyspace(name)?, &slots, is_reclaiming)?;
+                space.add::<8>(&db.keyspace(name)?, &slots, is_reclaiming);
             }
         }
         self.shared
@@ -116,28 +116,29 @@ impl TrashSpace {
         keyspace: &Keyspace,
         owners: &BTreeMap<u64, NamespaceId>,
         is_reclaiming: bool,
-    ) -> Result<(), NodeError> {
+    ) {
+        // A damaged range counts as one byte, so that its entry still gives way.
         let between = |start: u64, end: u64| {
-            keyspace.approximate_len(
-                &start.to_be_bytes()[8 - WIDTH..],
-                &end.to_be_bytes()[8 - WIDTH..],
-            )
+            keyspace
+                .approximate_len(
+                    &start.to_be_bytes()[8 - WIDTH..],
+                    &end.to_be_bytes()[8 - WIDTH..],
+                )
+                .unwrap_or(1)
         };
         let mut next = 1;
         for (&number, owner) in owners {
             if is_reclaiming && next < number {
-                self.deleted += between(next, number)?;
+                self.deleted += between(next, number);
             }
             next = number + 1;
             if let Some(bytes) = self.entries.get_mut(owner) {
-                *bytes += between(number, next)?;
+                *bytes += between(number, next);
             }
         }
         if is_reclaiming {
-            self.deleted +=
-                between(next, u64::MAX)? + keyspace.statistics().value_log_garbage_bytes;
+            self.deleted += between(next, u64::MAX) + keyspace.statistics().value_log_garbage_bytes;
             self.needs_flush |= keyspace.has_unflushed_range_deletes();
         }
-        Ok(())
     }
 }
