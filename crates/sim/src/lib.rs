@@ -49,8 +49,8 @@ mod world;
 
 pub use checks::Violation;
 pub use mix::{
-    Aim, DamageMix, LeaderFault, MergeMix, Mix, PartialFault, ProgressMix, RegionLoss, RegionMix,
-    SealFault, SplitMix, StrongMix,
+    Aim, DamageMix, LeaderFault, MergeMix, Mix, PartialFault, PastMix, ProgressMix, RegionLoss,
+    RegionMix, SealFault, SplitMix, StrongMix,
 };
 pub use queue::SECOND;
 pub use report::Report;

@@ -50,6 +50,9 @@ struct Arguments {
     /// Always split by range, and also merge the shards that become empty.
     #[arg(long, requires = "splits")]
     merges: bool,
+    /// Also keep past versions, and compare reads of the past with a model.
+    #[arg(long, requires = "strong")]
+    past: bool,
     /// Hold long leases while a strong namespace is converted, splits and changes its leaders.
     #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "progress", "large", "regions", "ownerless_siblings", "tokens"])]
     long_leases: bool,
@@ -127,6 +130,9 @@ impl Arguments {
         }
         if self.damage {
             mix = mix.with_damage();
+        }
+        if self.past {
+            mix = mix.with_past();
         }
         mix.cold_data = self.cold_data;
         mix.tokens = self.tokens;

@@ -17,7 +17,7 @@ pub use damage::DamageMix;
 pub(crate) use regions::{REPLICAS_PER_REGION, SITES};
 pub use regions::{RegionLoss, RegionMix};
 pub use strong::{
-    LeaderFault, MergeMix, PartialFault, ProgressMix, SealFault, SplitMix, StrongMix,
+    LeaderFault, MergeMix, PartialFault, PastMix, ProgressMix, SealFault, SplitMix, StrongMix,
 };
 
 /// The maximum number of data nodes in a run, including spares.

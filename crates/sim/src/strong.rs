@@ -5,7 +5,7 @@
 //! returns an error as soon as a response is impossible by itself. Everything else goes into the
 //! [`History`], which is checked at the end of the run.
 //!
-//! - `transactions`, `expiry`, `leases`, `watches` and `waiters` are the clients.
+//! - `transactions`, `expiry`, `leases`, `watches`, `past` and `waiters` are the clients.
 //! - `progress` limits how long a client may wait.
 //! - `collections` has the transactions that run programs.
 //! - `requests` sends the requests that several clients share, and records their results.
@@ -17,6 +17,7 @@ mod expiry;
 mod history;
 mod keys;
 mod leases;
+mod past;
 mod progress;
 mod requests;
 mod serializability;
@@ -64,6 +65,7 @@ pub(crate) mod invariant {
     pub(crate) const WATCHES: u8 = 33;
     pub(crate) const LEASES: u8 = 34;
     pub(crate) const PROGRESS: u8 = 37;
+    pub(crate) const PAST: u8 = 38;
 }
 
 type Script = Pin<Box<dyn Future<Output = Result<(), Broken>>>>;
@@ -111,6 +113,9 @@ impl Workload {
             (0..progress.contenders).for_each(|_| workload.spawn(waiters::contend));
             workload.spawn(waiters::write_beacon);
             workload.spawn(expiry::keep_lasting_keys);
+        }
+        if let Some(past) = mix.past {
+            (0..2).for_each(|_| workload.spawn(|session| past::run(session, past)));
         }
         workload.writers = workload.clients();
         if let Some(progress) = mix.progress {

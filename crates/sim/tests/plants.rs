@@ -247,6 +247,17 @@ fn bugs_in_strong_namespaces_are_detected() {
 
 #[test]
 #[ignore = "slow"]
+fn bugs_in_past_versions_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Strong::PastPrunedEarly, &[38], 20, 0),
+        (Strong::PruningKeepsFloor, &[38], 20, 0),
+        (Strong::SplitDropsPast, &[38], 20, 0),
+    ];
+    assert_detected(Plant::Strong, cases);
+}
+
+#[test]
+#[ignore = "slow"]
 fn bugs_in_long_leases_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::KeepAliveKeepsCheckpoint, &[34], 30, 0),

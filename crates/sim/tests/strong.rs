@@ -61,6 +61,21 @@ fn watches_and_retries_survive_the_release_of_retired_rows() {
 
 #[test]
 #[ignore = "slow"]
+fn reads_of_the_past_equal_the_model_across_faults_and_splits() {
+    for seed in 0..2 {
+        let lived = World::new(Mix::draw(seed).with_strong().with_splits().with_past()).live();
+        let counts = lived
+            .unwrap_or_else(|violation| panic!("{violation}"))
+            .strong;
+        assert!(
+            counts.past_reads > 0 && counts.pruned > 0,
+            "seed {seed}: {counts:?}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn merges_keep_histories_strictly_serializable() {
     for seed in 0..budget::seeds("SPLIT") {
         let lived = World::new(Mix::draw(seed).with_strong().with_splits().with_merges()).live();

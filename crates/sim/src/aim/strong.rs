@@ -36,6 +36,14 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
             (mix.members, strong.shards, strong.keys) = (1, 4, 8);
             strike(&mut strong, LeaderFault::Restart);
         }
+        Bug::PastPrunedEarly | Bug::PruningKeepsFloor => {
+            mix.strong = Some(strong);
+            return mix.with_past();
+        }
+        Bug::SplitDropsPast => {
+            mix.strong = Some(strong);
+            return mix.with_splits().with_past();
+        }
         Bug::StalledLeaderStays => strike(&mut strong, LeaderFault::StallDisk),
         Bug::NoDeduplication | Bug::FailureNotRecorded => strong.idempotent = 1.0,
         Bug::FollowerExpiresKey => {
@@ -114,6 +122,7 @@ pub(super) fn quiet_run(seed: u64) -> (Mix, StrongMix) {
         rolls_back_founder: false,
         progress: None,
         splits: None,
+        past: None,
     };
     (mix, strong)
 }

@@ -4,6 +4,7 @@
 //! elections and leases take a second or two.
 
 mod leases;
+mod past;
 mod progress;
 mod splits;
 
@@ -16,6 +17,7 @@ use super::Mix;
 use crate::interpreter::ListInterpreter;
 use crate::queue::{MILLI, Moment, SECOND};
 
+pub use past::PastMix;
 pub use progress::{PartialFault, ProgressMix};
 pub use splits::{MergeMix, SealFault, SplitMix};
 
@@ -67,6 +69,8 @@ pub struct StrongMix {
     pub progress: Option<ProgressMix>,
     /// Set if the shards split; see [`Mix::with_splits`].
     pub splits: Option<SplitMix>,
+    /// Set if the namespace keeps past versions; see [`Mix::with_past`].
+    pub past: Option<PastMix>,
 }
 
 /// A fault that strikes the current leader of a shard.
@@ -138,6 +142,7 @@ impl Mix {
             programs: *random.pick(&[0.0, 0.3, 0.6]),
             progress: None,
             splits: None,
+            past: None,
         };
         Self {
             strong: Some(strong),

@@ -56,6 +56,10 @@ pub struct Counts {
     pub events: u64,
     /// Watches whose cursor was compacted.
     pub compacted: u64,
+    /// Past states of keys that were compared with the model.
+    pub past_reads: u64,
+    /// Reads of a moment before the window.
+    pub pruned: u64,
 }
 
 /// A request to append to lists and to increment counters.

@@ -212,6 +212,7 @@ impl World {
             mode: Mode::Strong,
             shards: Some(strong.shards),
             history_seconds: Some(strong.history_seconds),
+            keep_versions_seconds: strong.past.map(|past| past.keep_seconds),
             ..Policy::default()
         };
         if let Some(splits) = strong.splits.filter(|_| strong.leaseholders == 0) {

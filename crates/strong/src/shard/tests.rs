@@ -8,6 +8,7 @@ mod manifests;
 mod merge;
 mod model;
 mod operations;
+mod past;
 mod plain;
 mod programs;
 mod queues;

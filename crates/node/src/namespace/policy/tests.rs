@@ -64,6 +64,7 @@ fn unsupported_policy_error_names_the_field() {
             "shards",
         ),
         (r#"{"history_seconds":2}"#, "history_seconds"),
+        (r#"{"keep_versions_seconds":2}"#, "keep_versions_seconds"),
         (r#"{"mode":"strong","shards":0}"#, "shards"),
         (r#"{"mode":"strong","shards":3}"#, "shards"),
         (r#"{"mode":"strong","shards":8192}"#, "shards"),
@@ -171,6 +172,7 @@ fn newer_fields_require_their_features() {
     for (json, features) in [
         (r#"{"evict":false,"sloppy":true}"#, &[][..]),
         (r#"{"evict":true}"#, &[ExtendedRedis]),
+        (r#"{"keep_versions_seconds":1}"#, &[Feature::PastVersions]),
         (r#"{"keyspace_events":"KA"}"#, &[ExtendedRedis]),
         (r#"{"created_by":"redis"}"#, &[Programs]),
         (r#"{"read_consistency":"one"}"#, &[DefaultLevels]),

@@ -17,7 +17,7 @@ use super::{NAMESPACE, Step, Strong, StrongEvent, schedule_strong, strong_mix};
 use crate::interpreter::route_programs;
 use crate::mix::DamageMix;
 use crate::queue::{MILLI, Moment, SECOND};
-use crate::strong::invariant::{LIVENESS, TRUE_OUTCOMES};
+use crate::strong::invariant::{LIVENESS, PAST, TRUE_OUTCOMES};
 use crate::strong::{Broken, Command, Counts, Phase, Workload, requested_wait};
 use crate::world::Event;
 use crate::world::state::{Sim, Stop};
@@ -285,6 +285,9 @@ fn violated_by(sim: &Sim, error: &Error, in_flight: &InFlight) -> Option<u8> {
     match error {
         _ if strong_mix(sim).splits.is_some() && split_explains(error, &in_flight.request) => None,
         Error::LeaseNotFound { .. } | Error::HistoryCompacted { .. } | Error::PinLost => None,
+        // The client checks these against its model.
+        Error::BeforeWindow { .. } | Error::FutureMoment { .. } => None,
+        Error::Storage { why } if why.contains("past version") => Some(PAST),
         Error::LeaseOfOtherShard { .. } if strong_mix(sim).leaseholders > 0 => None,
         Error::Storage { why }
             if sim.mix.damage == Some(DamageMix::Minority)

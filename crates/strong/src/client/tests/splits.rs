@@ -259,3 +259,36 @@ fn rules_apply_before_the_first_split() {
         Err(Error::Invalid { .. })
     ));
 }
+
+#[test]
+fn revision_covers_several_shards_only_up_to_the_seal_of_their_parent() {
+    let layout = ranges(&["m"]);
+    let start = |prefix: &'static str, after| {
+        WatchCursor::after_revision(
+            &layout,
+            &KeyRange::prefix(prefix.into()),
+            Revision::new(after),
+        )
+    };
+    let cursor =
+        |shard, after| WatchCursor::new(&layout, [(ShardId::new(shard), Revision::new(after))]);
+    assert_eq!(start("", 50), Ok(cursor(0, 50)));
+    assert_eq!(start("x", 7), Ok(cursor(0, 7)));
+    assert_eq!(start("x", 120), Ok(cursor(2, 120)));
+    assert_eq!(start("", 120), Err(Error::revision_across_shards()));
+    let reached = [cursor(0, 50), cursor(2, 119), cursor(2, 120)]
+        .map(|one| one.has_reached(&cursor(2, 120), &layout));
+    assert_eq!(reached, [false, false, true]);
+    assert!(cursor(2, 100).has_reached(&cursor(0, 50), &layout));
+
+    for (revision, is_valid) in [(50, true), (120, false)] {
+        let request = Box::new(scan(KeyRange::ALL, 10, false));
+        let at = crate::model::Moment::Revision {
+            revision: Revision::new(revision),
+        };
+        assert_eq!(
+            Running::start(&layout, Request::ScanAt { request, at }).is_ok(),
+            is_valid
+        );
+    }
+}

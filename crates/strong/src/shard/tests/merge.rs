@@ -114,3 +114,35 @@ fn split_4_parent_without_its_partner_asks_for_an_abort_and_stays_sealed() {
     );
     assert!(!parent.leader.is_open());
 }
+
+#[test]
+fn split_7_past_versions_delay_a_merge_and_the_child_covers_the_window() {
+    let emptied = |idle_ms| {
+        sealed_after(|parent| {
+            parent.keep(Some(400));
+            parent.run(put("a", "1")).unwrap();
+            parent.run(Operation::Delete { key: bytes("a") }).unwrap();
+            parent.wait(idle_ms);
+        })
+    };
+    let (mut parent, table) = emptied(400);
+    assert_eq!(
+        review(&mut parent, &table),
+        Some(abort(AbortReason::NotEmpty))
+    );
+
+    let (mut parent, mut table) = emptied(600);
+    let Some(Report::Ready { fence, .. }) = review(&mut parent, &table) else {
+        panic!("the parent is not ready");
+    };
+    table.record_ready(PARENT, CHILD, 9, fence).unwrap();
+    table.record_ready(3, CHILD, 9, 0).unwrap();
+    let mut child = Replicas::of(CHILD, 1);
+    child.context = parent.context;
+    review(&mut child, &table);
+    assert_eq!(child.get_at("a", Moment::Time { time: 200 }), Ok(None));
+    assert!(matches!(
+        child.get_at("a", Moment::Time { time: 0 }),
+        Err(Error::BeforeWindow { .. })
+    ));
+}

@@ -43,10 +43,11 @@ fn plain_1_short_path_equals_the_general_evaluation() {
     let (mut short, mut general) = (Replicas::new(), Replicas::new());
     let [lease, _] = [&mut short, &mut general].map(|shard| shard.grant(60));
     let random = SeededRandom::new(1);
-    for _ in 0..1000 {
+    for round in 0..1000 {
         let event = random.below(16);
         for shard in [&mut short, &mut general] {
             shard.pass(1);
+            shard.keep((round >= 500).then_some(100));
             shard.context.entry_len_max = 4096;
             shard.context.is_disk_full = event == 0;
             shard.context.is_quota_reached = event == 1;

@@ -27,7 +27,7 @@ impl Replicas {
     }
 
     /// Commits and writes all entries, and returns the number of stored rows in `table`.
-    fn stored_rows(&mut self, table: Table) -> usize {
+    pub(super) fn stored_rows(&mut self, table: Table) -> usize {
         self.stored_tables();
         let range = KeyRange::prefix(self.leader.state.slot().key(table, &[]).into());
         let rows = (self.store.keyspace).range(range.bounds(), &Default::default());
