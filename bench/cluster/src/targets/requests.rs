@@ -111,6 +111,8 @@ pub(crate) struct Requests {
     pub(super) value_len: usize,
     /// The TTL of a `Put`, in seconds.
     pub(super) ttl: Option<u64>,
+    /// The moment that a `Page` reads, in Unix milliseconds. `None` reads the present.
+    pub(super) at: Option<u128>,
     /// Appended to the key of a `Put` over HTTP, so that the put leaves the keys of gets alone.
     pub(super) put_suffix: &'static str,
     /// The number of Redis commands that are sent at once.
@@ -139,6 +141,7 @@ impl Requests {
             namespace: None,
             value_len: VALUE_LEN,
             ttl: None,
+            at: None,
             put_suffix: "",
             pipeline: 1,
             zipf: None,
@@ -221,6 +224,9 @@ impl Requests {
                 let start = key.min(self.keys - limit);
                 self.start_api_line("GET", out)?;
                 write!(out, "/kv?start=key-{start:08}&limit={limit}")?;
+                if let Some(at) = self.at {
+                    write!(out, "&at={at}")?;
+                }
                 &[]
             }
             Operation::GroupPut => {

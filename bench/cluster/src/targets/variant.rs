@@ -7,7 +7,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use ringwood_testkit::{log_tail, ports, wait};
@@ -53,6 +53,8 @@ pub(super) struct Variant<'a> {
     settings: &'a Settings,
     pub(super) data: Data<'a>,
     tls: Option<Connector>,
+    /// The moment that the setting `at` selects, in Unix milliseconds.
+    at: Option<u128>,
 }
 
 impl<'a> Variant<'a> {
@@ -62,7 +64,8 @@ impl<'a> Variant<'a> {
         let directory = temporary.path().to_owned();
         let (cluster, redis) = start_servers(settings, &directory)?;
         let connector = || Connector::new(&directory.join("certs/ca.crt"));
-        let variant = Self {
+        let mut variant = Self {
+            at: None,
             tls: settings.has(Feature::Tls).then(connector).transpose()?,
             system: System::adopt(
                 &settings.name,
@@ -118,6 +121,7 @@ impl<'a> Variant<'a> {
         requests.namespace = Some(NAMESPACE);
         requests.value_len = self.data.value_len;
         requests.ttl = settings.ttl();
+        requests.at = self.at;
         requests.zipf = settings.has(Feature::Zipf).then(|| Zipf::new(keys));
         if settings.has(Feature::Sdk) {
             let ring = self.system.call(0, "GET", "/v1/cluster/ring", "")?;
@@ -222,19 +226,35 @@ impl<'a> Variant<'a> {
         Ok(())
     }
 
-    fn fill(&self) -> Result<()> {
+    fn fill(&mut self) -> Result<()> {
+        let mode = self.data.mode;
+        let mut policy = json!({ "mode": mode });
+        if mode == "strong" {
+            policy["shards"] = self.settings.shards.into();
+        }
+        if let Some(seconds) = self.settings.keep {
+            policy["keep_versions_seconds"] = seconds.into();
+        }
+        self.system.create_namespace(NAMESPACE, &policy)?;
+        for version in 1..=self.settings.versions {
+            self.store_keys()?;
+            if self.settings.at == Some(version) {
+                // The pauses keep the moment apart from the writes of both versions.
+                sleep(Duration::from_secs(1));
+                self.at = Some(UNIX_EPOCH.elapsed()?.as_millis());
+                sleep(Duration::from_secs(1));
+            }
+        }
+        Ok(())
+    }
+
+    fn store_keys(&self) -> Result<()> {
         let Data {
-            mode,
             keys,
             value_len,
             ttl,
             ..
         } = self.data;
-        let mut policy = json!({ "mode": mode });
-        if mode == "strong" {
-            policy["shards"] = self.settings.shards.into();
-        }
-        self.system.create_namespace(NAMESPACE, &policy)?;
         let ttl = ttl.map_or(String::new(), |ttl| format!(r#","ttl":{ttl}"#));
         // Each put may first read the disk, and several batches of those overflow the queue of a small node.
         let connections = if self.data.is_cold {

@@ -18,6 +18,9 @@ Settings are KEY=VALUE pairs, separated by commas:
   nodes=N         The size of the cluster. The default is 3, or 1 for Redis loads.
   connections=N   Connections per node. The default is 20, or 50 for Redis loads.
   shards=N        The shards of the strong namespace of HTTP loads. The default is 1.
+  keep=SECONDS    The time for which that namespace keeps past versions. By default, it keeps none.
+  versions=N      How often each key is stored before the HTTP loads. The default is 1.
+  at=N            Pages read the moment at which every key had its Nth version. It needs keep.
   ttl=SECONDS     The TTL of the shape `ttl`. The default is 3600.
   shape=A+B       `bare`, or any of sdk, token, tls, peer-tls, ttl and zipf.
                   The default is sdk+token+tls+ttl+zipf, or bare for Redis loads.";
@@ -47,6 +50,9 @@ pub(crate) struct Settings {
     pub(super) nodes: usize,
     pub(super) connections: usize,
     pub(super) shards: u32,
+    pub(super) keep: Option<u64>,
+    pub(super) versions: u64,
+    pub(super) at: Option<u64>,
     ttl: u64,
     shape: Vec<Feature>,
 }
@@ -73,6 +79,9 @@ impl Settings {
             nodes,
             connections,
             shards: 1,
+            keep: None,
+            versions: 1,
+            at: None,
             ttl: 3600,
             shape,
         };
@@ -97,6 +106,10 @@ impl Settings {
             settings.peer != Some(Program::Kvrocks) || settings.nodes == 1,
             "Kvrocks runs only on one node"
         );
+        ensure!(
+            settings.at <= settings.keep.and(Some(settings.versions)),
+            "at needs keep, and must not exceed versions"
+        );
         Ok(settings)
     }
 
@@ -119,6 +132,9 @@ impl Settings {
             "nodes" => self.nodes = value.parse::<NonZeroUsize>()?.get(),
             "connections" => self.connections = value.parse::<NonZeroUsize>()?.get(),
             "shards" => self.shards = value.parse()?,
+            "keep" => self.keep = Some(value.parse()?),
+            "versions" => self.versions = value.parse::<NonZeroU64>()?.get(),
+            "at" => self.at = Some(value.parse::<NonZeroU64>()?.get()),
             "ttl" => self.ttl = value.parse::<NonZeroU64>()?.get(),
             "shape" if value == "bare" => self.shape.clear(),
             "shape" => {
