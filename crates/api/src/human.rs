@@ -78,6 +78,19 @@ pub fn timestamp(unix_ms: u64) -> String {
     )
 }
 
+/// Formats Unix milliseconds as in RFC 3339, without rounding.
+pub fn exact_time(unix_ms: u64) -> String {
+    let seconds = unix_ms / 1000;
+    let (year, month, day) = date(seconds / 86_400);
+    format!(
+        "{year}-{month:02}-{day:02}T{:02}:{:02}:{:02}.{:03}Z",
+        seconds / 3600 % 24,
+        seconds / 60 % 60,
+        seconds % 60,
+        unix_ms % 1000
+    )
+}
+
 /// Converts days since the Unix epoch to year, month and day (Hinnant, "chrono-Compatible Low-Level
 /// Date Algorithms").
 fn date(days: u64) -> (u64, u64, u64) {
@@ -186,6 +199,7 @@ mod tests {
 
     #[test]
     fn timestamps_are_formatted_in_utc() {
+        assert_eq!(exact_time(1_767_225_598_007), "2025-12-31T23:59:58.007Z");
         assert_eq!(timestamp(0), "1970-01-01 00:00 UTC");
         assert_eq!(timestamp(951_782_400_000), "2000-02-29 00:00 UTC");
         assert_eq!(timestamp(1_767_225_599_000), "2025-12-31 23:59 UTC");

@@ -86,6 +86,10 @@ pub use token::{
 };
 pub use trace::{RequestTrace, SlowRequestsReply, TraceStep};
 pub use txn::{
-    Comparison, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply, TxnResult, TxnStatus,
+    Comparison, RangeOrder, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply, TxnResult,
+    TxnStatus,
+};
+pub use watch::past::{
+    RevertAction, RevertBody, RevertChange, RevertReply, SkipReason, VersionList, VersionRow,
 };
 pub use watch::{DeleteCause, EventOp, WatchEvent, WatchLine};

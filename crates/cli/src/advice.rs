@@ -86,6 +86,10 @@ impl CommandLine<'_> {
             Code::ParameterInvalid if parameter == Some("lease") => {
                 (needs_strong(&["lease"]), USE_STRONG.into())
             }
+            Code::ParameterInvalid if legacy::lacks_past(detail) => (
+                Some("the server does not have this option, which needs release 0.18.0".into()),
+                "`ringwood version` shows the releases".into(),
+            ),
             Code::OtherKind if self.command == "expire" => (
                 None,
                 format!("use `ringwood put KEY VALUE --ttl TIME`; or {USE_STRONG}"),

@@ -103,6 +103,8 @@ command_table! { |target, output|
     "Strong namespaces" {
         "txn" Txn(kv::Txn).run(&target.client()?, output);
         "watch" Watch(kv::Watch).run(&target.client()?, output), takes_keys;
+        "versions" Versions(kv::Versions).run(&target.client()?, output), takes_keys;
+        "revert" Revert(kv::Revert).run(&target.client()?, output), takes_keys;
         "lock" Lock(lock::Lock).run(&target.client()?, output), takes_keys;
         "lease" Lease(kv::Lease, subcommand).run(&target.client()?, output);
     }

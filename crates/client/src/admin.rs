@@ -94,6 +94,11 @@ impl PolicySpec {
         self.with("history_seconds", whole_seconds(history))
     }
 
+    /// Sets how long a strong namespace keeps past versions. `None`, or a shorter time, deletes versions.
+    pub fn keep_versions(self, time: Option<Duration>) -> Self {
+        self.with("keep_versions_seconds", time.map(whole_seconds))
+    }
+
     /// Sets the time to live of values that are written without one. `None` means no expiry.
     pub fn default_ttl(self, ttl: Option<Duration>) -> Self {
         self.with("default_ttl", ttl.map(whole_seconds))
@@ -190,6 +195,8 @@ pub struct Policy {
     pub shards: Option<u32>,
     /// How long a strong namespace keeps its changes for watches, in seconds.
     pub history_seconds: Option<u64>,
+    /// How long a strong namespace keeps past versions, in seconds.
+    pub keep_versions_seconds: Option<u64>,
     /// The replication factor.
     pub replicas: u8,
     /// How concurrent writes are resolved.

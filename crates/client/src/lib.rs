@@ -79,6 +79,6 @@ pub use ringwood_api::error::{Code, Outcome};
 pub use client::{Client, ClientBuilder};
 pub use config::Routing;
 pub use error::{Error, ErrorKind, Result};
-pub use model::{CausalContext, Consistency, Entry, LeaseId, Siblings, Written};
+pub use model::{CausalContext, Consistency, Entry, LeaseId, PastTime, Siblings, Written};
 pub use namespace::Namespace;
 pub use request::Method;

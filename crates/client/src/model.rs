@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use ringwood_api::error::Code;
+use ringwood_api::human::exact_time;
 use ringwood_api::json::EntryReply;
 
 use crate::error::{Error, Result};
@@ -86,6 +87,34 @@ impl fmt::Display for LeaseId {
     }
 }
 
+/// A time in the past. Convert it from a [`SystemTime`], from a [`Duration`] ago by the cluster's clock, or
+/// from text such as `10m` or `2027-01-31T09:30:00Z`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PastTime(pub(crate) String);
+
+impl From<SystemTime> for PastTime {
+    fn from(time: SystemTime) -> Self {
+        let since_epoch = time
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default();
+        Self(exact_time(
+            since_epoch.as_millis().try_into().unwrap_or(u64::MAX),
+        ))
+    }
+}
+
+impl From<Duration> for PastTime {
+    fn from(ago: Duration) -> Self {
+        Self(format!("{}ms", ago.as_millis()))
+    }
+}
+
+impl From<&str> for PastTime {
+    fn from(text: &str) -> Self {
+        Self(text.to_owned())
+    }
+}
+
 /// A key with one value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -93,7 +122,8 @@ pub struct Entry {
     /// The key.
     pub key: Bytes,
     /// The value. It is empty in a scan of keys only, for a collection, and if it was
-    /// [omitted](Entry::omitted_size). [`Entry::loaded`] checks for the last two cases.
+    /// [omitted](Entry::omitted_size) or [not kept](Entry::not_kept). [`Entry::loaded`] checks for the last
+    /// three cases.
     pub value: Bytes,
     /// The size in bytes of a value that this entry does not contain. Scans, batches, transactions
     /// and watches omit large values. Read one with [`Namespace::get`](crate::Namespace::get) or
@@ -111,6 +141,10 @@ pub struct Entry {
     pub revision: Option<u64>,
     /// In a strong namespace: the revision that created the key.
     pub create_revision: Option<u64>,
+    /// In a strong namespace: the number of writes of the key since its creation, from 1.
+    pub version_count: Option<u64>,
+    /// In a read of the past: whether the value was not kept, as for a collection or a large value.
+    pub not_kept: bool,
     /// In a strong namespace: the lease whose end deletes the key.
     pub lease: Option<LeaseId>,
     /// For a key that the Redis protocol has written as a collection: its type, such as `hash`.
@@ -204,8 +238,14 @@ impl Entry {
     /// Returns the value, if this entry contains it.
     ///
     /// # Errors
-    /// `VALUE_TOO_LARGE` if the value was omitted, and `WRONG_TYPE` for a collection.
+    /// `VALUE_TOO_LARGE` if the value was omitted, `WRONG_TYPE` for a collection, or `VALUE_NOT_KEPT`.
     pub fn loaded(&self) -> Result<&Bytes> {
+        if self.not_kept {
+            return Err(Error::new(
+                Code::ValueNotKept,
+                "the past value was not kept",
+            ));
+        }
         if let Some(size) = self.omitted_size {
             let detail =
                 format!("the value has {size} bytes and was not loaded; read it by its key");
@@ -230,6 +270,8 @@ impl Entry {
             expires_at: reply.expires_at.and_then(time_of),
             revision: number(reply.revision.as_deref()),
             create_revision: number(reply.create_revision.as_deref()),
+            version_count: reply.version_count,
+            not_kept: reply.not_kept == Some(true),
             lease: number(reply.lease.as_deref()).map(LeaseId),
             content_type: reply.content_type,
             version: reply.version.or(reply.revision),
@@ -251,6 +293,8 @@ impl Entry {
             context: written.context,
             expires_at: written.expires_at,
             create_revision: response.number("ringwood-create-revision"),
+            version_count: response.number("ringwood-version-count"),
+            not_kept: false,
             lease: response.number("ringwood-lease").map(LeaseId),
             collection: None,
             age: None,
@@ -283,7 +327,7 @@ pub(crate) fn number(text: Option<&str>) -> Option<u64> {
     text?.parse().ok()
 }
 
-fn time_of(unix_millis: u64) -> Option<SystemTime> {
+pub(crate) fn time_of(unix_millis: u64) -> Option<SystemTime> {
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(unix_millis))
 }
 

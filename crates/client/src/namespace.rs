@@ -6,11 +6,11 @@ use bytes::Bytes;
 use tokio::io::AsyncRead;
 
 use crate::error::{Error, Result};
-use crate::model::{Consistency, LeaseId};
+use crate::model::{Consistency, LeaseId, PastTime};
 use crate::request::{
     self, AcquireLock, Batch, BatchItem, Counter, Delete, Exists, Expire, Get, GetSiblings,
-    GetStream, GrantLease, Lease, LeaseStatus, Method, Put, PutStream, RawRequest, Scan, Set,
-    Transaction, Txn, Update, Watch,
+    GetStream, GrantLease, Lease, LeaseStatus, Method, Put, PutStream, RawRequest, Revert, Scan,
+    Set, Transaction, Txn, Update, Versions, Watch,
 };
 use crate::routing::Place;
 use crate::scope::Scope;
@@ -195,6 +195,32 @@ impl Namespace {
         E: From<Error>,
     {
         request::transact(self.scope.clone(), body).await
+    }
+
+    /// Lists the versions of a key, newest first. The namespace must keep versions.
+    pub fn versions(&self, key: impl AsRef<[u8]>) -> Versions {
+        Versions::new(self.scope.clone(), copy(key))
+    }
+
+    /// Returns the keys with a prefix, which must not be empty, to an earlier moment.
+    ///
+    /// ```no_run
+    /// # async fn example(kv: ringwood_client::Namespace) -> ringwood_client::Result<()> {
+    /// let preview = kv.revert("prices/", "10m").dry_run().await?;
+    /// if preview.deleted == 0 {
+    ///     let report = kv.revert("prices/", "10m").plan(preview.plan).await?;
+    ///     println!("skipped: {:?}", report.skipped_keys);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn revert(&self, prefix: impl AsRef<[u8]>, to: impl Into<PastTime>) -> Revert {
+        Revert::new(self.scope.clone(), Some(prefix.as_ref()), to.into())
+    }
+
+    /// Like [`Namespace::revert`], for all keys.
+    pub fn revert_all(&self, to: impl Into<PastTime>) -> Revert {
+        Revert::new(self.scope.clone(), None, to.into())
     }
 
     /// Watches one key.

@@ -60,6 +60,20 @@ macro_rules! options {
             self
         }
     };
+    (@past) => {
+        /// Reads the key as it was at `time`. The namespace must
+        /// [keep versions](crate::admin::PolicySpec::keep_versions), which needs release 0.18.
+        pub fn at(mut self, time: impl Into<crate::model::PastTime>) -> Self {
+            self.moment = Some(("at", time.into().0));
+            self
+        }
+
+        /// Like [`Self::at`], for the moment at which the key's shard had this revision.
+        pub fn at_revision(mut self, revision: u64) -> Self {
+            self.moment = Some(("revision", revision.to_string()));
+            self
+        }
+    };
     (@buffered) => {
         /// Lets a sole replica acknowledge the write before it has synced it to disk.
         pub fn buffered(mut self) -> Self {
@@ -106,6 +120,7 @@ mod get_stream;
 mod key_metadata;
 mod lease;
 mod lock;
+mod past;
 mod put_stream;
 mod raw;
 mod scan;
@@ -124,13 +139,14 @@ pub use key_metadata::{Exists, Expire};
 pub(crate) use lease::list_leases;
 pub use lease::{GrantLease, KeepAlive, Lease, LeaseStatus};
 pub use lock::{AcquireLock, Lock};
+pub use past::{KeyVersion, Reversal, Revert, RevertReport, VersionPage, Versions};
 pub use put_stream::PutStream;
 pub use raw::{Method, RawRequest};
 pub use scan::{Entries, Page, Scan};
 pub use set::{ChangeSet, Set, SetPage};
 pub use transaction::Transaction;
 pub(crate) use transaction::transact;
-pub use txn::{Comparison, Condition, Op, OpResult, Txn, TxnResult};
+pub use txn::{Comparison, Condition, Op, OpResult, RangeOrder, Txn, TxnResult};
 pub use update::Update;
 pub use watch::{Changes, DeleteCause, Event, Watch, Watcher};
 pub use write::{Delete, Put};

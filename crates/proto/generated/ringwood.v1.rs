@@ -755,6 +755,9 @@ pub struct Value {
     /// The size in bytes of a value whose `data` is omitted. Read it with `KvService.GetStream`.
     #[prost(uint64, optional, tag = "9")]
     pub size: ::core::option::Option<u64>,
+    /// Strong namespaces only: the number of writes of the key since its creation, from 1.
+    #[prost(uint64, tag = "10")]
+    pub version_count: u64,
 }
 /// The replicas that took part in a request in an eventual namespace.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -775,11 +778,11 @@ pub struct ReplicaReport {
 /// A check of one key in a strong namespace.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Check {
-    /// The comparison for `revision`, `create_revision` and `value`.
+    /// The comparison for `revision`, `create_revision`, `version_count` and `value`.
     #[prost(enumeration = "Comparison", tag = "6")]
     pub comparison: i32,
     /// One of these fields is required.
-    #[prost(oneof = "check::Subject", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "check::Subject", tags = "1, 2, 3, 4, 5, 7")]
     pub subject: ::core::option::Option<check::Subject>,
 }
 /// Nested message and enum types in `Check`.
@@ -802,6 +805,9 @@ pub mod check {
         /// The lease that the key must be attached to.
         #[prost(uint64, tag = "5")]
         LeaseId(u64),
+        /// The number of writes of the key since its creation. A missing key has 0.
+        #[prost(uint64, tag = "7")]
+        VersionCount(u64),
     }
 }
 /// The error of one part of a call that succeeded as a whole.
@@ -955,6 +961,8 @@ pub enum CollectionType {
     LargeValue = 5,
     /// A stream.
     Stream = 6,
+    /// A past value that was not kept, such as that of a collection or a large value.
+    NotKept = 7,
 }
 impl CollectionType {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -970,6 +978,7 @@ impl CollectionType {
             Self::SortedSet => "COLLECTION_TYPE_SORTED_SET",
             Self::LargeValue => "COLLECTION_TYPE_LARGE_VALUE",
             Self::Stream => "COLLECTION_TYPE_STREAM",
+            Self::NotKept => "COLLECTION_TYPE_NOT_KEPT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -982,6 +991,7 @@ impl CollectionType {
             "COLLECTION_TYPE_SORTED_SET" => Some(Self::SortedSet),
             "COLLECTION_TYPE_LARGE_VALUE" => Some(Self::LargeValue),
             "COLLECTION_TYPE_STREAM" => Some(Self::Stream),
+            "COLLECTION_TYPE_NOT_KEPT" => Some(Self::NotKept),
             _ => None,
         }
     }
@@ -2689,6 +2699,9 @@ pub struct NamespacePolicy {
     /// Whether eviction deletes only keys that have a time to live.
     #[prost(bool, optional, tag = "21")]
     pub evict_volatile: ::core::option::Option<bool>,
+    /// The seconds for which a strong namespace keeps past versions. By default, it keeps none.
+    #[prost(uint64, optional, tag = "22")]
+    pub keep_versions_seconds: ::core::option::Option<u64>,
 }
 /// The request of `NamespaceService.CreateNamespace`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2756,7 +2769,8 @@ pub struct UpdateNamespaceRequest {
     #[prost(message, optional, tag = "2")]
     pub policy: ::core::option::Option<NamespacePolicy>,
     /// The names of the fields to unset: `default_ttl_seconds`, `read_consistency`,
-    /// `write_consistency`, `value_len_max`, `requests_per_second` or `bytes_max`.
+    /// `write_consistency`, `value_len_max`, `requests_per_second`, `bytes_max` or
+    /// `keep_versions_seconds`.
     #[prost(string, repeated, tag = "3")]
     pub clear_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -3660,7 +3674,7 @@ pub mod condition {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Operation {
     /// One of these fields is required.
-    #[prost(oneof = "operation::Kind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "operation::Kind", tags = "1, 2, 3, 4, 5, 6")]
     pub kind: ::core::option::Option<operation::Kind>,
 }
 /// Nested message and enum types in `Operation`.
@@ -3712,6 +3726,34 @@ pub mod operation {
         #[prost(bytes = "bytes", optional, tag = "3")]
         pub end: ::core::option::Option<::prost::bytes::Bytes>,
     }
+    /// Reads the keys in a range. Without a prefix and bounds, the range has all keys.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct GetRange {
+        /// The prefix of the keys.
+        #[prost(bytes = "bytes", tag = "1")]
+        pub prefix: ::prost::bytes::Bytes,
+        /// The lower bound (inclusive).
+        #[prost(bytes = "bytes", tag = "2")]
+        pub start: ::prost::bytes::Bytes,
+        /// The upper bound (exclusive).
+        #[prost(bytes = "bytes", optional, tag = "3")]
+        pub end: ::core::option::Option<::prost::bytes::Bytes>,
+        /// The maximum number of entries. Defaults to 1,000, and 0 only counts.
+        #[prost(uint32, optional, tag = "4")]
+        pub limit: ::core::option::Option<u32>,
+        /// The field by which the entries are sorted.
+        #[prost(enumeration = "super::RangeOrder", tag = "5")]
+        pub order: i32,
+        /// Whether the order is descending.
+        #[prost(bool, tag = "6")]
+        pub reverse: bool,
+        /// Whether to omit the values.
+        #[prost(bool, tag = "7")]
+        pub keys_only: bool,
+        /// Whether to count all keys of the range.
+        #[prost(bool, tag = "8")]
+        pub count: bool,
+    }
     /// Adds to the decimal integer in a key. A missing key counts as 0.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Increment {
@@ -3743,6 +3785,9 @@ pub mod operation {
         /// Adds to a counter.
         #[prost(message, tag = "5")]
         Increment(Increment),
+        /// Reads the keys in a range.
+        #[prost(message, tag = "6")]
+        GetRange(GetRange),
     }
 }
 /// The response of `TransactionService.Transact`.
@@ -3765,10 +3810,10 @@ pub struct TransactResponse {
     pub replayed: bool,
 }
 /// The result of one operation of a transaction.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationResult {
     /// The result that matches the operation.
-    #[prost(oneof = "operation_result::Kind", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "operation_result::Kind", tags = "1, 2, 3, 4, 5")]
     pub kind: ::core::option::Option<operation_result::Kind>,
 }
 /// Nested message and enum types in `OperationResult`.
@@ -3807,8 +3852,21 @@ pub mod operation_result {
         #[prost(uint64, tag = "2")]
         pub revision: u64,
     }
+    /// The result of reading a range.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct GetRange {
+        /// The entries.
+        #[prost(message, repeated, tag = "1")]
+        pub entries: ::prost::alloc::vec::Vec<super::Entry>,
+        /// The number of all keys in the range, if it was requested.
+        #[prost(uint64, optional, tag = "2")]
+        pub count: ::core::option::Option<u64>,
+        /// Whether the range has more keys than the limit.
+        #[prost(bool, tag = "3")]
+        pub more: bool,
+    }
     /// The result that matches the operation.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {
         /// The result of a get.
         #[prost(message, tag = "1")]
@@ -3822,6 +3880,50 @@ pub mod operation_result {
         /// The result of an increment.
         #[prost(message, tag = "4")]
         Increment(Increment),
+        /// The result of reading a range.
+        #[prost(message, tag = "5")]
+        GetRange(GetRange),
+    }
+}
+/// The field by which a range read sorts its entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RangeOrder {
+    /// The key.
+    Unspecified = 0,
+    /// The revision that created the key.
+    CreateRevision = 1,
+    /// The revision of the key's latest write.
+    Revision = 2,
+    /// The number of writes of the key.
+    VersionCount = 3,
+    /// The value, compared bytewise.
+    Value = 4,
+}
+impl RangeOrder {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RANGE_ORDER_UNSPECIFIED",
+            Self::CreateRevision => "RANGE_ORDER_CREATE_REVISION",
+            Self::Revision => "RANGE_ORDER_REVISION",
+            Self::VersionCount => "RANGE_ORDER_VERSION_COUNT",
+            Self::Value => "RANGE_ORDER_VALUE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RANGE_ORDER_UNSPECIFIED" => Some(Self::Unspecified),
+            "RANGE_ORDER_CREATE_REVISION" => Some(Self::CreateRevision),
+            "RANGE_ORDER_REVISION" => Some(Self::Revision),
+            "RANGE_ORDER_VERSION_COUNT" => Some(Self::VersionCount),
+            "RANGE_ORDER_VALUE" => Some(Self::Value),
+            _ => None,
+        }
     }
 }
 /// Generated client implementations.
@@ -3961,6 +4063,41 @@ pub mod watch_request {
         Prefix(::prost::bytes::Bytes),
     }
 }
+/// The request of `WatchService.WatchWithOptions`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchWithOptionsRequest {
+    /// The strong namespace.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The cursor of an earlier message, or the `watch_cursor` of a scan.
+    #[prost(string, tag = "4")]
+    pub cursor: ::prost::alloc::string::String,
+    /// Instead of a cursor: the first revision to deliver. The keys must be in one shard.
+    #[prost(uint64, optional, tag = "5")]
+    pub start_revision: ::core::option::Option<u64>,
+    /// Whether events have the previous value. The namespace must keep versions.
+    #[prost(bool, tag = "6")]
+    pub previous: bool,
+    /// Whether to mark the first message that completes all writes from before this request.
+    #[prost(bool, tag = "7")]
+    pub progress: bool,
+    /// The keys to watch. Without either field, the watch covers all keys.
+    #[prost(oneof = "watch_with_options_request::Target", tags = "2, 3")]
+    pub target: ::core::option::Option<watch_with_options_request::Target>,
+}
+/// Nested message and enum types in `WatchWithOptionsRequest`.
+pub mod watch_with_options_request {
+    /// The keys to watch. Without either field, the watch covers all keys.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Target {
+        /// One key, which must not be empty.
+        #[prost(bytes, tag = "2")]
+        Key(::prost::bytes::Bytes),
+        /// All keys with this prefix.
+        #[prost(bytes, tag = "3")]
+        Prefix(::prost::bytes::Bytes),
+    }
+}
 /// One message of `WatchService.Watch`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchResponse {
@@ -3970,6 +4107,12 @@ pub struct WatchResponse {
     /// The position after these events.
     #[prost(string, tag = "2")]
     pub cursor: ::prost::alloc::string::String,
+    /// If the watch covers one shard: the revision up to which all events are delivered.
+    #[prost(uint64, optional, tag = "3")]
+    pub revision: ::core::option::Option<u64>,
+    /// Whether this message is the report that `progress` has requested.
+    #[prost(bool, tag = "4")]
+    pub progress: bool,
 }
 /// The change of one key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3980,6 +4123,9 @@ pub struct Event {
     /// The revision of the change.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
+    /// If requested: the value before the change, unless the key did not exist.
+    #[prost(message, optional, tag = "5")]
+    pub previous: ::core::option::Option<Value>,
     /// The kind of change.
     #[prost(oneof = "event::Change", tags = "3, 4")]
     pub change: ::core::option::Option<event::Change>,
@@ -4145,6 +4291,435 @@ pub mod watch_service_client {
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.WatchService", "Watch"));
             self.inner.server_streaming(req, path, codec).await
+        }
+        /// Like `Watch`, with further options. It is a separate method because a server before 0.18.0 would
+        /// ignore unknown fields.
+        pub async fn watch_with_options(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchWithOptionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.WatchService/WatchWithOptions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.WatchService", "WatchWithOptions"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+    }
+}
+/// The request of `VersionService.GetAt`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetAtRequest {
+    /// The strong namespace.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The key, which must not be empty.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// One of these fields is required.
+    #[prost(oneof = "get_at_request::Moment", tags = "3, 4")]
+    pub moment: ::core::option::Option<get_at_request::Moment>,
+}
+/// Nested message and enum types in `GetAtRequest`.
+pub mod get_at_request {
+    /// One of these fields is required.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Moment {
+        /// A time.
+        #[prost(string, tag = "3")]
+        At(::prost::alloc::string::String),
+        /// A revision of the key's shard.
+        #[prost(uint64, tag = "4")]
+        Revision(u64),
+    }
+}
+/// The request of `VersionService.ScanAt`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScanAtRequest {
+    /// The strong namespace.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Restricts the scan to keys with this prefix.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The lower bound (inclusive).
+    #[prost(bytes = "bytes", tag = "3")]
+    pub start: ::prost::bytes::Bytes,
+    /// The upper bound (exclusive).
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub end: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Whether to return the keys in descending order.
+    #[prost(bool, tag = "5")]
+    pub reverse: bool,
+    /// Whether to omit the values.
+    #[prost(bool, tag = "6")]
+    pub keys_only: bool,
+    /// The time, which is required. A duration counts from the first page.
+    #[prost(string, tag = "7")]
+    pub at: ::prost::alloc::string::String,
+    /// The maximum number of entries. 0 means 1,000.
+    #[prost(uint32, tag = "8")]
+    pub page_size: u32,
+    /// The cursor of the previous page. The range, the direction and the time must be unchanged.
+    #[prost(string, tag = "9")]
+    pub cursor: ::prost::alloc::string::String,
+}
+/// The response of `VersionService.ScanAt`. A page may be short or empty before the end of the range.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScanAtResponse {
+    /// The entries, in scan order. A value can have the type `COLLECTION_TYPE_NOT_KEPT`.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<Entry>,
+    /// The position after this page. It is absent at the end of the range.
+    #[prost(string, optional, tag = "2")]
+    pub cursor: ::core::option::Option<::prost::alloc::string::String>,
+    /// The moment that all pages read, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "3")]
+    pub at_ms: u64,
+}
+/// The request of `VersionService.ListVersions`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListVersionsRequest {
+    /// The strong namespace.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The key, which must not be empty.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// The maximum number of versions, up to 1,000. 0 means 1,000.
+    #[prost(uint32, tag = "3")]
+    pub page_size: u32,
+    /// The cursor of the previous page.
+    #[prost(string, tag = "4")]
+    pub cursor: ::prost::alloc::string::String,
+}
+/// The response of `VersionService.ListVersions`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListVersionsResponse {
+    /// The versions. The list starts with the present state.
+    #[prost(message, repeated, tag = "1")]
+    pub versions: ::prost::alloc::vec::Vec<KeyVersion>,
+    /// The position after this page. It is absent on the last page.
+    #[prost(string, optional, tag = "2")]
+    pub cursor: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// One write or deletion of a key.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyVersion {
+    /// The revision of the change.
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    /// The time of the change in Unix milliseconds, unless it precedes the kept versions.
+    #[prost(uint64, optional, tag = "2")]
+    pub time_ms: ::core::option::Option<u64>,
+    /// Set if the change deleted the key.
+    #[prost(enumeration = "DeleteCause", optional, tag = "3")]
+    pub deleted: ::core::option::Option<i32>,
+    /// For a write: the size of the value in bytes.
+    #[prost(uint64, tag = "4")]
+    pub size: u64,
+    /// For a write: its number since the creation of the key, from 1.
+    #[prost(uint64, tag = "5")]
+    pub version_count: u64,
+    /// Whether the value was not kept.
+    #[prost(bool, tag = "6")]
+    pub not_kept: bool,
+}
+/// The request of `VersionService.Revert`. It needs either `prefix` or `all`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevertRequest {
+    /// The strong namespace.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The prefix of the keys.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Whether to revert all keys.
+    #[prost(bool, tag = "3")]
+    pub all: bool,
+    /// The time to which the keys return.
+    #[prost(string, tag = "4")]
+    pub to: ::prost::alloc::string::String,
+    /// Whether to list the changes without making them.
+    #[prost(bool, tag = "5")]
+    pub dry_run: bool,
+    /// The `plan` of a dry run. Keys that have changed since that run are skipped.
+    #[prost(string, tag = "6")]
+    pub plan: ::prost::alloc::string::String,
+    /// The cursor of the previous step.
+    #[prost(string, tag = "7")]
+    pub cursor: ::prost::alloc::string::String,
+    /// The approximate number of keys to compare, up to 1,000, which is the default.
+    #[prost(uint32, optional, tag = "8")]
+    pub limit: ::core::option::Option<u32>,
+}
+/// The response of `VersionService.Revert`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RevertResponse {
+    /// The moment to which the keys return, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "1")]
+    pub to_ms: u64,
+    /// Identifies the changes of this revert. A request with it is safe to repeat.
+    #[prost(string, tag = "2")]
+    pub plan: ::prost::alloc::string::String,
+    /// The keys that differ from that moment, in order. The list can be empty before the last step.
+    #[prost(message, repeated, tag = "3")]
+    pub changes: ::prost::alloc::vec::Vec<RevertChange>,
+    /// The position after this step. It is absent after the last one.
+    #[prost(string, optional, tag = "4")]
+    pub cursor: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// A key that a revert changes or skips.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevertChange {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The effect on the key.
+    #[prost(enumeration = "RevertAction", tag = "2")]
+    pub action: i32,
+}
+/// The effect of a revert on one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RevertAction {
+    /// The server never sends this value.
+    Unspecified = 0,
+    /// The key gets its old value back.
+    Restore = 1,
+    /// The key was deleted since, and is created again.
+    Recreate = 2,
+    /// The key was created since, and is deleted.
+    Delete = 3,
+    /// Skipped: the key has changed since the revert was planned.
+    SkipChanged = 4,
+    /// Skipped: the key is or was a collection or a large value, or its old value was not kept.
+    SkipNotKept = 5,
+    /// Skipped: the old value would have expired by now.
+    SkipExpired = 6,
+    /// Skipped: the key is or was attached to a lease.
+    SkipLeased = 7,
+}
+impl RevertAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "REVERT_ACTION_UNSPECIFIED",
+            Self::Restore => "REVERT_ACTION_RESTORE",
+            Self::Recreate => "REVERT_ACTION_RECREATE",
+            Self::Delete => "REVERT_ACTION_DELETE",
+            Self::SkipChanged => "REVERT_ACTION_SKIP_CHANGED",
+            Self::SkipNotKept => "REVERT_ACTION_SKIP_NOT_KEPT",
+            Self::SkipExpired => "REVERT_ACTION_SKIP_EXPIRED",
+            Self::SkipLeased => "REVERT_ACTION_SKIP_LEASED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REVERT_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "REVERT_ACTION_RESTORE" => Some(Self::Restore),
+            "REVERT_ACTION_RECREATE" => Some(Self::Recreate),
+            "REVERT_ACTION_DELETE" => Some(Self::Delete),
+            "REVERT_ACTION_SKIP_CHANGED" => Some(Self::SkipChanged),
+            "REVERT_ACTION_SKIP_NOT_KEPT" => Some(Self::SkipNotKept),
+            "REVERT_ACTION_SKIP_EXPIRED" => Some(Self::SkipExpired),
+            "REVERT_ACTION_SKIP_LEASED" => Some(Self::SkipLeased),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod version_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Reads and restores the past of a namespace that has the policy `keep_versions_seconds`.
+    ///
+    /// A time is text: RFC 3339, Unix milliseconds, or a duration ago such as `10m`. A moment outside the
+    /// kept versions fails with `PAST_COMPACTED`, `FUTURE_TIME` or `FUTURE_REVISION`.
+    #[derive(Debug, Clone)]
+    pub struct VersionServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> VersionServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> VersionServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            VersionServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Reads a key as it was. Fails with `VALUE_NOT_KEPT` for a collection or a large value.
+        pub async fn get_at(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetAtRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.VersionService/GetAt",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.VersionService", "GetAt"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reads one page of a range as it was.
+        pub async fn scan_at(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ScanAtRequest>,
+        ) -> std::result::Result<tonic::Response<super::ScanAtResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.VersionService/ScanAt",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.VersionService", "ScanAt"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns one page of the versions of a key, newest first.
+        pub async fn list_versions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListVersionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListVersionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.VersionService/ListVersions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.VersionService", "ListVersions"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Takes one step in returning keys to an earlier moment. Repeat it with each returned cursor.
+        pub async fn revert(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RevertRequest>,
+        ) -> std::result::Result<tonic::Response<super::RevertResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.VersionService/Revert",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.VersionService", "Revert"));
+            self.inner.unary(req, path, codec).await
         }
     }
 }

@@ -30,6 +30,7 @@ pub(crate) use sets::SETS;
 pub use sets::{SetKey, Sets};
 pub use strong::{
     CollectionPage, CollectionPart, Committed, ElementEdit, ElementRange, KeyState, LOCK_WAIT_MAX,
-    LeaseState, LeaseTarget, Ran, ReadOptions, Requirement, Strong, StrongBatch, StrongWrite,
-    Watched, collection_type, record_from_json, record_to_json,
+    LeaseState, LeaseTarget, PastMoment, PastPage, PastTime, REVERT_KEYS_MAX, Ran, ReadOptions,
+    Requirement, Reversal, Revert, RevertStep, Strong, StrongBatch, StrongWrite, Versions, Watch,
+    WatchStep, Watched, collection_type, record_from_json, record_to_json,
 };

@@ -278,6 +278,14 @@ codes! {
         "The disk has no space for the write; reads and deletes still work.";
     ResultPending 424 "RESULT_PENDING" false "Stored without a result"
         "Other nodes hold the change of a counter or set. Do not repeat it.";
+    VersionsNotKept 409 "VERSIONS_NOT_KEPT" false "The namespace keeps no versions"
+        "The request needs past versions, and the namespace lacks the policy `keep_versions_seconds`.";
+    PastCompacted 410 "PAST_COMPACTED" false "The moment is no longer kept"
+        "The time or revision precedes the kept versions; the detail names the range that can be read.";
+    ValueNotKept 410 "VALUE_NOT_KEPT" false "The value was not kept"
+        "The key existed at that moment, but past values of collections and large values are not kept.";
+    FutureTime 422 "FUTURE_TIME" false "The time is in the future"
+        "The shard has not reached this time; the detail names the range that can be read.";
 }
 
 impl Code {

@@ -121,7 +121,7 @@ pub struct EntryReply<T = String> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub value: Option<T>,
-    /// The encoding of `value`, or `none` if the entry has `size` instead of a value.
+    /// The encoding of `value`, or `none` if the entry has `size` or `not_kept` instead of a value.
     #[serde(default, deserialize_with = "EntryEncoding::of_value")]
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<EntryEncoding>)]
@@ -134,6 +134,9 @@ pub struct EntryReply<T = String> {
     /// The size in bytes of a large value. The entry then has no `value`; read it from `/kv/`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
+    /// In a read of the past: `true` if the key existed, but its value was not kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_kept: Option<bool>,
     /// The media type that was stored with the value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
@@ -148,6 +151,9 @@ pub struct EntryReply<T = String> {
     /// token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub create_revision: Option<String>,
+    /// In a strong namespace: the number of writes of the key since its creation, from 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version_count: Option<u64>,
     /// In a strong namespace: the lease whose end deletes the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease: Option<String>,
@@ -183,10 +189,12 @@ impl<T> Default for EntryReply<T> {
             encoding: None,
             omitted: None,
             size: None,
+            not_kept: None,
             content_type: None,
             version: None,
             revision: None,
             create_revision: None,
+            version_count: None,
             lease: None,
             values: None,
             context: None,
@@ -210,6 +218,12 @@ impl<T> EntryReply<T> {
         }
     }
 
+    /// Marks a past value that was not kept. The encoding keeps clients from taking it for an empty one.
+    pub fn mark_not_kept(&mut self) {
+        self.not_kept = Some(true);
+        self.omitted = Some(EntryEncoding::None);
+    }
+
     /// Describes a large value by its `size`.
     ///
     /// Clients of earlier releases take a missing `value` for an empty one. The entry therefore
@@ -229,7 +243,7 @@ pub enum EntryEncoding {
     /// The value is UTF-8 text and appears unchanged.
     #[serde(alias = "utf-8", alias = "UTF-8", alias = "UTF8")]
     Utf8,
-    /// The value is too large for JSON, and the entry has its `size` instead.
+    /// The entry has no value, but `size` or `not_kept`.
     None,
 }
 
@@ -282,6 +296,9 @@ pub struct PageReply<T = String> {
     /// lacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub watch_cursor: Option<String>,
+    /// In a scan of the past: the moment that all pages read, in milliseconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<u64>,
 }
 
 /// A new time to live for an existing key.

@@ -214,6 +214,9 @@ pub struct Policy {
     /// How long a strong namespace keeps its changes for watches, in seconds. The default is 300.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_seconds: Option<u64>,
+    /// How long a strong namespace keeps past versions, in seconds. By default, it keeps none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_versions_seconds: Option<u64>,
     /// The replication factor. It always equals the replication factor of the cluster.
     pub replicas: u8,
     /// How concurrent writes are resolved: `lww`, `siblings`, `pn-counter`, `g-counter`, `or-set`,

@@ -28,7 +28,7 @@ pub struct TxnBody {
 }
 
 /// A condition of a transaction. It has either `range`, or a key and exactly one of `exists`,
-/// `revision`, `create_revision`, `value` and `lease`.
+/// `revision`, `create_revision`, `version_count`, `value` and `lease`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TxnCondition {
@@ -49,6 +49,9 @@ pub struct TxnCondition {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub create_revision: Option<Value>,
+    /// The number of writes of the key since its creation. A missing key has 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version_count: Option<u64>,
     /// The value of the key, in the given encoding. A missing key fails every check of its value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
@@ -98,6 +101,24 @@ pub enum TxnOp {
     DeleteRange,
     /// Adds to the decimal integer in a key. A missing key counts as 0.
     Increment,
+    /// Reads keys with a prefix or in a range.
+    GetRange,
+}
+
+/// The field by which a range read sorts its entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RangeOrder {
+    /// The key.
+    Key,
+    /// The revision that created the key.
+    CreateRevision,
+    /// The revision of the key's latest write.
+    Revision,
+    /// The number of writes of the key.
+    VersionCount,
+    /// The value, compared bytewise.
+    Value,
 }
 
 /// One operation of a transaction.
@@ -106,7 +127,7 @@ pub enum TxnOp {
 pub struct TxnOperation {
     /// The kind of operation.
     pub op: TxnOp,
-    /// The key as text. Set either this field or `key64`, except for `delete_range`.
+    /// The key as text. Set either this field or `key64`, except for a range.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The key in base64url.
@@ -115,7 +136,7 @@ pub struct TxnOperation {
     /// For `put`: the value, in the given encoding.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// For `put` and `get`: the encoding of the value. Defaults to the `encoding` query parameter,
+    /// For `put` and reads: the encoding of the value. Defaults to the `encoding` query parameter,
     /// or base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encoding: Option<Encoding>,
@@ -134,24 +155,39 @@ pub struct TxnOperation {
     /// For `increment`: the amount to add, which may be negative. Defaults to 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<i64>,
-    /// For `delete_range`: the prefix of the keys, which must not be empty.
+    /// For a range: the prefix of the keys. That of `delete_range` must not be empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
     /// `prefix` in base64url.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix64: Option<String>,
-    /// For `delete_range`: the first key of the range (inclusive).
+    /// For a range: the first key of the range (inclusive).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,
     /// `start` in base64url.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start64: Option<String>,
-    /// For `delete_range`: the end of the range (exclusive).
+    /// For a range: the end of the range (exclusive).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end: Option<String>,
     /// `end` in base64url.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end64: Option<String>,
+    /// For `get_range`: the maximum number of entries. Defaults to 1,000, and 0 only counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u32>,
+    /// For `get_range`: the field by which the entries are sorted. Defaults to the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<RangeOrder>,
+    /// For `get_range`: whether the order is descending.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reverse: Option<bool>,
+    /// For `get_range`: whether to omit the values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys_only: Option<bool>,
+    /// For `get_range`: whether to count all keys of the range.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<bool>,
 }
 
 /// The result of a transaction.
@@ -185,6 +221,8 @@ pub enum TxnStatus {
     Deleted,
     /// An `increment`.
     Incremented,
+    /// A `get_range`.
+    Range,
 }
 
 /// The result of one operation of a transaction.
@@ -203,4 +241,14 @@ pub struct TxnResult<T = String> {
     /// For `increment`: the new value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total: Option<i64>,
+    /// For `get_range`: the entries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<EntryReply>>)]
+    pub items: Option<Vec<EntryReply<T>>>,
+    /// For `get_range`: the number of all keys in the range, if it was requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// For `get_range`: whether the range has more keys than the limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub more: Option<bool>,
 }

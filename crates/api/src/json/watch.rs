@@ -1,5 +1,7 @@
 //! The response of `/watch`: a stream of newline-delimited JSON that reports changes of keys.
 
+pub(super) mod past;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -15,6 +17,12 @@ pub struct WatchLine<T = String> {
     pub events: Vec<WatchEvent<T>>,
     /// The position after these events. A watch with this cursor continues there, on any node.
     pub cursor: String,
+    /// If the watch covers one shard: the revision up to which all events are delivered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
+    /// With `progress=true`: marks the first line that completes all writes from before the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<bool>,
     /// On the last line: the reason why the stream ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<ProblemBody>,
@@ -33,6 +41,10 @@ pub struct WatchEvent<T = String> {
     /// For `delete`: the reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<DeleteCause>,
+    /// With `previous=true`: the entry before the change, unless the key did not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<EntryReply>)]
+    pub previous: Option<EntryReply<T>>,
 }
 
 /// The kind of change of a key.

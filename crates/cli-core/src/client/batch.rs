@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, UNIX_EPOCH};
 
+use ringwood_api::error::Code;
 use ringwood_api::json::{EntryReply, KeyText};
 use ringwood_client::admin::Limits;
 use ringwood_client::blocking::Wait;
-use ringwood_client::unstable_admin::BatchReport;
+use ringwood_client::unstable_admin::{BatchReport, ItemResult, Reply};
 use ringwood_client::{CausalContext, ErrorKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -114,8 +115,32 @@ impl Client {
     /// Sends a batch of puts. Each of the `items` is encoded as JSON and ends with a comma.
     ///
     /// # Errors
-    /// As [`Self::batch`].
+    /// If a request fails. Any subset of the items may then have been stored.
     pub fn put_batch(&self, items: &[&[u8]]) -> Result<PutReport> {
+        let report = self.put_once(items);
+        if items.len() < 2 || !is_too_large(&report) {
+            return report;
+        }
+        // In a namespace that keeps versions, the replaced values count towards the size of a batch.
+        let mut results: Vec<Reply<ItemResult>> = Vec::new();
+        for half in items.chunks(items.len().div_ceil(2)) {
+            match self.put_batch(half)? {
+                PutReport::Each(report) => results.extend(report.results),
+                PutReport::AllStored => results.extend(half.iter().map(|_| {
+                    serde_json::from_value(json!({ "status": "stored" }))
+                        .expect("the result has a status")
+                })),
+            }
+        }
+        let failed = results.iter().filter(|one| one.status == "failed").count();
+        Ok(PutReport::Each(BatchReport {
+            succeeded: results.len() - failed,
+            failed,
+            results,
+        }))
+    }
+
+    fn put_once(&self, items: &[&[u8]]) -> Result<PutReport> {
         let len: usize = items.iter().map(|item| item.len()).sum();
         let mut body = Vec::with_capacity(len + FRAME_LEN);
         body.extend_from_slice(br#"{"items":["#);
@@ -186,6 +211,19 @@ impl Client {
             succeeded,
             failed,
         }))
+    }
+}
+
+/// Returns whether a shard has refused its part of a batch because of its size.
+fn is_too_large(report: &Result<PutReport>) -> bool {
+    let code = Code::TransactionTooLarge;
+    match report {
+        Ok(PutReport::AllStored) => false,
+        Ok(PutReport::Each(report)) => report
+            .results
+            .iter()
+            .any(|one| one.code.as_deref() == Some(code.as_str())),
+        Err(error) => error.is(code),
     }
 }
 

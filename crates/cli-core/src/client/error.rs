@@ -87,6 +87,10 @@ fn help_for(code: Code) -> Option<&'static str> {
              client, or with `ringwood export ndjson --prefix KEY`",
         ),
         Code::NamespaceNotFound => Some("`ringwood namespace list` lists the namespaces"),
+        Code::VersionsNotKept => {
+            Some("`ringwood namespace set NAME --keep-versions 1h` keeps versions from now on")
+        }
+        Code::PastCompacted | Code::ValueNotKept => Some("a backup may still have the data"),
         Code::LeaseNotFound => Some("`ringwood lease list` lists the leases of the namespace"),
         Code::LeaseOfOtherShard => {
             Some("`ringwood lease grant TTL --for-key KEY` grants a lease that the key can use")

@@ -20,8 +20,11 @@ pub fn split_siblings(mut entry: EntryReply) -> Vec<EntryReply> {
 pub fn keep_stored_fields(entry: &mut EntryReply) {
     (entry.context, entry.ttl) = (None, None);
     (entry.replicas, entry.replica_nodes) = (None, None);
-    // Decoding loses the encoding `none` of a large value.
+    // Decoding loses the encoding `none`.
     entry.size.inspect(|&size| entry.omit_value(size));
+    if entry.not_kept == Some(true) {
+        entry.mark_not_kept();
+    }
     let siblings = entry.values.iter_mut().flatten();
     siblings.for_each(keep_stored_fields);
 }

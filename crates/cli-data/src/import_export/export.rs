@@ -82,19 +82,21 @@ impl ExportArgs {
         let has_journal = self.journal.is_some();
         let snapshot = self.snapshot.applies(client, &retry, has_journal)?;
         let what = format!("export {} of {:?}", layout.name(), self.prefix);
-        let (progress_file, mut progress) = ProgressFile::open(self.journal.as_deref(), what)?;
+        let (progress_file, mut progress) =
+            ProgressFile::open(self.journal.as_deref(), self.snapshot.label(what))?;
         // Hide the progress display if it would be mixed with the exported records.
         let mut summary = Summary::start(file.map_or(Format::Json, |_| format), "items");
         summary.done_before = progress.items;
         let range = Range {
             prefix: Some(self.prefix.into_bytes()).filter(|prefix| !prefix.is_empty()),
             snapshot,
+            at: self.snapshot.time(client, &retry, &mut progress.at)?,
             page: PAGE,
             ..Range::default()
         };
         let mut pages = Pages::new(client, &retry, range, progress.last_key.clone());
         // ORDER: read a page before the file is opened, so that a rejected scan leaves it intact.
-        let mut page = pages.next()?;
+        let mut page = pages.next(&mut summary)?;
         let (replacement, mut out) = open(file, has_journal, &mut progress)?;
         if progress.offset == 0 {
             let header = layout.header()?;
@@ -135,7 +137,7 @@ impl ExportArgs {
             // ORDER: flush the records before the journal counts them.
             out.flush()?;
             progress_file.save(&progress)?;
-            page = pages.next()?;
+            page = pages.next(&mut summary)?;
         }
         drop(out);
         replacement.map_or(Ok(()), PartFile::finish)?;

@@ -146,6 +146,9 @@ pub(crate) struct Progress {
     /// before 0.17.0 reject the field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_part_file: bool,
+    /// The moment that an export of the past reads, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) at: Option<u64>,
     /// The last exported key.
     pub(crate) last_key: Option<Vec<u8>>,
     /// Number of completed items.

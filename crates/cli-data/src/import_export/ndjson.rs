@@ -85,6 +85,7 @@ impl Layout for Lines {
 
     fn write(&self, out: &mut Vec<u8>, mut entry: EntryReply) -> Result<()> {
         (entry.version, entry.revision, entry.create_revision) = (None, None, None);
+        entry.version_count = None;
         for sibling in entry.values.iter_mut().flatten() {
             sibling.version = None;
         }
@@ -125,6 +126,8 @@ struct Item {
     _revision: IgnoredAny,
     #[serde(rename = "create_revision")]
     _create_revision: IgnoredAny,
+    #[serde(rename = "version_count")]
+    _version_count: IgnoredAny,
     #[serde(rename = "context")]
     _context: IgnoredAny,
     #[serde(rename = "replicas")]

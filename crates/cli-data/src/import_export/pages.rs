@@ -3,7 +3,7 @@
 //!
 //! An eventual namespace is read in its present state, and the scan can resume from any key. A strong
 //! namespace is read from one snapshot, so that the export contains no part of a transaction. Only
-//! the cursor names that snapshot, so such a scan cannot resume from a key.
+//! the cursor names that snapshot, so such a scan cannot resume from a key. A scan of the past can.
 
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
@@ -17,19 +17,26 @@ use ringwood_cli_core::client::scan::grown;
 use ringwood_cli_core::client::{Client, ClientError, Range};
 use ringwood_cli_core::outcome::UsageError;
 use ringwood_cli_core::retry::Retry;
+use ringwood_cli_core::ui::output::printable;
+
+use super::summary::Summary;
 
 /// How often an export reads its snapshot, which ends after a minute without a read.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
 /// The most bytes of a key from which a scan resumes. More would not fit in a request beside a cursor.
 const START_LEN_MAX: usize = 4 << 10;
 
-/// The option that exports a strong namespace without a snapshot.
+/// The options that choose which state of a strong namespace is exported.
 #[derive(Args, Debug, Default)]
 pub(crate) struct SnapshotArgs {
     /// In a strong namespace, read each page from the present state instead of from one snapshot.
     /// The export can then resume, but it may contain a part of a transaction.
     #[arg(long)]
     no_snapshot: bool,
+    /// Export the keys as they were at this time: a duration ago such as 10m, or a date and time such as
+    /// 2027-01-31T09:30:00Z. The namespace must keep versions.
+    #[arg(long, value_name = "TIME", conflicts_with = "no_snapshot")]
+    at: Option<String>,
 }
 
 impl SnapshotArgs {
@@ -43,7 +50,8 @@ impl SnapshotArgs {
         retry: &Retry,
         has_journal: bool,
     ) -> Result<bool> {
-        let snapshot = !self.no_snapshot && retry.run(|| client.is_strong())?;
+        let snapshot =
+            !self.no_snapshot && self.at.is_none() && retry.run(|| client.is_strong())?;
         if snapshot && has_journal {
             let message = "a strong namespace is exported from one snapshot, which a later run \
                            cannot resume; nothing was exported";
@@ -51,6 +59,38 @@ impl SnapshotArgs {
             return Err(UsageError::new(message).with_help(help).into());
         }
         Ok(snapshot)
+    }
+
+    /// Returns the time that all pages read, if there is one. It asks the server unless the time is `known`
+    /// from a journal or an earlier namespace, so a duration is resolved only once.
+    ///
+    /// # Errors
+    /// If that time cannot be read.
+    pub(crate) fn time(
+        &self,
+        client: &Client,
+        retry: &Retry,
+        known: &mut Option<u64>,
+    ) -> Result<Option<String>> {
+        if self.at.is_some() && known.is_none() {
+            let range = Range {
+                at: self.at.clone(),
+                keys_only: true,
+                page: 1,
+                ..Range::default()
+            };
+            let page = retry.run(|| client.page(&range, None))?;
+            *known = Some(page.at.context("the server did not read the past")?);
+        }
+        Ok(known.map(|time| time.to_string()))
+    }
+
+    /// Extends the name by which a journal recognizes its export.
+    pub(crate) fn label(&self, what: String) -> String {
+        match &self.at {
+            Some(time) => format!("{what} at {time}"),
+            None => what,
+        }
     }
 }
 
@@ -99,11 +139,11 @@ impl<'a> Pages<'a> {
         self.snapshot.as_deref()
     }
 
-    /// Returns the next non-empty page, or `None` at the end.
+    /// Returns the next non-empty page, or `None` at the end. Values that were not kept count as skipped.
     ///
     /// # Errors
     /// A permanent error, or the last transient error when the retries time out.
-    pub(crate) fn next(&mut self) -> Result<Option<Vec<EntryReply>>> {
+    pub(crate) fn next(&mut self, summary: &mut Summary) -> Result<Option<Vec<EntryReply>>> {
         while !self.done {
             let mut page = self.fetch()?;
             self.range.page = grown(self.range.page);
@@ -121,6 +161,13 @@ impl<'a> Pages<'a> {
             self.cursor = page.cursor;
             self.snapshot = page.watch_cursor.filter(|_| self.range.snapshot);
             page.items.retain(|item| item.lease.is_none());
+            for item in page
+                .items
+                .extract_if(.., |item| item.not_kept == Some(true))
+            {
+                let key = item.key_bytes().unwrap_or_default();
+                summary.skip(printable(&key), "its past value was not kept".to_owned());
+            }
             if !page.items.is_empty() {
                 self.start_prefetch(&page.items);
                 return Ok(Some(page.items));

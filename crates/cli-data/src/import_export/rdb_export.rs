@@ -123,15 +123,17 @@ impl ExportRdb {
         };
         let mut is_portable = true;
         let mut summary = Summary::start(format, "items");
+        let mut time = None;
         for (database, name) in databases {
             let client = retry.run(|| client.in_namespace(&name)?.reading_quorums())?;
             let range = Range {
                 snapshot: self.snapshot.applies(&client, &retry, false)?,
+                at: self.snapshot.time(&client, &retry, &mut time)?,
                 page: PAGE,
                 ..Range::default()
             };
             let mut pages = Pages::new(&client, &retry, range, None);
-            while let Some(entries) = pages.next()? {
+            while let Some(entries) = pages.next(&mut summary)? {
                 read_page(&pages, &entries, dialect, |entry, value| {
                     let name: Bytes = entry.key_bytes().context(INVALID)?.into();
                     if let Some(why) = obstacle(entry) {

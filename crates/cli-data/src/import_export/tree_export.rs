@@ -60,19 +60,21 @@ impl ExportTree {
             self.prefix,
             self.directory.display()
         );
-        let (progress_file, mut progress) = ProgressFile::open(self.journal.as_deref(), what)?;
+        let (progress_file, mut progress) =
+            ProgressFile::open(self.journal.as_deref(), self.snapshot.label(what))?;
         let mut summary = Summary::start(format, "files");
         summary.done_before = progress.items;
         let prefix = Some(self.prefix.clone().into_bytes()).filter(|prefix| !prefix.is_empty());
         let range = Range {
             prefix,
             snapshot,
+            at: self.snapshot.time(client, &retry, &mut progress.at)?,
             page: PAGE,
             ..Range::default()
         };
         let mut pages = Pages::new(client, &retry, range, progress.last_key.clone());
         let meter = summary.meter();
-        while let Some(items) = pages.next()? {
+        while let Some(items) = pages.next(&mut summary)? {
             for item in &items {
                 let key = item.key_bytes().context("the server sent an invalid key")?;
                 let written = match (values::decode(item), item.collection) {

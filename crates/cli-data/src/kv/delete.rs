@@ -147,6 +147,7 @@ impl Delete {
             client,
             interrupts: Interrupts::listen()?,
             tally: Tally::default(),
+            items_max: usize::MAX,
         };
         match (deletion.run(prefix), deletion.tally) {
             (Ok(()), tally) => {
@@ -218,6 +219,8 @@ struct Deletion<'a> {
     /// Ctrl-C stops the deletion between two batches, so that the tally stays exact.
     interrupts: Interrupts,
     tally: Tally,
+    /// Shrinks if a batch is too large. In a namespace that keeps versions, the deleted values count too.
+    items_max: usize,
 }
 
 impl Deletion<'_> {
@@ -253,7 +256,7 @@ impl Deletion<'_> {
                 len += len_in_batch(item);
                 len <= batch_capacity(&limits)
             });
-            let count = fitting.count().max(1);
+            let count = fitting.count().clamp(1, self.items_max);
             let before = self.tally.deleted;
             let busy = self.delete_batch(pending.drain(..count).collect(), &mut pending)?;
             attempts = match self.tally.deleted > before {
@@ -276,11 +279,18 @@ impl Deletion<'_> {
         batch: Vec<Value>,
         pending: &mut VecDeque<Value>,
     ) -> Result<Option<anyhow::Error>> {
+        let half = batch.len() / 2;
+        let must_shrink = |error: &ClientError| half > 0 && error.is(Code::TransactionTooLarge);
         let report = match self.client.batch(&batch.iter().collect::<Vec<_>>()) {
             Ok(report) => report,
             Err(error) if !error.had_no_effect() => {
                 self.tally.unknown += batch.len() as u64;
                 return Err(error.into());
+            }
+            Err(error) if must_shrink(&error) => {
+                self.items_max = half;
+                pending.extend(batch);
+                return Ok(None);
             }
             Err(error) if error.is_worth_waiting() => {
                 pending.extend(batch);
@@ -298,6 +308,9 @@ impl Deletion<'_> {
             if !error.had_no_effect() {
                 self.tally.unknown += 1;
                 fatal = Some(error);
+            } else if must_shrink(&error) {
+                self.items_max = half;
+                pending.push_back(item);
             } else if error.is_worth_waiting() {
                 pending.push_back(item);
                 busy = Some(error.into());
@@ -310,7 +323,7 @@ impl Deletion<'_> {
 }
 
 /// Formats a number of keys.
-fn keys(count: u64) -> String {
+pub(super) fn keys(count: u64) -> String {
     match count {
         1 => "1 key".to_owned(),
         _ => format!("{} keys", human::count(count)),

@@ -6,7 +6,7 @@ use anyhow::Result;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use ringwood_api::json::{Encoding, EntryReply, Item, Operation};
+use ringwood_api::json::{Encoding, EntryReply, Item, Operation, TxnResult};
 use ringwood_cli_core::client::{Client, ItemResult, Reply, split_siblings};
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
@@ -60,6 +60,9 @@ impl ValueDisplay {
             output::json(out, result)?;
             return Ok(());
         }
+        if result.status == "range" {
+            return self.range(out, &TxnResult::deserialize(&result.json)?);
+        }
         let code = result.code.as_deref().unwrap_or_default();
         let detail = result.detail.as_deref().unwrap_or_default();
         let item = EntryReply::deserialize(&result.json).unwrap_or_default();
@@ -87,9 +90,26 @@ impl ValueDisplay {
         Ok(())
     }
 
+    /// Prints the size of a range read, and then its entries.
+    fn range(self, out: &mut impl Write, result: &TxnResult) -> Result<()> {
+        let items = result.items.as_deref().unwrap_or_default();
+        let rest = match (result.count, result.more) {
+            (Some(count), _) => format!(" of {count}"),
+            (None, Some(true)) => " and more".to_owned(),
+            (None, _) => String::new(),
+        };
+        writeln!(out, "range\t\t{}{rest}", items.len())?;
+        for item in items {
+            write!(out, "found\t")?;
+            self.item(out, Format::Table, item)?;
+        }
+        Ok(())
+    }
+
     /// Formats the value of an entry, the size of a large value, or the type of a Redis collection, such as `(hash)`.
     pub(super) fn content(self, entry: &EntryReply) -> Option<String> {
         match (entry.collection, entry.size) {
+            _ if entry.not_kept == Some(true) => Some("(not kept)".to_owned()),
             (Some(kind), None) => Some(format!("({kind})")),
             (_, Some(size)) => Some(large_value(size)),
             (None, None) => Some(self.value(&entry.value_bytes()?)),

@@ -64,6 +64,13 @@ pub struct Get {
     /// Accept a value that misses the writes of this much time, such as 500ms.
     #[arg(long, value_name = "DURATION")]
     max_stale: Option<Span>,
+    /// Read the key as it was at this time: a duration ago such as 10m, or a date and time such as
+    /// 2027-01-31T09:30:00Z. The namespace must keep versions.
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["sibling", "max_stale"])]
+    at: Option<String>,
+    /// Read the key as it was at this revision from `ringwood versions`.
+    #[arg(long, conflicts_with_all = ["at", "sibling", "max_stale"])]
+    revision: Option<u64>,
 }
 
 /// The value of `--range`, in the notation of HTTP.
@@ -148,11 +155,16 @@ impl Get {
             Some(ByteRange::Last(count)) => get.last(count),
         };
         let get = (self.max_stale.map(Duration::from).into_iter()).fold(get, GetStream::max_stale);
+        let get = self.at.as_deref().into_iter().fold(get, GetStream::at);
+        let get = self.revision.into_iter().fold(get, GetStream::at_revision);
         self.sibling.iter().fold(get, GetStream::version)
     }
 
     fn not_found(&self) -> ClientError {
         match self.sibling {
+            None if self.at.is_some() || self.revision.is_some() => {
+                ClientError::new(Code::KeyNotFound, "the key had no value at that moment")
+            }
             None => missing_key(),
             Some(_) => ClientError::new(
                 Code::KeyNotFound,
@@ -198,6 +210,7 @@ impl Get {
         if let Some(created) = entry.create_revision {
             reply["revision"] = entry.version.clone().into();
             reply["create_revision"] = created.to_string().into();
+            reply["version_count"] = entry.version_count.into();
             reply["lease"] = entry.lease.map(|lease| lease.to_string()).into();
         }
         reply

@@ -67,6 +67,10 @@ struct Bounds {
     /// End of the range (exclusive).
     #[arg(long)]
     end: Option<String>,
+    /// Read the keys as they were at this time: a duration ago such as 10m, or a date and time such as
+    /// 2027-01-31T09:30:00Z. The namespace must keep versions.
+    #[arg(long, value_name = "TIME")]
+    at: Option<String>,
 }
 
 impl Bounds {
@@ -75,6 +79,7 @@ impl Bounds {
         Range {
             start: self.start.clone().map(String::into_bytes),
             end: self.end.clone().map(String::into_bytes),
+            at: self.at.clone(),
             ..keys_under(&self.prefix)
         }
     }

@@ -73,7 +73,7 @@ impl Txn {
             }
         };
         for operation in input.body.then.iter_mut().chain(&mut input.body.otherwise) {
-            if operation.op == TxnOp::Get && !self.display.base64 {
+            if matches!(operation.op, TxnOp::Get | TxnOp::GetRange) && !self.display.base64 {
                 operation.encoding.get_or_insert(Encoding::Utf8);
             }
         }

@@ -39,6 +39,15 @@ pub struct Watch {
     /// Start after this cursor from `watch -o json`, instead of at the present.
     #[arg(long, allow_hyphen_values = true, value_parser = NonEmptyStringValueParser::new())]
     cursor: Option<String>,
+    /// Start with the changes of this revision. The keys must be in one shard.
+    #[arg(long, value_name = "REVISION", conflicts_with = "cursor")]
+    start_revision: Option<u64>,
+    /// Also print the value before each change. The namespace must keep versions.
+    #[arg(long)]
+    previous: bool,
+    /// Print a `progress` line once all changes up to the present have been printed.
+    #[arg(long)]
+    progress: bool,
     /// Exit after this many changes. Changes that arrived together with the last one are printed
     /// too.
     #[arg(long)]
@@ -54,7 +63,7 @@ impl Watch {
     ///
     /// # Errors
     /// If the watch cannot start, its history was compacted, or no server responds for too long.
-    pub fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+    pub fn run(mut self, client: &Client, format: Format) -> Result<Outcome> {
         let mut watcher = match self.start(client, self.cursor.as_deref()) {
             Err(error) if error.is(Code::OtherKind) => {
                 return fail_without_code_4(error.into(), format);
@@ -76,14 +85,19 @@ impl Watch {
                 })?;
             let line: Reply<WatchLine> =
                 serde_json::from_slice(changes.json()).context("cannot decode a change")?;
+            self.progress &= !changes.is_progress;
             let mut out = io::stdout().lock();
             match format {
                 // The first line tells a script that the watch has started.
-                Format::Json if line.events.is_empty() && !is_first => {}
+                Format::Json if line.events.is_empty() && !is_first && !changes.is_progress => {}
                 Format::Json => output::json(&mut out, &line)?,
                 Format::Table => {
                     for event in &line.events {
                         writeln!(out, "{}", self.row(event))?;
+                    }
+                    if changes.is_progress {
+                        let revision = changes.revision.map(|revision| revision.to_string());
+                        writeln!(out, "progress\t\t{}", revision.unwrap_or_default())?;
                     }
                 }
             }
@@ -104,6 +118,15 @@ impl Watch {
         };
         if let Some(cursor) = cursor {
             watch = watch.after(cursor);
+        }
+        if let Some(revision) = self.start_revision {
+            watch = watch.start_revision(revision);
+        }
+        if self.previous {
+            watch = watch.previous();
+        }
+        if self.progress {
+            watch = watch.progress();
         }
         if !self.display.base64 {
             watch = watch.utf8();
@@ -132,6 +155,13 @@ impl Watch {
         };
         let key = output::printable(&entry.key_bytes().unwrap_or_default());
         let revision = output::single_line(entry.revision.as_deref().unwrap_or_default());
-        format!("{op}\t{key}\t{revision}\t{summary}")
+        let previous = event
+            .previous
+            .as_ref()
+            .and_then(|entry| self.display.content(entry));
+        let previous = previous
+            .map(|value| format!("\t{value}"))
+            .unwrap_or_default();
+        format!("{op}\t{key}\t{revision}\t{summary}{previous}")
     }
 }

@@ -39,3 +39,11 @@ mod tests {
         );
     }
 }
+
+/// Returns whether a server before 0.18.0 has refused a parameter for past versions.
+pub(super) fn lacks_past(detail: &str) -> bool {
+    let names = ["at", "revision", "start_revision", "previous", "progress"];
+    names
+        .iter()
+        .any(|name| detail == format!("parameter {name:?} is not supported by this route"))
+}

@@ -38,7 +38,8 @@ pub(crate) enum Namespace {
     /// Change the policy of a namespace. Omitted options keep their values.
     ///
     /// A change that evicts more keys, expires them sooner or acknowledges writes sooner asks for
-    /// confirmation on a terminal. A script needs --yes if over nine tenths of the data would be evicted.
+    /// confirmation on a terminal. A script needs --yes if over nine tenths of the data would be evicted,
+    /// or if past versions would be deleted.
     Set(Change),
     /// Split each shard of a namespace with --shards auto once, and wait.
     ///
@@ -213,6 +214,9 @@ fn row(namespace: &NamespaceReply) -> [String; 3] {
         policy
             .history_seconds
             .map(|seconds| format!("history {}", Span(seconds.saturating_mul(1000)))),
+        policy
+            .keep_versions_seconds
+            .map(|seconds| format!("keeps versions {}", Span(seconds.saturating_mul(1000)))),
         Some(policy.conflicts.clone())
             .filter(|conflicts| !matches!(conflicts.as_str(), "" | "lww")),
         (!matches!(policy.routing.as_str(), "" | "whole-key"))

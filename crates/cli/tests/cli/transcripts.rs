@@ -17,7 +17,7 @@ use crate::support::{Server, ringwood, spawn_piped};
 
 ringwood_testkit::transcript_tests!(Shell::new;
     advice, bad_config, config, conflicts, csv, exit_codes, expiry, help, idempotency, journals,
-    json_errors, json_input, json_layouts, json_parts, keys, offline, repl, settings, strong, tls,
+    json_errors, json_input, json_layouts, json_parts, keys, offline, past, repl, settings, strong, tls,
     transfers, usage, volumes,
 );
 

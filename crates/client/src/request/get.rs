@@ -25,6 +25,8 @@ pub struct Get {
     merge: Option<Merge>,
     max_age: Option<Duration>,
     reads: StrongReads,
+    /// The query parameter that selects a moment in the past.
+    moment: Option<(&'static str, String)>,
 }
 
 /// The options that let other replicas than the leader serve a read of a strong namespace.
@@ -44,11 +46,12 @@ impl Get {
             key,
             merge: None,
             max_age: None,
+            moment: None,
             reads: StrongReads::default(),
         }
     }
 
-    options!(consistency);
+    options!(consistency, past);
 
     /// Combines siblings, newest first, into one value. A put with the context of the result
     /// replaces all of them. Without this option, siblings fail with [`Code::Siblings`].
@@ -65,7 +68,7 @@ impl Get {
     ///
     /// An older value is revalidated by its version, which saves its transfer if it is unchanged.
     /// [`Duration::ZERO`] always revalidates. Writes through this client are visible at once.
-    /// Missing keys and siblings are not cached.
+    /// Missing keys, siblings and past values are not cached.
     pub fn cached(mut self, max_age: Duration) -> Self {
         self.max_age = Some(max_age);
         self
@@ -94,13 +97,23 @@ impl Get {
 
     async fn send(mut self) -> Result<Option<Entry>> {
         let response = match (&self.scope.cache, self.max_age) {
-            (Some(cache), Some(max_age)) => match Box::pin(self.through(cache, max_age)).await? {
-                Lookup::Value(entry) => return Ok(Some(entry)),
-                Lookup::Other(response) => response,
-            },
+            (Some(cache), Some(max_age)) if self.moment.is_none() => {
+                match Box::pin(self.through(cache, max_age)).await? {
+                    Lookup::Value(entry) => return Ok(Some(entry)),
+                    Lookup::Other(response) => response,
+                }
+            }
             _ => {
                 let (scope, key, reads) = (&self.scope, &self.key, self.reads);
-                read_whole(scope, || reads.call(scope, key)).await?
+                let moment = &self.moment;
+                let call = || {
+                    let mut call = reads.call(scope, key);
+                    if let Some((name, value)) = moment {
+                        call.query(name, value);
+                    }
+                    call
+                };
+                read_whole(scope, call).await?
             }
         };
         let mut siblings = decode(&self.key, &response)?;

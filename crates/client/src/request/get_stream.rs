@@ -30,6 +30,8 @@ pub struct GetStream {
     version: Option<String>,
     revision: Option<u64>,
     max_stale: Option<Duration>,
+    /// The query parameter that selects a moment in the past.
+    moment: Option<(&'static str, String)>,
 }
 
 awaitable!(GetStream => Option<ValueStream>);
@@ -43,10 +45,11 @@ impl GetStream {
             version: None,
             revision: None,
             max_stale: None,
+            moment: None,
         }
     }
 
-    options!(consistency);
+    options!(consistency, past);
 
     /// Reads only these byte positions. A range may end beyond the value. One that selects no byte
     /// fails with `RANGE_NOT_SATISFIABLE`, unless the value is empty.
@@ -100,6 +103,9 @@ impl GetStream {
         let mut call = get::call(&self.scope, &self.key);
         if let Some(range) = self.range.clone().transpose()? {
             call.header("range", &range);
+        }
+        if let Some((name, value)) = &self.moment {
+            call.query(name, value);
         }
         if let Some(version) = &self.version {
             call.query("version", version);

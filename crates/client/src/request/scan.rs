@@ -4,7 +4,7 @@
 //! on another node when one fails.
 
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use std::vec;
 
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use serde::Deserialize;
 use super::get::load_omitted;
 use crate::error::Result;
 use crate::executor::Call;
-use crate::model::{Entry, JsonEntry, Merge, Siblings};
+use crate::model::{Entry, JsonEntry, Merge, PastTime, Siblings, time_of};
 use crate::routing::Place;
 use crate::scope::Scope;
 
@@ -57,12 +57,15 @@ pub struct Page {
     pub range_token: Option<String>,
     /// In a strong namespace: the cursor from which a watch delivers all that the scan lacks.
     pub watch_cursor: Option<String>,
+    /// In a scan of the past: the moment that all pages read.
+    pub at: Option<SystemTime>,
 }
 
 #[derive(Deserialize)]
 struct Reply {
     items: Vec<JsonEntry>,
     cursor: Option<String>,
+    at: Option<u64>,
     range_token: Option<String>,
     watch_cursor: Option<String>,
 }
@@ -113,6 +116,12 @@ impl Scan {
         // A slow reader could need more than that minute for a larger page.
         self.grown_max = FIRST_PAGE;
         self.with("snapshot", "true")
+    }
+
+    /// Reads all pages as they were at `time`. The namespace must keep versions, and some values may
+    /// [not have been kept](Entry::not_kept).
+    pub fn at(self, time: impl Into<PastTime>) -> Self {
+        self.with("at", time.into().0)
     }
 
     /// Sets the most keys in a page. The server's default limit is 10,000. The default is 100, which a
@@ -225,6 +234,7 @@ impl Scan {
             cursor: reply.cursor,
             range_token: reply.range_token,
             watch_cursor: reply.watch_cursor,
+            at: reply.at.and_then(time_of),
         })
     }
 }

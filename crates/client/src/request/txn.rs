@@ -27,6 +27,22 @@ pub enum Comparison {
     Greater,
 }
 
+/// The field by which a range read sorts its entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RangeOrder {
+    /// The key.
+    Key,
+    /// The revision that created the key.
+    CreateRevision,
+    /// The revision of the key's latest write.
+    Revision,
+    /// The number of writes of the key.
+    VersionCount,
+    /// The value, compared as bytes.
+    Value,
+}
+
 /// A condition of a transaction.
 #[derive(Clone, Debug)]
 #[must_use]
@@ -60,6 +76,11 @@ impl Condition {
         })
     }
 
+    /// The key has been written this many times since its creation. A missing key has the count 0.
+    pub fn version_count(key: impl AsRef<[u8]>, count: u64) -> Self {
+        Self::of_key(key, |json| json.version_count = Some(count))
+    }
+
     /// The key exists and has this value.
     pub fn value(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         Self::of_key(key, |json| json.value = value64(value.as_ref()))
@@ -79,7 +100,7 @@ impl Condition {
         Self { key: None, json }
     }
 
-    /// Replaces the equality in a condition on a revision or a value.
+    /// Replaces the equality in a condition on a revision, a version count or a value.
     pub fn comparison(mut self, comparison: Comparison) -> Self {
         self.json.is = Some(match comparison {
             Comparison::Equal => api::Comparison::Equal,
@@ -115,6 +136,8 @@ pub struct Op {
 #[derive(Clone, Debug)]
 pub(super) enum Action {
     Get,
+    GetPrefix,
+    GetUntil(Bytes),
     Put(Bytes),
     Delete,
     DeletePrefix,
@@ -126,6 +149,19 @@ impl Op {
     /// Reads a key.
     pub fn get(key: impl AsRef<[u8]>) -> Self {
         Self::new(key, Action::Get)
+    }
+
+    /// Reads the keys with a prefix. It needs release 0.18.
+    pub fn get_prefix(prefix: impl AsRef<[u8]>) -> Self {
+        Self::new(prefix, Action::GetPrefix)
+    }
+
+    /// Reads the keys from `start` (inclusive) to `end` (exclusive). It needs release 0.18.
+    pub fn get_range(start: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> Self {
+        Self::new(
+            start,
+            Action::GetUntil(Bytes::copy_from_slice(end.as_ref())),
+        )
     }
 
     /// Stores a value.
@@ -178,6 +214,42 @@ impl Op {
         self
     }
 
+    /// Sets the most entries of a range read. The default is 1,000, and 0 only counts.
+    pub fn limit(mut self, entries: u32) -> Self {
+        self.json.limit = Some(entries);
+        self
+    }
+
+    /// Sorts a range read before its limit applies.
+    pub fn order(mut self, order: RangeOrder) -> Self {
+        self.json.order = Some(match order {
+            RangeOrder::Key => api::RangeOrder::Key,
+            RangeOrder::CreateRevision => api::RangeOrder::CreateRevision,
+            RangeOrder::Revision => api::RangeOrder::Revision,
+            RangeOrder::VersionCount => api::RangeOrder::VersionCount,
+            RangeOrder::Value => api::RangeOrder::Value,
+        });
+        self
+    }
+
+    /// Makes the order of a range read descending.
+    pub fn reverse(mut self) -> Self {
+        self.json.reverse = Some(true);
+        self
+    }
+
+    /// Omits the values of a range read.
+    pub fn keys_only(mut self) -> Self {
+        self.json.keys_only = Some(true);
+        self
+    }
+
+    /// Makes a range read also count all keys of its range.
+    pub fn count(mut self) -> Self {
+        self.json.count = Some(true);
+        self
+    }
+
     fn new(key: impl AsRef<[u8]>, action: Action) -> Self {
         Self {
             key: Bytes::copy_from_slice(key.as_ref()),
@@ -190,6 +262,10 @@ impl Op {
         let (mut json, key) = (self.json, key64(&self.key));
         match self.action {
             Action::Get => (json.op, json.key64) = (TxnOp::Get, key),
+            Action::GetPrefix => (json.op, json.prefix64) = (TxnOp::GetRange, key),
+            Action::GetUntil(end) => {
+                (json.op, json.start64, json.end64) = (TxnOp::GetRange, key, key64(&end));
+            }
             Action::Delete => (json.op, json.key64) = (TxnOp::Delete, key),
             Action::DeletePrefix => (json.op, json.prefix64) = (TxnOp::DeleteRange, key),
             Action::Put(value) => {
@@ -218,6 +294,16 @@ pub enum OpResult {
     Deleted(u64),
     /// An increment, with the new value.
     Incremented(i64),
+    /// A range read.
+    #[non_exhaustive]
+    Range {
+        /// The entries, in the requested order.
+        entries: Vec<Entry>,
+        /// The number of all keys in the range, if it was [requested](Op::count).
+        count: Option<u64>,
+        /// Whether the range has more keys than the limit.
+        more: bool,
+    },
 }
 
 /// The result of a [`Txn`]. A condition that does not hold is a result, and not an error.
@@ -261,8 +347,17 @@ enum OpReply {
     Found(JsonEntry),
     Missing,
     Stored(JsonEntry),
-    Deleted { deleted: u64 },
-    Incremented { total: i64 },
+    Deleted {
+        deleted: u64,
+    },
+    Incremented {
+        total: i64,
+    },
+    Range {
+        items: Vec<JsonEntry>,
+        count: Option<u64>,
+        more: bool,
+    },
 }
 
 impl Txn {
@@ -303,7 +398,14 @@ impl Txn {
         let checked = self.conditions.iter().filter_map(|one| one.key.as_ref());
         let first = checked.chain(ops().map(|op| &op.key)).next().cloned();
         let mut call = (self.scope).read("txn", first.map_or(Place::Anywhere, Place::Key));
-        let writes = || ops().filter(|op| !matches!(op.action, Action::Get));
+        let writes = || {
+            ops().filter(|op| {
+                !matches!(
+                    op.action,
+                    Action::Get | Action::GetPrefix | Action::GetUntil(_)
+                )
+            })
+        };
         match writes().next() {
             Some(_) => call = self.scope.strong_write(Method::POST, call, &self.options),
             None => (call.method, call.target.any_replica) = (Method::POST, false),
@@ -338,6 +440,14 @@ impl OpReply {
             Self::Stored(entry) => OpResult::Stored(Written::of_reply(entry.fields)),
             Self::Deleted { deleted } => OpResult::Deleted(deleted),
             Self::Incremented { total } => OpResult::Incremented(total),
+            Self::Range { items, count, more } => OpResult::Range {
+                entries: items
+                    .into_iter()
+                    .map(JsonEntry::decode_one)
+                    .collect::<Option<_>>()?,
+                count,
+                more,
+            },
         })
     }
 }

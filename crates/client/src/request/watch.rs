@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::Liveness;
-use crate::model::{Entry, JsonEntry};
+use crate::model::{Entry, JsonEntry, number};
 use crate::routing::{Place, Target};
 use crate::scope::Scope;
 use crate::time::backoff;
@@ -26,11 +26,15 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A request for a watch. It yields a [`Watcher`] once the watch is established, so the watcher
 /// sees every write that starts afterwards.
+#[derive(Clone)]
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Watch {
     scope: Scope,
     place: Place,
     cursor: Option<String>,
+    start_revision: Option<u64>,
+    wants_previous: bool,
+    wants_progress: bool,
     wants_utf8: bool,
 }
 
@@ -44,6 +48,12 @@ pub struct Changes {
     pub events: Vec<Event>,
     /// The position after these events, for [`Watch::after`].
     pub cursor: String,
+    /// For each event, with [`Watch::previous`]: the entry before it, unless the key did not exist.
+    pub previous: Vec<Option<Entry>>,
+    /// If the watch covers one shard: the revision up to which all events are delivered.
+    pub revision: Option<u64>,
+    /// Whether this item answers [`Watcher::request_progress`].
+    pub is_progress: bool,
     json: Bytes,
 }
 
@@ -99,6 +109,9 @@ impl Watch {
             scope,
             place,
             cursor: None,
+            start_revision: None,
+            wants_previous: false,
+            wants_progress: false,
             wants_utf8: false,
         }
     }
@@ -107,6 +120,24 @@ impl Watch {
     /// scan. The default is the present.
     pub fn after(mut self, cursor: impl Into<String>) -> Self {
         self.cursor = Some(cursor.into());
+        self
+    }
+
+    /// Starts with the changes of this revision, unless the watch has a cursor. The keys must be in one shard.
+    pub fn start_revision(mut self, revision: u64) -> Self {
+        self.start_revision = Some(revision);
+        self
+    }
+
+    /// Fills [`Changes::previous`]. The namespace must keep versions.
+    pub fn previous(mut self) -> Self {
+        self.wants_previous = true;
+        self
+    }
+
+    /// Starts the watch with a [request for progress](Watcher::request_progress).
+    pub fn progress(mut self) -> Self {
+        self.wants_progress = true;
         self
     }
 
@@ -126,6 +157,7 @@ impl Watch {
         Ok(Watcher {
             cursor: reader.watch.cursor.clone().unwrap_or_default(),
             first: Some(first),
+            watch: reader.watch.clone(),
             next: Some(reader.into_next()),
         })
     }
@@ -139,6 +171,7 @@ impl Watch {
 /// error ends the stream. After `HISTORY_COMPACTED`, scan the keys and watch from the scan.
 #[must_use = "a stream does nothing until it is polled"]
 pub struct Watcher {
+    watch: Watch,
     first: Option<Changes>,
     next: Option<BoxFuture<'static, (Reader, Result<Changes>)>>,
     cursor: String,
@@ -151,6 +184,22 @@ impl Watcher {
     #[must_use]
     pub fn cursor(&self) -> &str {
         &self.cursor
+    }
+
+    /// Requests an item with [`Changes::is_progress`]. It comes as soon as the stream has delivered every
+    /// write that was acknowledged before this call. It needs release 0.18.
+    pub fn request_progress(&mut self) {
+        if let Some(first) = &mut self.first {
+            first.is_progress = false;
+        }
+        if let Some(next) = &mut self.next {
+            let reader = Reader {
+                watch: self.watch.clone().after(&self.cursor).progress(),
+                lines: None,
+                failures: 0,
+            };
+            *next = reader.into_next();
+        }
     }
 
     fn poll_item(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Changes>>> {
@@ -222,6 +271,14 @@ impl Reader {
         }
         if let Some(cursor) = &self.watch.cursor {
             call.query("cursor", cursor);
+        } else if let Some(revision) = self.watch.start_revision {
+            call.query("start_revision", revision.to_string());
+        }
+        if self.watch.wants_previous {
+            call.query("previous", "true");
+        }
+        if self.watch.wants_progress {
+            call.query("progress", "true");
         }
         let received = scope.executor.run(call, scope.timeout).await?;
         Ok(Lines {
@@ -254,6 +311,7 @@ impl Reader {
             }
             error.at(&endpoint.address.url)
         })?;
+        self.watch.wants_progress &= !changes.is_progress;
         (self.watch.cursor, self.lines) = (Some(changes.cursor.clone()), Some(lines));
         Ok(changes)
     }
@@ -290,6 +348,8 @@ impl Lines {
 struct Line {
     events: Vec<JsonEvent>,
     cursor: String,
+    revision: Option<String>,
+    progress: Option<bool>,
     error: Option<ProblemBody>,
 }
 
@@ -297,6 +357,7 @@ struct Line {
 struct JsonEvent {
     op: String,
     cause: Option<DeleteCause>,
+    previous: Option<JsonEntry>,
     #[serde(flatten)]
     entry: JsonEntry,
 }
@@ -307,7 +368,12 @@ fn decode(json: Bytes, response: &Response) -> Result<Changes> {
     if let Some(problem) = line.error {
         return Err(Error::rejected(problem));
     }
+    let mut previous = Vec::new();
     let event = |event: JsonEvent| {
+        previous.push(match event.previous {
+            Some(entry) => Some(entry.decode_one()?),
+            None => None,
+        });
         let entry = event.entry.decode_one()?;
         match event.op.as_str() {
             "put" => Some(Event::Put(entry)),
@@ -324,6 +390,9 @@ fn decode(json: Bytes, response: &Response) -> Result<Changes> {
     Ok(Changes {
         events: events.ok_or_else(|| response.unexpected("an invalid event"))?,
         cursor: line.cursor,
+        previous,
+        revision: number(line.revision.as_deref()),
+        is_progress: line.progress == Some(true),
         json,
     })
 }

@@ -6,7 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringwood_api::json::{
     CollectionBody, CollectionReply, CountBody, CounterReply, EntryReply, LockBody, LockReply,
-    PageReply, SetBody, SetReply, TxnBody, TxnReply, WriteReply,
+    PageReply, RevertBody, RevertReply, SetBody, SetReply, TxnBody, TxnReply, VersionList,
+    WriteReply,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -36,7 +37,13 @@ calls! {
         .query_if("keys_only", range.keys_only.then_some("true"))
         .query_if("encoding", range.text.then_some("utf8"))
         .query_if("snapshot", range.snapshot.then_some("true"))
+        .query_if("at", range.at.as_ref())
         .query_if("cursor", cursor);
+    /// Reads one page of the versions of a key.
+    versions(key: &str, limit: usize, cursor: Option<&str>) -> VersionList
+        = Get("versions").key(key).query("limit", limit.to_string()).query_if("cursor", cursor);
+    /// Takes one step of a revert, which must be a dry run or have a plan.
+    revert(body: &RevertBody) -> RevertReply = Post("revert").idempotent().json(body);
     /// Runs a batch. Each item serializes like a [`ringwood_api::json::Item`].
     batch(items: &[impl Serialize]) -> BatchReport = Post("batch").json(&json!({ "items": items }));
     /// Runs a batch whose `body` is already encoded as JSON.
@@ -88,6 +95,8 @@ pub struct Range {
     pub text: bool,
     /// Reads all pages from one snapshot of a strong namespace.
     pub snapshot: bool,
+    /// Reads all pages as they were at this time.
+    pub at: Option<String>,
     /// Maximum number of items in a page.
     pub page: usize,
 }

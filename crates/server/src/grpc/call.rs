@@ -251,9 +251,14 @@ impl Call {
             self.request_len,
         );
         if let Some(reservation) = reserved.await? {
-            self.response_memory.get_or_init(|| reservation);
+            self.hold(reservation);
         }
         Ok(())
+    }
+
+    /// Keeps `reservation` until the response of a unary call has been sent.
+    pub(super) fn hold(&self, reservation: Reservation) {
+        self.response_memory.get_or_init(|| reservation);
     }
 
     /// Ends a unary call with its encoded response or its error.

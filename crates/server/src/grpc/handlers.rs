@@ -12,6 +12,7 @@ pub(super) mod kv;
 pub(super) mod leases;
 pub(super) mod namespaces;
 mod options;
+pub(super) mod past;
 pub(super) mod put_stream;
 pub(super) mod reflection;
 pub(super) mod scan;

@@ -13,8 +13,8 @@ use ringwood_service::{Result, ServiceError};
 
 use super::call::Call;
 use super::handlers::{
-    batch, cluster, counters, get_stream, health, kv, leases, namespaces, put_stream, reflection,
-    scan, sets, transactions, watch,
+    batch, cluster, counters, get_stream, health, kv, leases, namespaces, past, put_stream,
+    reflection, scan, sets, transactions, watch,
 };
 use super::{message, stream};
 use crate::http::action::Action;
@@ -180,6 +180,11 @@ methods! {
     "/ringwood.v1.SetService/UpdateSet" "set_change" unary sets::update;
     "/ringwood.v1.TransactionService/Transact" "txn" unary transactions::run;
     "/ringwood.v1.WatchService/Watch" "watch" streaming watch::open;
+    "/ringwood.v1.WatchService/WatchWithOptions" "watch" streaming watch::open_with_options;
+    "/ringwood.v1.VersionService/GetAt" "get" unary past::get;
+    "/ringwood.v1.VersionService/ScanAt" "scan" unary past::scan;
+    "/ringwood.v1.VersionService/ListVersions" "versions" unary past::versions;
+    "/ringwood.v1.VersionService/Revert" "revert" unary past::revert;
     "/ringwood.v1.LeaseService/GrantLease" "lease_grant" unary leases::grant;
     "/ringwood.v1.LeaseService/GetLease" "lease_get" unary leases::get;
     "/ringwood.v1.LeaseService/ListLeases" "lease_list" unary leases::list;

@@ -99,7 +99,9 @@ fn status_code(code: Code) -> tonic::Code {
         Code::ChangedMeanwhile | Code::Contended | Code::LockHeld => Grpc::Aborted,
         Code::CounterOverflow
         | Code::FutureRevision
+        | Code::FutureTime
         | Code::HistoryCompacted
+        | Code::PastCompacted
         | Code::RangeNotSatisfiable => Grpc::OutOfRange,
         Code::BodyTooLarge | Code::LeaseLimitReached | Code::NamespacesExhausted => {
             Grpc::ResourceExhausted

@@ -53,6 +53,7 @@ const MODULES: &[&[Row]] = &[
     strong::collections::ROWS,
     strong::watch::ROWS,
     strong::leases::ROWS,
+    strong::past::ROWS,
     key_metadata::ROWS,
     namespaces::ROWS,
     tokens::ROWS,

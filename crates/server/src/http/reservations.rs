@@ -2,14 +2,16 @@
 //!
 //! The estimates are those of JSON, so they also cover the smaller messages of gRPC.
 
+use ringwood_api::error::Code;
 use ringwood_node::Scan;
 use ringwood_service::Caller;
 use ringwood_service::admission::Reservation;
+use ringwood_strong::model::Operation;
 use tokio::time::Instant;
 
 use super::app::{App, response_memory_exhausted};
 use super::response::entries::{self, ENTRY_OVERHEAD};
-use super::response::problem::Result;
+use super::response::problem::{Problem, Result};
 use super::transport::response_budget::SMALL_LEN_MAX;
 
 /// A page may have this many bytes for each requested entry, but at least [`PAGE_LEN_MIN`].
@@ -34,6 +36,32 @@ pub(crate) fn reserve_page(app: &App, caller: &Caller, scan: &mut Scan) -> Optio
         scan.limit = scan.limit.min(SMALL_LEN_MAX / 2 / ENTRY_OVERHEAD);
     }
     reservation
+}
+
+/// Returns how many values, and how many items in all, the branches of a transaction can return.
+pub(crate) fn count_results(branches: [&[Operation]; 2]) -> Result<(usize, usize)> {
+    let mut gets = 0;
+    let mut items = 0;
+    for branch in branches {
+        let mut entries = 0_usize;
+        for operation in branch {
+            match operation {
+                Operation::Get { .. } => gets += 1,
+                Operation::Range { read } => entries = entries.saturating_add(read.limit as usize),
+                _ => {}
+            }
+        }
+        if entries > RESERVED_ENTRIES_MAX {
+            let detail = format!(
+                "the limits of the range reads in one branch add up to {entries}; the maximum is \
+                 {RESERVED_ENTRIES_MAX}"
+            );
+            return Err(Problem::new(Code::TransactionTooLarge, detail));
+        }
+        gets += entries;
+        items += entries + branch.len();
+    }
+    Ok((gets, items))
 }
 
 /// Reserves response memory before a batch or a transaction runs, because the request cannot be

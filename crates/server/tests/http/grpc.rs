@@ -4,6 +4,7 @@ mod bad_input;
 mod channel;
 mod eventual;
 mod large;
+mod past;
 mod standard;
 mod strong;
 

@@ -1,6 +1,7 @@
 //! The Rust SDK against a real server, and the headers that the server offers for it.
 
 mod eventual;
+mod past;
 #[path = "../../../client/examples/quick_start.rs"]
 #[allow(dead_code, reason = "the test does not call `main`")]
 mod quick_start;

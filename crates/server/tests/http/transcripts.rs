@@ -13,7 +13,7 @@ use crate::Running;
 use crate::client::{self, Answer, Client};
 use crate::resp::{self, Redis};
 
-ringwood_testkit::transcript_tests!(ServerAdapter::new; access, bad_input, conflicts, headers, keys, redis, strong, transactions);
+ringwood_testkit::transcript_tests!(ServerAdapter::new; access, bad_input, conflicts, headers, keys, past, redis, strong, transactions);
 
 struct ServerAdapter {
     session: Option<Session>,

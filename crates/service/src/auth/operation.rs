@@ -111,6 +111,9 @@ operations! {
     CollectionPut "collection_put" Write Write;
     CollectionEdit "collection_edit" Write Write;
     Watch "watch" Read Read;
+    Versions "versions" Read Read;
+    Revert "revert" Write Write;
+    RevertPreview "revert_preview" Read Read;
     LeaseGrant "lease_grant" Write Write;
     LeaseGet "lease_get" Read Read;
     LeaseList "lease_list" Read Read;
@@ -201,12 +204,13 @@ impl Operation {
         matches!(self.class(), Class::Admin)
     }
 
-    /// Returns the operation that a batch or a transaction is if it writes nothing. Any other
-    /// operation is returned unchanged.
+    /// Returns the operation that a batch, a transaction or a revert is if it writes nothing. Any
+    /// other operation is returned unchanged.
     pub(crate) const fn without_writes(self) -> Self {
         match self {
             Self::Batch => Self::BatchRead,
             Self::Txn => Self::TxnRead,
+            Self::Revert => Self::RevertPreview,
             other => other,
         }
     }

@@ -4,7 +4,8 @@
 //! module builds those transactions, applies the namespace's policy, and turns a failed condition
 //! into an error where the caller has no other way to report it.
 //!
-//! `reads` has gets, scans and watches, `writes` has the writes of one key, batches and
+//! `reads` has gets and scans, `watches` has watches, `past` reads past versions, and `revert`
+//! restores them. `writes` has the writes of one key, batches and
 //! transactions, `leases` has leases and locks, and `programs` runs programs. `increments` explains
 //! a failed increment, `uploads` commits large values, and `queues` waits for a turn at keys.
 
@@ -12,12 +13,16 @@ mod collections;
 mod increments;
 mod kinds;
 mod leases;
+mod past;
+mod past_time;
 mod programs;
 mod queues;
 mod reads;
+mod revert;
 mod splits;
 mod stream_json;
 mod uploads;
+mod watches;
 mod writes;
 
 use std::sync::Arc;
@@ -35,10 +40,14 @@ use crate::runtime::Hub;
 pub use collections::{CollectionPage, CollectionPart, ElementEdit, ElementRange};
 pub use kinds::collection_type;
 pub use leases::{LOCK_WAIT_MAX, LeaseState, LeaseTarget};
+pub use past::{PastMoment, PastPage, Versions};
+pub use past_time::PastTime;
 pub use programs::{Ran, Watched};
 pub(crate) use queues::Place;
 pub use reads::{KeyState, ReadOptions};
+pub use revert::{REVERT_KEYS_MAX, Reversal, Revert, RevertStep};
 pub use stream_json::{record_from_json, record_to_json};
+pub use watches::{Watch, WatchStep};
 pub use writes::{Committed, Requirement, StrongBatch, StrongWrite};
 
 /// The operations on one strong namespace.
@@ -58,8 +67,8 @@ impl<'a> Strong<'a> {
     ) -> Result<Self> {
         Self::of(backend, waiters, namespace).ok_or_else(|| {
             let detail = format!(
-                "namespace {:?} is eventual, so it has no transactions, watches, leases or locks; \
-                 create a namespace with the mode strong",
+                "namespace {:?} is eventual, so it has no transactions, watches, leases, locks or past \
+                 versions; create a namespace with the mode strong",
                 namespace.name()
             );
             ServiceError::new(Code::OtherKind, detail).with_reason(Reason::NeedsStrong)

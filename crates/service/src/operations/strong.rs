@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
+use ringwood_api::human::exact_time;
 use ringwood_env::{Random, SystemRandom};
-use ringwood_node::{Namespace, Put, Ttl};
-use ringwood_strong::client::{LockRequest, WatchCursor, WatchPage};
+use ringwood_node::{Namespace, Put, Scan, Ttl};
+use ringwood_strong::client::{LockRequest, WatchCursor};
 use ringwood_strong::model::{
     self, Expiry, KeyRange, LeaseId, OpResult, Revision, Verdict, limits,
 };
@@ -19,8 +20,9 @@ use crate::auth::{Extent, Extents, Operation, Role, Scope, Target};
 use crate::backup::LedgerRegister;
 use crate::context::RequestContext;
 use crate::data::{
-    CollectionPage, CollectionPart, Committed, ElementEdit, ElementRange, LeaseState, LeaseTarget,
-    Requirement, Strong, StrongWrite,
+    CollectionPage, CollectionPart, Committed, ElementEdit, ElementRange, KeyState, LeaseState,
+    LeaseTarget, PastMoment, PastPage, PastTime, Requirement, Revert, RevertStep, Strong,
+    StrongWrite, Versions, Watch, WatchStep,
 };
 use crate::error::{Result, ServiceError};
 use crate::gate::{Guarded, Pass};
@@ -69,29 +71,31 @@ impl<'a> GuardedStrong<'a> {
         Strong::put_operation(self.namespace, put, lease)
     }
 
-    /// Runs [`Strong::events`] on the part of the range that is in the caller's scope. The wait ends
+    /// Runs [`Strong::watch`] on the part of the range that is in the caller's scope. The wait ends
     /// with the caller's token. The audit log gets the first step of a watch, and a step that fails.
-    pub async fn events(
+    pub async fn watch(
         self,
         context: &RequestContext<'_>,
-        mut range: KeyRange,
-        cursor: Option<WatchCursor>,
+        watch: &mut Watch,
         wait: Duration,
-    ) -> Result<WatchPage> {
+    ) -> Result<WatchStep> {
+        let mut range = watch.range.clone();
         let (gate, principal) = (self.guarded.gate(), context.principal());
         if let Some(scope) = principal.prefix_scope() {
             let own = range.intersection(&KeyRange::prefix(scope.narrow(Bytes::new())));
             range = if own.is_empty() { range } else { own };
+            watch.range = range.clone();
         }
         let target = self.target([targets::of_range(&range)]);
         let strong = (self.guarded).step(context, Operation::Watch, target.clone())?;
         let is_first = !context.caller.is_logged();
         let pass = is_first.then(|| gate.begin(context, Operation::Watch, &target));
         let pass = pass.transpose()?;
-        let is_outdated = cursor
+        let is_outdated = watch
+            .cursor
             .as_ref()
             .is_some_and(|cursor| strong.is_across_restore(cursor));
-        let events = strong.events(context, range.clone(), cursor, wait);
+        let events = strong.watch(context, watch, wait);
         let mut page = gate.while_valid(principal, events).await.flatten();
         let is_dropped = page
             .as_ref()
@@ -115,6 +119,66 @@ impl<'a> GuardedStrong<'a> {
                 gate.log(context, Some(Operation::Watch), &target, error);
             }),
         }
+    }
+
+    /// Runs [`Strong::get_at`].
+    pub async fn get_at(
+        self,
+        context: &RequestContext<'_>,
+        key: Bytes,
+        moment: PastMoment,
+    ) -> Result<KeyState> {
+        let (strong, mut pass) = self.enter(context, Operation::Get, [Extent::Key(&key)])?;
+        match moment {
+            PastMoment::Time(time) => pass.note("at", &exact_time(strong.resolve(time))),
+            PastMoment::Revision(revision) => pass.note("at", &revision.to_string()),
+        }
+        pass.finish(strong.get_at(context, key, moment).await)
+    }
+
+    /// Runs [`Strong::scan_at`] on the part of the range that is in the caller's scope.
+    pub async fn scan_at(
+        self,
+        context: &RequestContext<'_>,
+        mut scan: Scan,
+        time: PastTime,
+    ) -> Result<PastPage> {
+        let target = targets::scan(context.principal(), self.namespace, &mut scan);
+        let (strong, mut pass) = self.guarded.enter(context, Operation::Scan, target)?;
+        let page = strong.scan_at(context, scan, time).await;
+        if let Ok(page) = &page {
+            pass.note("at", &exact_time(page.at));
+        }
+        pass.finish(page)
+    }
+
+    /// Runs [`Strong::versions`].
+    pub async fn versions(
+        self,
+        context: &RequestContext<'_>,
+        key: Bytes,
+        limit: usize,
+        cursor: Option<&str>,
+    ) -> Result<Versions> {
+        let (strong, pass) = self.enter(context, Operation::Versions, [Extent::Key(&key)])?;
+        pass.finish(strong.versions(context, key, limit, cursor).await)
+    }
+
+    /// Runs [`Strong::revert`]. The whole prefix must be in the caller's scope.
+    pub async fn revert(self, context: &RequestContext<'_>, request: Revert) -> Result<RevertStep> {
+        request.check_selection()?;
+        let operation = if request.dry_run {
+            Operation::RevertPreview
+        } else {
+            Operation::Revert
+        };
+        let (strong, mut pass) =
+            self.enter(context, operation, [Extent::Prefix(&request.prefix)])?;
+        let step = strong.revert(context, request).await;
+        if let Ok(step) = &step {
+            pass.note("at", &exact_time(step.to));
+        }
+        pass.finish(step)
     }
 
     /// Runs [`Strong::transact`]. The caller needs the rights for the conditions and both branches.

@@ -12,6 +12,8 @@ const HELP: &[(&str, &str)] = &[
     ("default_ttl", "Time to live of values written without one: seconds, or a duration such as \
         90s, 1h30m or 7d"),
     ("history", "How long a strong namespace keeps its changes for watches. The default is 5m"),
+    ("keep_versions", "How long a strong namespace keeps past versions for --at, `versions` and \
+        `revert`, such as 1h. A shorter time, or `none`, deletes versions"),
     ("durability", "Acknowledge writes after they are synced to disk (synced) or before (buffered)"),
     ("read_consistency", "Consistency level of reads that name none. `none` restores the default, \
         a quorum"),

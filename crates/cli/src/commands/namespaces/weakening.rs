@@ -1,7 +1,7 @@
 //! Asks for confirmation before `namespace set` weakens a policy.
 //!
 //! Scripts tune caches and TTLs routinely. They therefore need `--yes` only for an eviction quota so far
-//! below the size of the namespace that it probably lacks its unit.
+//! below the size of the namespace that it probably lacks its unit, and for deleting past versions.
 
 use anyhow::Result;
 use ringwood_cli_core::client::Client;
@@ -18,7 +18,7 @@ pub(super) fn confirm(client: &Client, name: &str, change: &Map<String, Value>) 
     let may_evict = change
         .keys()
         .any(|field| field == "bytes_max" || field.starts_with("evict"));
-    if !may_evict && !confirm::is_possible() {
+    if !may_evict && !change.contains_key("keep_versions_seconds") && !confirm::is_possible() {
         return Ok(true);
     }
     let old = current_policy(client, name)?;
@@ -34,7 +34,7 @@ pub(super) fn confirm(client: &Client, name: &str, change: &Map<String, Value>) 
         "namespace {name} would be {}",
         Weakening::describe(&weakenings)
     );
-    let mut must_ask = confirm::is_possible();
+    let mut must_ask = confirm::is_possible() || weakenings.contains(&Weakening::Versions);
     if let Some(quota) = new.cache_bytes()
         && weakenings.contains(&Weakening::Eviction)
     {

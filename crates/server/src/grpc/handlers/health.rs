@@ -16,7 +16,7 @@ use crate::http::transport::response_body::ResponseBody;
 /// How often a watch checks the readiness, whose changes are not signalled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The services of the package `ringwood.v1`.
-const SERVICES: [&str; 9] = [
+const SERVICES: [&str; 10] = [
     "ClusterService",
     "CounterService",
     "KvService",
@@ -25,6 +25,7 @@ const SERVICES: [&str; 9] = [
     "NamespaceService",
     "SetService",
     "TransactionService",
+    "VersionService",
     "WatchService",
 ];
 

@@ -186,7 +186,7 @@ pub(super) fn check(given: pb::Check) -> Result<Check> {
         pb::Comparison::Greater => Comparison::Greater,
     };
     let subject = given.subject.ok_or_else(|| {
-        invalid("a check needs one of exists, revision, create_revision, value and lease_id")
+        invalid("a check needs one of exists, revision, create_revision, version_count, value and lease_id")
     })?;
     Ok(match subject {
         Subject::Revision(revision) => Check::Revision {
@@ -197,9 +197,11 @@ pub(super) fn check(given: pb::Check) -> Result<Check> {
             is,
             revision: Revision::new(revision),
         },
+        Subject::VersionCount(version) => Check::Version { is, version },
         Subject::Value(value) => Check::Value { is, value },
         _ if is != Comparison::Equal => {
-            let detail = "`comparison` applies only to revision, create_revision and value";
+            let detail =
+                "`comparison` applies only to revision, create_revision, version_count and value";
             return Err(invalid(detail));
         }
         Subject::Exists(exists) => Check::Exists { exists },

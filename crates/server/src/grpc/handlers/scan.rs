@@ -19,7 +19,7 @@ use crate::http::transport::response_body::ResponseBody;
 
 /// The size of the keys and values after which a page ends. By default, clients reject a message
 /// beyond 4 MiB.
-const PAGE_LEN: usize = 1 << 20;
+pub(super) const PAGE_LEN: usize = 1 << 20;
 
 /// The state of a scan between two pages.
 pub(in crate::grpc) struct Scanner {

@@ -5,11 +5,12 @@ use ringwood_proto::v1 as pb;
 use ringwood_service::data::{Requirement, Strong};
 use ringwood_service::operations::GuardedStrong;
 use ringwood_service::{Result, ServiceError};
-use ringwood_strong::model::{LeaseId, OpResult, Operation};
+use ringwood_strong::model::{LeaseId, OpResult, Operation, SortBy};
 
 use super::options::{self, invalid};
 use super::values;
 use crate::grpc::call::Call;
+use crate::http::reservations::count_results;
 
 pub(in crate::grpc) async fn run(
     call: &Call,
@@ -22,10 +23,8 @@ pub(in crate::grpc) async fn run(
     let decode = |one| operation(strong, one);
     let then = each("then", request.then, decode)?;
     let otherwise = each("otherwise", request.otherwise, decode)?;
-    let is_get = |one: &&Operation| matches!(one, Operation::Get { .. });
-    let gets = then.iter().chain(&otherwise).filter(is_get).count();
-    let operations = then.len() + otherwise.len();
-    call.reserve_response(gets, operations).await?;
+    let (gets, items) = count_results([&then, &otherwise])?;
+    call.reserve_response(gets, items).await?;
     let verdict = strong.transact(&context, requirements, (then, otherwise), write);
     let verdict = verdict.await?;
     let results = verdict.results.into_iter().map(describe);
@@ -61,10 +60,12 @@ fn condition(given: pb::Condition) -> Result<Requirement> {
 
 fn operation(strong: GuardedStrong<'_>, given: pb::Operation) -> Result<Operation> {
     use pb::operation::Kind;
-    let missing =
-        || invalid("an operation needs one of get, put, delete, delete_range and increment");
+    let missing = || {
+        invalid("an operation needs one of get, get_range, put, delete, delete_range and increment")
+    };
     match given.kind.ok_or_else(missing)? {
         Kind::Get(get) => Ok(Operation::Get { key: get.key }),
+        Kind::GetRange(given) => get_range(given),
         Kind::Delete(delete) => Ok(Operation::Delete { key: delete.key }),
         Kind::DeleteRange(range) => {
             Strong::delete_range_operation(range.prefix, range.start, range.end)
@@ -87,8 +88,23 @@ fn operation(strong: GuardedStrong<'_>, given: pb::Operation) -> Result<Operatio
     }
 }
 
+fn get_range(given: pb::operation::GetRange) -> Result<Operation> {
+    let range = Strong::range(Some(given.prefix), Some(given.start), given.end)?;
+    let mut read = Strong::range_read(range, given.limit, given.count);
+    read.descending = given.reverse;
+    read.keys_only = given.keys_only;
+    read.sort_by = match options::known("order", given.order)? {
+        pb::RangeOrder::Unspecified => SortBy::Key,
+        pb::RangeOrder::CreateRevision => SortBy::Created,
+        pb::RangeOrder::Revision => SortBy::Revision,
+        pb::RangeOrder::VersionCount => SortBy::Version,
+        pb::RangeOrder::Value => SortBy::Value,
+    };
+    Ok(Operation::Range { read })
+}
+
 fn describe(result: OpResult) -> Result<pb::OperationResult> {
-    use pb::operation_result::{Delete, Get, Increment, Kind, Put};
+    use pb::operation_result::{Delete, Get, GetRange, Increment, Kind, Put};
     let kind = match result {
         OpResult::Got { record } => Kind::Get(Get {
             value: record.map(values::of_record),
@@ -104,6 +120,11 @@ fn describe(result: OpResult) -> Result<pb::OperationResult> {
         OpResult::Counted { value, revision } => Kind::Increment(Increment {
             value,
             revision: revision.get(),
+        }),
+        OpResult::Range { items, count, more } => Kind::GetRange(GetRange {
+            entries: items.into_iter().map(values::strong_entry).collect(),
+            count,
+            more,
         }),
         _ => return Err(ServiceError::unexpected_write_reply()),
     };

@@ -13,7 +13,7 @@ use ringwood_service::data::{
     LargeValue, Lookup, ScanPage, Scanned, StrongBatch, collection_type,
 };
 use ringwood_service::{Result, ServiceError};
-use ringwood_strong::model::{Item, LeaseId, OpResult, Record};
+use ringwood_strong::model::{DeleteCause, Item, LeaseId, OpResult, Record};
 use ringwood_types::Incarnation;
 
 /// Converts a count of nodes, partitions or items, none of which can exceed 32 bits.
@@ -38,6 +38,7 @@ fn of_entry(entry: Entry) -> pb::Value {
 /// value is internal.
 pub(super) fn of_record(record: Record) -> pb::Value {
     let collection = match collection_type(&record) {
+        None if !record.is_kept() => pb::CollectionType::NotKept,
         None => pb::CollectionType::Unspecified,
         Some(CollectionType::Hash) => pb::CollectionType::Hash,
         Some(CollectionType::Set) => pb::CollectionType::Set,
@@ -60,8 +61,17 @@ pub(super) fn of_record(record: Record) -> pb::Value {
         lease_id: record.lease.map(LeaseId::get),
         collection: collection.into(),
         size: None,
+        version_count: record.version,
     };
     hide_manifest(value, large)
+}
+
+pub(super) fn cause(cause: DeleteCause) -> i32 {
+    i32::from(match cause {
+        DeleteCause::Requested => pb::DeleteCause::Requested,
+        DeleteCause::Expired => pb::DeleteCause::Expired,
+        DeleteCause::LeaseEnded => pb::DeleteCause::LeaseEnded,
+    })
 }
 
 /// Replaces the stored form of a `large` value with its size and its own media type.
@@ -206,7 +216,7 @@ fn eventual_entry(found: PageEntry) -> pb::Entry {
     }
 }
 
-fn strong_entry(Item { key, record }: Item) -> pb::Entry {
+pub(super) fn strong_entry(Item { key, record }: Item) -> pb::Entry {
     pb::Entry {
         key,
         values: vec![of_record(record)],

@@ -9,12 +9,13 @@ use ringwood_node::{Put, Scan};
 use serde::Deserialize;
 
 use super::call::Call;
+use super::strong::past;
 use super::{classic, replies};
 use crate::http::action::Dialect;
 use crate::http::request::body::Received;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::request::json::{decode_value, parse};
-use crate::http::request::params;
+use crate::http::request::{params, strong};
 use crate::http::reservations::reserve_page;
 use crate::http::response::entries::{self, ENTRY_OVERHEAD};
 use crate::http::response::problem::Result;
@@ -28,12 +29,12 @@ actions! {
         "scan" Read Scan, reply: json::<PageReply>(), compat_reply: json::<CompatPageReply>(),
         classic_reply: Some(json::<ClassicPageReply>()),
         query: "start end prefix limit cursor reverse keys_only encoding r w sloppy read
-            max_stale_ms min_revision snapshot";
+            max_stale_ms min_revision snapshot at";
     /// Read a key
     GET "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
         "/api/v1/kv/batch" => get,
         "get" Read Get, reply: json::<EntryReply>(), classic_reply: Some(json::<ClassicEntryReply>()),
-        query: "key64 r w sloppy encoding read max_stale_ms min_revision",
+        query: "key64 r w sloppy encoding read max_stale_ms min_revision at revision",
         headers: "If-Match If-None-Match", reply_headers: "Ringwood-Replicas Ringwood-Revision";
     /// Store a value
     PUT "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
@@ -54,9 +55,13 @@ actions! {
 async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.namespace()?, call.key()?);
     let encoding = params::named_encoding(&mut call.query)?;
+    let moment = strong::moment(&mut call.query)?;
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
     let now = call.app.service.now();
-    let fetched = keys.get(&call.context, &key, options).await?;
+    let fetched = match moment {
+        None => keys.get(&call.context, &key, options).await?,
+        Some(moment) => Box::pin(past::get(call, &namespace, &key, moment)).await?,
+    };
     replies::get(call, &key, fetched, encoding, now)
 }
 
@@ -163,11 +168,16 @@ async fn scan(call: &mut Call<'_>) -> Result<FullResponse> {
     let default_encoding = replies::default_encoding(call, is_classic);
     let (limit, keys_only, query) = (scan.limit, scan.keys_only, &mut call.query);
     let encoding = params::named_encoding(query)?.unwrap_or(default_encoding);
+    let time = strong::scan_time(query)?;
     let snapshot = query.take_strong_only(&["snapshot"], |query| query.take_flag("snapshot"));
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
     let reservation = reserve_page(call.app, call.context.caller, &mut scan);
-    let scanned = keys.scan(&call.context, scan, options, snapshot).await?;
-    let reply = replies::page(call, scanned, encoding, keys_only);
+    let reply = if let Some(time) = time {
+        Box::pin(past::page(call, &namespace, scan, time, encoding)).await?
+    } else {
+        let scanned = keys.scan(&call.context, scan, options, snapshot).await?;
+        replies::page(call, scanned, encoding, keys_only)
+    };
     let len = ENTRY_OVERHEAD + reply.items.iter().map(entries::json_len).sum::<usize>();
     let dialect = call.route.dialect;
     let encode = move || match dialect {

@@ -20,11 +20,12 @@ pub(crate) use self::encode::Chunks;
 use self::encode::ReadEncoder;
 use super::call::Call;
 use super::large::{self, RawValue};
+use super::strong::past;
 use crate::http::action::Route;
 use crate::http::app::App;
 use crate::http::request::headers::KnownHeaders;
-use crate::http::request::params;
 use crate::http::request::query::Query;
+use crate::http::request::{params, strong};
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, empty};
 
@@ -32,11 +33,11 @@ actions! {
     /// Read a value as raw bytes
     GET "/kv/{key}" "/v1/namespaces/{ns}/raw/{key}" => get,
         "raw_get" Read Get, reply: Shape::Bytes,
-        query: "key64 r w sloppy read max_stale_ms min_revision version",
+        query: "key64 r w sloppy read max_stale_ms min_revision version at revision",
         headers: "If-Match If-None-Match Range If-Range",
         reply_headers: "ETag Ringwood-Context Ringwood-Expires-At Ringwood-Replicas
             Ringwood-Replica-Nodes Accept-Ranges Ringwood-Revision Ringwood-Create-Revision
-            Ringwood-Lease Ringwood-Namespace-Id";
+            Ringwood-Lease Ringwood-Namespace-Id Ringwood-Version-Count";
     /// Store the request body as a value
     PUT "/kv/{key}" "/v1/namespaces/{ns}/raw/{key}" => put,
         "raw_put" KeyWrite Put, body: Shape::Bytes, status: "204", classic_reply: Some(Shape::Nothing),
@@ -117,8 +118,12 @@ pub(crate) async fn download(
 async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.namespace()?, call.key()?);
     let version = call.query.take("version")?;
+    let moment = strong::moment(&mut call.query)?;
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
-    let mut fetched = keys.get(&call.context, &key, options).await?;
+    let mut fetched = match moment {
+        None => keys.get(&call.context, &key, options).await?,
+        Some(moment) => Box::pin(past::get(call, &namespace, &key, moment)).await?,
+    };
     if let Some(version) = version {
         fetched = fetched.select(&version)?;
     }

@@ -78,7 +78,8 @@ pub(super) fn get(
             let record = record.ok_or_else(|| not_found(records::not_found(&state)))?;
             check_encoding(&record.value, required)?;
             let (etag, now) = (records::etag(record.revision), call.app.service.now());
-            let reply = records::versioned(records::entry(key, record, encoding, now));
+            let mut reply = records::versioned(records::entry(key, record, encoding, now));
+            reply.ttl.take_if(|_| state.is_past);
             let mut response = respond(Some(etag.as_bytes()), reply)?;
             records::add_read_headers(response.headers_mut(), &state);
             Ok(response)
@@ -149,6 +150,7 @@ pub(super) fn page(
                 cursor: page.cursor,
                 range_token: None,
                 watch_cursor: None,
+                at: None,
             }
         }
         Strong(page) => {
@@ -162,6 +164,7 @@ pub(super) fn page(
                 cursor: page.cursor.map(|cursor| cursor.to_string()),
                 range_token: Some(page.token.to_string()),
                 watch_cursor: Some(page.watch.to_string()),
+                at: None,
             }
         }
     }

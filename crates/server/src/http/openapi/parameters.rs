@@ -82,6 +82,17 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
         "read" => (String, "In a strong namespace: leader, follower or stale"),
         "max_stale_ms" => (Integer, "The greatest age of a stale or cached read"),
         "min_revision" => (String, "The revision that a stale read must include"),
+        "at" => (
+            String,
+            "Read the past: RFC 3339, Unix milliseconds, or a duration ago such as 10m",
+        ),
+        "revision" => (String, "Read the key as it was at this revision"),
+        "start_revision" => (String, "The first revision to deliver"),
+        "previous" => (Boolean, "Add the previous entry to each event"),
+        "progress" => (
+            Boolean,
+            "Mark the first line that completes all earlier writes",
+        ),
         "offset" => (Integer, "The position of the first element, from 0"),
         "as_of" => (
             String,
@@ -161,6 +172,7 @@ pub(super) fn response_header(name: &str) -> Header {
         "Ringwood-Actor" => (String, "The `actor` for the next increment"),
         "Ringwood-Revision" => (String, "The revision of the key's shard"),
         "Ringwood-Create-Revision" => (String, "The revision that created the key"),
+        "Ringwood-Version-Count" => (Integer, "The writes of the key since its creation"),
         "Ringwood-Lease" => (String, "The lease whose end deletes the key"),
         "Ringwood-Namespace-Id" => (
             String,

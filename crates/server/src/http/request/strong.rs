@@ -4,6 +4,7 @@
 use hyper::header::{self, HeaderName, HeaderValue};
 use ringwood_api::error::Code;
 use ringwood_service::ServiceError;
+use ringwood_service::data::{PastMoment, PastTime};
 use ringwood_strong::model::{Check, Comparison, LeaseId, ReadMode, Revision, limits};
 use serde_json::Value;
 
@@ -34,6 +35,30 @@ pub(crate) fn read_mode(query: &mut Query<'_>) -> Result<ReadMode> {
             "must be leader, follower or stale",
         )),
     }
+}
+
+/// Decodes the parameters `at` and `revision` of a get.
+#[inline]
+pub(crate) fn moment(query: &mut Query<'_>) -> Result<Option<PastMoment>> {
+    if query.is_empty() {
+        return Ok(None);
+    }
+    match (query.take("at")?, revision_parameter(query, "revision")?) {
+        (Some(_), Some(_)) => Err(invalid_parameter("revision", "cannot be combined with at")),
+        (Some(time), None) => Ok(Some(PastMoment::Time(time.parse()?))),
+        (None, revision) => Ok(revision.map(PastMoment::Revision)),
+    }
+}
+
+/// Decodes the parameter `at` of a scan.
+pub(crate) fn scan_time(query: &mut Query<'_>) -> Result<Option<PastTime>> {
+    let Some(time) = query.take("at")? else {
+        return Ok(None);
+    };
+    if query.take_flag("snapshot")? {
+        return Err(invalid_parameter("snapshot", "cannot be combined with at"));
+    }
+    Ok(Some(time.parse()?))
 }
 
 /// Decodes the header `Idempotency-Key`, if the request has it.

@@ -1,11 +1,11 @@
 //! Encodes the records and results of strong namespaces, as JSON and as headers.
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
-use ringwood_api::json::{Encoding, EntryReply, KeyText, WriteReply, WriteStatus};
+use ringwood_api::json::{self as api, Encoding, EntryReply, KeyText, WriteReply, WriteStatus};
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Slice;
 use ringwood_service::data::{Committed, KeyState, LargeValue, collection_type};
-use ringwood_strong::model::{OpResult, Record, Revision};
+use ringwood_strong::model::{DeleteCause, OpResult, Record, Revision};
 
 use crate::http::response::headers::{REPLAYED, REPLICAS, decimal, quoted};
 use crate::http::response::json::LazyText;
@@ -36,12 +36,34 @@ pub(crate) fn entry(
     reply
 }
 
+/// Describes a key with a past record, which has no remaining time to live.
+pub(crate) fn past_entry(key: &[u8], record: Record, encoding: Encoding) -> EntryReply<LazyText> {
+    if record.is_kept() {
+        let mut reply = entry(key, record, encoding, 0);
+        reply.ttl = None;
+        return reply;
+    }
+    let mut reply = metadata(key, &record);
+    reply.expires_at = record.expires_at;
+    reply.mark_not_kept();
+    reply
+}
+
+pub(crate) const fn cause(cause: DeleteCause) -> api::DeleteCause {
+    match cause {
+        DeleteCause::Requested => api::DeleteCause::Requested,
+        DeleteCause::Expired => api::DeleteCause::Expired,
+        DeleteCause::LeaseEnded => api::DeleteCause::LeaseEnded,
+    }
+}
+
 /// Describes a key with its type, its revisions and its lease.
 pub(crate) fn metadata(key: &[u8], record: &Record) -> EntryReply<LazyText> {
     EntryReply {
         collection: collection_type(record),
         revision: text(record.revision),
         create_revision: text(record.created),
+        version_count: Some(record.version),
         lease: record.lease.map(|lease| lease.to_string()),
         ..EntryReply::of_key(key)
     }

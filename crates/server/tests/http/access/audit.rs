@@ -203,3 +203,29 @@ async fn access_4_line_names_the_backup_or_the_token_but_no_credential() {
     assert_eq!(columns(&lines, "reader", &["target", "outcome"]), expected);
     assert!(!Value::from(lines).to_string().contains("hunter2"));
 }
+
+#[tokio::test]
+async fn access_3_line_of_a_read_of_the_past_names_its_moment() {
+    let secured = Secured::start().await;
+    let policy = json!({"keep_versions_seconds": 600});
+    secured
+        .user(ROOT)
+        .await
+        .ok("PUT", STRONG_PATH, policy)
+        .await;
+    let mut tenant = secured.tenant("a").await;
+    tenant.put("a/1").await;
+    let page = tenant
+        .ok("GET", &format!("{STRONG_PATH}/kv?at=0s"), Value::Null)
+        .await;
+    let at = ringwood_api::human::exact_time(page["at"].as_u64().unwrap());
+    tenant.get(&format!("{STRONG_PATH}/raw/a/1?at={at}")).await;
+    let revert = json!({"prefix": "a/", "to": at});
+    tenant
+        .ok("POST", &format!("{STRONG_PATH}/revert"), revert)
+        .await;
+    let lines = secured.audit_lines().await;
+    let expected = json!([["put", null], ["scan", at], ["get", at], ["revert", at]]);
+    assert_eq!(columns(&lines, "a", &["operation", "at"]), expected);
+    assert_eq!(lines.last().unwrap()["ranges"], json!([{"prefix": "a/"}]));
+}

@@ -18,7 +18,7 @@ async fn watch_delivers_each_change_of_its_keys_once_and_resumes_from_a_cursor()
     let first = strong.put("p/a", "1").await;
     let expected = json!({
         "op": "put", "key": "p/a", "value": "1", "encoding": "utf8",
-        "revision": first.to_string(), "create_revision": first.to_string(),
+        "revision": first.to_string(), "create_revision": first.to_string(), "version_count": 1,
     });
     assert_eq!(prefix.events(1).await, [expected]);
     let cursor = prefix.cursor.clone();

@@ -1,18 +1,11 @@
-//! Gets, scans and watches in a strong namespace.
-//!
-//! A watch is a series of calls to [`Strong::events`], each from the cursor of the previous one. The
-//! service keeps nothing between the calls, so a watcher that stops reading uses no memory here.
-
-use std::time::Duration;
+//! Gets and scans in a strong namespace.
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_node::{DefaultLevel, NodeError, Scan};
 use ringwood_protocol::quorum::Level;
-use ringwood_strong::client::{
-    Request, Response, ScanCursor, ScanPage, ScanRequest, WatchCursor, WatchPage, WatchRequest,
-};
-use ringwood_strong::model::{self, KeyRange, PinnedRead, ReadMode, Record, Revision};
+use ringwood_strong::client::{Request, Response, ScanCursor, ScanPage, ScanRequest};
+use ringwood_strong::model::{self, KeyRange, PinnedRead, RangeRead, ReadMode, Record, Revision};
 use ringwood_types::NamespaceId;
 
 use super::Strong;
@@ -21,8 +14,8 @@ use crate::context::RequestContext;
 use crate::data::LargeValue;
 use crate::error::{Result, ServiceError};
 
-/// The size of the keys and values, in bytes, after which a step of a watch ends.
-const EVENTS_LEN: u32 = 256 << 10;
+/// The limit of a range read that has none.
+const RANGE_READ_DEFAULT: u32 = 1000;
 /// The number of bytes of a key that an error message shows.
 const KEY_IN_MESSAGE_LEN: usize = 200;
 
@@ -39,7 +32,7 @@ pub struct ReadOptions {
 /// The result of reading a key.
 #[derive(Clone, Debug)]
 pub struct KeyState {
-    key: Bytes,
+    pub(super) key: Bytes,
     /// The namespace that was read. Revisions start again in a new namespace of the same name.
     pub namespace: NamespaceId,
     /// The value and its metadata, if the key exists.
@@ -48,6 +41,8 @@ pub struct KeyState {
     pub revision: Revision,
     /// Whether one replica served the read without confirming that it is current.
     pub is_stale: bool,
+    /// Whether the record is that of an earlier moment.
+    pub is_past: bool,
 }
 
 impl KeyState {
@@ -128,6 +123,7 @@ impl Strong<'_> {
                     record,
                     revision,
                     is_stale: matches!(mode, ReadMode::Stale { .. }),
+                    is_past: false,
                 })
             }
             _ => Err(ServiceError::unexpected_reply()),
@@ -147,11 +143,6 @@ impl Strong<'_> {
         options: ReadOptions,
         snapshot: bool,
     ) -> Result<ScanPage> {
-        let (node, limit) = (&self.backend.node, scan.limit);
-        let limit_max = node.page_entries_max();
-        if !(1..=limit_max).contains(&limit) {
-            return Err(NodeError::InvalidLimit { limit, limit_max }.into());
-        }
         let mode = self.read_mode(options);
         if let ReadMode::Stale { min_revision, .. } = mode
             && min_revision != Revision::NONE
@@ -161,19 +152,20 @@ impl Strong<'_> {
                           because each shard has its own revisions; use max_stale_ms";
             return Err(ServiceError::new(Code::ParameterInvalid, detail));
         }
-        let len_max = scan.len_max.unwrap_or(usize::MAX).min(node.page_len_max());
         let request = ScanRequest {
-            cursor: scan.cursor.as_deref().map(str::parse).transpose()?,
-            scan: model::Scan {
-                range: Self::range(scan.prefix, scan.start, scan.end)?,
-                reverse: scan.reverse,
-                keys_only: scan.keys_only,
-                limit: u32::try_from(limit).unwrap_or(u32::MAX),
-                len_max: u32::try_from(len_max).unwrap_or(u32::MAX),
-            },
             mode,
             snapshot,
+            ..self.scan_request(scan)?
         };
+        if request
+            .cursor
+            .as_ref()
+            .and_then(ScanCursor::moment)
+            .is_some()
+        {
+            let detail = "the cursor belongs to a scan of the past; repeat its time with each page";
+            return Err(ServiceError::new(Code::CursorInvalid, detail));
+        }
         let is_pinned = request
             .cursor
             .as_ref()
@@ -186,6 +178,28 @@ impl Strong<'_> {
             self.report_progress(&page);
         }
         Ok(page)
+    }
+
+    /// Checks the limits of `scan`, and converts it to a request for the leaders.
+    pub(super) fn scan_request(self, scan: Scan) -> Result<ScanRequest> {
+        let (node, limit) = (&self.backend.node, scan.limit);
+        let limit_max = node.page_entries_max();
+        if !(1..=limit_max).contains(&limit) {
+            return Err(NodeError::InvalidLimit { limit, limit_max }.into());
+        }
+        let len_max = scan.len_max.unwrap_or(usize::MAX).min(node.page_len_max());
+        Ok(ScanRequest {
+            cursor: scan.cursor.as_deref().map(str::parse).transpose()?,
+            scan: model::Scan {
+                range: Self::range(scan.prefix, scan.start, scan.end)?,
+                reverse: scan.reverse,
+                keys_only: scan.keys_only,
+                limit: u32::try_from(limit).unwrap_or(u32::MAX),
+                len_max: u32::try_from(len_max).unwrap_or(u32::MAX),
+            },
+            mode: ReadMode::Leader,
+            snapshot: false,
+        })
     }
 
     /// Reports to all shards of a snapshot whether its scan continues after `page`. A shard cannot see
@@ -215,47 +229,6 @@ impl Strong<'_> {
         }
     }
 
-    /// Returns the changes in `range` that follow `cursor`, and waits up to `wait` for the first one.
-    /// Without a cursor, it returns the present position and no events.
-    ///
-    /// # Errors
-    /// `HISTORY_COMPACTED`, `CURSOR_INVALID`, `UNAVAILABLE` if the server stops, or the error of an
-    /// unavailable shard.
-    pub async fn events(
-        self,
-        context: &RequestContext<'_>,
-        range: KeyRange,
-        cursor: Option<WatchCursor>,
-        wait: Duration,
-    ) -> Result<WatchPage> {
-        if self.namespace.policy().history().is_zero() {
-            let detail = format!(
-                "namespace {:?} keeps no history, so it cannot be watched; raise its \
-                 history_seconds",
-                self.namespace.name()
-            );
-            return Err(ServiceError::new(Code::OtherKind, detail));
-        }
-        let request = Request::Watch(WatchRequest {
-            range,
-            cursor,
-            len_max: EVENTS_LEN,
-            wait,
-        });
-        let deadline = context.deadline.extended(wait);
-        let events = self.call(request, &deadline);
-        match self.waiters.unless_stopping(events).await?? {
-            Response::Events(page) => require_values(&page).map(|()| page),
-            _ => Err(ServiceError::unexpected_reply()),
-        }
-    }
-
-    /// Returns whether a restore separates `cursor` from the history of this namespace.
-    pub(crate) fn is_across_restore(self, cursor: &WatchCursor) -> bool {
-        let (issuer, admin) = (cursor.namespace(), self.backend.node.namespace_admin());
-        issuer != self.namespace.id() && admin.is_counterpart(self.namespace, issuer)
-    }
-
     /// Returns the keys from `start` up to `end` that have `prefix`.
     ///
     /// # Errors
@@ -278,6 +251,14 @@ impl Strong<'_> {
         Ok(range)
     }
 
+    /// Starts a range read of a transaction. A limit of 0 implies the count.
+    #[must_use]
+    pub fn range_read(range: KeyRange, limit: Option<u32>, count: bool) -> Box<RangeRead> {
+        let mut read = RangeRead::new(range, limit.unwrap_or(RANGE_READ_DEFAULT));
+        read.count = count || limit == Some(0);
+        Box::new(read)
+    }
+
     fn read_mode(self, options: ReadOptions) -> ReadMode {
         let needs_one_replica = match options.level {
             Some(level) => matches!(level, Level::One | Level::Exactly(1)),
@@ -291,16 +272,4 @@ impl Strong<'_> {
             false => ReadMode::Leader,
         })
     }
-}
-
-/// Fails if the value of an event is not in the log. Only a write from a time when the namespace kept no
-/// history can lack it.
-fn require_values(page: &WatchPage) -> Result<()> {
-    for event in page.events.iter().rev() {
-        if matches!(&event.change, model::Change::Put { record } if record.is_joined()) {
-            let floor = event.revision;
-            return Err(NodeError::Strong(model::Error::HistoryCompacted { floor }).into());
-        }
-    }
-    Ok(())
 }

@@ -51,6 +51,7 @@ fn slots(message: &mut pb::NamespacePolicy) -> Vec<(&'static str, Slot<'_>)> {
         split_bytes: U64,
         protected: Bool,
         evict_volatile: Bool,
+        keep_versions_seconds: U64,
     }
 }
 

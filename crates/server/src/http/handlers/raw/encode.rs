@@ -27,6 +27,7 @@ use crate::http::response::{FullResponse, empty, entries, records};
 use crate::http::transport::response_body::ResponseBody;
 
 const CREATE_REVISION: HeaderName = HeaderName::from_static("ringwood-create-revision");
+const VERSION_COUNT: HeaderName = HeaderName::from_static("ringwood-version-count");
 const NAMESPACE_ID: HeaderName = HeaderName::from_static("ringwood-namespace-id");
 const LEASE: HeaderName = HeaderName::from_static("ringwood-lease");
 /// Room for all headers of a usual response.
@@ -96,6 +97,7 @@ impl ReadEncoder<'_> {
             headers.append(NAMESPACE_ID, state.namespace.get().into());
         }
         headers.append(CREATE_REVISION, decimal(record.created.get()));
+        headers.append(VERSION_COUNT, decimal(record.version));
         if let Some(lease) = record.lease {
             headers.append(LEASE, decimal(lease.get()));
         }

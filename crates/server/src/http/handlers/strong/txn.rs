@@ -5,21 +5,21 @@
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{
-    self as api, Encoding, EntryReply, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply,
-    TxnResult, TxnStatus,
+    self as api, Encoding, EntryReply, RangeOrder, TxnBody, TxnCondition, TxnOp, TxnOperation,
+    TxnReply, TxnResult, TxnStatus,
 };
 use ringwood_env::UnixMillis;
 use ringwood_node::Put;
 use ringwood_service::ServiceError;
 use ringwood_service::data::{Requirement, Strong};
 use ringwood_service::operations::GuardedStrong;
-use ringwood_strong::model::{Check, Comparison, OpResult, Operation};
+use ringwood_strong::model::{Check, Comparison, Item, OpResult, Operation, SortBy};
 
 use crate::http::handlers::call::Call;
 use crate::http::request::json::{decode_key, decode_optional_key, decode_value, parse};
 use crate::http::request::params;
 use crate::http::request::strong as options;
-use crate::http::reservations::reserve_response;
+use crate::http::reservations::{count_results, reserve_response};
 use crate::http::response::FullResponse;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
@@ -45,9 +45,7 @@ async fn run(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullRespo
         each("then", &body.then, decode)?,
         each("else", &body.otherwise, decode)?,
     );
-    let operations = || body.then.iter().chain(&body.otherwise);
-    let gets = operations().filter(|one| one.op == TxnOp::Get).count();
-    let counts = (gets, operations().count());
+    let counts = count_results([&branches.0, &branches.1])?;
     let reservation =
         reserve_response(call.app, call.context.caller, counts, received.bytes.len()).await?;
     let verdict = strong
@@ -90,20 +88,21 @@ pub(crate) fn condition(given: &TxnCondition, encoding: Encoding) -> Result<Requ
         given.exists.is_some(),
         given.revision.is_some(),
         given.create_revision.is_some(),
+        given.version_count.is_some(),
         given.value.is_some(),
         given.lease.is_some(),
         given.range.is_some(),
     ];
     if subjects.into_iter().filter(|is_set| *is_set).count() != 1 {
         return Err(invalid(
-            "a condition needs exactly one of exists, revision, create_revision, value, lease and \
-             range",
+            "a condition needs exactly one of exists, revision, create_revision, version_count, \
+             value, lease and range",
         ));
     }
     let compares = given.exists.is_none() && given.lease.is_none() && given.range.is_none();
     if given.is.is_some() && !compares {
         return Err(invalid(
-            "`is` applies only to revision, create_revision and value",
+            "`is` applies only to revision, create_revision, version_count and value",
         ));
     }
     if given.encoding.is_some() && given.value.is_none() {
@@ -137,6 +136,8 @@ fn check(given: &TxnCondition, encoding: Encoding) -> Result<Check> {
     } else if let Some(revision) = &given.create_revision {
         let revision = options::revision_field("create_revision", revision)?;
         Check::Created { is, revision }
+    } else if let Some(version) = given.version_count {
+        Check::Version { is, version }
     } else if let Some(value) = &given.value {
         let value = decode_value(value.clone(), given.encoding.unwrap_or(encoding))?;
         Check::Value { is, value }
@@ -160,7 +161,7 @@ fn operation(
     Ok(match given.op {
         TxnOp::Get => Operation::Get { key: key()? },
         TxnOp::Delete => Operation::Delete { key: key()? },
-        TxnOp::DeleteRange => delete_range(given)?,
+        TxnOp::DeleteRange | TxnOp::GetRange => range_operation(given)?,
         TxnOp::Increment => Operation::Increment {
             key: key()?,
             by: given.by.unwrap_or(1),
@@ -184,27 +185,40 @@ fn operation(
 }
 
 fn reject_foreign_fields(given: &TxnOperation) -> Result<()> {
-    use TxnOp::{Delete, DeleteRange, Get, Increment, Put};
+    use TxnOp::{Delete, DeleteRange, Get, GetRange, Increment, Put};
     let any = |text: &Option<String>, base64: &Option<String>| text.is_some() || base64.is_some();
-    let fields: [(&str, bool, &[TxnOp]); 10] = [
+    let fields: [(&str, bool, &[TxnOp]); 15] = [
         (
             "key",
             any(&given.key, &given.key64),
             &[Get, Put, Delete, Increment],
         ),
         ("value", given.value.is_some(), &[Put]),
-        ("encoding", given.encoding.is_some(), &[Get, Put]),
+        ("encoding", given.encoding.is_some(), &[Get, Put, GetRange]),
         ("ttl", given.ttl.is_some(), &[Put, Increment]),
         ("content_type", given.content_type.is_some(), &[Put]),
         ("lease", given.lease.is_some(), &[Put]),
+        ("limit", given.limit.is_some(), &[GetRange]),
+        ("order", given.order.is_some(), &[GetRange]),
+        ("reverse", given.reverse.is_some(), &[GetRange]),
+        ("keys_only", given.keys_only.is_some(), &[GetRange]),
+        ("count", given.count.is_some(), &[GetRange]),
         ("by", given.by.is_some(), &[Increment]),
         (
             "prefix",
             any(&given.prefix, &given.prefix64),
-            &[DeleteRange],
+            &[DeleteRange, GetRange],
         ),
-        ("start", any(&given.start, &given.start64), &[DeleteRange]),
-        ("end", any(&given.end, &given.end64), &[DeleteRange]),
+        (
+            "start",
+            any(&given.start, &given.start64),
+            &[DeleteRange, GetRange],
+        ),
+        (
+            "end",
+            any(&given.end, &given.end64),
+            &[DeleteRange, GetRange],
+        ),
     ];
     let mut fields = fields.into_iter();
     match fields.find(|(_, is_set, ops)| *is_set && !ops.contains(&given.op)) {
@@ -213,14 +227,28 @@ fn reject_foreign_fields(given: &TxnOperation) -> Result<()> {
     }
 }
 
-fn delete_range(given: &TxnOperation) -> Result<Operation> {
+fn range_operation(given: &TxnOperation) -> Result<Operation> {
     let bound = |name, text: &Option<String>, base64: &Option<String>| {
         decode_optional_key(name, text.as_deref(), base64.as_deref())
     };
     let prefix = bound("prefix", &given.prefix, &given.prefix64)?;
     let start = bound("start", &given.start, &given.start64)?;
     let end = bound("end", &given.end, &given.end64)?;
-    Ok(Strong::delete_range_operation(prefix, start, end)?)
+    if given.op == TxnOp::DeleteRange {
+        return Ok(Strong::delete_range_operation(prefix, start, end)?);
+    }
+    let range = Strong::range(prefix, start, end)?;
+    let mut read = Strong::range_read(range, given.limit, given.count == Some(true));
+    read.descending = given.reverse == Some(true);
+    read.keys_only = given.keys_only == Some(true);
+    read.sort_by = match given.order {
+        None | Some(RangeOrder::Key) => SortBy::Key,
+        Some(RangeOrder::CreateRevision) => SortBy::Created,
+        Some(RangeOrder::Revision) => SortBy::Revision,
+        Some(RangeOrder::VersionCount) => SortBy::Version,
+        Some(RangeOrder::Value) => SortBy::Value,
+    };
+    Ok(Operation::Range { read })
 }
 
 fn invalid(detail: impl Into<std::borrow::Cow<'static, str>>) -> Box<Problem> {
@@ -234,12 +262,28 @@ fn describe(
     now: UnixMillis,
 ) -> Result<TxnResult<LazyText>> {
     let (mut entry, mut deleted, mut total) = (EntryReply::default(), None, None);
+    let encoding = operation.encoding.unwrap_or(encoding);
     let status = match result {
+        OpResult::Range { items, count, more } => {
+            let describe = |Item { key, record }| match operation.keys_only {
+                Some(true) => records::metadata(&key, &record),
+                _ => records::entry(&key, record, encoding, now),
+            };
+            return Ok(TxnResult {
+                status: TxnStatus::Range,
+                entry,
+                deleted,
+                total,
+                items: Some(items.into_iter().map(describe).collect()),
+                count,
+                more: Some(more),
+            });
+        }
         OpResult::Got { record: None } => TxnStatus::Missing,
         OpResult::Got {
             record: Some(record),
         } => {
-            entry = records::entry(b"", record, operation.encoding.unwrap_or(encoding), now);
+            entry = records::entry(b"", record, encoding, now);
             TxnStatus::Found
         }
         OpResult::Stored {
@@ -265,5 +309,8 @@ fn describe(
         entry,
         deleted,
         total,
+        items: None,
+        count: None,
+        more: None,
     })
 }

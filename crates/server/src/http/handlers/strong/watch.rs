@@ -12,20 +12,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::header::{self, HeaderName, HeaderValue};
 use ringwood_api::error::{Code, ProblemBody};
-use ringwood_api::json::{self as api, Encoding, EntryReply, EventOp, WatchEvent, WatchLine};
+use ringwood_api::json::{Encoding, EntryReply, EventOp, WatchEvent, WatchLine};
 use ringwood_env::UnixMillis;
 use ringwood_node::Namespace;
 use ringwood_service::admission::{Deadline, WaiterPermit};
+use ringwood_service::data::{Watch, WatchStep};
 use ringwood_service::operations::GuardedStrong;
 use ringwood_service::{Caller, RequestContext, ServiceError};
 use ringwood_strong::client::WatchCursor;
-use ringwood_strong::model::{Change, DeleteCause, Event, KeyRange};
+use ringwood_strong::model::{Change, Event, KeyRange, Previous};
 
 use crate::http::app::App;
 use crate::http::handlers::call::Call;
 use crate::http::request::json::decode_optional_key;
 use crate::http::request::params;
 use crate::http::request::query::Query;
+use crate::http::request::strong::revision_parameter;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::records;
@@ -36,7 +38,8 @@ actions! {
     /// Stream the changes of keys
     GET "/v1/namespaces/{ns}/watch" => strong(open),
         "watch" WaitingRead Watch, reply: json_lines::<WatchLine>(),
-        query: "key key64 prefix cursor encoding", reply_headers: "X-Accel-Buffering";
+        query: "key key64 prefix cursor encoding start_revision previous progress",
+        reply_headers: "X-Accel-Buffering";
 }
 
 /// The longest time between two lines. The lines also reveal a client that has gone.
@@ -46,26 +49,29 @@ const NDJSON: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 const PROXY_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 async fn open(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
-    let range = range(&mut call.query)?;
+    let mut watch = Watch::new(range(&mut call.query)?);
     let cursor = call.query.take("cursor")?;
     let cursor = cursor.as_deref().map(str::parse::<WatchCursor>).transpose();
-    let cursor = cursor.map_err(ServiceError::from)?;
+    watch.cursor = cursor.map_err(ServiceError::from)?;
+    watch.start_revision = revision_parameter(&mut call.query, "start_revision")?;
+    watch.wants_previous = call.query.take_flag("previous")?;
+    watch.wants_progress = call.query.take_flag("progress")?;
     let encoding = params::encoding(&mut call.query)?;
     call.query.finish()?;
     let permit = call.app.admit_waiter(call.context.caller.tenant())?;
-    let first = strong.events(&call.context, range.clone(), cursor, Duration::ZERO);
+    let first = strong.watch(&call.context, &mut watch, Duration::ZERO);
     let first = first.await?;
     let watcher = Watcher {
         app: Arc::clone(call.app),
         namespace: Arc::clone(strong.namespace()),
-        range,
-        cursor: first.cursor,
+        watch,
+        cursor: first.cursor.clone(),
         encoding,
         request_id: call.context.request_id.to_owned(),
         caller: call.context.caller.clone(),
         _permit: permit,
     };
-    let line = watcher.line(first.events, &watcher.cursor, None);
+    let line = watcher.line(first, None);
     let line = watcher.app.reserve_body(&watcher.caller, line).await?;
     let mut response = FullResponse::new(line.followed_by(watcher.next_line()));
     let headers = response.headers_mut();
@@ -97,7 +103,7 @@ fn range(query: &mut Query<'_>) -> Result<KeyRange> {
 struct Watcher {
     app: Arc<App>,
     namespace: Arc<Namespace>,
-    range: KeyRange,
+    watch: Watch,
     /// The position after the events that were passed to the connection.
     cursor: WatchCursor,
     encoding: Encoding,
@@ -115,7 +121,12 @@ impl Watcher {
                     let (code, detail) = (problem.code(), problem.error.detail());
                     self.app.metrics.record_error(None, code);
                     let error = ProblemBody::new(code, detail, None, &self.request_id);
-                    self.line(Vec::new(), &self.cursor, Some(error))
+                    let step = WatchStep {
+                        events: Vec::new(),
+                        cursor: self.cursor.clone(),
+                        is_progress: false,
+                    };
+                    self.line(step, Some(error))
                 }
             }
         })
@@ -124,45 +135,57 @@ impl Watcher {
     /// Waits for the next events. The cursor moves only if their line can be sent.
     async fn advance(&mut self) -> Result<ResponseBody> {
         let strong = self.app.service.strong(&self.namespace)?;
-        let (range, cursor) = (self.range.clone(), Some(self.cursor.clone()));
         let context = RequestContext {
             caller: &self.caller,
             deadline: Deadline::after(self.app.limits.request_timeout),
             request_id: &self.request_id,
         };
-        let page = strong.events(&context, range, cursor, HEARTBEAT).await?;
-        let line = self.line(page.events, &page.cursor, None);
+        let step = strong.watch(&context, &mut self.watch, HEARTBEAT).await?;
+        let cursor = step.cursor.clone();
+        let line = self.line(step, None);
         let line = self.app.reserve_body(&self.caller, line).await?;
-        self.cursor = page.cursor;
+        self.cursor = cursor;
         Ok(line)
     }
 
-    fn line(
-        &self,
-        events: Vec<Event>,
-        cursor: &WatchCursor,
-        error: Option<ProblemBody>,
-    ) -> ResponseBody {
+    fn line(&self, step: WatchStep, error: Option<ProblemBody>) -> ResponseBody {
         let now = self.app.service.now();
-        let events = events.into_iter();
+        let revision = step.revision().and_then(records::text);
+        let events = step.events.into_iter();
         let line = WatchLine {
             events: Vec::from_iter(events.map(|event| describe(event, self.encoding, now))),
-            cursor: cursor.to_string(),
+            cursor: step.cursor.to_string(),
+            revision,
+            progress: step.is_progress.then_some(true),
             error,
         };
-        let lens = line.events.iter().map(|one| entries::json_len(&one.entry));
-        let mut text = json::to_vec(&line, 32 + line.cursor.len() + lens.sum::<usize>());
+        let all = line
+            .events
+            .iter()
+            .flat_map(|one| one.previous.iter().chain([&one.entry]));
+        let len: usize = all.map(entries::json_len).sum();
+        let mut text = json::to_vec(&line, 96 + line.cursor.len() + len);
         text.push(b'\n');
         Bytes::from(text).into()
     }
 }
 
 fn describe(event: Event, encoding: Encoding, now: UnixMillis) -> WatchEvent<LazyText> {
+    let previous = match event.previous {
+        Previous::Absent => None,
+        Previous::Record(record) => Some(records::past_entry(&event.key, *record, encoding)),
+        Previous::Unknown => {
+            let mut entry = EntryReply::of_key(&event.key);
+            entry.mark_not_kept();
+            Some(entry)
+        }
+    };
     match event.change {
         Change::Put { record } => WatchEvent {
             op: EventOp::Put,
             entry: records::entry(&event.key, record, encoding, now),
             cause: None,
+            previous,
         },
         Change::Delete { cause } => WatchEvent {
             op: EventOp::Delete,
@@ -170,11 +193,8 @@ fn describe(event: Event, encoding: Encoding, now: UnixMillis) -> WatchEvent<Laz
                 revision: records::text(event.revision),
                 ..EntryReply::of_key(&event.key)
             },
-            cause: Some(match cause {
-                DeleteCause::Requested => api::DeleteCause::Requested,
-                DeleteCause::Expired => api::DeleteCause::Expired,
-                DeleteCause::LeaseEnded => api::DeleteCause::LeaseEnded,
-            }),
+            cause: Some(records::cause(cause)),
+            previous,
         },
     }
 }

@@ -46,7 +46,12 @@ fn requests(method: &str, namespace: &str, lease: u64) -> Vec<(Allowed, Vec<u8>)
         ],
         "Transact" => return vec![
             (READ, txn(op::Kind::Get(op::Get { key: key() }))),
+            (READ_NAMESPACE, txn(op::Kind::GetRange(op::GetRange::default()))),
             (WRITE, txn(op::Kind::Delete(op::Delete { key: key() }))),
+        ],
+        "Revert" => return vec![
+            (READ, request!(RevertRequest { namespace: name(), prefix: key(), to: "0s".into(), dry_run: true })),
+            (WRITE, request!(RevertRequest { namespace: name(), prefix: key(), to: "0s".into() })),
         ],
         "UpdateNamespace" => return vec![
             (CONFIGURE, request!(UpdateNamespaceRequest { name: name(), clear_fields: vec!["default_ttl_seconds".into()] })),
@@ -69,6 +74,10 @@ fn requests(method: &str, namespace: &str, lease: u64) -> Vec<(Allowed, Vec<u8>)
         "GetSet" => (READ, request!(GetSetRequest { namespace: name(), key: key() })),
         "UpdateSet" => (WRITE, request!(UpdateSetRequest { namespace: name(), key: key(), add: vec!["x".into()] })),
         "Watch" => (READ, request!(WatchRequest { namespace: name(), target: Some(Target::Key(key())) })),
+        "WatchWithOptions" => (READ_NARROWED, request!(WatchWithOptionsRequest { namespace: name(), progress: true })),
+        "GetAt" => (READ, request!(GetAtRequest { namespace: name(), key: key(), moment: Some(pb::get_at_request::Moment::Revision(1)) })),
+        "ScanAt" => (READ, request!(ScanAtRequest { namespace: name(), prefix: key(), at: "0s".into() })),
+        "ListVersions" => (READ, request!(ListVersionsRequest { namespace: name(), key: key() })),
         "GrantLease" => (WRITE, request!(GrantLeaseRequest { namespace: name(), ttl_seconds: 60, placement: Some(Placement::ForKey(key())) })),
         "GetLease" => (READ, request!(GetLeaseRequest { namespace: name(), lease_id: lease })),
         "KeepLeaseAlive" => (WRITE, request!(KeepLeaseAliveRequest { namespace: name(), lease_id: lease })),

@@ -20,6 +20,19 @@ fn case(action: &str, lease: u64) -> Case {
     let (namespaces, requests): (&[&str], _) = match action {
         "expire" => (BOTH_MODES, vec![(WRITE, "", json!({"ttl": 600}))]),
         "raw_get" | "get" | "exists" => (BOTH_MODES, vec![(READ, "", none())]),
+        "versions" => (&[STRONG], vec![(READ, "", none())]),
+        "revert" => {
+            let requests = vec![
+                (
+                    READ,
+                    "",
+                    json!({"prefix": PREFIX, "to": "0s", "dry_run": true}),
+                ),
+                (WRITE, "", json!({"prefix": PREFIX, "to": "0s"})),
+                (WRITE_NAMESPACE, "", json!({"all": true, "to": "0s"})),
+            ];
+            (&[STRONG], requests)
+        }
         "raw_put" | "put" => (BOTH_MODES, vec![(WRITE, "", json!({"value": ""}))]),
         "raw_delete" | "delete" => (BOTH_MODES, vec![(WRITE, "", none())]),
         "scan" => (
@@ -40,6 +53,16 @@ fn case(action: &str, lease: u64) -> Case {
             let requests = vec![
                 (READ, "", json!({"then": [item("get")]})),
                 (READ, "", json!({"if": [exists]})),
+                (
+                    READ,
+                    "",
+                    json!({"then": [{"op": "get_range", "prefix": PREFIX}]}),
+                ),
+                (
+                    READ_NAMESPACE,
+                    "",
+                    json!({"else": [{"op": "get_range", "start": PREFIX}]}),
+                ),
                 (WRITE, "", json!({"then": [item("delete")]})),
                 (WRITE, "", json!({"else": [item("delete")]})),
                 (
