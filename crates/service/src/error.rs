@@ -188,6 +188,7 @@ impl From<NodeError> for ServiceError {
             NodeError::QuotaExceeded { name, limit, .. } => {
                 format!("namespace {name:?} has reached its quota of {limit} bytes")
             }
+            NodeError::Strong(error) => strong::detail_of(error),
             _ => error.to_string(),
         };
         let converted = Self::new(code_of(&error), detail).with_streaming_hint();

@@ -22,6 +22,14 @@ pub(super) fn reason(detail: &str) -> Option<&'static str> {
     found.map(|(_, reason)| reason.as_str())
 }
 
+/// Returns whether a server before 0.18.0 has refused a parameter for past versions.
+pub(super) fn lacks_past(detail: &str) -> bool {
+    let names = ["at", "revision", "start_revision", "previous", "progress"];
+    names
+        .iter()
+        .any(|name| detail == format!("parameter {name:?} is not supported by this route"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -38,12 +46,4 @@ mod tests {
             (None, Some("needs_strong"))
         );
     }
-}
-
-/// Returns whether a server before 0.18.0 has refused a parameter for past versions.
-pub(super) fn lacks_past(detail: &str) -> bool {
-    let names = ["at", "revision", "start_revision", "previous", "progress"];
-    names
-        .iter()
-        .any(|name| detail == format!("parameter {name:?} is not supported by this route"))
 }

@@ -3,7 +3,9 @@
 use ringwood_node::{BatchItem, KeyReply, PageEntry, Reply, Request};
 use ringwood_protocol::scheduling::Work;
 use ringwood_strong::client;
-use ringwood_strong::model::{Check, Condition, OpResult, Operation, PinnedRead, Transaction};
+use ringwood_strong::model::{
+    Check, Condition, OpResult, Operation, PinnedRead, SortBy, Transaction,
+};
 use ringwood_types::NamespaceId;
 
 /// The number of keys that a range is assumed to have.
@@ -33,7 +35,7 @@ pub(crate) fn of_write(request: &Request) -> Work {
 pub(crate) fn of_strong(namespace: NamespaceId, request: &client::Request) -> Work {
     use client::Request as Strong;
     let (keys, len) = match request {
-        Strong::Get { .. } => (1, 0),
+        Strong::Get { .. } | Strong::GetAt { .. } | Strong::RaiseFloor { .. } => (1, 0),
         Strong::Transact(transaction) if transaction.conditions.last().is_some_and(is_claim) => {
             return Work::LIVENESS;
         }
@@ -43,6 +45,8 @@ pub(crate) fn of_strong(namespace: NamespaceId, request: &client::Request) -> Wo
             ..
         } => (keys_of(transaction), transaction.size()),
         Strong::Scan(page) => ((page.scan.limit as usize).min(10 * RANGE_KEYS), 0),
+        Strong::ScanAt { request, .. } => ((request.scan.limit as usize).min(10 * RANGE_KEYS), 0),
+        Strong::Versions { limit, .. } => ((*limit as usize).min(RANGE_KEYS), 0),
         Strong::Leases { limit, .. } => (usize::from(*limit).min(RANGE_KEYS), 0),
         Strong::Pinned { .. } | Strong::Snapshot { .. } => (RANGE_KEYS, 0),
         Strong::Load { step, .. } => (RANGE_KEYS, step.size()),
@@ -84,6 +88,11 @@ fn keys_of(transaction: &Transaction) -> usize {
     let keys = transaction.operations().map(|operation| match operation {
         Operation::Run { program } => program.commands as usize,
         Operation::DeleteRange { .. } => RANGE_KEYS,
+        // A count or another order visits the whole range.
+        Operation::Range { read } if read.count || read.sort_by != SortBy::Key => {
+            RANGE_KEYS.max(read.limit as usize)
+        }
+        Operation::Range { read } => read.limit as usize,
         _ => 1,
     });
     keys.sum()

@@ -3,6 +3,7 @@
 use std::num::NonZeroU32;
 
 use ringwood_api::error::{Code, Outcome};
+use ringwood_api::human::exact_time;
 use ringwood_strong::model::{Error, Limit};
 
 use super::ServiceError;
@@ -13,10 +14,26 @@ impl From<Error> for ServiceError {
             true => Outcome::Unknown,
             false => Outcome::NotApplied,
         };
-        let mut converted = Self::new(code_of(&error), error.to_string());
+        let mut converted = Self::new(code_of(&error), detail_of(&error));
         converted.needed_room = needed_room(&error);
         converted.with_outcome(outcome).with_streaming_hint()
     }
+}
+
+/// Returns the message of `error`, with times in a form that requests accept.
+pub(super) fn detail_of(error: &Error) -> String {
+    let (place, readable) = match error {
+        Error::BeforeWindow { readable } => ("before the kept versions", readable),
+        Error::FutureMoment { readable } => ("in the future", readable),
+        _ => return error.to_string(),
+    };
+    format!(
+        "the moment is {place}; the shard can be read from {} to {}, or at revisions {} to {}",
+        exact_time(readable.oldest.time),
+        exact_time(readable.newest.time),
+        readable.oldest.revision,
+        readable.newest.revision
+    )
 }
 
 pub(super) const fn needed_room(error: &Error) -> Option<NonZeroU32> {
@@ -56,8 +73,9 @@ pub(super) fn code_of(error: &Error) -> Code {
         Error::IdempotencyKeyReused => Code::IdempotencyKeyReused,
         Error::BadCursor { .. } => Code::CursorInvalid,
         Error::HistoryCompacted { .. } => Code::HistoryCompacted,
-        Error::BeforeWindow { .. } | Error::VersionsNotKept => Code::HistoryCompacted,
-        Error::FutureMoment { .. } => Code::FutureRevision,
+        Error::BeforeWindow { .. } => Code::PastCompacted,
+        Error::VersionsNotKept => Code::VersionsNotKept,
+        Error::FutureMoment { .. } => Code::FutureTime,
         Error::PinLost => Code::SnapshotExpired,
         Error::QuotaExceeded => Code::QuotaExceeded,
         Error::DiskFull => Code::DiskFull,

@@ -52,6 +52,7 @@ pub(super) fn of_operation(operation: &model::Operation) -> impl Extents<'_> {
         | Op::Expire { key, .. }
         | Op::Lock { key, .. } => Some(Extent::Key(key)),
         Op::DeleteRange { range } => Some(of_range(range)),
+        Op::Range { read } => Some(of_range(&read.range)),
         Op::Revoke { .. } => None,
         Op::Grant {
             lease: NewLease::Chosen { id },

@@ -66,7 +66,7 @@ impl Cluster {
                 && state["partitions_under_replicated"] == 0
                 && state["rebalance_pending"] == false
         });
-        cluster.eventually("namespace create bank --mode strong --shards 1");
+        cluster.eventually("namespace create bank --mode strong --shards 1 --keep-versions 1h");
         cluster
     }
 
@@ -103,6 +103,9 @@ impl Cluster {
         let [key, value, large, strong_key, strong_value] = DATA.map(|kind| marker(phase, kind));
         self.eventually(&format!("put {key} {value}"));
         self.eventually(&format!("put large-{phase} {large}{}", "x".repeat(5000)));
+        let past_value = marker(phase, "past value");
+        self.eventually(&format!("put -n bank {strong_key} {past_value}"));
+        self.markers.push(past_value);
         self.eventually(&format!("put -n bank {strong_key} {strong_value}"));
         let token = marker(phase, "token");
         self.eventually(&format!("token create {token} --role reader"));

@@ -63,6 +63,14 @@ fn assert_held_and_finish(node: &Server, protocol: u64) {
     node.run(&["status"]).assert_stdout("Upgrades are held");
     assert_eq!(held_gauge(node), "1");
     node.run(&PROTECT).assert_stderr(REMEDY);
+    node.run(&[
+        "namespace",
+        "create",
+        "kept",
+        "--mode=strong",
+        "--keep-versions=1h",
+    ])
+    .assert_stderr(REMEDY);
     // On a loaded machine, a member may respond too late.
     wait_until("the upgrade is finished", || {
         node.run(&["cluster", "upgrade", "finish"]).code == 0

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_env::UnixMillis;
-use ringwood_node::{NodeError, Scan};
+use ringwood_node::Scan;
 use ringwood_strong::client::{Request, Response, ScanCursor, ScanPage, ScanRequest};
 use ringwood_strong::model::{Item, KeyVersion, Moment, Revision};
 
@@ -12,6 +12,9 @@ use super::past_time::PastTime;
 use super::reads::{KeyState, key_in_message};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
+
+/// How far the present may be ahead of the time that a majority has reached. A leader waits for such a time.
+const CLOCK_LEAD_MS: u64 = 500;
 
 /// The moment that a get reads.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +57,7 @@ impl Strong<'_> {
         key: Bytes,
         moment: PastMoment,
     ) -> Result<KeyState> {
-        self.check_past_key(&key)?;
+        self.require_versions()?;
         let at = match moment {
             PastMoment::Time(time) => Moment::Time {
                 time: self.resolve(time),
@@ -137,7 +140,7 @@ impl Strong<'_> {
         limit: usize,
         cursor: Option<&str>,
     ) -> Result<Versions> {
-        self.check_past_key(&key)?;
+        self.require_versions()?;
         // Revisions start again in a new namespace of the same name.
         let origin = format!("{}.", self.namespace.id().get());
         let decode = |text: &str| {
@@ -187,7 +190,14 @@ impl Strong<'_> {
     pub(crate) fn resolve(self, time: PastTime) -> UnixMillis {
         match time {
             PastTime::At(time) => time,
-            PastTime::Ago(millis) => self.node().majority_time().latest.saturating_sub(millis),
+            PastTime::Ago(millis) => {
+                let time = self.node().majority_time();
+                let now = match time.reached {
+                    0 => time.latest,
+                    reached => time.latest.min(reached + CLOCK_LEAD_MS),
+                };
+                now.saturating_sub(millis)
+            }
         }
     }
 
@@ -200,12 +210,5 @@ impl Strong<'_> {
             self.namespace.name()
         );
         Err(ServiceError::new(Code::VersionsNotKept, detail))
-    }
-
-    fn check_past_key(self, key: &[u8]) -> Result<()> {
-        if key.is_empty() {
-            return Err(NodeError::EmptyKey.into());
-        }
-        self.require_versions()
     }
 }

@@ -13,7 +13,6 @@
 //! no signature, because the authorized prefix of the request limits its effect.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -23,13 +22,11 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::SkipReason;
 use ringwood_env::UnixMillis;
 use ringwood_node::Scan;
-use ringwood_strong::client::ScanPage;
 use ringwood_strong::model::{
     Check, Condition, Expiry, Item, Kind, Operation, Put, Record, Revision, Transaction,
 };
 use ringwood_types::NamespaceId;
 use ringwood_wire::{Encoded, encoded_fields};
-use tokio::time::{Instant, sleep};
 
 use super::Strong;
 use super::past_time::PastTime;
@@ -44,8 +41,6 @@ const PAGE_KEYS: usize = 1000;
 pub const REVERT_KEYS_MAX: usize = 3 * PAGE_KEYS;
 /// The size at which the page of one moment ends, in bytes.
 const PAGE_LEN: usize = 1 << 20;
-/// The wait for a shard whose clock has not reached the start of the preview.
-const CLOCK_WAIT: Duration = Duration::from_millis(5);
 
 /// A request for one step of a revert.
 #[derive(Clone, Debug)]
@@ -200,7 +195,8 @@ impl Strong<'_> {
         let mut states = BTreeMap::<Bytes, States>::new();
         let moments = [Some(position.to), Some(position.planned_at), None];
         for (index, time) in moments.into_iter().enumerate() {
-            let page = self.revert_page(context, &scan, time, index > 0).await?;
+            let request = self.scan_request(scan.clone())?;
+            let page = self.page_at(context, request, time).await?;
             if page.cursor.is_some() {
                 scan.end.clone_from(&page.token.range().end);
                 debug_assert!(scan.end > scan.start, "a page covers at least one key");
@@ -211,28 +207,6 @@ impl Strong<'_> {
         }
         states.retain(|key, _| scan.end.as_ref().is_none_or(|end| key < end));
         Ok((states, scan.end))
-    }
-
-    /// Reads a page. If it `may_wait`, it gives the shards until the deadline to reach `time`.
-    async fn revert_page(
-        self,
-        context: &RequestContext<'_>,
-        scan: &Scan,
-        time: Option<UnixMillis>,
-        may_wait: bool,
-    ) -> Result<ScanPage> {
-        let mut pause = CLOCK_WAIT;
-        loop {
-            let page = self
-                .page_at(context, self.scan_request(scan.clone())?, time)
-                .await;
-            let is_early = matches!(&page, Err(error) if error.code() == Code::FutureTime);
-            if !(may_wait && is_early) || Instant::now() + pause >= context.deadline.expires_at() {
-                return page;
-            }
-            sleep(pause).await;
-            pause *= 2;
-        }
     }
 
     /// Makes the writes, with separate transactions for each shard.
