@@ -310,6 +310,16 @@ pub enum NodeError {
         partition: PartitionId,
     },
 
+    /// The keys are doubtful, and damage keeps the replicas from reading them.
+    #[error(
+        "damage on several nodes has made this range of keys in partition {partition} unreadable; \
+         see `ringwood cluster accept-loss`"
+    )]
+    UnreadableKeys {
+        /// The partition of the keys.
+        partition: PartitionId,
+    },
+
     /// A stored record is corrupt. Other keys remain readable, and `ringwood verify` reports
     /// details.
     #[error("a record of partition {partition} is corrupt: {cause}")]

@@ -276,6 +276,7 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::Replicas(error) => code_of_replicas(error.why),
         NodeError::DamagedRecord { .. }
         | NodeError::DoubtfulKeys { .. }
+        | NodeError::UnreadableKeys { .. }
         | NodeError::DamagedLargeValue { .. } => Code::CorruptData,
         NodeError::Engine(error) => code_of_engine(error),
         NodeError::TooManySiblings => Code::TooManySiblings,

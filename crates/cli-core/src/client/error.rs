@@ -130,9 +130,10 @@ fn help_for(code: Code) -> Option<&'static str> {
         ),
         Code::DiskFull => Some("free space on the server's disk; writes resume without a restart"),
         Code::StoreFailed => Some("check the server's log and its disk, then restart the server"),
-        Code::CorruptData => {
-            Some("run `ringwood verify` on the data directory before you stop the server")
-        }
+        Code::CorruptData => Some(
+            "`ringwood status` shows the damage and the next step; on a standalone node, run \
+             `ringwood verify` on the data directory before you stop the server",
+        ),
         Code::Overloaded | Code::WritesStalled | Code::Unavailable | Code::RateLimited => {
             Some("try again in a moment")
         }

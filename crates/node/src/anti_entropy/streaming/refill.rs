@@ -4,7 +4,8 @@
 //! The healer plans one [`Refill`] for each partition of a damaged file. The control plane runs
 //! [`RefillPass`]es over them, and the healer removes the file once all are done. A pass reads each range
 //! in pages. `source` reads a page on another replica, and `page` decides whether the responses suffice.
-//! A range that has to wait delays no other range.
+//! A range that has to wait delays no other range. It is split where a source's damage ends, so one
+//! pass examines all keys, and reports all their doubts together.
 
 mod page;
 mod source;
@@ -101,6 +102,8 @@ impl RefillPass {
                 self.page = Some(page);
                 return Some(request);
             }
+            page.note_doubts(&self.topology, &mut progress.doubted);
+            let unexamined = page.after_gaps();
             match page.finish(node.streaming(), &self.topology, &mut progress) {
                 Ok(Some(rest)) => progress.ranges[self.postponed] = rest,
                 Ok(None) => drop(progress.ranges.remove(self.postponed)),
@@ -109,6 +112,10 @@ impl RefillPass {
                         page::Obstacle::Doubt(doubt) => self.doubts.push(doubt),
                         page::Obstacle::Claims(dots) => refill.claims().merge(&dots),
                         page::Obstacle::NotYet => {}
+                    }
+                    if let Some(rest) = unexamined {
+                        progress.ranges[self.postponed].truncate(Some(&rest.start));
+                        progress.ranges.insert(self.postponed + 1, rest);
                     }
                     self.postponed += 1;
                 }

@@ -3,8 +3,9 @@
 //! A coordinator checks after the replicas have responded. Its view then has every doubt that any of
 //! them has acted on (`doubt-1`).
 
-use ringwood_protocol::quorum::{Level, REPLICAS_MAX};
+use ringwood_protocol::quorum::{Failure, Level, REPLICAS_MAX};
 use ringwood_protocol::topology::KeyRange;
+use ringwood_types::NodeId;
 
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -27,4 +28,23 @@ pub(super) fn check(
         }
     }
     Ok(())
+}
+
+/// Fails if damage explains a failed read at any level: it asked for doubtful keys, and the replicas
+/// responded but could not read them.
+pub(super) fn check_failed(
+    node: &Node,
+    namespace: &Namespace,
+    failures: impl Iterator<Item = (NodeId, Failure)>,
+    was_asked: impl Fn(&KeyRange) -> bool,
+) -> Result<(), NodeError> {
+    let mut failures = failures.peekable();
+    let is_unreadable = failures.peek().is_some()
+        && failures.all(|(_, one)| matches!(one, Failure::Refused | Failure::DiskFailed));
+    match check(node, namespace, Level::All, was_asked) {
+        Err(NodeError::DoubtfulKeys { partition }) if is_unreadable => {
+            Err(NodeError::UnreadableKeys { partition })
+        }
+        _ => Ok(()),
+    }
 }

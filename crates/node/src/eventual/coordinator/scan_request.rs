@@ -10,7 +10,7 @@ use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Level, ReplicaTargets};
 use ringwood_protocol::scheduling::Class;
-use ringwood_protocol::topology::Feature;
+use ringwood_protocol::topology::{Feature, KeyRange};
 use ringwood_types::{CausalHistory, ContextToken, NamespaceId, Object, PartitionId, Routing};
 
 use super::scan::{CoverageGap, QuorumScan, RangeOutcome, RangeQuery};
@@ -141,7 +141,13 @@ impl ScanCoordinator {
     fn reply(&self, outcome: RangeOutcome) -> Result<Reply, NodeError> {
         let (keys, up_to) = match outcome {
             RangeOutcome::Page { keys, up_to } => (keys, up_to),
-            RangeOutcome::Refused(gap) => return Err(self.error(gap)),
+            RangeOutcome::Refused(gap) => {
+                let failures = self.scan.failures();
+                doubts::check_failed(&self.node, &self.namespace, failures, |keys| {
+                    self.asks_for(keys)
+                })?;
+                return Err(self.error(gap));
+            }
         };
         self.check_doubts(up_to.as_deref())?;
         let shared = &self.node.shared;
@@ -169,10 +175,13 @@ impl ScanCoordinator {
                 Some(last) if page.reverse => keys.overlaps(last, None),
                 last => last.is_none_or(|last| *keys.start <= *last),
             };
-            is_reached
-                && keys.overlaps(&page.lower, page.upper.as_deref())
-                && self.scan.includes(keys.partition)
+            is_reached && self.asks_for(keys)
         })
+    }
+
+    fn asks_for(&self, keys: &KeyRange) -> bool {
+        let page = self.scan.page();
+        keys.overlaps(&page.lower, page.upper.as_deref()) && self.scan.includes(keys.partition)
     }
 
     /// Returns the causal context of the page, if the namespace stores sets.

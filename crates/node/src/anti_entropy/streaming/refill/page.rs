@@ -98,6 +98,26 @@ impl Page {
         }
     }
 
+    /// Returns the part of the range that follows the shortest gap of a source.
+    pub(super) fn after_gaps(&self) -> Option<KeyRange> {
+        let gaps = self.copies.values().filter_map(|copy| copy.gap.as_ref());
+        let start = gaps.filter_map(|gap| gap.end.as_ref()).min()?;
+        (*start > self.range.start && self.range.contains(start)).then(|| KeyRange {
+            start: start.clone(),
+            ..self.range.clone()
+        })
+    }
+
+    /// Remembers the open doubts of this partition. Another replica may have recorded them, and an operator
+    /// may accept them before this replica would doubt the same keys.
+    pub(super) fn note_doubts(&self, topology: &Topology, doubted: &mut Vec<KeyRange>) {
+        for Doubt { keys, .. } in topology.doubts() {
+            if keys.partition == self.range.partition && !doubted.contains(keys) {
+                doubted.push(keys.clone());
+            }
+        }
+    }
+
     /// Applies the page if that is safe, and returns the rest of the range. Blocks on disk I/O.
     pub(super) fn finish(
         self,
@@ -160,7 +180,7 @@ impl Page {
             if age < DOUBT_PATIENCE {
                 return Err(Obstacle::NotYet);
             }
-            self.check_doubted(topology, &mut progress.doubted)?;
+            self.check_doubted(topology, &progress.doubted)?;
         }
         // INVARIANT refill-2
         let known = local.store.status(partition).known;
@@ -173,22 +193,17 @@ impl Page {
 
     /// Checks that the topology has recorded the doubt about this page. Without any intact copy, the
     /// unreadable keys would be lost, so an operator must also have accepted the loss.
-    fn check_doubted(
-        &self,
-        topology: &Topology,
-        doubted: &mut Vec<KeyRange>,
-    ) -> Result<(), Obstacle> {
+    fn check_doubted(&self, topology: &Topology, doubted: &[KeyRange]) -> Result<(), Obstacle> {
         let mut keys = self.range.clone();
-        for gap in self.copies.values().filter_map(|copy| copy.gap.as_ref()) {
-            keys.truncate(gap.end.as_deref());
+        if let Some(rest) = self.after_gaps() {
+            keys.end = Some(rest.start);
         }
-        let open = topology.doubts().iter().find(|one| one.keys.covers(&keys));
         if !doubted.iter().any(|earlier| earlier.covers(&keys)) {
             let owner = owner_id(keys.namespace);
-            let recorded = open.ok_or(Obstacle::Doubt(Doubt { owner, keys }))?;
-            doubted.push(recorded.keys.clone());
+            return Err(Obstacle::Doubt(Doubt { owner, keys }));
         }
-        if open.is_some() && !self.has_intact_copy() {
+        let is_open = topology.doubts().iter().any(|one| one.keys.covers(&keys));
+        if is_open && !self.has_intact_copy() {
             return Err(Obstacle::NotYet);
         }
         Ok(())

@@ -12,7 +12,7 @@ use ringwood_types::{
 
 use super::Context;
 use crate::error::{NodeError, Outcome, QuorumError, QuorumFailure};
-use crate::eventual::coordinator::{KeyState, QuorumRead, QuorumWrite, Writes};
+use crate::eventual::coordinator::{KeyState, QuorumRead, QuorumWrite, Writes, doubts};
 use crate::eventual::replica::{Payload, ReplicaRecord};
 use crate::request::siblings::entries;
 use crate::request::{KeyReply, Reply, context_token};
@@ -29,6 +29,11 @@ impl Context {
         obstacle: Option<OwnerlessFailure>,
     ) -> Result<Reply, NodeError> {
         if obstacle.is_none() {
+            if matches!(outcome, read::Outcome::Refused { .. }) {
+                doubts::check_failed(&self.node, &self.namespace, read.failures(), |keys| {
+                    keys.partition == self.partition && keys.contains(read.key())
+                })?;
+            }
             self.check_doubts(read)?;
         }
         match outcome {
