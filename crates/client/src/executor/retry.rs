@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::attempt::Failure;
 use super::call::{Call, Effect};
 use crate::config::Config;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::time::{after, backoff};
 
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
@@ -47,6 +47,8 @@ pub(super) struct Retry {
     failures: u32,
     /// An earlier attempt may have taken effect.
     is_in_doubt: bool,
+    /// The latest transient rejection, unless its node has failed in another way since.
+    rejection: Option<Error>,
 }
 
 impl Retry {
@@ -69,6 +71,7 @@ impl Retry {
             hedge_after: hedge_after.map(|wait| wait.min(timeout / 4)),
             failures: 0,
             is_in_doubt: false,
+            rejection: None,
         }
     }
 
@@ -87,6 +90,12 @@ impl Retry {
         let error = &failure.error;
         self.failures += 1;
         self.is_in_doubt |= error.outcome() == Outcome::Unknown;
+        if error.kind() == ErrorKind::Rejected && error.is_transient() {
+            self.rejection = Some(error.clone());
+        } else {
+            self.rejection
+                .take_if(|earlier| earlier.address() == error.address());
+        }
         let fails_over = error.is_node_failure() && has_untried;
         let may_retry = fails_over || (self.retries && is_worth_retrying(failure));
         // INVARIANT retry-1
@@ -116,6 +125,11 @@ impl Retry {
 
     /// Returns the error of the whole call, given that of its last attempt.
     pub(super) fn conclude(&self, error: Error) -> Error {
+        // The response of a running node explains more than the absence of another node.
+        let error = match &self.rejection {
+            Some(rejection) if error.kind() == ErrorKind::Unreachable => rejection.clone(),
+            _ => error,
+        };
         // A shard records a failed condition under the idempotency key, which settles all attempts.
         let is_settled = self.effect == Effect::Keyed && error.is(Code::PreconditionFailed);
         // INVARIANT retry-2
