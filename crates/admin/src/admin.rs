@@ -81,7 +81,7 @@ impl Admin {
     pub fn cluster_control(&self) -> Guarded<'_, ClusterControl<'_>> {
         Guarded::new(
             &self.gate,
-            ClusterControl::new(&self.backend, &self.latest_plan),
+            ClusterControl::new(&self.backend, &self.latest_plan, &self.backups.ledger),
         )
     }
 

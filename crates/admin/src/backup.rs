@@ -55,7 +55,7 @@ use worker::Worker;
 /// This node's part in the cluster's backup jobs.
 pub(crate) struct BackupRuntime {
     backend: Arc<Backend>,
-    ledger: Arc<LedgerRegister>,
+    pub(crate) ledger: Arc<LedgerRegister>,
     worker: Arc<Worker>,
     /// Wakes the leader when this node has started a job.
     job_started: Notify,

@@ -80,6 +80,7 @@ impl Findings<'_> {
             unix_ms: SystemClock.wall(),
             uses_tls: self.backend.client_tls.get().is_some(),
             rebalances_after_return: snapshot.topology.rebalances_after_return(),
+            was_recovered: Some(snapshot.topology.was_recovered()),
             is_hold_too_late: self.backend.node.is_hold_too_late(&snapshot.topology),
         });
         Ok(FindingsReply {

@@ -5,6 +5,7 @@
 //! each period of the schedule starts one backup.
 
 mod job;
+mod losses;
 mod restores;
 mod schedule;
 mod staging;
@@ -44,6 +45,9 @@ pub struct Ledger {
     last_commit: Option<u64>,
     /// The [series](Origin::series) of this cluster's backups.
     series: Option<BackupId>,
+    /// For each accepted loss of data, the number of the last job that read all its keys before it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    losses: Vec<u64>,
     /// The namespaces that have left the trash during the running job.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     undropped: Vec<u32>,

@@ -36,7 +36,7 @@
 //! - `backup-6`: a part index is written only after all bytes of each large value in its partition.
 //! - `backup-7`: a job removes a complete backup only after it has verified a later one that
 //!   replaces it, unless an operator names the backup. No retention limit removes a backup that a
-//!   running or unfinished restore needs.
+//!   running or unfinished restore needs, or the last one before an accepted loss.
 
 pub mod catalog;
 mod cipher;

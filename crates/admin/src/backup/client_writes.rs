@@ -22,6 +22,8 @@ use ringwood_strong::client::{Request, Response, ScanRequest};
 use ringwood_strong::model::{self, KeyRange, ReadMode};
 use tokio::time::{Instant, sleep};
 
+use crate::describe::backup::CLIENT_WROTE;
+
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The pause after a check lasts this many times as long as the check, which may scan many namespaces.
 const PAUSE_FACTOR: u32 = 20;
@@ -60,7 +62,7 @@ pub(super) async fn check(backend: &Backend, ledger: &LedgerRegister, job: &Job)
             };
             ledger.update(give_up).await?;
             let detail = format!(
-                "a client has written to namespace {:?} during the restore, and its keys stay. Restore \
+                "{CLIENT_WROTE} {:?} during the restore, and its keys stay. Restore \
                  under another name with `-n NAME --as NEW`, or replace these keys with `--overwrite`",
                 target.name
             );

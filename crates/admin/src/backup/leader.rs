@@ -281,6 +281,10 @@ impl PhaseRunner<'_> {
             self.ledger.retention(self.job),
             backend.node.majority_time().reached,
         );
+        let kept = self
+            .ledger
+            .kept_for_losses(&catalog::list(target).await?, own);
+        retention.needed.extend(kept);
         if retention.verified.is_none() {
             let throttle = Throttle::new(self.job.rate);
             retention =

@@ -64,7 +64,7 @@ impl<'a> RestoredNamespaces<'a> {
             staging.switch(restore).await?;
         }
         match job.phase {
-            Phase::Finish => self.finish(restore).await,
+            Phase::Finish => self.finish(ledger, restore).await,
             _ => Ok(()),
         }
     }
@@ -172,13 +172,13 @@ impl<'a> RestoredNamespaces<'a> {
     }
 
     /// Applies the complete policies, and the cluster settings if the restore includes them.
-    async fn finish(&self, restore: &Restore) -> Result<()> {
+    async fn finish(&self, ledger: &LedgerRegister, restore: &Restore) -> Result<()> {
         // The switch of an atomic restore has applied the policies.
         for target in restore.targets.iter().filter(|_| !restore.is_atomic()) {
             let namespace = self.backend.node.namespace(&target.name)?;
             self.apply(&namespace, self.policy(target)?).await?;
         }
-        self.apply_settings(restore).await.map_err(|error| {
+        self.apply_settings(ledger, restore).await.map_err(|error| {
             let detail =
                 format!("all keys are restored, but applying the cluster settings failed: {error}");
             ServiceError::new(error.code(), detail)
@@ -250,6 +250,9 @@ impl<'a> RestoredNamespaces<'a> {
         let mut policy = entry.map(|one| one.policy.clone());
         if let Some(serde_json::Value::Object(fields)) = &mut policy {
             fields.extend(target.kept_policy.clone());
+            // A kept field that has its default value is null, even if it is a boolean.
+            fields
+                .retain(|name, value| !(value.is_null() && target.kept_policy.contains_key(name)));
         }
         let mut policy: Policy =
             serde_json::from_value(policy.unwrap_or_default()).map_err(|cause| {

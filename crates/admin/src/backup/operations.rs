@@ -10,7 +10,9 @@ use ringwood_api::json::{
     BackupBody, BackupList, BackupStatus, JobReply, PruneBody, ScheduleBody, VerifyBackupBody,
 };
 use ringwood_backup::ledger::{self, Job, Ledger, Schedule, Work};
-use ringwood_backup::{BackupId, Error, Manifest, Plan, Retention, catalog, without_keys};
+use ringwood_backup::{
+    BackupId, ClusterTag, Error, Manifest, Plan, Retention, catalog, without_keys,
+};
 use ringwood_protocol::topology::Feature;
 use ringwood_service::auth::Role;
 use ringwood_service::telemetry::Page;
@@ -48,8 +50,17 @@ impl<'a> Backups<'a> {
     pub async fn list(self, _context: &RequestContext<'_>, url: &str) -> Result<BackupList> {
         let target = self.open(&TargetUrl::parse(url)?)?;
         let entries = promptly(catalog::list(&target)).await?;
+        let own = ClusterTag::of(self.runtime.backend.node.identity().ring);
+        // A node that has no topology yet can still list a target.
+        let known = self.runtime.ledger.read().await;
+        let kept = known
+            .map(|known| known.ledger.kept_for_losses(&entries, &own))
+            .unwrap_or_default();
         Ok(BackupList {
-            backups: entries.iter().map(report::backup).collect(),
+            backups: entries
+                .iter()
+                .map(|one| report::backup(one, kept.contains(&one.id)))
+                .collect(),
         })
     }
 

@@ -12,7 +12,7 @@ use ringwood_service::telemetry::Page;
 
 use crate::cluster::settings;
 
-pub(super) fn backup(entry: &Entry) -> BackupRow {
+pub(super) fn backup(entry: &Entry, precedes_loss: bool) -> BackupRow {
     let plan = entry.plan();
     let mut row = BackupRow {
         id: entry.id.to_string(),
@@ -29,7 +29,7 @@ pub(super) fn backup(entry: &Entry) -> BackupRow {
             "unreadable"
         }
         State::Complete(plan, manifest) => {
-            row.problem = problem(plan, manifest, entry.marks);
+            row.problem = problem(plan, manifest, entry.marks, precedes_loss);
             let namespaces = manifest.namespaces.iter().map(|one| BackupNamespace {
                 name: one.name.clone(),
                 keys: one.keys,
@@ -47,7 +47,7 @@ pub(super) fn backup(entry: &Entry) -> BackupRow {
 }
 
 /// Describes everything that an operator should know about a complete backup.
-fn problem(plan: &Plan, manifest: &Manifest, marks: Marks) -> Option<String> {
+fn problem(plan: &Plan, manifest: &Manifest, marks: Marks, precedes_loss: bool) -> Option<String> {
     let (missing, all) = (plan.missing_partitions, plan.partitions);
     let names = manifest.origin.half_restored.join(", ");
     let problems = [
@@ -60,6 +60,10 @@ fn problem(plan: &Plan, manifest: &Manifest, marks: Marks) -> Option<String> {
         marks
             .is_held
             .then(|| "a restore needs it, so only a prune by its id removes it".to_owned()),
+        precedes_loss.then(|| {
+            "it is the last before an accepted loss, so only a prune by its id removes it"
+                .to_owned()
+        }),
     ];
     let text = Vec::from_iter(problems.into_iter().flatten()).join("; ");
     (!text.is_empty()).then_some(text)

@@ -154,7 +154,7 @@ async fn run(
         marks: Marks::default(),
     };
     Ok(Rescued {
-        backup: report::backup(&entry),
+        backup: report::backup(&entry, false),
         partitions,
         missing,
         below_quorum,

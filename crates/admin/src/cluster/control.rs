@@ -14,9 +14,11 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{
     ChangeReply, PlanReply, RepairReply, SettingsBody, SettingsReply, UpgradeReply,
 };
+use ringwood_backup::ledger::Ledger;
 use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::{self, Command, CommandId, Doubt, Refused, Request, Topology};
 use ringwood_service::admin::{ClusterSnapshot, ShardReports, change_trash, commit, is_departing};
+use ringwood_service::backup::LedgerRegister;
 use ringwood_service::internals::Backend;
 use ringwood_service::{RequestContext, Result, ServiceError};
 use ringwood_types::{Epoch, NodeId};
@@ -38,15 +40,21 @@ const FREEZE_PATIENCE: Duration = Duration::from_secs(5);
 pub struct ClusterControl<'a> {
     backend: &'a Backend,
     latest_plan: &'a LatestPlan,
+    ledger: &'a LedgerRegister,
     /// The namespaces of the restore that makes the change.
     restored: &'a [String],
 }
 
 impl<'a> ClusterControl<'a> {
-    pub(crate) fn new(backend: &'a Backend, latest_plan: &'a LatestPlan) -> Self {
+    pub(crate) fn new(
+        backend: &'a Backend,
+        latest_plan: &'a LatestPlan,
+        ledger: &'a LedgerRegister,
+    ) -> Self {
         Self {
             backend,
             latest_plan,
+            ledger,
             restored: &[],
         }
     }
@@ -223,7 +231,7 @@ impl<'a> ClusterControl<'a> {
     }
 
     /// Lets all stuck partitions and shards, and all doubtful keys, continue with their remaining
-    /// data, which may lose writes.
+    /// data, which may lose writes. Prunes then keep the last backup from before the loss.
     ///
     /// # Errors
     /// `UNAVAILABLE` if this node has no topology, or a node with a copy of a stuck shard does not
@@ -247,6 +255,10 @@ impl<'a> ClusterControl<'a> {
             let doubts = doubts.to_vec();
             commands.push(Command::AcceptDoubts { doubts });
         }
+        // ORDER: a scheduled backup can finish and prune as soon as the loss is committed.
+        if dry_run(&snapshot, &commands)?.epoch() != snapshot.topology.epoch() {
+            Box::pin(self.keep_last_backup()).await?;
+        }
         let reply = self.execute(context, &snapshot, commands).await?;
         if !has_freezes {
             return Ok(reply);
@@ -256,6 +268,19 @@ impl<'a> ClusterControl<'a> {
                           nodes, and run `ringwood cluster accept-loss` again";
             ServiceError::new(Code::Unavailable, detail.to_owned()).with_outcome(Outcome::Unknown)
         })
+    }
+
+    async fn keep_last_backup(self) -> Result<()> {
+        // A cluster that has never run a job may have members that cannot read the ledger.
+        if self.ledger.read().await?.ledger.jobs().next().is_none() {
+            return Ok(());
+        }
+        let record = |ledger: &mut Ledger| {
+            ledger.record_loss();
+            Ok(())
+        };
+        let recorded = self.ledger.update(record).await;
+        recorded.map_err(|error| error.with_outcome(Outcome::NotApplied))
     }
 
     /// Waits until all copies of the frozen shards have stopped, and continues each shard from its best copy.

@@ -130,7 +130,7 @@ fn describe_damage(node: String, file: &str, stage: HealingStage) -> FaultRow {
     let (kind, progress, action) = match stage {
         HealingStage::Rewriting => healing("the node is replacing the file".to_owned()),
         HealingStage::Waiting => {
-            healing("the node waits for the other replicas to be in sync".to_owned())
+            healing("the node waits until it can replace the data safely".to_owned())
         }
         HealingStage::Copying { left } => healing(format!(
             "partitions or shards left to copy from other nodes: {left}"
@@ -147,7 +147,7 @@ fn describe_damage(node: String, file: &str, stage: HealingStage) -> FaultRow {
         HealingStage::Stalled => stuck(
             "healing has made no progress for ten minutes",
             "Check that all nodes are running and have free disk space. If other nodes are damaged too, see \
-             \"Without another copy\" in docs/operations/damage.md.",
+             \"Doubtful keys\" in docs/operations/damage.md.",
         ),
         HealingStage::NoOtherCopy => stuck("no other node has its data", action(FaultKind::Damage)),
     };

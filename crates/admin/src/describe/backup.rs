@@ -8,6 +8,9 @@ use std::time::Duration;
 use ringwood_api::human;
 use ringwood_api::json::{JobReply, LastBackup};
 
+/// The start of the error of a restore that the write of a client has stopped.
+pub(crate) const CLIENT_WROTE: &str = "a client has written to namespace";
+
 /// Returns whether the job is a backup without encryption.
 pub fn wrote_plain_backup(job: &JobReply) -> bool {
     job.kind == "backup" && job.key_id.is_none()
@@ -103,6 +106,28 @@ fn result(job: &JobReply) -> String {
 
 /// Describes what a failed or cancelled job leaves behind, and the next action.
 pub fn consequence(job: &JobReply) -> String {
+    let abandon = format!("run `ringwood restore {} --abandon`", job.url);
+    if !job.unfinished {
+        remains(job)
+    } else if job.staged
+        && job
+            .error
+            .as_ref()
+            .is_some_and(|error| error.contains(CLIENT_WROTE))
+    {
+        format!(
+            "Nothing was changed for clients. The restore stays unfinished, and holds back the pruning of \
+             backups, until you overwrite its namespaces or {abandon}."
+        )
+    } else {
+        format!(
+            "{} To keep the namespaces as they are, and to let their shards split again, {abandon}.",
+            remains(job)
+        )
+    }
+}
+
+fn remains(job: &JobReply) -> String {
     let id = job.backup.as_deref().unwrap_or_default();
     let has_failed = job.error.is_some();
     match (job.kind.as_str(), job.phase.as_str()) {

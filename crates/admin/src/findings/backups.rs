@@ -41,11 +41,7 @@ fn unfinished(job: &JobReply) -> Finding {
             job.backup.as_deref().unwrap_or_default(),
             job.namespaces.join(", ")
         ),
-        action: format!(
-            "{} To keep the namespaces as they are, and to let their shards split again, run `ringwood restore {} --abandon`.",
-            describe::consequence(job),
-            job.url
-        ),
+        action: describe::consequence(job),
         ..Finding::of_kind("restore_unfinished")
     }
 }

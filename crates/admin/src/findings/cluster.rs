@@ -25,7 +25,7 @@ fn doubtful(range: &DoubtfulRange) -> Finding {
             "deletes the unreadable keys",
         ),
         None => (
-            "Reads of them above the level `one` fail",
+            "Reads of them fail, except at the level `one` if a replica can still read them",
             "serves them with the versions that remain, so an older value or a deleted key can return",
         ),
     };

@@ -51,6 +51,8 @@ pub struct Facts<'a> {
     pub uses_tls: bool,
     /// Whether the return of a permanently failed node starts a rebalance.
     pub rebalances_after_return: bool,
+    /// Whether the cluster descends from `ringwood recover`, or `None` if the server does not report it.
+    pub was_recovered: Option<bool>,
     /// Whether the node is configured to hold an upgrade that has already taken effect.
     pub is_hold_too_late: bool,
 }

@@ -82,6 +82,9 @@ fn restart(now: &Facts<'_>, member: &NodeRow) -> String {
     } else {
         "then run `ringwood cluster rebalance` to give it its share of the data again"
     };
+    if now.was_recovered == Some(false) {
+        return format!("Restart the node, and {effect}.");
+    }
     // A recovery marks the nodes that it leaves out as permanently failed.
     format!(
         "Restart the node, and {effect}. A node that `ringwood recover` left out is lost: never \

@@ -36,6 +36,7 @@ use crate::manifest::PartIndex;
 use crate::store::{self, Store};
 
 pub use retention::Retention;
+pub(crate) use retention::can_replace;
 pub use survivors::verify_survivors;
 
 /// How often the catalog is read before prune gives up waiting for it to stay the same.

@@ -65,7 +65,7 @@ impl<'a> Coverage<'a> {
 }
 
 /// Returns whether both backups are complete, and `one` covers the data of `other`.
-pub(super) fn can_replace(one: &Entry, other: &Entry) -> bool {
+pub(crate) fn can_replace(one: &Entry, other: &Entry) -> bool {
     let (State::Complete(plan, manifest), State::Complete(other_plan, other_manifest)) =
         (&one.state, &other.state)
     else {

@@ -37,8 +37,8 @@ use upgrade::Upgrade;
 /// Polling interval of `--wait`.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-const NOTHING_STUCK: &str = "no partition is stuck, so nothing was changed. If nodes are lost, run \
-    `ringwood cluster remove` for each of them first";
+const NOTHING_STUCK: &str = "no partition is stuck, so nothing was changed. If nodes are down, \
+    `ringwood status` shows the next step";
 
 /// Inspect and change a cluster.
 #[derive(Subcommand, Debug)]
@@ -206,6 +206,7 @@ impl Cluster {
                     return Ok(Outcome::Precondition);
                 }
                 change(admin.accept_loss(), wait.wait).run(client, format)?;
+                note_kept_backup(client, format);
             }
             Self::Repair => return repair(client, format),
             Self::Where { key } => locate(client, &key, format)?,
@@ -214,6 +215,16 @@ impl Cluster {
             Self::Upgrade(upgrade) => upgrade.run(client, format)?,
         }
         Ok(Outcome::Done)
+    }
+}
+
+fn note_kept_backup(client: &Client, format: Format) {
+    let status = client.admin().backup_status().wait();
+    if status.is_ok_and(|status| status.last_backup.is_some()) {
+        output::info(
+            format,
+            "a backup may have the lost keys; `ringwood backup list` shows the one that is kept for them",
+        );
     }
 }
 

@@ -48,6 +48,13 @@ fn node_without_a_majority_neither_advises_nor_accepts_a_removal() {
     wait_until("the failure detector notices", || {
         get_when_available(&n0, "/v1/cluster")["nodes"]["healthy"] == 1
     });
-    let refused = n0.run(&["cluster", "remove", "n2", "--fewer"]);
-    refused.assert_exit(5, "n2 may be healthy; nothing was changed");
+    for urls in [n0.url.clone(), format!("{},{},{}", n0.url, n1.url, n2.url)] {
+        let refused = n0.run(&["--url", &urls, "cluster", "remove", "n2", "--fewer"]);
+        refused.assert_exit(5, "n2 may be healthy; nothing was changed");
+    }
+    let refused = n0.run(&["cluster", "accept-loss"]);
+    assert!(
+        refused.code == 4 && !refused.err.contains("remove"),
+        "{refused:?}"
+    );
 }

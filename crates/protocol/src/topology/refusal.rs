@@ -80,7 +80,7 @@ pub enum Refused {
     },
     /// Partitions would have fewer replicas than they should.
     #[error(
-        "{left} nodes would be left for {replicas} replicas of each partition; add a node first, use `replace`, or allow fewer replicas"
+        "{left} nodes would be left for {replicas} replicas of each partition; add a node first, use `replace`, or allow fewer replicas with `--fewer`"
     )]
     TooFewNodes {
         /// The number of nodes that would remain.

@@ -184,11 +184,15 @@ impl RestoredNamespaces<'_> {
             return Ok(!is_needed || has_keys(self.backend, existing).await.unwrap_or(true));
         }
         // The operator cannot drop `default`, so the restore may change its mode.
-        let may_differ = is_default && (policy.is_strong() || request.lower_settings);
-        let obstacle = if !is_same && !may_differ {
+        let obstacle = if !is_same && !is_default {
             "exists with another mode, conflict policy or routing"
         } else if has_keys(self.backend, existing).await? {
             "has data"
+        } else if !is_same && !policy.is_strong() && !request.lower_settings {
+            let detail = "namespace \"default\" is strong, but eventual in the backup, so nothing was restored. \
+                          Pass `--lower-settings` to make it eventual, or restore it under another name with \
+                          `-n default --as NEW`";
+            return Err(ServiceError::new(Code::NamespaceNotEmpty, detail));
         } else {
             return Ok(false);
         };

@@ -2,7 +2,7 @@
 //!
 //! A backup may come from a small test cluster. Without the operator's consent, a restore therefore lowers
 //! no number among the cluster settings, and lets no existing namespace acknowledge writes sooner. TTLs and
-//! quotas describe the restored keys, so they always come from the backup.
+//! quotas describe the restored keys, so they come from the backup, unless the namespace is protected.
 
 use ringwood_api::error::Code;
 use ringwood_api::json::SettingsBody;
@@ -10,7 +10,7 @@ use ringwood_backup::ledger::{Restore, RestoreTarget, RestoredSettings};
 use ringwood_node::{Namespace, Policy, Weakening};
 use ringwood_protocol::topology::{Feature, NodeRole};
 use ringwood_service::admin::ClusterSnapshot;
-use ringwood_service::backup::job_context;
+use ringwood_service::backup::{LedgerRegister, job_context};
 use ringwood_service::internals::{Guard, Risk};
 use ringwood_service::{Result, ServiceError};
 use serde_json::{Map, Value, json};
@@ -21,6 +21,7 @@ use crate::cluster::{ClusterControl, LatestPlan, settings};
 /// The limit on each list of differences, which the ledger stores with every job.
 const LISTED_MAX: usize = 100;
 const NEEDS_CONSENT: &str = "needs `--lower-settings`";
+const PROTECTED: &str = "its protection forbids";
 
 /// A cluster setting or a policy field that has another value in the backup.
 struct Difference {
@@ -57,7 +58,11 @@ impl RestoredNamespaces<'_> {
     }
 
     /// Applies the cluster settings. It compares them again, because an operator may have raised one.
-    pub(super) async fn apply_settings(&self, restore: &Restore) -> Result<()> {
+    pub(super) async fn apply_settings(
+        &self,
+        ledger: &LedgerRegister,
+        restore: &Restore,
+    ) -> Result<()> {
         let mut differences = self.differences(restore).await?;
         differences.retain(|one| one.obstacle.is_none());
         if differences.is_empty() {
@@ -68,7 +73,7 @@ impl RestoredNamespaces<'_> {
             .map_err(|cause| self.unreadable("the cluster settings", &cause))?;
         let no_plan = LatestPlan::default();
         let restored = Vec::from_iter(restore.targets.iter().map(|one| one.name.clone()));
-        let control = ClusterControl::new(self.backend, &no_plan).for_restore_of(&restored);
+        let control = ClusterControl::new(self.backend, &no_plan, ledger).for_restore_of(&restored);
         control.update_settings(&job_context(), &changes).await?;
         Ok(())
     }
@@ -135,32 +140,42 @@ impl RestoredNamespaces<'_> {
         settings: &mut RestoredSettings,
     ) -> Result<()> {
         let mut saved = self.policy(target)?;
-        saved.protected |= existing.policy().protected;
+        let is_protected = existing.policy().protected;
+        saved.protected |= is_protected;
         let current = json!(existing.policy());
         for weakening in existing.policy().weakenings(&saved) {
-            let field = match weakening {
-                Weakening::Eviction | Weakening::Expiry => continue,
-                Weakening::Durability => "durability",
-                Weakening::WriteLevel => "write_consistency",
-                Weakening::Sloppy => "sloppy",
-                Weakening::Versions => "keep_versions_seconds",
+            let fields: &[&str] = match weakening {
+                Weakening::Eviction | Weakening::Expiry if !is_protected => continue,
+                Weakening::Eviction => &["bytes_max", "evict", "evict_volatile"],
+                Weakening::Expiry => &["default_ttl"],
+                Weakening::Durability => &["durability"],
+                Weakening::WriteLevel => &["write_consistency"],
+                Weakening::Sloppy => &["sloppy"],
+                Weakening::Versions => &["keep_versions_seconds"],
             };
             if settings.may_lower {
                 Guard::check(self.backend, Risk::Namespace(existing, weakening.action()))?;
             } else {
-                target
-                    .kept_policy
-                    .insert(field.to_owned(), current[field].clone());
+                for &field in fields {
+                    target
+                        .kept_policy
+                        .insert(field.to_owned(), current[field].clone());
+                }
             }
         }
         let saved = json!(saved);
+        let obstacle = if is_protected {
+            PROTECTED
+        } else {
+            NEEDS_CONSENT
+        };
         for field in Policy::FIELDS {
             if field.is_option() && current[field.name] != saved[field.name] {
                 let difference = Difference {
                     name: format!("{} of namespace {}", field.name, target.name),
                     current: current[field.name].clone(),
                     saved: saved[field.name].clone(),
-                    obstacle: target.kept_policy.get(field.name).map(|_| NEEDS_CONSENT),
+                    obstacle: target.kept_policy.get(field.name).map(|_| obstacle),
                 };
                 list(settings, &difference);
             }

@@ -3,8 +3,8 @@
 use anyhow::Result;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use ringwood_api::json::RestoreBody;
-use ringwood_cli_core::client::Client;
+use ringwood_api::json::{JobReply, RestoreBody};
+use ringwood_cli_core::client::{Call, Client};
 use ringwood_cli_core::outcome::{Outcome, UsageError};
 use ringwood_cli_core::ui::confirm;
 use ringwood_cli_core::ui::output::{self, Format};
@@ -106,12 +106,7 @@ impl Restore {
         let client = job::with_patience(client);
         let call = client.admin().restore(&body);
         if self.abandon {
-            let ended = job::send(call)?;
-            job::print(
-                format,
-                &ended,
-                &format!("{} was abandoned", describe::name(&ended)),
-            )?;
+            abandon(&client, call, format)?;
         } else if self.dry_run {
             let planned = job::send(call)?;
             let id = planned.backup.as_deref().unwrap_or_default();
@@ -178,4 +173,25 @@ impl Args for TypedNamespace {
     fn augment_args_for_update(command: Command) -> Command {
         command
     }
+}
+
+/// Abandons the unfinished restores, and names each of them. The reply has only the latest one.
+fn abandon(client: &Client, call: Call<JobReply>, format: Format) -> Result<()> {
+    let before = job::status(client)?;
+    let latest = job::send(call)?;
+    let mut names = vec![describe::name(&latest)];
+    if let Ok(after) = job::status(client) {
+        for earlier in before.jobs.iter().filter(|one| one.unfinished) {
+            let remains = |one: &JobReply| one.number == earlier.number && one.unfinished;
+            if earlier.number != latest.number && !after.jobs.iter().any(remains) {
+                names.push(describe::name(earlier));
+            }
+        }
+    }
+    let verb = if names.len() == 1 { "was" } else { "were" };
+    job::print(
+        format,
+        &latest,
+        &format!("{} {verb} abandoned", names.join(" and ")),
+    )
 }

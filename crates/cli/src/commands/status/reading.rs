@@ -224,6 +224,7 @@ impl Reading {
             unix_ms: self.unix_ms,
             uses_tls: self.url.starts_with("https://"),
             rebalances_after_return: false,
+            was_recovered: None,
             is_hold_too_late: false,
         });
         self.findings

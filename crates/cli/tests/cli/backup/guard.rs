@@ -49,8 +49,12 @@ fn plain_restore_is_invisible_and_stops_at_the_write_of_a_client() {
         } else {
             put_keys(&node, name, 199..200, 3);
         }
-        site.fails(&node, "backup status --wait", 1, "a client has written")
-            .assert_stderr("Nothing was changed");
+        let failed = site.fails(&node, "backup status --wait", 1, "a client has written");
+        failed.assert_stderr("Nothing was changed");
+        assert!(
+            failed.err.contains("--abandon") && !failed.err.contains("--resume"),
+            "{failed:?}"
+        );
         assert_eq!(entries(&node, name).len(), 1);
     }
     assert_eq!(entries(&node, "default")[&key(199)]["value"], "199");
@@ -59,6 +63,8 @@ fn plain_restore_is_invisible_and_stops_at_the_write_of_a_client() {
             .to_string()
             .contains("~staged")
     );
+    site.run(&node, "restore URL --abandon")
+        .assert_stdout("job 2 (restore) and job 1 (restore) were abandoned");
 }
 
 #[test]
@@ -237,6 +243,39 @@ fn replicas_are_lowered_only_with_consent_and_without_protection() {
     wait_until("the event is listed", || {
         deletions(node) == ["Reduction of the replicas from 3 to 1"]
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn restore_starts_no_expiry_or_eviction_in_a_protected_namespace() {
+    let site = Site::new();
+    let [old, new] = ["eventual", "strong"].map(|mode| small_node(&site, mode, mode));
+    site.run(
+        &old,
+        "namespace create s --mode strong --default-ttl 1h --bytes-max 1MiB --evict true",
+    );
+    put_keys(&old, "s", 0..3, 1);
+    site.back_up(&old);
+    site.run(&new, "namespace create s --mode strong --protected true");
+    let policy = || get(&new, "/v1/namespaces/s")["policy"].clone();
+    let before = policy();
+
+    site.fails(
+        &new,
+        "restore URL",
+        4,
+        "`--lower-settings` to make it eventual",
+    );
+    site.fails(
+        &new,
+        "restore URL --lower-settings",
+        4,
+        "NAMESPACE_PROTECTED",
+    );
+    site.run(&new, "restore URL -n s")
+        .assert_stderr("keeps default_ttl of namespace s");
+    assert_eq!(policy(), before);
+    assert_eq!(entries(&new, "s").len(), 3);
 }
 
 #[test]

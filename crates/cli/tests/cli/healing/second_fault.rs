@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 
 use ringwood_testkit::http;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{OWN_RECORDS_LEN_MAX, Site, files, len_of, spoil};
 use crate::cluster::{get_when_available, start_nodes, wait_until};
@@ -52,15 +52,17 @@ impl Site {
             .assert_ok();
     }
 
-    /// Stops a node, and damages the block at this percentage of its table.
-    fn stop_and_damage(&mut self, at: usize, percent: u64) {
+    /// Stops a node, and damages the blocks at these percentages of its table.
+    fn stop_and_damage(&mut self, at: usize, percents: impl IntoIterator<Item = u64>) {
         must(&self.nodes[at], "compact");
         self.nodes[at].kill();
         let mut tables = files(&self.data(at), ".sst");
         tables.retain(|path| len_of(path) > OWN_RECORDS_LEN_MAX);
         assert!(!tables.is_empty());
-        for table in tables {
-            spoil(&table, len_of(&table) * percent / 100);
+        for percent in percents {
+            for table in &tables {
+                spoil(table, len_of(table) * percent / 100);
+            }
         }
     }
 
@@ -154,7 +156,7 @@ fn node_with_damaged_hints_starts_and_serves_while_another_is_down() {
 #[ignore = "slow"]
 fn rebuild_finishes_although_a_source_has_hidden_damage() {
     let mut site = Site::with_eventual_keys();
-    site.stop_and_damage(0, 25);
+    site.stop_and_damage(0, [25]);
     site.stop_and_wipe(1);
     site.nodes[0].restart();
     site.nodes[1].restart();
@@ -167,8 +169,8 @@ fn rebuild_finishes_although_a_source_has_hidden_damage() {
 fn different_blocks_of_two_replicas_heal_and_no_deleted_key_returns() {
     let mut site = Site::with_eventual_keys();
     site.write_keys(1, "all");
-    site.stop_and_damage(0, 10);
-    site.stop_and_damage(1, 30);
+    site.stop_and_damage(0, [10]);
+    site.stop_and_damage(1, [30]);
     site.nodes[0].restart();
     site.nodes[1].restart();
     site.wait_until_intact(0);
@@ -183,7 +185,7 @@ fn only_the_keys_that_lost_their_last_copy_wait_for_accept_loss() {
     // The second round reaches only n0 and n1, and its hints are lost with n1.
     site.nodes[2].kill();
     site.write_keys(1, "quorum");
-    site.stop_and_damage(0, 25);
+    site.stop_and_damage(0, [25]);
     site.stop_and_wipe(1);
     site.nodes[0].begin_restart();
     site.nodes[2].restart();
@@ -220,4 +222,75 @@ fn only_the_keys_that_lost_their_last_copy_wait_for_accept_loss() {
     let node = &site.nodes[2];
     accept_loss_during_another_prompt(node);
     wait_until("the keys are served again", || node.run(&scan).code == 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn keys_without_a_readable_copy_need_one_accept_loss_and_keep_their_backup() {
+    let mut site = Site::with_eventual_keys();
+    let url = format!("file://{}/backups", site.directory.path().display());
+    for _ in 0..2 {
+        must(&site.nodes[0], &format!("backup create {url}"));
+    }
+    // The damage of n0 reaches further than that of n1.
+    site.stop_and_damage(0, 20..35);
+    site.stop_and_damage(1, [25]);
+    site.stop_and_wipe(2);
+    site.nodes.iter_mut().for_each(Server::begin_restart);
+    site.nodes[..2]
+        .iter_mut()
+        .for_each(Server::wait_until_ready);
+    let node = &site.nodes[0];
+    wait_until("the rebuild waits for the operator", || {
+        let blocked = get_when_available(node, "/v1/cluster")["blocked"].to_string();
+        blocked.contains("accept-loss")
+    });
+    assert!(!node.run(&["status"]).out.contains("is copying"));
+    let lost = site.values.keys().find(|key| {
+        let path = format!("/v1/namespaces/default/raw/{key}");
+        let request = http::agent().get(format!("{}{path}", node.url));
+        let response = request.header("Ringwood-Consistency", "one").call();
+        response.unwrap().status() != 200
+    });
+    let lost = lost.unwrap();
+    for command in [
+        format!("get {lost}"),
+        format!("get {lost} --consistency one"),
+        "count".to_owned(),
+        format!("backup create {url}"),
+    ] {
+        let failed = node.run(&Vec::from_iter(command.split(' ')));
+        failed.assert_exit(1, "unreadable; see `ringwood cluster accept-loss`");
+    }
+
+    must(node, "cluster accept-loss --yes").assert_stderr("backup list");
+    site.nodes[2].wait_until_ready();
+    site.wait_until_healthy();
+    let node = &site.nodes[0];
+    assert_eq!(
+        get_when_available(node, "/v1/cluster")["doubtful_ranges"],
+        json!([])
+    );
+    assert_eq!(node.run(&["get", lost]).code, 3);
+
+    must(node, &format!("backup schedule {url} --every 1d --keep 1"));
+    must(node, &format!("backup prune {url} --keep 1"));
+    let list: Value = must(node, &format!("backup list {url} -o json"))
+        .out
+        .parse()
+        .unwrap();
+    let [kept, _] = &list["backups"].as_array().unwrap()[..] else {
+        panic!("{list}");
+    };
+    assert!(
+        kept["problem"].to_string().contains("accepted loss"),
+        "{list}"
+    );
+    let id = kept["id"].as_str().unwrap();
+    must(
+        node,
+        &format!("restore {url} --id {id} -n default --as saved"),
+    );
+    must(node, &format!("-n saved get {lost}")).assert_stdout(&site.values[lost]);
+    must(node, &format!("backup prune {url} --id {id}")).assert_stdout("removed 1 backup");
 }

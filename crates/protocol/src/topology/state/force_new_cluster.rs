@@ -72,6 +72,12 @@ impl Topology {
         Ok(self)
     }
 
+    /// Returns whether this cluster descends from a recovery. Only a recovery skips incarnation numbers.
+    #[must_use]
+    pub fn was_recovered(&self) -> bool {
+        self.next_incarnation >= INCARNATION_GAP
+    }
+
     /// Makes `id` the only region. A region that had no replicas gets the default number.
     fn keep_only_region(&mut self, id: RegionId) {
         let known = self.regions.get(id).cloned();

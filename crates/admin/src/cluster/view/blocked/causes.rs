@@ -69,12 +69,9 @@ impl Causes<'_> {
         }
         let mut action = "Look for failed transfers in that node's log, and check its links and the \
                           setting streaming_throughput.";
-        for name in sources.iter().map(|&id| self.snapshot.name(id)) {
-            if self
-                .faults
-                .iter()
-                .any(|one| one.node == name && one.kind.is_damaged_file())
-            {
+        for &id in sources {
+            if self.is_damaged(id) {
+                let name = self.snapshot.name(id);
                 clauses.push(format!("{name} has a damaged file"));
                 action = if self.snapshot.topology.supports(Feature::Refills) {
                     "Keep all nodes running, and follow docs/operations/damage.md."
@@ -99,18 +96,27 @@ impl Causes<'_> {
         let peers = BTreeSet::from_iter(shared.flat_map(|one| one.members()).map(|one| one.node));
         let peers = Vec::from_iter(peers);
         self.of_change(&peers, &[node])
+            .or_else(|| self.of_doubts(&[node]))
             .or_else(|| self.of_stall(&peers, &peers))
-            .or_else(|| {
-                let doubts = topology.doubts().iter();
-                let mut doubtful =
-                    doubts.filter_map(|one| topology.partitions().get(one.keys.partition.index()));
-                doubtful
-                    .any(|one| one.replica(node).is_some())
-                    .then(|| Cause {
-                        reason: "keys are doubtful".to_owned(),
-                        action: "See \"Doubtful keys\" in docs/operations/damage.md.",
-                    })
-            })
+    }
+
+    /// Returns a cause if one of `nodes` keeps a damaged file because of doubtful keys that no replica can read.
+    pub(super) fn of_doubts(self, nodes: &[NodeId]) -> Option<Cause> {
+        let topology = &self.snapshot.topology;
+        let is_active = |id| topology.node(id).is_some_and(|node| node.state.is_active());
+        let waits = topology.doubts().iter().any(|doubt| {
+            let replicas = topology.partitions()[doubt.keys.partition.index()]
+                .replicas
+                .iter();
+            let mut in_sync = replicas.filter(|one| !one.rebuilding && is_active(one.node));
+            in_sync.clone().any(|one| nodes.contains(&one.node))
+                && in_sync.all(|one| self.is_damaged(one.node))
+        });
+        waits.then(|| Cause {
+            reason: "doubtful keys have no intact copy".to_owned(),
+            action: "The work continues after `ringwood cluster accept-loss`. See \"Doubtful keys\" in \
+                     docs/operations/damage.md.",
+        })
     }
 
     /// Returns the members that can receive replicas.
@@ -137,6 +143,13 @@ impl Causes<'_> {
                 format!("{name} reports that {}", self.snapshot.with_names(problem))
             }
         })
+    }
+
+    fn is_damaged(self, node: NodeId) -> bool {
+        let name = self.snapshot.name(node);
+        self.faults
+            .iter()
+            .any(|one| one.node == name && one.kind.is_damaged_file())
     }
 
     fn problem(&self, node: NodeId) -> Option<&str> {

@@ -42,10 +42,14 @@ fn transfer(causes: Causes<'_>, id: PartitionId, partition: &Partition) -> Optio
     needed.retain(|&id| topology.node(id).is_some_and(|node| node.state.is_active()));
     let stall = || {
         let sources = Vec::from_iter(partition.members().map(|one| one.node));
+        let stall = causes.of_stall(&sources, &receivers);
+        // The file with the doubtful keys can also stall the streams of other partitions.
+        let is_doubtful = topology.doubts().iter().any(|one| one.keys.partition == id);
+        let doubts = causes
+            .of_doubts(&sources)
+            .filter(|_| is_doubtful || stall.is_some());
         // A stuck partition has too few sources, which the summary reports.
-        causes
-            .of_stall(&sources, &receivers)
-            .filter(|_| !topology.is_stuck(partition))
+        doubts.or(stall).filter(|_| !topology.is_stuck(partition))
     };
     Some(Blocked {
         cause: causes.of_change(&needed, &receivers).or_else(stall)?,
