@@ -239,6 +239,20 @@ impl<V: Send + Sync> BlockCache<V> {
         hand.dead.insert(place, (file, lap));
     }
 
+    /// Removes all blocks of a file immediately. This visits every slot of the cache.
+    pub(crate) fn evict_file(&self, file: FileNumber) {
+        let mut next = Some(0);
+        while let Some(position) = next {
+            let mut shard = self.directory.lock(position);
+            let evicted = shard.take_file(file);
+            next = (position | u64::MAX >> shard.depth()).checked_add(1);
+            drop(shard);
+            for entry in evicted {
+                self.release(entry.charge());
+            }
+        }
+    }
+
     /// The memory used, including the slot tables.
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::SeqCst)

@@ -159,7 +159,7 @@ impl TableCache {
         &self.blocks
     }
 
-    /// Evicts the cached blocks of a deleted or damaged file.
+    /// Makes the cached blocks of a deleted file the first to be evicted.
     pub(crate) fn forget(&self, number: FileNumber) {
         self.blocks.remove_file(number);
     }

@@ -358,6 +358,18 @@ impl<'a, V> Guard<'a, V> {
         at_end
     }
 
+    /// Removes and returns the entries of `file`.
+    pub(super) fn take_file(&mut self, file: FileNumber) -> Vec<Entry<V>> {
+        let mut taken = Vec::new();
+        for index in 0..SLOTS {
+            let slot = &self.shard.slots[index];
+            if slot.word.load(Ordering::Relaxed) & FULL != 0 && slot.key().file == file {
+                taken.push(self.take(index));
+            }
+        }
+        taken
+    }
+
     /// Moves the upper half of the shard's hashes into a new shard.
     pub(super) fn split(&mut self) -> Box<Shard<V>> {
         self.state.depth += 1;

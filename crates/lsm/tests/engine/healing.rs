@@ -113,6 +113,19 @@ fn surviving_keys_include_those_below_and_above_known_damage() {
     assert_eq!(listed(3000, 9999).len(), 3000);
 }
 
+/// A cached block could point to a damaged value that no examination reaches.
+#[test]
+fn heal_1_cached_block_is_not_read_once_its_damage_is_known() {
+    let (disk, db, path) = store_with_damage_over_older_values();
+    let data = db.keyspace("data").unwrap();
+    assert!(disk.flip(&path, 100, 0));
+    assert!(data.get(&key(0)).is_ok());
+    assert!(disk.flip(&path, 100, 0));
+    assert!(data.get(&key(0)).is_ok(), "the block is cached");
+    assert_eq!(check_all(&db).len(), 1);
+    assert!(matches!(data.get(&key(0)), Err(Error::Corruption(_))));
+}
+
 /// INVARIANT heal-3
 #[test]
 fn snapshot_does_not_see_the_older_value_under_removed_damage() {

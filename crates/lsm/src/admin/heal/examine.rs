@@ -38,7 +38,7 @@ impl Store {
         if let Some(damage) = found {
             if !damage.keys.is_empty() {
                 // A cached block would let the application rely on a change that the removal loses.
-                self.tables.forget(number);
+                self.tables.blocks().evict_file(number);
             }
             lock(&self.damage.files).insert(number, (damage, self.options.clock.monotonic()));
         } else if lock(&self.damage.files).remove(&number).is_some() {
