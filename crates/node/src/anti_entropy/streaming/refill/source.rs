@@ -114,6 +114,11 @@ impl Streaming<'_> {
                 return Err(Rejection::Stale);
             }
         }
+        // A tombstone that was purged during the read may have replaced a version that the earlier clock
+        // lacks. Neither the rows nor the clock would show that another source's copy of it is obsolete.
+        if before.known.clocks().purged() != after.known.clocks().purged() {
+            return Err(Rejection::Stale);
+        }
         let gap = gap.filter(|_| !is_planted(Plant::GapTakenAsDeleted));
         Ok(SourcePage {
             rows: rows.entries,
