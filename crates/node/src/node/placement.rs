@@ -76,7 +76,8 @@ impl PlacementView<'_> {
             store.mark_shared(&replicated)?;
         }
         self.shared.route_region_hints(&view)?;
-        let mut all_alone = true;
+        // Only a coordinator refuses doubtful keys, and a standalone node reads without one.
+        let mut all_alone = view.doubts().is_empty();
         for partition in view.ring().partitions().iter() {
             let state = state(partition);
             store.set_replica_state(partition, state)?;
