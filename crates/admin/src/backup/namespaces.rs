@@ -81,7 +81,7 @@ impl<'a> RestoredNamespaces<'a> {
                 .existing(name)?
                 .is_some_and(|one| Some(one.id().get()) == target.replaces)
             {
-                admin.remove(&job_context(), name).await?;
+                admin.remove(&job_context(), name, true).await?;
             }
             let generation = target.generation.map_or(Generation::FIRST, Generation::new);
             match self.existing(name)? {

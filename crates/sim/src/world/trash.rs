@@ -14,7 +14,7 @@ use super::state::Sim;
 use super::workload::{Context, Workload};
 use super::{Event, World, strong};
 use crate::member::Member;
-use crate::queue::{MILLI, Moment, SECOND};
+use crate::queue::{MILLI, Moment};
 use crate::strong::Broken;
 
 /// Data expires only by the time of a majority.
