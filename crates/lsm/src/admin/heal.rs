@@ -72,6 +72,15 @@ impl Store {
         self.known_damage()
     }
 
+    pub(crate) fn reexamine_damage(&self) -> Result<()> {
+        let listed = self.listed_files();
+        let known = Vec::from_iter(lock(&self.damage.files).keys().copied());
+        for file in known.iter().filter_map(|number| listed.get(number)) {
+            self.examine(file)?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn known_damage(&self) -> Vec<Damage> {
         let known = lock(&self.damage.files);
         known.values().map(|(damage, _)| damage.clone()).collect()

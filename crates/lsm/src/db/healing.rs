@@ -34,6 +34,14 @@ impl Db {
         self.inner.store.known_damage()
     }
 
+    /// Reads the damaged files again, so that [`Db::known_damage`] includes any further damage in them.
+    ///
+    /// # Errors
+    /// An error of [`Db::check_next`].
+    pub fn reexamine_damage(&self) -> Result<()> {
+        self.inner.store.reexamine_damage()
+    }
+
     /// Makes [`Db::examine_damage`] examine the table or value log with this file name. A store
     /// forgets its damage when it closes, and this lets an application remind it.
     pub fn suspect_file(&self, name: &Path) {

@@ -65,7 +65,9 @@ impl Rewrite {
             ..old.clone()
         };
         self.store.put_record(&mut self.batch, &incomplete);
-        self.copy_rows(from)?;
+        let copied = self.copy_rows(from);
+        // This also runs after a failure, so that the next report names all damage.
+        self.check_damage(from).and(copied)?;
         for (revision, effects) in unstored_effects(&self.store, &old)? {
             self.apply(effects, revision)?;
         }
@@ -105,7 +107,12 @@ impl Rewrite {
             };
             start = KeyRange::after(last).start.into();
         }
-        // INVARIANT rewrite-1: the search also passes over damage that was found after the acceptance.
+        Ok(())
+    }
+
+    /// INVARIANT rewrite-1: the search for surviving keys passes over every bad block of a damaged table.
+    fn check_damage(&self, from: Slot) -> Result<(), Error> {
+        self.store.db.reexamine_damage().map_err(unreadable)?;
         let is_accepted = |lost: &KeyRange| {
             self.accepted
                 .iter()

@@ -62,7 +62,7 @@ pub(super) async fn find(
         all.extend(shards::find(causes, &surveys));
         all.extend(partitions::find(causes));
         let obstacle = |fault: &FaultRow| match fault.kind {
-            FaultKind::Healing => causes.of_healing(&fault.node),
+            FaultKind::Healing => causes.of_healing(&fault.node, &surveys),
             _ => None,
         };
         let obstacles = Vec::from_iter(causes.faults.iter().map(obstacle));

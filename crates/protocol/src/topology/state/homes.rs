@@ -8,7 +8,7 @@
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use ringwood_types::{Epoch, NamespaceId, NodeId, PartitionId};
+use ringwood_types::{NamespaceId, NodeId, PartitionId};
 
 use super::super::command::Refused;
 use super::super::group::{Group, GroupId, GroupMember, Survivor};

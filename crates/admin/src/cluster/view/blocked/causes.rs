@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_api::json::{FaultKind, FaultRow};
-use ringwood_node::NodeReport;
+use ringwood_node::{GroupSurvey, NodeReport};
 use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::{Feature, Node};
 use ringwood_service::admin::ClusterSnapshot;
@@ -19,6 +19,14 @@ pub(super) struct Cause {
     pub(super) reason: String,
     pub(super) action: &'static str,
 }
+
+impl Cause {
+fn doubtful_keys() -> Self { Self {
+            reason: "doubtful keys have no intact copy".to_owned(),
+            action: "The work continues after `ringwood cluster accept-loss`. See \"Doubtful keys\" in \
+                     docs/operations/damage.md.",
+        }
+}}
 
 /// Everything that is known about the health of the nodes.
 #[derive(Clone, Copy)]
@@ -86,7 +94,7 @@ impl Causes<'_> {
 
     /// Returns the trouble that can delay the healing of the node `name`. Healing needs that node's own
     /// disk, and the nodes with which it shares partitions.
-    pub(super) fn of_healing(self, name: &str) -> Option<Cause> {
+    pub(super) fn of_healing(self, name: &str, shards: &[GroupSurvey<'_>]) -> Option<Cause> {
         let topology = &self.snapshot.topology;
         let node = self.snapshot.find(name).ok()?.id;
         let shared = topology
@@ -95,7 +103,8 @@ impl Causes<'_> {
             .filter(|one| one.replica(node).is_some());
         let peers = BTreeSet::from_iter(shared.flat_map(|one| one.members()).map(|one| one.node));
         let peers = Vec::from_iter(peers);
-        self.of_change(&peers, &[node])
+let has_doubtful_shard = shards.iter().any(|one| one.group.hosts.contains(&node) && one.doubtful_rows().is_some());
+        self.of_change(&peers, &[node]).or_else(|| has_doubtful_shard.then(Cause::doubtful_keys))
             .or_else(|| self.of_doubts(&[node]))
             .or_else(|| self.of_stall(&peers, &peers))
     }
@@ -112,12 +121,8 @@ impl Causes<'_> {
             in_sync.clone().any(|one| nodes.contains(&one.node))
                 && in_sync.all(|one| self.is_damaged(one.node))
         });
-        waits.then(|| Cause {
-            reason: "doubtful keys have no intact copy".to_owned(),
-            action: "The work continues after `ringwood cluster accept-loss`. See \"Doubtful keys\" in \
-                     docs/operations/damage.md.",
-        })
-    }
+waits.then(Cause::doubtful_keys)
+}
 
     /// Returns the members that can receive replicas.
     pub(super) fn data_nodes(self) -> Vec<NodeId> {
