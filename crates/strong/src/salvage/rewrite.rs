@@ -251,6 +251,8 @@ impl Rewrite {
                     key,
                     ..
                 } => CollectionId::of_row_key(key).is_some_and(|(id, _)| exists(id)),
+                // The replaced record may be lost. Without it, the commit raises the floor of the past.
+                Effect::Replaced { .. } => false,
                 _ => true,
             });
             self.set(Table::Prepared, &key, Some(&prepared.to_vec()))?;
