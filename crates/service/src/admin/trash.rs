@@ -1,7 +1,9 @@
 //! Takes namespaces out of the trash, and deletes them there. `ringwood-admin` lists the trash.
 
 use ringwood_api::error::Code;
-use ringwood_api::json::{NamespaceReply, PurgeReply, UndropBody};
+use ringwood_api::json::{EventRow, NamespaceReply, PurgeReply, UndropBody};
+use ringwood_backup::ledger::Job;
+use ringwood_env::{Clock, SystemClock};
 use ringwood_node::{Policy, StagingRequest};
 use ringwood_protocol::topology::{Command, TrashStep};
 use ringwood_types::NamespaceId;
@@ -53,13 +55,14 @@ impl DroppedNamespaces<'_> {
                 name: new_name.to_owned(),
                 replaces: body.replace,
             };
-            Ok(((), Some(request)))
+            let is_backing_up = ledger.running().and_then(Job::unfinished_backup).is_some();
+            Ok((is_backing_up, Some(request)))
         });
         let result = Box::pin(undrop).await;
         if let Some(guard) = guard {
-            guard.finish_if(&result, |()| true);
+            guard.finish_if(&result, |_| true);
         }
-        result?;
+        self.report_undrop(new_name, result?);
         if let Some(view) = self.backend.node.view() {
             wait_for_peers(self.backend, view.epoch()).await;
         }
@@ -88,6 +91,24 @@ impl DroppedNamespaces<'_> {
             name: name.to_owned(),
             purged,
         })
+    }
+
+    fn report_undrop(self, name: &str, is_backing_up: bool) {
+        let remark = if is_backing_up {
+            ", and the running backup omits it"
+        } else {
+            ""
+        };
+        let event = EventRow {
+            kind: "namespace".to_owned(),
+            message: format!("Namespace {name} is back from the trash{remark}"),
+            warning: is_backing_up,
+            ..EventRow::default()
+        };
+        self.backend
+            .diagnostics()
+            .events
+            .record(SystemClock.wall(), vec![event]);
     }
 
     /// Returns the matching entries, newest first. Fails if there is none.

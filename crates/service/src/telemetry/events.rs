@@ -116,9 +116,7 @@ impl EventLog {
     pub fn record(&self, at: UnixMillis, events: Vec<EventRow>) {
         let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for event in events {
-            log.truncate(EVENTS_MAX - 1);
-            let event = EventRow { at, ..event };
-            log.push_front(Recorded { event, times: 1 });
+            push(&mut log, EventRow { at, ..event });
         }
     }
 
@@ -131,18 +129,13 @@ impl EventLog {
             first.times += 1;
             return false;
         }
-        let mut deletions = (0..log.len()).filter(|&index| log[index].event.kind == DELETION);
-        if let Some(oldest) = deletions.nth(EVENTS_MAX / 2 - 1) {
-            log.remove(oldest);
-        }
         let event = EventRow {
             at,
             kind: DELETION.to_owned(),
             message: message.to_owned(),
             ..EventRow::default()
         };
-        log.truncate(EVENTS_MAX - 1);
-        log.push_front(Recorded { event, times: 1 });
+        push(&mut log, event);
         true
     }
 
@@ -164,6 +157,18 @@ impl Recorded {
         }
         row
     }
+}
+
+/// Adds an event within the limits on all events and on deletions.
+fn push(log: &mut VecDeque<Recorded>, event: EventRow) {
+    if event.kind == DELETION {
+        let mut deletions = (0..log.len()).filter(|&index| log[index].event.kind == DELETION);
+        if let Some(oldest) = deletions.nth(EVENTS_MAX / 2 - 1) {
+            log.remove(oldest);
+        }
+    }
+    log.truncate(EVENTS_MAX - 1);
+    log.push_front(Recorded { event, times: 1 });
 }
 
 /// Combines the events of several observers, newest first.
