@@ -16,7 +16,7 @@ runs:
         rustup toolchain install "$rust" --profile minimal --component clippy,rustfmt
         rustup default "$rust"
         sudo apt-get update
-        sudo apt-get install --yes buildah iproute2 libc6-arm64-cross man-db qemu-user-binfmt valgrind
+        sudo apt-get install --yes btrfs-progs buildah iproute2 libc6-arm64-cross man-db qemu-user-binfmt valgrind
         # Several checks run their servers in user namespaces.
         sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
         # The checks run as root in the runner's checkout. Inside a user namespace, root needs the
