@@ -94,6 +94,17 @@ fn removal_covers_a_set_addition_that_is_applied_again() {
 }
 
 #[test]
+fn stopped_node_does_not_delay_the_purge_of_siblings_that_it_does_not_replicate() {
+    let mut outage = Outage::with_carts(ConflictPolicy::Siblings);
+    outage.down = &[4];
+    let request = put_request(outage.cluster.nodes[0].namespace("carts"), put(KEY, ""));
+    outage.run(0, Level::Quorum, request).unwrap();
+    delete(&outage, 0, read(&outage, 0, Level::Quorum).unwrap());
+    outage.settle();
+    assert_eq!(outage.purge(), 3);
+}
+
+#[test]
 fn delete_of_a_delivered_intent_needs_no_senior_replica() {
     for conflicts in [ConflictPolicy::Siblings, ConflictPolicy::OrSet] {
         let mut outage = with_intents(conflicts, 1);
