@@ -34,9 +34,11 @@ pub enum Bug {
     NoRetraction,
     /// The replica retracts dots under its old incarnation, so its earlier acknowledgements still count.
     RetractionInOldEpoch,
+    /// A retracted dot stays unseen although a source has purged it.
+    PurgedDotStaysRetracted,
 }
 
-pub const BUGS: [Bug; 7] = [
+pub const BUGS: [Bug; 8] = [
     Bug::ProofFromOldClock,
     Bug::ClockReadAfterRows,
     Bug::PurgeDuringRead,
@@ -44,6 +46,7 @@ pub const BUGS: [Bug; 7] = [
     Bug::RangeGivenUpTogether,
     Bug::NoRetraction,
     Bug::RetractionInOldEpoch,
+    Bug::PurgedDotStaysRetracted,
 ];
 
 /// The rule, or one of its variants.
@@ -66,6 +69,7 @@ struct Replica {
     acknowledged: Dots,
     /// The dots that the damage may hide, once the refill has begun.
     possible: Option<Dots>,
+    retracted: Dots,
     pages: [Page; REPLICAS],
 }
 
@@ -145,7 +149,7 @@ impl Model for World {
             Step::Deliver(dot) => return me.store(dot),
             Step::Purge if is_stable && me.condition == Condition::Intact => {
                 me.contents.held &= !DELETE;
-                me.contents.purged = DELETE;
+                me.contents.purged = PUT | DELETE;
             }
             Step::Damage if may_fail => {
                 me.condition = Condition::Damaged;
@@ -170,7 +174,7 @@ impl Model for World {
             Step::NoteDots
                 if me.condition == Condition::Damaged || self.has(Bug::ProofFromOldClock) =>
             {
-                me.possible.get_or_insert(me.contents.seen);
+                me.possible.get_or_insert(me.contents.seen | me.retracted);
             }
             Step::ReadFrom(source)
                 if me.condition == Condition::Damaged && me.possible.is_some() =>
@@ -188,7 +192,7 @@ impl Model for World {
         let is_intact = |one: &Replica| one.condition == Condition::Intact;
         for (at, replica) in state.replicas.iter().enumerate() {
             let Contents { seen, held, purged } = replica.contents;
-            if is_intact(replica) && held | purged != latest(seen) {
+            if is_intact(replica) && held | latest(purged) != latest(seen) {
                 return Err(format!("the clock of replica {at} does not match its data"));
             }
             let quorum = others(at).map(|other| state.replicas[other]);
@@ -255,19 +259,25 @@ impl World {
             let claims = unproven & me.contents.seen & !me.contents.purged;
             if claims != 0 && !self.has(Bug::NoRetraction) {
                 state.replicas[at].contents.seen &= !claims;
+                state.replicas[at].retracted |= claims;
                 if !self.has(Bug::RetractionInOldEpoch) {
                     state.begin_epoch();
                 }
                 return true;
             }
         }
+        let mut seen = me.contents.seen | sources.held;
+        if !self.has(Bug::PurgedDotStaysRetracted) {
+            seen |= me.retracted & sources.purged;
+        }
         state.replicas[at] = Replica {
             contents: Contents {
-                seen: me.contents.seen | sources.held,
+                seen,
                 held: sources.held,
                 purged: me.contents.purged | sources.purged,
             },
             acknowledged: me.acknowledged,
+            retracted: me.retracted & !seen,
             ..Replica::default()
         };
         true
@@ -307,6 +317,7 @@ impl Replica {
     fn store(&mut self, dot: Dots) -> bool {
         if self.contents.seen & dot == 0 && self.condition != Condition::Damaged {
             self.contents.seen |= dot;
+            self.retracted &= !dot;
             self.contents.held = latest(self.contents.held | dot);
         }
         self.contents.seen & dot != 0

@@ -210,7 +210,7 @@ impl PartitionStore {
             entry.remove();
         }
         // A key may be absent only because a source has purged its tombstone.
-        seen.set_known(seen.known().purged(&page.purged));
+        seen.set_known(seen.known().refilled(&page.purged));
         let known = (seen.known()).with(restored.iter().map(|(_, version)| version.dot));
         known.write(&self.system, partition, &mut batch)?;
         for (_, version) in &restored {

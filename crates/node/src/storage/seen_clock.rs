@@ -416,6 +416,18 @@ impl KnownClocks {
         retracted
     }
 
+    /// Adopts the purged clocks of a refill's sources, and claims the retracted dots in them again.
+    ///
+    /// A source may have purged a tombstone just before the retraction. Only the seen-clock then keeps
+    /// a late hint from bringing the deleted value back.
+    pub(super) fn refilled(&self, purged: &DotSet) -> Self {
+        let mut refilled = self.purged(purged);
+        refilled
+            .clocks
+            .merge(&purged.intersection(&self.maybe_stored));
+        refilled
+    }
+
     /// Returns the dots that are seen, may be stored, or are being written.
     pub(super) fn all_dots(&self) -> DotSet {
         let mut all = DotSet::from_iter(self.arriving.iter().copied());
@@ -513,4 +525,29 @@ fn key_of(partition: PartitionId) -> [u8; SEEN.len() + 2] {
     key[..SEEN.len()].copy_from_slice(SEEN);
     key[SEEN.len()..].copy_from_slice(&partition.get().to_be_bytes());
     key
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refill_claims_only_those_retracted_dots_again_that_a_source_has_purged() {
+        let incarnation = Incarnation::new(1);
+        let up_to = |last| {
+            DotSet::from_iter((1..=last).map(|counter| Dot {
+                incarnation,
+                counter,
+            }))
+        };
+        let known = KnownClocks {
+            clocks: CausalState::new(Incarnation::new(2), up_to(3), DotSet::new()),
+            maybe_stored: DotSet::new(),
+            arriving: Default::default(),
+            journal_position: 0,
+        };
+        let retracted = known.retracted(&up_to(3));
+        assert_eq!(retracted.refilled(&up_to(2)).clocks.seen(), &up_to(2));
+        assert_eq!(retracted.refilled(&up_to(4)).clocks.seen(), &up_to(3));
+    }
 }
