@@ -130,7 +130,11 @@ impl<'a> GuardedStrong<'a> {
     ) -> Result<KeyState> {
         let (strong, mut pass) = self.enter(context, Operation::Get, [Extent::Key(&key)])?;
         match moment {
-            PastMoment::Time(time) => pass.note("at", &exact_time(strong.resolve(time))),
+            PastMoment::Time(time) => {
+                if let Ok(time) = strong.resolve(time) {
+                    pass.note("at", &exact_time(time));
+                }
+            }
             PastMoment::Revision(revision) => pass.note("at", &revision.to_string()),
         }
         pass.finish(strong.get_at(context, key, moment).await)
@@ -174,10 +178,8 @@ impl<'a> GuardedStrong<'a> {
         };
         let (strong, mut pass) =
             self.enter(context, operation, [Extent::Prefix(&request.prefix)])?;
-        let step = strong.revert(context, request).await;
-        if let Ok(step) = &step {
-            pass.note("at", &exact_time(step.to));
-        }
+        let note = |time| pass.note("at", &exact_time(time));
+        let step = strong.revert(context, request, note).await;
         pass.finish(step)
     }
 

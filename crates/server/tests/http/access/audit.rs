@@ -220,12 +220,13 @@ async fn access_3_line_of_a_read_of_the_past_names_its_moment() {
         .await;
     let at = ringwood_api::human::exact_time(page["at"].as_u64().unwrap());
     tenant.get(&format!("{STRONG_PATH}/raw/a/1?at={at}")).await;
-    let revert = json!({"prefix": "a/", "to": at});
+    let early = "2020-01-01T00:00:00.000Z";
+    let revert = json!({"prefix": "a/", "to": early});
     tenant
-        .ok("POST", &format!("{STRONG_PATH}/revert"), revert)
+        .call("POST", &format!("{STRONG_PATH}/revert"), revert)
         .await;
     let lines = secured.audit_lines().await;
-    let expected = json!([["put", null], ["scan", at], ["get", at], ["revert", at]]);
+    let expected = json!([["put", null], ["scan", at], ["get", at], ["revert", early]]);
     assert_eq!(columns(&lines, "a", &["operation", "at"]), expected);
     assert_eq!(lines.last().unwrap()["ranges"], json!([{"prefix": "a/"}]));
 }

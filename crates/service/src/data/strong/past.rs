@@ -13,9 +13,6 @@ use super::reads::{KeyState, key_in_message};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 
-/// How far the present may be ahead of the time that a majority has reached. A leader waits for such a time.
-const CLOCK_LEAD_MS: u64 = 500;
-
 /// The moment that a get reads.
 #[derive(Clone, Copy, Debug)]
 pub enum PastMoment {
@@ -60,7 +57,7 @@ impl Strong<'_> {
         self.require_versions()?;
         let at = match moment {
             PastMoment::Time(time) => Moment::Time {
-                time: self.resolve(time),
+                time: self.resolve(time)?,
             },
             PastMoment::Revision(revision) => Moment::Revision { revision },
         };
@@ -114,7 +111,7 @@ impl Strong<'_> {
         self.require_versions()?;
         let request = self.scan_request(scan)?;
         let at = match request.cursor.as_ref().map(ScanCursor::moment) {
-            None => self.resolve(time),
+            None => self.resolve(time)?,
             Some(Some(Moment::Time { time: first })) if time.may_mean(first) => first,
             Some(_) => {
                 let detail = "the cursor belongs to a scan of another moment; use the time of the first page";
@@ -186,19 +183,9 @@ impl Strong<'_> {
         }
     }
 
-    /// Counts a duration back from the time of the majority, which also dates the versions.
-    pub(crate) fn resolve(self, time: PastTime) -> UnixMillis {
-        match time {
-            PastTime::At(time) => time,
-            PastTime::Ago(millis) => {
-                let time = self.node().majority_time();
-                let now = match time.reached {
-                    0 => time.latest,
-                    reached => time.latest.min(reached + CLOCK_LEAD_MS),
-                };
-                now.saturating_sub(millis)
-            }
-        }
+    pub(crate) fn resolve(self, time: PastTime) -> Result<UnixMillis> {
+        let now = self.node().majority_time();
+        time.resolve(now.reached, now.latest)
     }
 
     pub(super) fn require_versions(self) -> Result<()> {

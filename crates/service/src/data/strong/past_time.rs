@@ -10,6 +10,10 @@ use crate::error::{Result, ServiceError};
 
 /// A smaller number is probably in seconds, or is a duration without a unit.
 const UNIX_MILLIS_MIN: u64 = 100_000_000_000;
+/// How far the present may be ahead of the time that a majority has reached. A leader waits for such a time.
+const CLOCK_LEAD_MS: u64 = 500;
+/// The largest disagreement of the clocks at which a duration still has a meaning.
+const UNCERTAINTY_MAX_MS: u64 = 5000;
 
 /// A time in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +25,19 @@ pub enum PastTime {
 }
 
 impl PastTime {
+    /// Counts a duration back from the time of the majority, which lies between `reached` and `latest`.
+    pub(super) fn resolve(self, reached: UnixMillis, latest: UnixMillis) -> Result<UnixMillis> {
+        match self {
+            Self::At(time) => Ok(time),
+            Self::Ago(_) if latest > reached + UNCERTAINTY_MAX_MS => {
+                let detail = "the request needs the present time, but no majority of the nodes agrees on it; \
+                              start the nodes that are down, or correct their clocks";
+                Err(ServiceError::new(Code::Unavailable, detail))
+            }
+            Self::Ago(millis) => Ok(latest.min(reached + CLOCK_LEAD_MS).saturating_sub(millis)),
+        }
+    }
+
     /// Returns whether a request with this time may continue one that has resolved to `time`.
     pub(super) fn may_mean(self, time: UnixMillis) -> bool {
         matches!(self, Self::Ago(_)) || self == Self::At(time)
@@ -92,6 +109,16 @@ fn offset(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn duration_needs_clocks_that_agree() {
+        const NOW: u64 = 1_767_225_600_000;
+        assert_eq!(PastTime::Ago(7).resolve(NOW - 20, NOW).unwrap(), NOW - 7);
+        for reached in [0, NOW - 3_600_000] {
+            PastTime::Ago(7).resolve(reached, NOW).unwrap_err();
+            assert_eq!(PastTime::At(7).resolve(reached, NOW).unwrap(), 7);
+        }
+    }
 
     #[test]
     fn common_spellings_are_accepted_and_ambiguous_ones_are_not() {

@@ -33,7 +33,7 @@ use super::past_time::PastTime;
 use super::writes::StrongWrite;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
-use crate::guard::Guard;
+use crate::guard::{Guard, Risk};
 
 /// The most keys that one step reads from each moment.
 const PAGE_KEYS: usize = 1000;
@@ -89,6 +89,8 @@ pub enum Reversal {
 struct Position {
     namespace: NamespaceId,
     to: UnixMillis,
+    /// The duration from which `to` was resolved.
+    ago: Option<u64>,
     planned_at: UnixMillis,
     prefix: Bytes,
     start: Bytes,
@@ -97,6 +99,7 @@ struct Position {
 encoded_fields!(Position {
     namespace,
     to,
+    ago,
     planned_at,
     prefix,
     start
@@ -125,21 +128,31 @@ impl Revert {
 }
 
 impl Strong<'_> {
-    /// Takes one step of a revert.
+    /// Takes one step of a revert. It passes the resolved target to `on_resolved` before it writes.
     ///
     /// # Errors
     /// Those of [`Strong::scan_at`] and [`Strong::transact`]. After an unknown outcome, some keys of the
     /// step may be reverted.
-    pub async fn revert(self, context: &RequestContext<'_>, request: Revert) -> Result<RevertStep> {
+    pub async fn revert(
+        self,
+        context: &RequestContext<'_>,
+        request: Revert,
+        on_resolved: impl FnOnce(UnixMillis),
+    ) -> Result<RevertStep> {
         self.require_versions()?;
         let mut position = self.revert_position(&request)?;
+        on_resolved(position.to);
+        if !request.dry_run {
+            self.check_reversible(&request)?;
+        }
         let limit = request.limit.map_or(PAGE_KEYS, |limit| limit as usize);
         let (states, next) = self.read_states(context, &position, limit).await?;
         let now = self.node().majority_time().latest;
         let compare = |(key, states)| Difference::of(key, states, now);
         let mut differences = Vec::from_iter(states.into_iter().filter_map(compare));
         if !request.dry_run {
-            self.write_differences(context, &mut differences).await?;
+            let written = self.write_differences(context, &mut differences).await;
+            written.map_err(explain_quota)?;
         }
         let changes = differences.into_iter().map(|one| (one.key, one.reversal));
         let to = position.to;
@@ -155,12 +168,32 @@ impl Strong<'_> {
         })
     }
 
+    /// Refuses a revert that could empty a protected namespace, or delete values without keeping them.
+    fn check_reversible(self, request: &Revert) -> Result<()> {
+        if request.all {
+            Guard::check(
+                self.backend,
+                Risk::Namespace(self.namespace, "reverted as a whole"),
+            )?;
+        }
+        if self.node().engine().is_disk_full() {
+            let detail = "the disk is full, so a revert could not keep the values that it deletes; free space first";
+            return Err(ServiceError::new(Code::DiskFull, detail));
+        }
+        Ok(())
+    }
+
     fn revert_position(self, request: &Revert) -> Result<Position> {
+        let ago = match request.to {
+            PastTime::Ago(millis) => Some(millis),
+            PastTime::At(_) => None,
+        };
         let Some(cursor) = &request.cursor else {
             return Ok(Position {
                 namespace: self.namespace.id(),
-                to: self.resolve(request.to),
-                planned_at: self.resolve(PastTime::Ago(0)),
+                to: self.resolve(request.to)?,
+                ago,
+                planned_at: self.resolve(PastTime::Ago(0))?,
                 prefix: request.prefix.clone(),
                 start: Bytes::new(),
             });
@@ -170,6 +203,7 @@ impl Strong<'_> {
             position.namespace == self.namespace.id()
                 && position.prefix == request.prefix
                 && request.to.may_mean(position.to)
+                && (ago.is_none() || ago == position.ago)
         });
         position.ok_or_else(|| {
             let detail =
@@ -326,6 +360,15 @@ impl Reversal {
             (None, _) => Self::Delete,
         })
     }
+}
+
+/// Adds the remedy for a full quota. Deleting keys would not help, and a shorter window would lose the target.
+fn explain_quota(error: ServiceError) -> ServiceError {
+    if error.code() != Code::QuotaExceeded {
+        return error;
+    }
+    let detail = format!("{error}; past versions count too, so raise bytes_max for the revert");
+    ServiceError::new(error.code(), detail).with_outcome(error.outcome())
 }
 
 /// Returns the operation that gives `key` the record `target`.
