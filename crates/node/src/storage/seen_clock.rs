@@ -543,7 +543,7 @@ mod tests {
         let known = KnownClocks {
             clocks: CausalState::new(Incarnation::new(2), up_to(3), DotSet::new()),
             maybe_stored: DotSet::new(),
-            arriving: Default::default(),
+            arriving: Vec::new(),
             journal_position: 0,
         };
         let retracted = known.retracted(&up_to(3));

@@ -315,7 +315,7 @@ pub(crate) fn expiring_put(key: &str, value: &str, seconds: i64) -> Put {
 }
 
 /// An offset in the first data block of a table.
-pub(crate) const FIRST_BLOCK: usize = 20;
+pub(crate) const FIRST_BLOCK: usize = 40;
 
 /// Flushes a node, and returns the path and the size of the newest table of `keyspace`.
 pub(crate) fn flush_table(world: &World, keyspace: &str) -> (String, usize) {

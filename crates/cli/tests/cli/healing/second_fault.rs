@@ -140,7 +140,7 @@ fn node_with_damaged_hints_starts_and_serves_while_another_is_down() {
     });
     assert!(!tables.is_empty());
     for table in &tables {
-        spoil(table, 20);
+        spoil(table, 40);
     }
     site.nodes[1].restart();
     wait_until("the two nodes are a quorum", || {
@@ -150,6 +150,7 @@ fn node_with_damaged_hints_starts_and_serves_while_another_is_down() {
     site.wait_until_intact(1);
     assert_eq!(site.doubtful_keys(), [""; 0]);
     assert!(files(&site.data(1), "damaged-").is_empty());
+    assert!(site.nodes[1].log().contains("in order to start"));
 }
 
 #[test]
