@@ -82,7 +82,7 @@ export interface UndropOptions {
   id?: number;
   /** The default is the old name. A name in use throws `NAMESPACE_EXISTS`. */
   newName?: string;
-  /** Moves the namespace that uses the name to the trash instead. */
+  /** Moves the namespace that uses the name to the trash, and revokes its tokens. */
   replace?: boolean;
 }
 

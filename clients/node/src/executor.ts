@@ -107,6 +107,8 @@ export class Executor {
     const startedAt = Date.now();
     let deadline = started + call.timeoutMs + call.serverWaitMs;
     const tried: Node[] = [];
+    // The latest error of each node.
+    let errors: Map<Node, RingwoodError> | undefined;
     for (let attempts = 1; ; attempts++) {
       const node = this.#pick(call, tried);
       if (tried.includes(node)) tried.length = 0;
@@ -114,6 +116,10 @@ export class Executor {
       const exchange = new Exchange<Json>(node, call, deadline);
       const error = await this.#attempt(exchange);
       if (!error) return exchange;
+      (errors ??= new Map<Node, RingwoodError>()).set(node, error);
+      // The response of a running node explains more than the absence of another node.
+      const rejection = [...errors.values()].find((one) => one.requestId);
+      const reported = error.code === "UNREACHABLE" && rejection ? rejection : error;
       if (error.outcome === "unknown") {
         call.isInDoubt = true;
         deadline = Math.min(deadline, started + KEY_LIFETIME_MS);
@@ -125,11 +131,12 @@ export class Executor {
       const mayPass = failsOver || (error.retryable && !LASTING.includes(error.code));
       const mayRetry = mayPass && (await this.#isSafe(call, error, deadline));
       if (!mayRetry || performance.now() + pause + ATTEMPT_MIN_MS >= deadline) {
-        throw conclude(call, error);
+        throw conclude(call, reported);
       }
       await sleep(pause);
       // The monotonic clock stops while the machine is suspended, but the key still ages.
-      if (call.isInDoubt && Date.now() - startedAt > KEY_LIFETIME_MS) throw conclude(call, error);
+      if (call.isInDoubt && Date.now() - startedAt > KEY_LIFETIME_MS)
+        throw conclude(call, reported);
     }
   }
 

@@ -155,8 +155,9 @@ export class Resumable {
 export class Watch implements AsyncIterable<WatchEvent> {
   readonly #body: Resumable;
   #unread: Buffer = Buffer.alloc(0);
-  /** The undelivered events, with the next one at the end. */
+  /** The received events. The list is emptied once all of them are delivered. */
   #events: WatchEvent[] = [];
+  #delivered = 0;
   /** The positions before and after the lines that those events came from. */
   #before: Position = {};
   #after: Position;
@@ -192,7 +193,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
     while (!(await this.advance(true)));
     // An open connection would keep the process running.
     this.#body.disconnect();
-    return this.#events.splice(0).reverse();
+    return this.#take(this.#events.length);
   }
 
   /** Ends the watch, and any loop that is waiting for an event. */
@@ -203,7 +204,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
   async *[Symbol.asyncIterator](): AsyncIterator<WatchEvent> {
     try {
       while (!this.#body.isClosed) {
-        const event = this.#events.pop();
+        const [event] = this.#take(1);
         if (event) yield event;
         else await this.advance();
       }
@@ -223,6 +224,13 @@ export class Watch implements AsyncIterable<WatchEvent> {
     return this.#receive(progress).finally(() => (this.#isReading = false));
   }
 
+  #take(count: number): WatchEvent[] {
+    const events = this.#events.slice(this.#delivered, this.#delivered + count);
+    this.#delivered += events.length;
+    if (this.#delivered === this.#events.length) this.#events.length = this.#delivered = 0;
+    return events;
+  }
+
   async #receive(progress?: true): Promise<boolean> {
     const body = this.#body;
     const query = { cursor: this.#after.cursor, progress, start_revision: this.#startRevision };
@@ -233,7 +241,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
         const line = JSON.parse(await this.#line(stream)) as LineJson;
         if (line.error) throw fromProblem(line.error);
         if (!this.#events.length) this.#before = this.#after;
-        this.#events = line.events.map(eventOfJson).reverse().concat(this.#events);
+        for (const event of line.events.map(eventOfJson)) this.#events.push(event);
         this.#after = { cursor: line.cursor, revision: line.revision };
         this.#startRevision = undefined;
         body.failures = 0;

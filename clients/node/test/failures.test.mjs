@@ -1,5 +1,6 @@
 // Retries, outcomes, routing and resumption, against scripted servers.
 import assert from "node:assert/strict";
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { text } from "node:stream/consumers";
@@ -15,7 +16,7 @@ const reply =
       .writeHead(status, { ...USUAL, ...headers })
       .end(typeof body === "string" ? body : JSON.stringify(body));
 const problem = (code, retryable = false, outcome = "not_applied") =>
-  reply({ code, detail: "", retryable, outcome }, 409);
+  reply({ code, detail: "", retryable, outcome, request_id: "1" }, 409);
 const OK = reply("");
 const DROP = (response) => response.destroy();
 const HANG = () => {};
@@ -122,6 +123,22 @@ test("a refused write is not applied", async (context) => {
   const { kv, server } = await serve(context, [], { timeoutMs: 100 });
   await once(server.close(), "close");
   await assert.rejects(kv.put("k", "v"), { outcome: "not_applied" });
+});
+
+test("an unreachable node does not hide a rejection", async (context) => {
+  const live = await serve(context, [problem("UNAVAILABLE", true)]);
+  const dead = await serve(context, []);
+  await once(dead.server.close(), "close");
+  const client = new Client([live.address, dead.address], { timeoutMs: 60_000 });
+  context.after(() => client.close());
+  // The time runs out with the first failed connection after the rejection.
+  const late = performance.now() + 3_600_000;
+  const onFailure = () =>
+    live.requests.length && context.mock.method(performance, "now", () => late);
+  subscribe("undici:client:connectError", onFailure);
+  context.after(() => unsubscribe("undici:client:connectError", onFailure));
+  context.mock.method(Math, "random", () => 0);
+  await assert.rejects(client.namespace().get("k"), { code: "UNAVAILABLE" });
 });
 
 test("a silent server causes a timeout", async (context) => {

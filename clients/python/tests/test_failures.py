@@ -23,7 +23,8 @@ def reply(body, status=200, headers=None):
 
 
 def problem(code, retryable=False, outcome="not_applied"):
-    return reply({"code": code, "detail": "", "retryable": retryable, "outcome": outcome}, 409)
+    fields = {"code": code, "detail": "", "retryable": retryable, "outcome": outcome}
+    return reply(fields | {"request_id": "1"}, 409)
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -189,6 +190,18 @@ def test_refused_write_is_not_applied(connect):
         port = unused.getsockname()[1]
         connect([f"127.0.0.1:{port}", f"localhost:{port}"], timeout=0.1).namespace().put("k", "v")
     assert caught.value.outcome == "not_applied"
+
+
+def test_unreachable_node_does_not_hide_a_rejection(
+    connect: Connect, serve: Serve, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The call tries the addresses in their order, and has no time for a second round.
+    monkeypatch.setattr("ringwood._executor.rotated", list)
+    monkeypatch.setattr("ringwood._executor.backoff", lambda _: 3600)
+    address = serve(problem("UNAVAILABLE", True)).address
+    with socket.socket() as unused, pytest.raises(RingwoodError, match="UNAVAILABLE"):
+        unused.bind(("127.0.0.1", 0))
+        connect([address, f"127.0.0.1:{unused.getsockname()[1]}"]).namespace().get("k")
 
 
 def test_silent_server_causes_a_timeout(connect, serve):

@@ -210,7 +210,7 @@ class BaseClient:
         Args:
             id: Selects one of several entries with this name. The default is the newest.
             new_name: The default is the old name. A name in use raises `NAMESPACE_EXISTS`.
-            replace: Moves the namespace that uses the name to the trash instead.
+            replace: Moves the namespace that uses the name to the trash, and revokes its tokens.
         """
         call = Call(f"{_trash_path(name)}/undrop", self._executors.config.timeout, {})
         call.write("POST", "write").json(present(id=id, replace=replace, **{"as": new_name}))

@@ -78,6 +78,8 @@ class Executor:
         deadline = started + call.timeout + call.server_wait
         tried: list[Node] = []
         failures = 0
+        # The latest error of each node.
+        errors: dict[Node, RingwoodError] = {}
         while True:
             node = self._pick(call, tried)
             if node in tried:
@@ -89,6 +91,7 @@ class Executor:
                 return attempt
             except RingwoodError as error:
                 failures += 1
+                errors[node] = error
                 if error.outcome == "unknown":
                     call.is_in_doubt, deadline = True, min(deadline, started + KEY_LIFETIME)
                 fails_over = error.code in NODE_FAILURES and self._pick(call, tried) not in tried
@@ -98,13 +101,17 @@ class Executor:
                 may_pass = fails_over or (error.retryable and error.code not in LASTING)
                 may_retry = may_pass and await self._is_safe(call, error, deadline)
                 if not may_retry or monotonic() + pause + ATTEMPT_MIN >= deadline:
-                    conclude(call, error)
-                    raise
+                    break
                 await self.runtime.sleep(pause)
                 # The monotonic clock stops while the machine is suspended, but the key still ages.
                 if call.is_in_doubt and time() - started_at > KEY_LIFETIME:
-                    conclude(call, error)
-                    raise
+                    break
+        reported = errors[node]
+        if reported.code == "UNREACHABLE":
+            # The response of a running node explains more than the absence of another node.
+            reported = next((one for one in errors.values() if one.request_id), reported)
+        conclude(call, reported)
+        raise reported
 
     async def read(self, stream: Wait, timeout: float) -> bytes:
         """Returns the next bytes of a response that `open` has left unread."""
