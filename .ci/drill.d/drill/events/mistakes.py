@@ -48,7 +48,8 @@ def undrop(stage: Stage) -> None:
             stage.issue_token(app)
             stage.perform(app, app.reconnect)
 
-    in_parallel(drop_and_undo, [app for app in stage.apps() if not isinstance(app, Bystander)])
+    apps = [app for app in stage.apps() if not isinstance(app, Bystander)]
+    in_parallel(drop_and_undo, apps, threads=2)
 
 
 def revert(stage: Stage) -> None:
