@@ -34,6 +34,8 @@ export function undo(cluster, pageTest) {
     await entry("~4 B").waitFor({ state: "detached" });
     await press(entry("~3 B"), "Undrop shop");
     await submit(page, "Undrop namespace", { "If the name is in use": { choose: "replace" } });
+    assert.equal(String((await cluster.get("shop", "k")).bytes), "new");
+    await submit(page, "Replace namespace", { "Type shop to confirm": "shop" });
     assert.equal(String((await cluster.get("shop", "k")).bytes), "bb");
   });
 

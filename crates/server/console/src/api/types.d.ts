@@ -27,6 +27,7 @@ export interface Reports {
   "v1/kv": PageReply;
   "v1/namespaces": NamespaceList;
   "v1/tokens": TokenList;
+  "v1/trash": TrashReply;
   "v1/whoami": WhoAmIReply;
 }
 
@@ -120,6 +121,7 @@ export type ConfigReply = { settings: ConfigRow[] };
 export type ConfigRow = { key: string; origin: string; value: string };
 export type CounterReply = { value: number };
 export type Damage = { file: string; offset: number; what: string };
+export type DeleteCause = "requested" | "expired" | "lease_ended";
 export type DoubtfulRange = {
   chunks: boolean;
   keys?: string | null;
@@ -127,7 +129,17 @@ export type DoubtfulRange = {
   partition: number;
   shard?: number | null;
 };
-export type DropReply = { name: string; status: string };
+export type DropReply = { kept_until?: number | null; name: string; status: string };
+export type DroppedNamespace = {
+  bytes?: number | null;
+  cause: string;
+  dropped_at: number;
+  id: number;
+  kept_until: number;
+  keys?: number | null;
+  mode: string;
+  name: string;
+};
 export type Element = {
   expires_at?: number | null;
   field?: string | null;
@@ -153,6 +165,7 @@ export type EntryReply = {
   key?: string | null;
   key64?: string | null;
   lease?: string | null;
+  not_kept?: boolean | null;
   replica_nodes?: string[] | null;
   replicas?: string | null;
   revision?: string | null;
@@ -162,6 +175,7 @@ export type EntryReply = {
   value?: string | null;
   values?: EntryReply[] | null;
   version?: string | null;
+  version_count?: number | null;
 };
 export type EventRow = {
   at: number;
@@ -223,6 +237,7 @@ export type FoundItem = {
   key?: string | null;
   key64?: string | null;
   lease?: string | null;
+  not_kept?: boolean | null;
   replica_nodes?: string[] | null;
   replicas?: string | null;
   revision?: string | null;
@@ -233,6 +248,7 @@ export type FoundItem = {
   value?: string | null;
   values?: EntryReply[] | null;
   version?: string | null;
+  version_count?: number | null;
 };
 export type Held = {
   expires_at?: number | null;
@@ -413,6 +429,7 @@ export type NodesReply = { nodes: NodeRow[] };
 export type Operation = "get" | "put" | "delete";
 export type OutgrownNamespace = { bytes: number; name: string; shards_max?: number | null };
 export type PageReply = {
+  at?: number | null;
   cursor?: string | null;
   items: EntryReply[];
   range_token?: string | null;
@@ -458,6 +475,7 @@ export type Policy = {
   evict?: boolean | null;
   evict_volatile?: boolean | null;
   history_seconds?: number | null;
+  keep_versions_seconds?: number | null;
   keyspace_events?: string | null;
   mode: string;
   partitioning?: string | null;
@@ -479,6 +497,7 @@ export type Progress = {
   bytes_per_second: number;
   seconds_left?: number | null;
 };
+export type PurgeReply = { name: string; purged: number[] };
 export type QuotaRow = {
   bytes?: number | null;
   bytes_max?: number | null;
@@ -517,6 +536,19 @@ export type RequestTrace = {
   started_at: number;
   steps: TraceStep[];
   trace_id?: string | null;
+};
+export type RevertAction = "restore" | "recreate" | "delete" | "skip";
+export type RevertChange = {
+  action: RevertAction;
+  key?: string | null;
+  key64?: string | null;
+  reason?: null | SkipReason;
+};
+export type RevertReply = {
+  changes: RevertChange[];
+  cursor?: string | null;
+  plan: string;
+  to: number;
 };
 export type RevokeReply = { deleted: number; lease: string };
 export type RevokeTokenReply = { name: string; status: string; unconfirmed_nodes: string[] };
@@ -561,6 +593,7 @@ export type SettingsReply = {
   replicas: number;
   streaming_throughput: number;
   suspicion_threshold: number;
+  trash_period?: number;
 };
 export type ShardBounds = { end?: null | KeyText; start: KeyText };
 export type ShardRow = {
@@ -598,6 +631,7 @@ export type ShardsSummary = {
 };
 export type SizeRow = { bytes: number; keys: number; namespace: string };
 export type SizesReply = { cursor?: string | null; sizes: SizeRow[] };
+export type SkipReason = "changed" | "not_kept" | "expired" | "leased";
 export type SlowRequestsReply = {
   nodes_outdated: string[];
   nodes_reporting: number;
@@ -646,6 +680,7 @@ export type TraceStep = {
   start_us: number;
   unanswered: boolean;
 };
+export type TrashReply = { namespaces: DroppedNamespace[]; period: number };
 export type Ttl = number | "never";
 export type TxnReply = {
   failed?: number | null;
@@ -654,11 +689,14 @@ export type TxnReply = {
   succeeded: boolean;
 };
 export type TxnResult = EntryReply & {
+  count?: number | null;
   deleted?: number | null;
+  items?: EntryReply[] | null;
+  more?: boolean | null;
   status: TxnStatus;
   total?: number | null;
 };
-export type TxnStatus = "found" | "missing" | "stored" | "deleted" | "incremented";
+export type TxnStatus = "found" | "missing" | "stored" | "deleted" | "incremented" | "range";
 export type UnsplitShard = { reason: string; shard: number };
 export type UpgradeReply = { held: boolean; peer_protocol: number; release: string };
 export type VerifyReply = {
@@ -670,6 +708,16 @@ export type VerifyReply = {
   status: string;
   table_entries: number;
   torn_tail?: null | TornTail;
+};
+export type VersionList = { cursor?: string | null; versions: VersionRow[] };
+export type VersionRow = {
+  cause?: null | DeleteCause;
+  deleted: boolean;
+  not_kept?: boolean | null;
+  revision: string;
+  size?: number | null;
+  time?: number | null;
+  version_count?: number | null;
 };
 export type WhereReply = {
   epoch: number;

@@ -158,10 +158,35 @@ function undrop({ id, name, dropped_at }, onDone) {
     action: "Undrop namespace",
     async submit() {
       const body = { id, as: newName.value.trim(), replace: conflict.value === "replace" };
-      await request("POST", `${trashPath(name)}/undrop`, { body });
-      toast(`Brought back ${body.as}`);
-      onDone();
+      const send = async () => {
+        await request("POST", `${trashPath(name)}/undrop`, { body });
+        toast(`Brought back ${body.as}`);
+        onDone();
+      };
+      if (body.replace) setTimeout(() => confirmReplacement(body.as, send));
+      else await send();
     },
+  });
+}
+
+/**
+ * @param {string} name
+ * @param {() => Promise<void>} send
+ */
+function confirmReplacement(name, send) {
+  openDialog({
+    title: `Replace ${name}?`,
+    content: [
+      h(
+        "p",
+        {},
+        "This moves the present namespace to the trash, and permanently revokes its tokens.",
+      ),
+      typedConfirmation(name),
+    ],
+    action: "Replace namespace",
+    isDestructive: true,
+    submit: send,
   });
 }
 
