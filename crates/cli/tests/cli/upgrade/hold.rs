@@ -58,6 +58,16 @@ fn standalone_node_keeps_an_earlier_hold_until_it_is_finished() {
     node.run(&PROTECT).assert_ok();
 }
 
+#[test]
+fn new_store_is_not_held_at_its_first_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = Server::start_with(&directory.path().join("data"), &["--hold-upgrade"]);
+    assert!(!state(&node).0);
+    node.kill();
+    node.restart();
+    assert!(!state(&node).0, "the restart has set a hold");
+}
+
 fn assert_held_and_finish(node: &Server, protocol: u64) {
     assert_eq!(state(node), (true, protocol));
     node.run(&["status"]).assert_stdout("Upgrades are held");
