@@ -211,6 +211,7 @@ impl Ledger {
                 false => self.series.clone(),
             },
             job: Some(job.number),
+            undropped: Vec::new(),
             half_restored: self
                 .half_restored(|name| namespaces.iter().any(|one| one.name() == name)),
         }

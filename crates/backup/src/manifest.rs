@@ -130,6 +130,9 @@ pub struct Origin {
     pub job: Option<u64>,
     /// The namespaces that an unfinished restore had begun to replace or to fill.
     pub half_restored: Vec<String>,
+    /// The namespaces that the backup omits, because they came back from the trash while it ran.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub undropped: Vec<String>,
 }
 
 impl Document for Manifest {

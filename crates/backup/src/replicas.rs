@@ -101,11 +101,12 @@ pub(crate) fn request_len(replicas: &impl Replicas) -> usize {
 
 /// Returns whether a namespace has been dropped, even if another one has its name now.
 pub(crate) fn is_dropped(replicas: &impl Replicas, namespace: &Namespace) -> bool {
-    replicas
-        .node()
-        .namespace_admin()
-        .by_id(namespace.id())
-        .is_none()
+    namespace.has_been_in_trash()
+        || replicas
+            .node()
+            .namespace_admin()
+            .by_id(namespace.id())
+            .is_none()
 }
 
 /// The reason why a read or a write failed.

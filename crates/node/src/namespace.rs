@@ -13,7 +13,7 @@ mod quota;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 
-use ringwood_protocol::topology::{Generation, is_hidden};
+use ringwood_protocol::topology::{Generation, is_hidden, is_in_trash};
 use ringwood_strong::model::Sharding;
 use ringwood_types::{NamespaceId, PartitionCount, Ring, Routing};
 
@@ -196,6 +196,12 @@ impl Namespace {
     /// Returns whether this is a hidden namespace of a restore or of the trash.
     pub(crate) fn is_hidden(&self) -> bool {
         is_hidden(&self.name)
+    }
+
+    /// Returns whether the namespace was in the trash when this handle was made, or has gone there since.
+    #[must_use]
+    pub fn has_been_in_trash(&self) -> bool {
+        self.status.drops.load(Ordering::Acquire) > self.drops || is_in_trash(&self.name)
     }
 
     /// Returns whether a restore has given the name to another namespace. This handle then works only

@@ -30,7 +30,7 @@ def undrop(stage: Stage) -> None:
         def with_new_worker() -> None:
             assert isinstance(app, Celery | Rq)
             app.await_jobs()
-            drop_and_undrop(stage, app, "--replace")
+            drop_and_undrop(stage, app, "--replace --yes")
             app.reconnect()
 
         if isinstance(app, Celery | Rq):
@@ -39,7 +39,7 @@ def undrop(stage: Stage) -> None:
         elif isinstance(app, RedisApplication):
             # Its next command creates an empty database, which the undrop replaces.
             with stage.losing_writes([app], since=time.monotonic()):
-                drop_and_undrop(stage, app, "--replace")
+                drop_and_undrop(stage, app, "--replace --yes")
         else:
             drop_and_undrop(stage, app, "")
         if app.has_scoped_token:

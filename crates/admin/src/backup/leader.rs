@@ -236,10 +236,12 @@ impl PhaseRunner<'_> {
                 // ORDER: this update follows every undrop that the list shows.
                 let read = |ledger: &mut Ledger| Ok(ledger.undropped().to_vec());
                 let undropped = self.runtime.ledger.update(read).await?;
-                namespaces.retain(|one| !undropped.contains(&one.id().get()));
-                let origin =
+                let omitted = namespaces.extract_if(.., |one| undropped.contains(&one.id().get()));
+                let omitted = Vec::from_iter(omitted.map(|one| one.name().to_owned()));
+                let mut origin =
                     self.ledger
                         .origin(self.job, &catalog::list(&target).await?, &own, &namespaces);
+                origin.undropped = omitted;
                 let manifest = catalog::commit_with_origin(
                     &target,
                     id,

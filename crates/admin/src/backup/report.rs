@@ -50,6 +50,7 @@ pub(super) fn backup(entry: &Entry, precedes_loss: bool) -> BackupRow {
 fn problem(plan: &Plan, manifest: &Manifest, marks: Marks, precedes_loss: bool) -> Option<String> {
     let (missing, all) = (plan.missing_partitions, plan.partitions);
     let names = manifest.origin.half_restored.join(", ");
+    let undropped = manifest.origin.undropped.join(", ");
     let problems = [
         marks
             .is_damaged
@@ -57,6 +58,8 @@ fn problem(plan: &Plan, manifest: &Manifest, marks: Marks, precedes_loss: bool) 
         (missing > 0).then(|| format!("it was rescued without {missing} of {all} partitions")),
         (!names.is_empty())
             .then(|| format!("it was taken while the restore of {names} was unfinished")),
+        (!undropped.is_empty())
+            .then(|| format!("it omits {undropped}, which came back from the trash meanwhile")),
         marks
             .is_held
             .then(|| "a restore needs it, so only a prune by its id removes it".to_owned()),

@@ -96,7 +96,7 @@ async fn run(
     }
     let has_doubts = cluster
         .topology()
-        .is_some_and(|all| !all.doubts().is_empty());
+        .is_some_and(|all| all.doubts().iter().any(|one| !all.is_in_trash(one.owner)));
     if has_doubts && !allow_missing {
         let detail = "damage has made some keys doubtful, so they may be missing or outdated; accept \
                       the loss with --allow-missing";

@@ -302,6 +302,7 @@ impl Worker {
         let destinations = restore.targets.iter().map(|target| {
             let admin = self.backend.node.namespace_admin();
             let namespace = target.id.and_then(|id| admin.by_id(NamespaceId::new(id)));
+            let namespace = namespace.filter(|one| !one.has_been_in_trash());
             let namespace = namespace.ok_or_else(|| {
                 let detail = match restore.is_staged() {
                     true => StagingRefusal::NotStaged.to_string(),

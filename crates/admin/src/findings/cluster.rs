@@ -2,6 +2,7 @@
 
 use ringwood_api::human;
 use ringwood_api::json::{DoubtfulRange, Finding, NodeState};
+use ringwood_protocol::topology::is_in_trash;
 
 use super::{Facts, regions};
 
@@ -19,6 +20,13 @@ pub(super) fn detect(now: &Facts<'_>) -> impl Iterator<Item = Finding> {
 }
 
 fn doubtful(range: &DoubtfulRange) -> Finding {
+    if is_in_trash(&range.namespace) {
+        return Finding {
+            message: format!("Damage has made keys doubtful in {range}."),
+            action: "No request is affected unless you undrop the namespace.".to_owned(),
+            ..Finding::of_kind("keys_doubtful")
+        };
+    }
     let (effect, remedy) = match range.shard {
         Some(_) => (
             "Requests for the unreadable ones fail, and the shard cannot replace a copy",

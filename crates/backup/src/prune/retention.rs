@@ -45,6 +45,7 @@ struct Coverage<'a> {
     /// Whether a rescue could not find some partitions.
     lacks_partitions: bool,
     half_restored: &'a [String],
+    undropped: &'a [String],
 }
 
 impl<'a> Coverage<'a> {
@@ -52,6 +53,7 @@ impl<'a> Coverage<'a> {
         Self {
             lacks_partitions: plan.missing_partitions > 0,
             half_restored: &manifest.origin.half_restored,
+            undropped: &manifest.origin.undropped,
         }
     }
 
@@ -61,6 +63,10 @@ impl<'a> Coverage<'a> {
                 .half_restored
                 .iter()
                 .all(|name| earlier.half_restored.contains(name))
+            && self
+                .undropped
+                .iter()
+                .all(|name| earlier.undropped.contains(name))
     }
 }
 

@@ -149,7 +149,7 @@ impl NamespaceAdmin<'_> {
         Ok(NamespacePage { namespaces, cursor })
     }
 
-    /// Returns the namespace with this id, unless it has been dropped.
+    /// Returns the namespace with this id, unless it has been deleted. It may be in the trash.
     #[must_use]
     pub fn by_id(self, id: NamespaceId) -> Option<Arc<Namespace>> {
         self.shared.catalog.find_id(id).ok()

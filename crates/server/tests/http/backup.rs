@@ -253,8 +253,13 @@ async fn oldest_entry_of_the_trash_gives_its_space_to_a_restore() {
             json!({"url": url, "overwrite": true}),
         )
         .await;
-        await_trash(client, &["default", "newer"]).await;
+        // The engine may have found other space to free, so the disk keeps filling.
         let until = Instant::now() + PATIENCE;
+        while !server.node.is_reclaiming_trash() {
+            assert!(Instant::now() < until, "{:?}", server.node.trash_space());
+            leave_little_space(&disk, &server.node);
+            sleep(Duration::from_millis(500)).await;
+        }
         loop {
             let engine = server.node.engine().statistics();
             let events = client.get("/v1/cluster/events").await.json().to_string();

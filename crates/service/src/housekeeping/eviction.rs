@@ -82,6 +82,7 @@ async fn keep_within_quota(
 ) -> NamespaceId {
     let mut rounds = Rounds::default();
     while let Some(cache) = backend.node.namespace_admin().by_id(id)
+        && !cache.has_been_in_trash()
         && led.borrow().iter().any(|group| group.namespace == id)
     {
         let sharding = backend.node.strong_layout(&cache).sharding;

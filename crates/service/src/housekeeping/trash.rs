@@ -12,10 +12,7 @@ use crate::backend::Backend;
 use crate::backup::job_context;
 use crate::error::Result;
 
-/// Entries go once less than this multiple of the engine's headroom is free. The engine rejects puts at
-/// its headroom, and hurries to free deleted data at twice as much.
-const HEADROOMS: u64 = 2;
-/// Within this many bytes of that limit, a fast writer could fill the disk between two regular checks.
+/// Within this many bytes of the [`threshold`], a fast writer could fill the disk between two regular checks.
 const NEAR: u64 = 2 << 30;
 const INTERVAL_WHEN_NEAR: Duration = Duration::from_millis(100);
 /// The interval at which the trash is measured for its metric.
@@ -49,10 +46,11 @@ async fn check(backend: &Backend, next_measurement: &mut Instant) -> Result<Dura
         .run_blocking(&context.deadline, move || Ok(db.statistics()))
         .await?;
     let free = engine.disk_available.unwrap_or(u64::MAX);
-    let wanted = engine.disk_headroom.saturating_mul(HEADROOMS);
-    if free < wanted || *next_measurement <= Instant::now() {
+    let wanted = threshold(engine.disk_headroom, backend.node.trash_bytes());
+    let awaits_space = backend.node.is_reclaiming_trash() && free / 2 < engine.disk_headroom;
+    if free < wanted || awaits_space || *next_measurement <= Instant::now() {
         *next_measurement = Instant::now() + MEASURE_INTERVAL;
-        Box::pin(free_space(backend, wanted)).await?;
+        Box::pin(free_space(backend, engine.disk_headroom)).await?;
     }
     Ok(if free.saturating_sub(wanted) < NEAR {
         INTERVAL_WHEN_NEAR
@@ -61,8 +59,8 @@ async fn check(backend: &Backend, next_measurement: &mut Instant) -> Result<Dura
     })
 }
 
-/// Measures the trash, and deletes entries unless `wanted` bytes are free or about to become free.
-async fn free_space(backend: &Backend, wanted: u64) -> Result<()> {
+/// Measures the trash, and deletes entries unless enough space is free or about to become free.
+async fn free_space(backend: &Backend, headroom: u64) -> Result<()> {
     let context = job_context();
     let node = backend.node.clone();
     // ORDER: the space that a compaction frees in between counts twice, which only delays a deletion.
@@ -73,7 +71,7 @@ async fn free_space(backend: &Backend, wanted: u64) -> Result<()> {
         ))
     };
     let (space, free) = backend.run_blocking(&context.deadline, measure).await?;
-    let shortfall = wanted.saturating_sub(free.unwrap_or(u64::MAX));
+    let shortfall = threshold(headroom, space.total()).saturating_sub(free.unwrap_or(u64::MAX));
     if shortfall == 0 || space.total() == 0 {
         return Ok(());
     }
@@ -93,4 +91,10 @@ async fn free_space(backend: &Backend, wanted: u64) -> Result<()> {
             .await?;
     }
     Ok(())
+}
+
+/// Returns the free space below which entries go. The engine rejects puts at its `headroom`, and hurries to
+/// free deleted data at twice as much. A small trash frees little, so it stays until the disk is fuller.
+fn threshold(headroom: u64, trash_bytes: u64) -> u64 {
+    headroom + trash_bytes.saturating_mul(8).clamp(headroom / 4, headroom)
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use ringwood_api::error::Code;
 use ringwood_api::json::{DroppedNamespace, UndropBody};
@@ -37,9 +37,13 @@ pub(crate) struct Undrop {
     /// Entry to bring back, from `namespace list --dropped`. The default is the newest with the name.
     #[arg(long)]
     id: Option<u32>,
-    /// If a namespace has the name, move that one to the trash and revoke its tokens.
+    /// If a namespace has the name, move that one to the trash and revoke its tokens. Asks for
+    /// confirmation on a terminal and requires --yes otherwise.
     #[arg(long)]
     replace: bool,
+    /// Skip the confirmation prompt.
+    #[arg(short, long)]
+    yes: bool,
 }
 
 /// Arguments of `namespace purge`.
@@ -94,7 +98,7 @@ impl DropNamespace {
             output::note(
                 format,
                 format_args!(
-                    "`ringwood namespace undrop {name}` brings the keys back until {until}"
+                    "`ringwood namespace undrop {name}` brings the keys back, at most until {until}"
                 ),
             );
         }
@@ -104,6 +108,15 @@ impl DropNamespace {
 
 impl Undrop {
     pub(super) fn run(self, client: &Client, format: Format) -> Result<()> {
+        if self.replace && !self.yes {
+            let name = self.new_name.as_ref().unwrap_or(&self.name);
+            let effect =
+                format!("--replace drops the present namespace {name} and revokes its tokens");
+            ensure!(
+                confirm::ask(&format!("{effect}. Continue?"), &effect)?,
+                "nothing was changed"
+            );
+        }
         let body = UndropBody {
             id: self.id,
             new_name: self.new_name,

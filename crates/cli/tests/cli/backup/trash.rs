@@ -1,5 +1,8 @@
 //! The trash together with backups, restores and a cluster.
 
+use std::thread;
+use std::time::Duration;
+
 use ringwood_testkit::http;
 
 use super::{Site, entries, get, latest_job, put_keys};
@@ -21,29 +24,39 @@ fn overwritten_namespace_comes_back_unless_the_restore_was_in_place() {
     let listed = trash["namespaces"].as_array().unwrap().iter();
     let listed = Vec::from_iter(listed.map(|one| format!("{} {}", one["name"], one["cause"])));
     assert_eq!(listed, [r#""default" "restore""#, r#""gone" "drop""#]);
-    site.run(&node, "namespace undrop default --replace");
+    site.run(&node, "namespace undrop default --replace --yes");
     site.run(&node, "get later");
 }
 
 #[test]
 #[ignore = "slow"]
-fn backup_omits_a_namespace_that_comes_back_while_it_runs() {
+fn backup_omits_a_namespace_that_leaves_and_comes_back_while_it_runs() {
     let site = Site::new();
     let node = Server::start_with(&site.path("node"), &["--partitions=8"]);
-    site.run(&node, "namespace create shop");
-    put_keys(&node, "shop", 0..50, 10);
-    put_keys(&node, "default", 0..300, 1000);
-    site.run(&node, "namespace drop shop --yes");
+    site.run(&node, "namespace create shop --mode strong");
+    put_keys(&node, "shop", 0..300, 1000);
+    put_keys(&node, "default", 0..200, 1000);
+    let whole = site.back_up(&node);
     let body = format!(r#"{{"url":"{}","rate":65536}}"#, site.words("URL")[0]);
     http::call("POST", &node.url, "/v1/backups", &body).unwrap();
+    // The workers get time to look the namespace up.
+    thread::sleep(Duration::from_millis(500));
+    http::call("DELETE", &node.url, "/v1/namespaces/shop", "").unwrap();
     http::call("POST", &node.url, "/v1/trash/shop/undrop", "{}").unwrap();
     assert_eq!(latest_job(&node)["state"], "running");
     site.run(&node, "backup status --wait");
     let restore = "restore URL -n shop --as copy";
     site.fails(&node, restore, 3, "has no namespace");
+    site.run(&node, "backup prune URL --keep 1");
+    assert_eq!(site.backups(&node)[0], whole);
+    assert!(
+        site.json(&node, "backup list URL")
+            .to_string()
+            .contains("it omits shop")
+    );
     site.back_up(&node);
     site.run(&node, restore);
-    assert_eq!(entries(&node, "copy").len(), 50);
+    assert_eq!(entries(&node, "copy").len(), 300);
 }
 
 #[test]

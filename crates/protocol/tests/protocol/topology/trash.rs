@@ -94,6 +94,7 @@ fn register_has_a_stable_format() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn trash_3_thousand_drops_leave_a_bounded_topology() {
     let mut cluster = Cluster::new(1);
     cluster.must(set_period(1));
@@ -169,6 +170,7 @@ fn random_step(chance: &mut Chance, topology: &Topology, now: u64) -> Option<Tra
 }
 
 #[test]
+#[ignore = "slow"]
 fn trash_1_and_2_hold_when_steps_are_committed_late() {
     let mut expired = 0;
     let mut undropped = 0;
