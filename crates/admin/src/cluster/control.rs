@@ -263,10 +263,12 @@ impl<'a> ClusterControl<'a> {
         if !has_freezes {
             return Ok(reply);
         }
-        Box::pin(self.force_frozen(context)).await.map_err(|_| {
-            let detail = "the shards with doubtful keys are stopped, and may not have continued; start all \
-                          nodes, and run `ringwood cluster accept-loss` again";
-            ServiceError::new(Code::Unavailable, detail.to_owned()).with_outcome(Outcome::Unknown)
+        Box::pin(self.force_frozen(context)).await.map_err(|cause| {
+            let detail = format!(
+                "the shards with doubtful keys are stopped until `ringwood cluster accept-loss` succeeds. \
+                 The attempt to continue them has failed: {cause}"
+            );
+            ServiceError::new(cause.code(), detail).with_outcome(Outcome::Unknown)
         })
     }
 

@@ -12,7 +12,7 @@ use crate::support::must;
 fn accept_loss_names_and_deletes_only_the_unreadable_keys_of_a_shard() {
     let mut site = Site::start(false, "storage.check_interval=0");
     // This value is in a value log, and only the strong namespace has it.
-    let value = String::from_iter(site.values["k0"].chars().rev()).repeat(2);
+    let value = String::from_iter(site.values["large"].chars().rev().take(40_000));
     site.nodes[0]
         .run_with(&["-n", "s", "put", "k25-lost"], value.as_bytes())
         .assert_ok();

@@ -117,8 +117,13 @@ fn observe(sim: &mut Sim) {
 /// Damages a node of a healthy cluster, and may empty another disk before that damage is found. While
 /// only one node has a fault, this damages a second one.
 fn strike_twice(sim: &mut Sim, control: &mut ControlPlane, at: usize) {
+    // A strong run is so short that its cluster is seldom healthy twice. Its first fault waits for data.
+    let is_first_strong = sim.mix.strong.is_some() && sim.report.files_damaged == 0;
+    if is_first_strong && sim.now < sim.began + 3 * SECOND {
+        return;
+    }
     let other = sim.random.index(sim.nodes.len());
-    let wipes = other != at && can_lose(sim, other) && sim.random.chance(0.4);
+    let wipes = other != at && can_lose(sim, other) && (is_first_strong || sim.random.chance(0.4));
     let is_rebuilding = sim.nodes.topology().is_none_or(|topology| {
         let mut replicas = topology.partitions().iter().flat_map(|one| &one.replicas);
         replicas.any(|one| one.rebuilding) || sim.nodes.unsettled_group().is_some()

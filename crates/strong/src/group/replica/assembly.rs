@@ -41,7 +41,7 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 pub(super) struct Assembler {
     running: Option<Box<Assembly>>,
     /// Whether a read for a follower has failed since the last assembled snapshot.
-    has_failed_read: bool,
+    pub(super) has_failed_read: bool,
     /// The key at which the last attempt failed.
     stuck_at: Option<Bytes>,
     retry_delay: Duration,

@@ -51,11 +51,26 @@ impl Replica {
     /// Returns whether this copy is damaged, and no other copy has made up for that.
     #[inline]
     pub(in super::super) fn cannot_heal(&self) -> bool {
-        let is_stuck = |one: &Leadership| one.assembler.is_stuck();
+        let is_stuck =
+            |one: &Leadership| one.assembler.is_stuck() && !self.has_intact_follower(one);
         self.is_damaged
             && (self.is_alone()
                 || self.has_failed_to_lead
                 || self.leadership.as_ref().is_some_and(is_stuck))
+    }
+
+    /// Returns whether a follower without known damage is current, or can catch up from the log.
+    fn has_intact_follower(&self, leadership: &Leadership) -> bool {
+        let needed = if leadership.assembler.has_failed_read {
+            self.storage.stored()
+        } else {
+            self.record().floor.index
+        };
+        self.raft.followers().any(|one| {
+            one.is_active
+                && one.matched >= needed.max(Index::new(1))
+                && !leadership.patients.contains_key(&one.id)
+        })
     }
 
     /// Ends a leadership whose leases or transactions are unreadable. The copy stays open, because the next

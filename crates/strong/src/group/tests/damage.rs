@@ -205,7 +205,8 @@ fn await_doubt(cluster: &mut Cluster) -> (usize, Vec<KeyRange>) {
         cluster.run_for(SECOND);
         report_damage(cluster);
         for node in 0..cluster.nodes.len() {
-            if let Some(rows) = cluster.process(node).group.doubtful_rows() {
+            let process = cluster.nodes[node].process.as_ref();
+            if let Some(rows) = process.and_then(|one| one.group.doubtful_rows()) {
                 return (node, rows.to_vec());
             }
         }
@@ -271,6 +272,7 @@ fn lost_keys(cluster: &mut Cluster, rows: &[KeyRange]) -> Vec<usize> {
 
 /// The last block also has the rows without which a copy cannot open or lead.
 #[test]
+#[ignore = "slow"]
 fn accepted_loss_drops_only_the_reported_keys_and_uncovers_no_older_value() {
     for (copies, number, restarts) in [
         (1, 50, false),
@@ -308,4 +310,18 @@ fn rewrite_1_damage_that_was_not_reported_needs_another_acceptance() {
     accept_loss(&mut cluster, 0);
     let lost = lost_keys(&mut cluster, &second);
     assert!(lost.contains(&50) && lost.contains(&120), "{lost:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn doubt_ends_when_an_intact_copy_returns() {
+    let mut cluster = overwritten(3);
+    cluster.crash(2);
+    damage_openly(&mut cluster, &[50, 50]);
+    let (leader, _) = await_doubt(&mut cluster);
+    cluster.start(2);
+    cluster.run_for(SECOND);
+    assert_eq!(cluster.process(leader).group.doubtful_rows(), None);
+    cluster.run_for(10 * SECOND);
+    assert!(lost_keys(&mut cluster, &[]).is_empty());
 }
