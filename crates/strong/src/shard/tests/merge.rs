@@ -122,7 +122,10 @@ fn split_7_past_versions_delay_a_merge_and_the_child_covers_the_window() {
             parent.keep(Some(400));
             parent.run(put("a", "1")).unwrap();
             parent.run(Operation::Delete { key: bytes("a") }).unwrap();
-            parent.wait(idle_ms);
+            for _ in 0..idle_ms / 100 {
+                parent.pass(100);
+                parent.keep(Some(400));
+            }
         })
     };
     let (mut parent, table) = emptied(400);

@@ -85,6 +85,15 @@ impl Replicas {
         }
     }
 
+    /// Flushes the engine, and runs the compactions that it asks for.
+    fn flush(&self) {
+        let db = &self.store.db;
+        db.flush().unwrap();
+        while let Some(job) = db.next_job() {
+            db.run(job).unwrap();
+        }
+    }
+
     fn present(&self) -> Moment {
         Moment::Revision {
             revision: self.last(),
@@ -136,6 +145,8 @@ fn past_1_every_moment_in_the_window_has_its_state() {
     let mut states = Vec::new();
     let mut refused = 0;
     for _ in 0..300 {
+        // A new turn has a new budget.
+        shard.pass(1);
         shard.context.step_work = *random.pick(&[usize::MAX, 2048]);
         write_randomly(&mut shard, &random);
         shard.context.step_work = usize::MAX;
@@ -154,7 +165,7 @@ fn past_1_every_moment_in_the_window_has_its_state() {
                 shard.restart();
                 shard.keep(Some(KEEP_MS));
             }
-            1 => shard.store.db.flush().unwrap(),
+            1 => shard.flush(),
             2..5 => drop(shard.stored_tables()),
             5..8 => shard.commit(),
             _ => {}
@@ -329,10 +340,7 @@ fn past_3_memory_and_disk_level_off_under_overwrites_and_an_idle_shard_prunes() 
                 <= 6
         );
         assert!((40_000..90_000).contains(&shard.follower.past_len()));
-        shard.store.db.flush().unwrap();
-        while let Some(job) = shard.store.db.next_job() {
-            shard.store.db.run(job).unwrap();
-        }
+        shard.flush();
         sizes.push(shard.store.keyspace.approximate_len(&[], &[1]).unwrap());
     }
     assert!(
@@ -514,7 +522,7 @@ fn range_read_orders_limits_and_counts_the_state_after_earlier_operations() {
         shard.pass(5);
         if random.chance(0.1) {
             shard.stored_tables();
-            shard.store.db.flush().unwrap();
+            shard.flush();
         }
         let newest = Revision::new(shard.last().get() + random.below(4));
         let read = RangeRead {
