@@ -28,7 +28,12 @@ pub(super) fn aimed_at(bug: Plant, seed: u64) -> Option<Mix> {
     let strong = |extent| {
         let (mix, strong) = quiet_run(seed);
         let strong = Some(StrongMix {
-            keys: 32,
+            // Each key costs probes in a run with second faults.
+            keys: if bug == Plant::Strong(Strong::DamagedCopyCloses) {
+                4
+            } else {
+                32
+            },
             compares_every_turn: bug == Plant::Strong(Strong::HealingDropsEntries),
             ..strong
         });
