@@ -12,7 +12,6 @@ mod namespaces;
 mod shards;
 mod snapshot;
 mod splits;
-mod trash;
 
 pub use commit::{commit, wait_for_peers};
 pub(crate) use namespaces::DataType;
@@ -21,4 +20,3 @@ pub use shards::ShardReports;
 pub use snapshot::{ClusterSnapshot, is_departing};
 pub use splits::collect_loads;
 pub(crate) use splits::plan_growth;
-pub use trash::{DroppedNamespaces, change_trash};

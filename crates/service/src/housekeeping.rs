@@ -4,14 +4,13 @@
 //! that clients have abandoned, and reclaims space if the disk is full. A cluster member also
 //! exchanges quota usage with its peers. `history` samples the node's load, and `reclaim` deletes the
 //! chunks of large values that are no longer used. `eviction` keeps caches within their quota, and
-//! `key_indexes` builds the indexes for scans. `trash` keeps dropped namespaces from filling the disk.
+//! `key_indexes` builds the indexes for scans. `trash::cleanup` keeps dropped namespaces from filling the disk.
 
 mod eviction;
 mod healing;
 pub(crate) mod history;
 mod key_indexes;
 pub(crate) mod reclaim;
-mod trash;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -39,7 +38,7 @@ pub(crate) async fn run(backend: &Backend) {
         () = when_woken(sweep(backend)) => {}
         () = when_woken(healing::run(backend)) => {}
         () = when_woken(key_indexes::run(backend)) => {}
-        () = when_woken(trash::run(backend)) => {}
+        () = when_woken(crate::trash::cleanup::run(backend)) => {}
         () = when_woken(share_quotas) => {}
         () = when_woken(eviction::run(backend)) => {}
         () = when_woken(plan_growth(backend)) => {}

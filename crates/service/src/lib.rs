@@ -52,6 +52,7 @@ pub mod telemetry;
 pub mod threads;
 pub mod tls;
 pub mod trace;
+pub mod trash;
 pub mod waits;
 
 pub use admission::Stage;

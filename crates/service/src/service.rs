@@ -14,7 +14,7 @@ use ringwood_node::{Namespace, Node};
 use ringwood_protocol::scheduling::Class;
 use tokio::sync::watch;
 
-use crate::admin::{DroppedNamespaces, Namespaces};
+use crate::admin::Namespaces;
 use crate::admission::Stage;
 use crate::admission::{Limits, RequestKind, RequestPermit, Tenant, WaiterPermit, Waiters};
 use crate::audit::AuditLog;
@@ -38,6 +38,7 @@ use crate::telemetry::history::RequestCounts;
 use crate::threads::when_woken;
 use crate::tls::ClientTls;
 use crate::trace::{Finished, Trace, Tracer};
+use crate::trash::DroppedNamespaces;
 
 /// The operations of one node, independent of any protocol.
 pub struct Service {

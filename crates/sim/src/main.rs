@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use ringwood_node::CoverageProbe;
-use ringwood_sim::{Mix, PartialFault, SECOND, Story, World};
+use ringwood_sim::{DamageMix, Mix, PartialFault, SECOND, Story, World};
 use tracing_subscriber::EnvFilter;
 
 /// Run deterministic cluster simulations.
@@ -136,7 +136,12 @@ impl Arguments {
         }
         mix.cold_data = self.cold_data;
         mix.tokens = self.tokens;
-        mix.trash = self.trash;
+        // If damage is the only fault, every request must succeed.
+        let allows_failures = !matches!(
+            mix.damage,
+            Some(DamageMix::Alone | DamageMix::SecondFault { is_alone: true })
+        );
+        mix.trash = self.trash && allows_failures;
         mix.recovers = self.recover;
         mix.threads = self.threads;
         mix.faults_for = self.seconds.map_or(mix.faults_for, |count| count * SECOND);

@@ -17,9 +17,10 @@ use ringwood_api::json::{
 use ringwood_backup::ledger::Ledger;
 use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::{self, Command, CommandId, Doubt, Refused, Request, Topology};
-use ringwood_service::admin::{ClusterSnapshot, ShardReports, change_trash, commit, is_departing};
+use ringwood_service::admin::{ClusterSnapshot, ShardReports, commit, is_departing};
 use ringwood_service::backup::LedgerRegister;
 use ringwood_service::internals::Backend;
+use ringwood_service::trash::change_trash;
 use ringwood_service::{RequestContext, Result, ServiceError};
 use ringwood_types::{Epoch, NodeId};
 

@@ -406,7 +406,7 @@ impl<'a> Namespaces<'a> {
     }
 
     /// Looks up a namespace whose creation or change this request has committed.
-    pub(super) fn find_committed(self, name: &str) -> Result<Arc<Namespace>> {
+    pub(crate) fn find_committed(self, name: &str) -> Result<Arc<Namespace>> {
         self.backend.node.namespace(name).map_err(|_| {
             let detail = format!(
                 "the change of namespace {name:?} is committed, but this node has not applied it \

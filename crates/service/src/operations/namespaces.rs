@@ -9,11 +9,12 @@ use ringwood_api::json::{
 };
 use ringwood_node::{DEFAULT_NAMESPACE, FieldAccess, Namespace, Policy, PolicyChange, PolicyField};
 
-use crate::admin::{DroppedNamespaces, Namespaces};
+use crate::admin::Namespaces;
 use crate::auth::{Operation, Target};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 use crate::gate::Guarded;
+use crate::trash::DroppedNamespaces;
 
 guarded!(Namespaces {
     NamespaceCreate: fn create(

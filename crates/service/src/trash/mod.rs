@@ -1,5 +1,7 @@
 //! Takes namespaces out of the trash, and deletes them there. `ringwood-admin` lists the trash.
 
+pub(crate) mod cleanup;
+
 use ringwood_api::error::Code;
 use ringwood_api::json::{EventRow, NamespaceReply, PurgeReply, UndropBody};
 use ringwood_backup::ledger::Job;
@@ -8,9 +10,7 @@ use ringwood_node::{Policy, StagingRequest};
 use ringwood_protocol::topology::{Command, TrashStep};
 use ringwood_types::NamespaceId;
 
-use super::commit::{commit, wait_for_peers};
-use super::namespaces::Namespaces;
-use super::snapshot::ClusterSnapshot;
+use crate::admin::{ClusterSnapshot, Namespaces, commit, wait_for_peers};
 use crate::backend::Backend;
 use crate::backup::LedgerRegister;
 use crate::context::RequestContext;

@@ -6,12 +6,13 @@ use std::time::Duration;
 use ringwood_protocol::topology::{RemovalCause, TrashStep};
 use tokio::time::{Instant, sleep};
 
-use super::INTERVAL;
-use crate::admin::{ClusterSnapshot, change_trash};
+use super::change_trash;
+use crate::admin::ClusterSnapshot;
 use crate::backend::Backend;
 use crate::backup::job_context;
 use crate::error::Result;
 
+const INTERVAL: Duration = Duration::from_secs(1);
 /// Within this many bytes of the [`threshold`], a fast writer could fill the disk between two regular checks.
 const NEAR: u64 = 2 << 30;
 const INTERVAL_WHEN_NEAR: Duration = Duration::from_millis(100);
@@ -19,7 +20,7 @@ const INTERVAL_WHEN_NEAR: Duration = Duration::from_millis(100);
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the future is dropped.
-pub(super) async fn run(backend: &Backend) {
+pub(crate) async fn run(backend: &Backend) {
     let mut next_measurement = Instant::now();
     loop {
         let mut pause = INTERVAL;
