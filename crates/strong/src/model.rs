@@ -70,6 +70,11 @@ pub struct Now {
 }
 
 impl Now {
+    /// Returns whether no other node has reported its time yet, so that only the local clock is known.
+    pub(crate) const fn is_unconfirmed(self) -> bool {
+        self.wall == 0 && self.uncertainty_ms > 0
+    }
+
     /// Returns the latest time that may be the true one. A period that starts here cannot end early.
     #[must_use]
     pub const fn latest(self) -> UnixMillis {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::model::{
-    Error, Limit, OpResult, Operation, ShardId, Sharding, Transaction, Verdict, limits,
+    Error, Item, Limit, OpResult, Operation, RangeRead, ShardId, Sharding, Transaction, Verdict,
+    limits,
 };
 
 /// Returns the shard that receives `transaction`: that of its first condition or operation.
@@ -154,29 +155,53 @@ impl Plan {
                 merged[position] = Some(combine(merged[position].take(), result));
             }
         }
-        self.finish_ranges(&mut merged);
         let results = merged.into_iter().collect::<Option<_>>();
         Ok(Verdict {
             results: results.ok_or_else(Error::mismatched_response)?,
             ..Verdict::default()
         })
     }
+}
 
-    /// Orders and limits the items that the shards have returned for each range read.
-    fn finish_ranges(&self, merged: &mut [Option<OpResult>]) {
-        let mut reads = BTreeMap::new();
-        for part in self.parts.values() {
-            for (&position, operation) in part.operations.iter().zip(&part.transaction.then) {
-                if let Operation::Range { read } = operation {
-                    reads.insert(position, read);
-                }
+/// The best items that the shards have returned so far for each range read, by the position of the read.
+#[derive(Debug, Default)]
+pub(crate) struct RangeItems(BTreeMap<usize, (Box<RangeRead>, Vec<Item>)>);
+
+impl RangeItems {
+    /// Takes the items out of the `verdict` of `shard`, and keeps those within the limits of their reads.
+    pub(crate) fn take_from(&mut self, plan: &Plan, shard: ShardId, verdict: &mut Verdict) {
+        let Some(part) = plan.parts.get(&shard) else {
+            return;
+        };
+        let operations = part.operations.iter().zip(&part.transaction.then);
+        for ((&position, operation), result) in operations.zip(&mut verdict.results) {
+            if let (Operation::Range { read }, OpResult::Range { items, more, .. }) =
+                (operation, result)
+            {
+                let (_, best) = self
+                    .0
+                    .entry(position)
+                    .or_insert_with(|| (read.clone(), Vec::new()));
+                best.extend(std::mem::take(items));
+                *more |= read.select(best);
             }
         }
-        for (position, read) in reads {
-            if let Some(OpResult::Range { items, more, .. }) = &mut merged[position] {
-                *more |= read.finish(items);
+    }
+
+    /// Returns the size of each item, in bytes.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = usize> {
+        self.0.values().flat_map(|(_, items)| items).map(Item::size)
+    }
+
+    /// Puts the items into the [merged](Plan::merge) `verdict`.
+    pub(crate) fn complete(self, mut verdict: Verdict) -> Verdict {
+        for (position, (read, best)) in self.0 {
+            if let Some(OpResult::Range { items, .. }) = verdict.results.get_mut(position) {
+                *items = best;
+                read.omit_values(items);
             }
         }
+        verdict
     }
 }
 
@@ -191,24 +216,17 @@ fn combine(earlier: Option<OpResult>, next: OpResult) -> OpResult {
             OpResult::Pinned { revisions }
         }
         (
-            Some(OpResult::Range {
-                mut items,
-                count,
-                more,
-            }),
+            Some(OpResult::Range { items, count, more }),
             OpResult::Range {
-                items: other_items,
                 count: other_count,
                 more: other_more,
+                ..
             },
-        ) => {
-            items.extend(other_items);
-            OpResult::Range {
-                items,
-                count: count.zip(other_count).map(|(a, b)| a.saturating_add(b)),
-                more: more || other_more,
-            }
-        }
+        ) => OpResult::Range {
+            items,
+            count: count.zip(other_count).map(|(a, b)| a.saturating_add(b)),
+            more: more || other_more,
+        },
         (Some(failed @ OpResult::Failed { .. }), _) => failed,
         (_, next) => next,
     }

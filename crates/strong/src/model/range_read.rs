@@ -105,19 +105,23 @@ impl RangeRead {
         (number, Bytes::new(), key.clone())
     }
 
-    /// Turns the candidates from all shards into the result. Returns whether the limit has removed any.
-    pub(crate) fn finish(&self, items: &mut Vec<Item>) -> bool {
+    /// Orders `items` and applies the limit. Returns whether the limit has removed any.
+    pub(crate) fn select(&self, items: &mut Vec<Item>) -> bool {
         items.sort_by_cached_key(|item| self.rank(item));
         if self.descending {
             items.reverse();
         }
         let has_more = items.len() > self.limit as usize;
         items.truncate(self.limit as usize);
+        has_more
+    }
+
+    /// Empties the values of the final `items`, if the read asks for that. Their order may have needed them.
+    pub(crate) fn omit_values(&self, items: &mut [Item]) {
         if self.keys_only {
             for item in items {
                 item.record.value = Bytes::new();
             }
         }
-        has_more
     }
 }

@@ -76,7 +76,7 @@ impl Rewrite {
         }
         self.delete_range(Table::Staged, &KeyRange::ALL)?;
         self.delete_range(Table::LeaseKeys, &KeyRange::ALL)?;
-        // INVARIANT past-1: the lost keys leave no change. The next leader starts the past again.
+        // INVARIANT window-1: the lost keys leave no change. The next leader starts the past again.
         self.delete_range(Table::Past, &KeyRange::ALL)?;
         let collections = self.index_keys()?;
         self.delete_orphans(&collections)?;

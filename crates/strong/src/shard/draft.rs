@@ -353,6 +353,7 @@ impl<'a> Draft<'a> {
     ) -> Result<(), Halt> {
         let change = usage_change(key, current.map(Into::into), Some((&record).into()));
         self.check_space(change.bytes)?;
+        self.check_past_quota()?;
         self.put_unchecked(key, current, record)
     }
 
@@ -398,9 +399,7 @@ impl<'a> Draft<'a> {
         if self.environment.is_disk_full {
             return Err(Error::DiskFull);
         }
-        // If the shard keeps versions, an overwrite frees nothing.
-        let grows =
-            self.environment.keeps_versions || growth > 0 && self.tally.usage.bytes + growth > 0;
+        let grows = growth > 0 && self.tally.usage.bytes + growth > 0;
         match grows && self.environment.is_quota_reached {
             true => Err(Error::QuotaExceeded),
             false => Ok(()),

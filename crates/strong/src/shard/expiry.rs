@@ -76,7 +76,7 @@ pub(super) fn expire(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<(), Halt> 
     let mut keys_len = 0;
     for (earlier, key) in keys.iter().enumerate() {
         keys_len += key.len();
-        if !has_room(draft, earlier, keys_len) || draft.has_replaced_enough() {
+        if !has_room(draft, earlier, keys_len) || draft.has_replaced_most() {
             break;
         }
         if let Some(record) = draft.get(key)?

@@ -64,7 +64,7 @@ struct Run {
 
 impl Server<'_> {
     pub(super) fn request(&mut self, id: RequestId, request: Arc<ShardRequest>, deadline: Time) {
-        if self.committer.is_none() && request.needs_leader() {
+        if self.committer.is_none() && request.needs_leader() || self.lacks_time_for(&request) {
             return self.turn.respond(id, Err(Error::NotLeader), Barrier::None);
         }
         // The writes that wait for a long evaluation must not cost a client its lease.

@@ -157,7 +157,7 @@ impl Unstored {
             len <= self.piece_len
         });
         let mut rows = 1 + fitting.count();
-        // INVARIANT past-1: a replaced record stays with the change that follows it.
+        // INVARIANT window-1: a replaced record stays with the change that follows it.
         if matches!(self.changes[rows - 1], Effect::Replaced { .. }) {
             rows = if rows == 1 { 2 } else { rows - 1 };
         }

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::commit::host::{Host, Release};
 use crate::commit::message::{AttemptId, Decision, Message};
-use crate::commit::plan::Plan;
+use crate::commit::plan::{Plan, RangeItems};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Idempotency, Limit, Now, OpResult, Revision, ShardId, Verdict, limits};
 
@@ -42,6 +42,7 @@ pub(super) struct Run<C> {
     prepares: Vec<(ShardId, Revision)>,
     /// The size of the values in `results`.
     results_len: usize,
+    range_items: RangeItems,
 }
 
 impl<C> Run<C> {
@@ -63,6 +64,7 @@ impl<C> Run<C> {
             results: Results::new(),
             prepares: Vec::new(),
             results_len: 0,
+            range_items: RangeItems::default(),
         }
     }
 
@@ -127,6 +129,7 @@ impl<C> Run<C> {
         self.results.clear();
         self.prepares.clear();
         self.results_len = 0;
+        self.range_items = RangeItems::default();
         // The hash spreads out the retries of transactions that died together.
         let longest = PAUSE_MAX.min(FIRST_PAUSE * (1 << next.retry.saturating_sub(1).min(16)));
         let share = u32::from(xxh3_64(&next.to_vec()).to_le_bytes()[0]);
@@ -164,8 +167,11 @@ impl<C> Run<C> {
         &mut self,
         from: ShardId,
         writes_at: Option<Revision>,
-        result: Result<Verdict, Error>,
+        mut result: Result<Verdict, Error>,
     ) -> Result<(), Error> {
+        if let Ok(verdict) = &mut result {
+            self.range_items.take_from(&self.plan, from, verdict);
+        }
         self.count_values(&result)?;
         self.prepares.extend(writes_at.map(|index| (from, index)));
         self.results.insert(from, result);
@@ -181,6 +187,7 @@ impl<C> Run<C> {
     ) -> (Result<Verdict, Error>, Vec<(ShardId, Revision)>) {
         let counted = self.count_vote(home, None, result);
         let merged = counted.and_then(|()| self.plan.merge(mem::take(&mut self.results)));
+        let merged = merged.map(|verdict| mem::take(&mut self.range_items).complete(verdict));
         (merged, mem::take(&mut self.prepares))
     }
 
@@ -188,12 +195,16 @@ impl<C> Run<C> {
     /// one message.
     fn count_values(&mut self, result: &Result<Verdict, Error>) -> Result<(), Error> {
         let results = result.iter().flat_map(|verdict| &verdict.results);
-        for len in results.map(OpResult::value_len).filter(|&len| len > 0) {
-            if self.results_len > 0 && self.results_len + len > limits::RESULTS_LEN_MAX {
-                return Err(Limit::ResultsLen.into());
+        let add = |total: usize, len: usize| {
+            if len > 0 && total > 0 && total + len > limits::RESULTS_LEN_MAX {
+                return Err(Limit::ResultsLen);
             }
-            self.results_len += len;
-        }
+            Ok(total + len)
+        };
+        self.results_len = results
+            .map(OpResult::value_len)
+            .try_fold(self.results_len, add)?;
+        self.range_items.sizes().try_fold(self.results_len, add)?;
         Ok(())
     }
 

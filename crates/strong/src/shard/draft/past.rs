@@ -27,6 +27,19 @@ impl Draft<'_> {
             && self.tally.replaced_len > SPENT_LEN.min(self.environment.entry_len_max / 8)
     }
 
+    /// Like [`has_replaced_enough`](Self::has_replaced_enough), for work that has only a few entries.
+    pub(in crate::shard) const fn has_replaced_most(&self) -> bool {
+        self.tally.replaced_len > self.environment.entry_len_max / 4
+    }
+
+    /// Refuses to write a value at the quota, because the replaced one frees no space.
+    pub(super) const fn check_past_quota(&self) -> Result<(), Error> {
+        if self.environment.is_quota_reached && self.environment.keeps_versions {
+            return Err(Error::QuotaExceeded);
+        }
+        Ok(())
+    }
+
     /// Puts an [`Effect::Replaced`] before the change of each key.
     #[inline(never)]
     pub(super) fn add_replaced(&self, effects: &mut Effects) -> Result<(), Halt> {
@@ -56,7 +69,7 @@ impl Draft<'_> {
             None if may_refuse || changes().any(|(_, cause)| cause.is_none()) => {
                 return Err(limit.into());
             }
-            // INVARIANT past-1: the entry raises the floor instead.
+            // INVARIANT window-1: the entry raises the floor instead.
             None => return Ok(()),
         };
         let extended = Vec::with_capacity(effects.changes.len() + count + 1);

@@ -49,7 +49,8 @@ impl Draft<'_> {
         let mut items = Vec::from_iter(selection.items.into_values());
         // The coordinator finishes the result of a transaction across shards.
         if self.environment.revision != Revision::NONE {
-            read.finish(&mut items);
+            read.select(&mut items);
+            read.omit_values(&mut items);
         }
         let has_several = items.len() > 1;
         let result = OpResult::Range {
@@ -87,6 +88,7 @@ impl Draft<'_> {
         let view = self.view;
         let read = selection.read;
         let reverse = read.descending && read.sort_by == SortBy::Key;
+        let mut overdue_len = 0;
         view.visit_at(at, &read.range, reverse, &mut |key, seen| {
             let is_complete = selection.is_complete_at(key);
             if is_complete && !read.count {
@@ -108,7 +110,11 @@ impl Draft<'_> {
                     view.load(at, key, seen, !is_complete && selection.needs_values())?
             {
                 view.spend(record.value.len())?;
-                if at.is_none() && record.is_overdue(self.environment.now) {
+                if at.is_none()
+                    && record.is_overdue(self.environment.now)
+                    && overdue_len < limits::RESULTS_LEN_MAX
+                {
+                    overdue_len += size_of::<Bytes>() + key.len();
                     self.overdue.push(Bytes::copy_from_slice(key));
                 }
                 if !is_complete {

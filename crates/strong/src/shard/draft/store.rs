@@ -199,6 +199,9 @@ impl Store for ShardStore<'_, '_> {
             return self.keep(key, Some(&current), record).map(|()| true);
         }
         self.check_writable()?;
+        if current.is_joined() {
+            self.draft.check_past_quota()?;
+        }
         self.draft.put_unchecked(key, Some(&current), record)?;
         self.draft.check_growth(self.draft.growth_since_mark())?;
         self.check_len().map(|()| true)
@@ -255,6 +258,9 @@ impl Store for ShardStore<'_, '_> {
         }
         let current = self.record(key)?.ok_or(Error::WrongKind)?;
         let mut collection = current.collection.ok_or(Error::WrongKind)?;
+        if current.is_joined() {
+            self.draft.check_past_quota()?;
+        }
         let row_key = collection.id.row_key(row);
         let row_len = |value: Option<&Bytes>| value.map_or(0, |value| row_key.len() + value.len());
         let old_len = row_len(self.read_element(collection, &row_key)?.as_ref());

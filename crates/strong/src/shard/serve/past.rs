@@ -9,6 +9,7 @@ use super::{Run, Server};
 use crate::model::{Error, KeyRange, Moment, PastRequest, Point, Readable, limits};
 use crate::shard::interface::{Barrier, Output};
 use crate::shard::job::{Job, PastRead};
+use crate::shard::request::ShardRequest;
 use crate::shard::state::Through;
 use crate::shard::tasks::Wait;
 
@@ -37,6 +38,15 @@ impl Server<'_> {
         }
     }
 
+    /// Returns whether `request` needs a time for the past, which this leader does not know yet.
+    #[inline]
+    pub(super) fn lacks_time_for(&self, request: &ShardRequest) -> bool {
+        let context = &self.turn.context;
+        context.now.is_unconfirmed()
+            && context.keep_versions_ms.is_some()
+            && (request.is_write() || matches!(request, ShardRequest::Past { .. }))
+    }
+
     /// Runs the timers of the past.
     pub(super) fn wake_past(&mut self) {
         let now = self.turn.context.now.monotonic;
@@ -60,7 +70,9 @@ impl Server<'_> {
         let past = &mut tenure.timers.past;
         let is_in_use = past.is_on() || context.keep_versions_ms.is_some();
         // The pieces of a staged write must not get different times.
-        if is_in_use && (tenure.split.is_closed || tenure.staging.is_some()) {
+        if is_in_use
+            && (tenure.split.is_closed || tenure.staging.is_some() || context.now.is_unconfirmed())
+        {
             return past.postpone(context.now);
         }
         // The copy of a split does not pass range deletes on to the children.
@@ -85,7 +97,7 @@ impl Server<'_> {
         match request.moment() {
             Some(Moment::Revision { revision }) if revision <= present.revision => {}
             Some(Moment::Time { time }) if time < past.clock() => {}
-            // INVARIANT past-2
+            // INVARIANT window-2
             Some(Moment::Time { time }) if time < present.time => {
                 let effects = past.advance_clock(&self.turn.context);
                 self.turn.append(effects, false);

@@ -139,7 +139,7 @@ fn range(read: RangeRead) -> Operation {
 }
 
 #[test]
-fn past_1_every_moment_in_the_window_has_its_state() {
+fn window_1_every_moment_in_the_window_has_its_state() {
     let random = SeededRandom::new(1);
     let mut shard = Replicas::with_past();
     let mut states = Vec::new();
@@ -291,7 +291,7 @@ fn versions_include_deletions_and_the_record_from_before_the_window() {
 }
 
 #[test]
-fn past_2_time_that_was_read_keeps_its_state_under_a_slower_leader() {
+fn window_2_time_that_was_read_keeps_its_state_under_a_slower_leader() {
     let mut shard = Replicas::with_past();
     let at = Moment::Time { time: 1050 };
     let early = shard.submit(
@@ -314,7 +314,7 @@ fn past_2_time_that_was_read_keeps_its_state_under_a_slower_leader() {
 }
 
 #[test]
-fn past_3_memory_and_disk_level_off_under_overwrites_and_an_idle_shard_prunes() {
+fn window_3_memory_and_disk_level_off_under_overwrites_and_an_idle_shard_prunes() {
     let random = SeededRandom::new(1);
     let mut shard = Replicas::with_past();
     let mut sizes = Vec::new();
@@ -356,7 +356,7 @@ fn past_3_memory_and_disk_level_off_under_overwrites_and_an_idle_shard_prunes() 
 }
 
 #[test]
-fn past_4_window_follows_the_policy_of_the_latest_view() {
+fn window_4_window_follows_the_policy_of_the_latest_view() {
     let mut shard = Replicas::with_past();
     let empty = shard.present();
     shard.run(put("k", "1")).unwrap();
@@ -384,7 +384,7 @@ fn past_4_window_follows_the_policy_of_the_latest_view() {
 }
 
 #[test]
-fn past_1_floor_rises_on_request_and_at_an_unrecorded_change() {
+fn window_1_floor_rises_on_request_and_at_an_unrecorded_change() {
     let long_key = "\0".repeat(limits::KEY_LEN_MAX);
     let transact = |operation| ShardRequest::Transact {
         transaction: all([operation]),
@@ -493,10 +493,11 @@ fn replaced_values_beyond_one_entry_are_refused_divided_or_marked() {
 }
 
 #[test]
-fn quota_refuses_an_overwrite_but_not_a_delete() {
+fn quota_refuses_an_overwrite_but_not_a_delete_or_a_lease() {
     let mut shard = Replicas::with_past();
     shard.run(put("k", "1")).unwrap();
     shard.context.is_quota_reached = true;
+    shard.grant(60);
     assert_eq!(shard.run(put("k", "2")), Err(Error::QuotaExceeded));
     shard.run(Operation::Delete { key: bytes("k") }).unwrap();
 }
@@ -605,4 +606,72 @@ fn joined_string_is_kept_and_a_large_value_is_marked() {
         shard.run(run("set s \0\0\0\0\0\0\0\0 cd")).unwrap();
         shard.run(put("big", "small")).unwrap();
     }
+    shard.context.is_quota_reached = true;
+    shard.run(run("set s \0\0\0\0\0\0\0\0 ef")).ok();
+    assert_eq!(shard.get("s").unwrap().value, "cd");
+}
+
+#[test]
+fn window_2_leader_without_the_time_of_a_peer_logs_no_time() {
+    let mut shard = Replicas::with_past();
+    shard.run(put("k", "1")).unwrap();
+    let confirmed = shard.context.now;
+    shard.context.now = Now {
+        wall: 0,
+        uncertainty_ms: 1 << 40,
+        ..confirmed
+    };
+    shard.keep(Some(KEEP_MS));
+    assert_eq!(shard.run(put("k", "2")), Err(Error::NotLeader));
+    shard.context.now = confirmed;
+    shard.run(put("k", "3")).unwrap();
+    assert_eq!(
+        shard.versions("k", None, 1).versions[0].time,
+        Some(confirmed.wall)
+    );
+}
+
+#[test]
+fn window_3_idle_shard_keeps_the_whole_window_after_a_clearing() {
+    let mut shard = Replicas::with_past();
+    shard.script(&["clear"]);
+    let time = shard.context.now.wall;
+    shard.wait(KEEP_MS);
+    assert_eq!(shard.get_at("k", Moment::Time { time }), Ok(None));
+}
+
+#[test]
+fn range_read_across_shards_counts_only_its_final_items_towards_the_size_limit() {
+    let mut pair = super::commit::Pair::new();
+    pair.home
+        .run(put(&pair.home_key, &"b".repeat(5 << 20)))
+        .unwrap();
+    pair.other
+        .run(put(&pair.other_key, &"a".repeat(5 << 20)))
+        .unwrap();
+    let read = RangeRead {
+        sort_by: SortBy::Value,
+        keys_only: true,
+        count: true,
+        ..RangeRead::new(KeyRange::ALL, 1)
+    };
+    let transaction = all([range(read)]);
+    let id = pair
+        .home
+        .submit(true, ShardRequest::Transact { transaction });
+    pair.exchange();
+    let result = verdict(pair.home.response(id).unwrap().0)
+        .unwrap()
+        .results
+        .remove(0);
+    let mut items = pair.other.items();
+    items[0].record.value.clear();
+    assert!(
+        result
+            == OpResult::Range {
+                items,
+                count: Some(2),
+                more: true
+            }
+    );
 }

@@ -5,12 +5,12 @@
 //! `docs/internals/past-versions.md` describes the design.
 //!
 //! # Invariants
-//! - `past-1`: every change of a key after the floor has a row. An entry that lacks one raises the floor.
-//! - `past-2`: the times of a shard's entries never decrease. A time is read only after a later one is
+//! - `window-1`: every change of a key after the floor has a row. An entry that lacks one raises the floor.
+//! - `window-2`: the times of a shard's entries never decrease. A time is read only after a later one is
 //!   logged, so the state at that time never changes.
-//! - `past-3`: the entry that deletes a period raises the floor to the period's end. Unless the floor is
-//!   already there, a majority's time has passed that end by the length of the window.
-//! - `past-4`: a leader does not change the window from an older view than the one that has set it.
+//! - `window-3`: the entry that deletes a period raises the floor to the period's end. Unless the floor is
+//!   already beyond it, a majority's time has passed that end by the length of the window.
+//! - `window-4`: a leader does not change the window from an older view than the one that has set it.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -79,15 +79,10 @@ impl Recorder {
         self.clock
     }
 
-    /// INVARIANT past-2: returns the time for an entry that is appended `now`.
+    /// INVARIANT window-2: returns the time for an entry that is appended `now`. A time that only the local
+    /// clock shows is never logged, because all later entries would inherit it.
     pub(in crate::shard) fn time(&self, now: Now) -> UnixMillis {
-        // A node that has just started knows only its own clock.
-        let time = if now.wall == 0 {
-            now.latest()
-        } else {
-            now.wall
-        };
-        time.max(self.clock)
+        now.wall.max(self.clock)
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
@@ -114,7 +109,7 @@ impl Recorder {
             self.time(now)
         };
         let at = Point { revision, time };
-        // INVARIANT past-1
+        // INVARIANT window-1
         let has_gap = is_cleared || summary.replaced < summary.keys;
         if let Some(window) = self.window.as_mut().filter(|_| has_gap) {
             window.floor = at;
@@ -195,7 +190,7 @@ impl Recorder {
         for period in &mut window.periods {
             period.bytes = period.bytes.div_ceil(2);
         }
-        // INVARIANT past-1
+        // INVARIANT window-1
         if !is_complete {
             window.floor = at;
             self.clock = at.time;
@@ -232,7 +227,7 @@ impl Recorder {
         };
         let source = (at.revision.generation(), context.epoch);
         match context.keep_versions_ms {
-            // INVARIANT past-4
+            // INVARIANT window-4
             _ if source < window.source => {}
             Some(keep_ms) if keep_ms != window.keep_ms => {
                 window.keep_ms = keep_ms;
@@ -286,7 +281,7 @@ impl Recorder {
     fn mark(&mut self, now: Now, at: Point, effects: &mut Effects) -> PastPeriod {
         invariant!(
             at.time >= self.clock,
-            "past-2: the times of entries never decrease"
+            "window-2: the times of entries never decrease"
         );
         let open = self.open_period().copied();
         let period = open.unwrap_or(PastPeriod {
@@ -407,9 +402,9 @@ fn closing_time(window: &Window) -> Option<UnixMillis> {
     (window.periods.len() < PERIODS_MAX).then_some(time)
 }
 
-/// INVARIANT past-3: returns the time from which a closed period may be deleted.
+/// INVARIANT window-3: returns the time from which a closed period may be deleted.
 fn expiry(window: &Window, period: &PastPeriod) -> Option<UnixMillis> {
-    if period.end?.revision <= window.floor.revision || is_planted(Plant::PastPrunedEarly) {
+    if period.end?.revision < window.floor.revision || is_planted(Plant::PastPrunedEarly) {
         return Some(0);
     }
     Some(period.closed_by.saturating_add(window.keep_ms))

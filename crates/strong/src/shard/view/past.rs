@@ -96,7 +96,7 @@ impl View<'_> {
                 record = record.into_marker();
             }
         }
-        // INVARIANT past-1: only an offline repair can remove a change.
+        // INVARIANT window-1: only an offline repair can remove a change.
         if at.is_some_and(|at| record.revision > at.revision) {
             let why = "a past version of a key is lost".into();
             return Err(Error::Storage { why }.into());
@@ -125,7 +125,7 @@ impl View<'_> {
         Ok(record)
     }
 
-    /// Returns the last revision that is dated `time` or earlier. A later time must be logged (`past-2`).
+    /// Returns the last revision that is dated `time` or earlier. A later time must be logged (`window-2`).
     pub(in crate::shard) fn revision_at(
         &self,
         window: &Window,
