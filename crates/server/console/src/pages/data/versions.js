@@ -135,6 +135,6 @@ function versionTable(rows, show) {
 /** @param {VersionRow} row */
 function contents({ deleted, cause, not_kept, size }) {
   if (deleted) return badge(cause && cause !== "requested" ? words(cause) : "Deleted", "warning");
-  if (not_kept) return muted("Not kept: a collection or a large value");
+  if (not_kept) return muted("Not kept");
   return typeof size === "number" && bytes(size);
 }
