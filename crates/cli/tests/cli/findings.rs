@@ -1,6 +1,8 @@
 //! The advice and the exit codes follow the state of a real cluster.
 
-use crate::cluster::{get_when_available, has_three_voters, start_nodes, wait_until};
+use crate::cluster::{
+    get_when_available, has_three_voters, is_replicated, start_nodes, wait_until,
+};
 use crate::support::{Server, must};
 
 const QUICK_DETECTION: &str =
@@ -73,6 +75,7 @@ fn status_page_of_a_minority_offers_no_removal() {
     let page = n0.run(&["status"]).out;
     let page = Vec::from_iter(page.split_whitespace()).join(" ");
     assert!(!page.contains("cluster remove"), "{page}");
+    assert!(!page.contains("cluster replace"), "{page}");
     assert!(page.contains("may be healthy"), "{page}");
 }
 
@@ -93,8 +96,12 @@ fn permanently_failed_node_gets_partitions_when_it_returns() {
         &n0,
         "cluster settings --auto-rebalance=on --permanent-failure-threshold=5",
     );
-    must(&n0, "cluster rebalance --wait");
-    wait_until("n3 has its share", || has_partitions() == Some(true));
+    // The rebalance that the join has made due must not remain for the return.
+    wait_until("the first rebalance has ended", || {
+        has_partitions() == Some(true)
+            && get_when_available(&n0, "/v1/cluster")["rebalance_pending"] == false
+            && is_replicated(&n0)
+    });
     n3.kill();
     wait_until("n3 is given up", || has_partitions() == Some(false));
     n3.restart();

@@ -60,11 +60,9 @@ fn standalone_node_keeps_an_earlier_hold_until_it_is_finished() {
 
 #[test]
 fn new_store_is_not_held_at_its_first_restart() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut node = Server::start_with(&directory.path().join("data"), &["--hold-upgrade"]);
-    assert!(!state(&node).0);
-    node.kill();
-    node.restart();
+    let (directory, node) = Server::temporary();
+    node.stop();
+    let node = Server::start_with(&directory.path().join("data"), &["--hold-upgrade"]);
     assert!(!state(&node).0, "the restart has set a hold");
 }
 
