@@ -367,7 +367,7 @@ fn explain_quota(error: ServiceError) -> ServiceError {
     if error.code() != Code::QuotaExceeded {
         return error;
     }
-    let detail = format!("{error}; past versions count too, so raise bytes_max for the revert");
+    let detail = "the namespace has reached its quota, including past versions; raise bytes_max";
     ServiceError::new(error.code(), detail).with_outcome(error.outcome())
 }
 
