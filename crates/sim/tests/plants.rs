@@ -354,7 +354,7 @@ fn bugs_in_healing_are_detected() {
             1,
         ),
         (Plant::Strong(Strong::HealingDropsEntries), ANY, 30, 0),
-        (Plant::Strong(Strong::DamagedCopyCloses), &[46], 30, 0),
+        (Plant::Strong(Strong::DamagedCopyCloses), &[46], 30, 4),
         (Plant::Strong(Strong::DamageReachesClient), &[27], 30, 2),
     ];
     assert_detected(identity, cases);

@@ -10,12 +10,13 @@ use crate::support::must;
 #[test]
 #[ignore = "slow"]
 fn accept_loss_names_and_deletes_only_the_unreadable_keys_of_a_shard() {
-    let mut site = Site::start(false, "storage.check_interval=0");
+    let site = Site::start(false, "storage.check_interval=0");
     // This value is in a value log, and only the strong namespace has it.
     let value = String::from_iter(site.values["large"].chars().rev().take(40_000));
     site.nodes[0]
         .run_with(&["-n", "s", "put", "k25-lost"], value.as_bytes())
         .assert_ok();
+    let mut all_places = Vec::new();
     for at in 0..3 {
         let mut places = Vec::new();
         wait_until("the log and the state have the value in files", || {
@@ -28,11 +29,10 @@ fn accept_loss_names_and_deletes_only_the_unreadable_keys_of_a_shard() {
             }));
             places.len() >= 2
         });
-        site.nodes[at].kill();
-        for (path, offset) in places {
-            spoil(&path, offset);
-        }
-        site.nodes[at].restart();
+        all_places.extend(places);
+    }
+    for (path, offset) in all_places {
+        spoil(&path, offset);
     }
     let node = &site.nodes[0];
     let doubts = || get_when_available(node, "/v1/cluster")["doubtful_ranges"].clone();

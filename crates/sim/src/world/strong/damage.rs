@@ -13,7 +13,6 @@ use ringwood_strong::client::{Outcome, Request};
 use ringwood_strong::driver::{ClientId, Input};
 use ringwood_strong::model::{Check, Comparison, Operation, Transaction};
 
-use super::faults::shard_reports;
 use super::{NAMESPACE, strong_mix};
 use crate::member::Member;
 use crate::mix::DamageMix;
@@ -109,21 +108,9 @@ impl Probes {
     }
 
     /// A crash or a cut beside two other faults can destroy the last current copy of a row. The history
-    /// cannot be checked after such a loss, so the damage is undone if the cluster asks for `accept-loss`.
+    /// cannot be checked after such a loss, so the damage is undone if the cluster needs an operator.
     fn undo_reported_loss(&mut self, sim: &mut Sim) {
-        let reports = shard_reports(sim);
-        let needs_operator =
-            sim.nodes
-                .topology()
-                .zip(reports)
-                .is_some_and(|(topology, (_, reports))| {
-                    let mut copies = reports.values().flat_map(|one| &one.copies);
-                    let has_closed_copy = copies.any(|one| one.condition == CopyCondition::Damaged);
-                    let surveys = GroupSurvey::all(topology, &reports);
-                    surveys.iter().any(|one| {
-                        one.doubtful_rows().is_some() || (one.is_stuck() && has_closed_copy)
-                    })
-                });
+        let needs_operator = needs_operator(sim);
         self.needs_operator_since =
             needs_operator.then(|| self.needs_operator_since.unwrap_or(sim.now));
         if self
@@ -135,4 +122,27 @@ impl Probes {
             sim.nodes.iter_mut().for_each(Member::undo_damage);
         }
     }
+}
+
+/// Returns whether a shard is doubtful, or has lost its majority because damaged copies cannot be opened.
+fn needs_operator(sim: &Sim) -> bool {
+    let Some(topology) = sim.nodes.topology() else {
+        return false;
+    };
+    let mut reports = BTreeMap::new();
+    let mut has_closed_copy = false;
+    for up in sim.nodes.iter().filter_map(Member::in_cluster) {
+        if let Some(report) = up.strong.as_ref().and_then(|host| host.report()) {
+            has_closed_copy |= report
+                .copies
+                .iter()
+                .any(|one| one.condition == CopyCondition::Damaged);
+            reports.insert(up.cluster.id(), report);
+        }
+        has_closed_copy |= up.node.damage().needs_rebuild();
+    }
+    let surveys = GroupSurvey::all(topology, &reports);
+    surveys
+        .iter()
+        .any(|one| one.doubtful_rows().is_some() || (has_closed_copy && one.is_out_of_reach()))
 }

@@ -7,10 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_env::Random;
-use ringwood_node::{CopyCondition, GroupSurvey, ShardsReport};
+use ringwood_node::{CopyCondition, CopyReport, GroupSurvey};
 use ringwood_protocol::raft::Role;
 use ringwood_protocol::topology::Command;
-use ringwood_types::NodeId;
 
 use super::partial::Episode;
 use super::{Step, schedule_strong, strong_mix};
@@ -156,19 +155,6 @@ pub(super) fn accept_loss(sim: &mut Sim, control: &mut ControlPlane) {
 
 /// Returns the commands of `accept-loss`, each with the node that proposes it.
 fn forced_groups(sim: &Sim) -> Option<Vec<(usize, Command)>> {
-    let (proposer, reports) = shard_reports(sim)?;
-    let mut copies = reports.values().flat_map(|one| &one.copies);
-    if copies.any(|copy| copy.condition == CopyCondition::Damaged) {
-        return None;
-    }
-    let surveys = GroupSurvey::all(sim.nodes.topology()?, &reports).into_iter();
-    let stuck = surveys.filter(|one| one.is_stuck() && one.doubtful_rows().is_none());
-    let commands = stuck.filter_map(|survey| survey.force().ok()?);
-    Some(commands.map(|command| (proposer, command)).collect())
-}
-
-/// Returns a running member and the reports of all members, if all of them are active and respond.
-pub(super) fn shard_reports(sim: &Sim) -> Option<(usize, BTreeMap<NodeId, ShardsReport>)> {
     let topology = sim.nodes.topology()?;
     let (mut reports, mut proposer) = (BTreeMap::new(), 0);
     for (index, member) in sim.nodes.iter().enumerate() {
@@ -178,11 +164,15 @@ pub(super) fn shard_reports(sim: &Sim) -> Option<(usize, BTreeMap<NodeId, Shards
         let up = member.in_cluster()?;
         let node = topology.node(up.cluster.id())?;
         let report = up.strong.as_ref()?.report()?;
-        if !node.state.is_active() {
+        let is_damaged = |copy: &CopyReport| copy.condition == CopyCondition::Damaged;
+        if !node.state.is_active() || report.copies.iter().any(is_damaged) {
             return None;
         }
         reports.insert(node.id, report);
         proposer = index;
     }
-    Some((proposer, reports))
+    let surveys = GroupSurvey::all(topology, &reports).into_iter();
+    let stuck = surveys.filter(|one| one.is_stuck() && one.doubtful_rows().is_none());
+    let commands = stuck.filter_map(|survey| survey.force().ok()?);
+    Some(commands.map(|command| (proposer, command)).collect())
 }
