@@ -10,6 +10,7 @@ mod ingestion;
 mod keys;
 mod latency;
 mod pacing;
+mod space;
 
 use std::fmt;
 use std::io;

@@ -260,6 +260,8 @@ async fn oldest_entry_of_the_trash_gives_its_space_to_a_restore() {
             leave_little_space(&disk, &server.node);
             sleep(Duration::from_millis(500)).await;
         }
+        // An idle engine that has not noticed the shortage takes about 30 seconds.
+        let until = Instant::now() + Duration::from_secs(20);
         loop {
             let engine = server.node.engine().statistics();
             let events = client.get("/v1/cluster/events").await.json().to_string();

@@ -66,6 +66,7 @@ async fn free_space(backend: &Backend, headroom: u64) -> Result<()> {
     let node = backend.node.clone();
     // ORDER: the space that a compaction frees in between counts twice, which only delays a deletion.
     let measure = move || {
+        node.engine().check_space();
         Ok((
             node.trash_space()?,
             node.engine().statistics().disk_available,
