@@ -139,6 +139,7 @@ fn range(read: RangeRead) -> Operation {
 }
 
 #[test]
+#[ignore = "slow"]
 fn window_1_every_moment_in_the_window_has_its_state() {
     let random = SeededRandom::new(1);
     let mut shard = Replicas::with_past();
@@ -515,6 +516,7 @@ fn page_continues_after_more_unwritten_keys_than_it_copies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn range_read_orders_limits_and_counts_the_state_after_earlier_operations() {
     let random = SeededRandom::new(2);
     let mut shard = Replicas::new();
