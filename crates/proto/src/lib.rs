@@ -1,11 +1,13 @@
-//! The messages and clients of the gRPC package `ringwood.v1`.
+//! The messages and clients of the gRPC package `ringwood.v1`, and the messages of [`etcd`].
 //!
-//! The code is generated from the files in `proto/ringwood/v1`. Those files are a public contract:
+//! The package is generated from the files in `proto/ringwood/v1`. Those files are a public contract:
 //! a field, an enum value or a method may be added, but none is ever removed, renamed or renumbered.
 //! Only the top level of a request may have repeated fields (decision 86).
 //!
 //! The generated code is committed, so that a build does not compile the generator. Update it with
 //! `RINGWOOD_UPDATE_DOCS=1 cargo test -p ringwood-proto`.
+
+pub mod etcd;
 
 /// The package `ringwood.v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)] // generated code
