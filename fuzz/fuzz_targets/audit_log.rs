@@ -10,6 +10,7 @@ use ringwood_service::network::{Networks, TrustedProxies};
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let proxies = TrustedProxies::new(Networks::parse(&["10.0.0.0/8"]).expect("a network"));
     let request = Request {
+        certificate: None,
         principal: None,
         address: proxies.client_address([10, 0, 0, 1].into(), [bytes].into_iter()),
         protocol: "http",

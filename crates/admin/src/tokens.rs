@@ -14,8 +14,7 @@ use ringwood_api::json::{
 };
 use ringwood_node::{NodeError, TTL_SECONDS_MAX};
 use ringwood_protocol::topology::{
-    Command, Feature, NodeState, Refused, Role, TOKENS_MAX, Token, TokenRefusal, TokenScope,
-    is_name,
+    Command, NodeState, Refused, Role, TOKENS_MAX, Token, TokenRefusal, TokenScope, is_name,
 };
 use ringwood_service::admin::{ClusterSnapshot, commit, wait_for_peers};
 use ringwood_service::auth::{ANONYMOUS, Principal, Secret};
@@ -35,7 +34,7 @@ impl<'a> Tokens<'a> {
         Self { backend, enforced }
     }
 
-    /// Creates a token, and returns it with its secret.
+    /// Creates a token, and returns it with its secret. The secret of a token for a certificate is discarded.
     ///
     /// # Errors
     /// `TOKEN_INVALID`, `TOKEN_EXISTS`, `TOKEN_LIMIT_REACHED`, `NAMESPACE_NOT_FOUND`,
@@ -45,16 +44,19 @@ impl<'a> Tokens<'a> {
         context: &RequestContext<'_>,
         body: &TokenBody,
     ) -> Result<NewTokenReply> {
-        self.backend.node.require(Feature::Tokens)?;
         let secret = Secret::generate()?;
         let token = self.define(body, &secret)?;
+        self.backend.node.require(token.feature())?;
         self.check_room(&token.name)?;
         let details = describe(&token, token.created_at);
         let changed = self.change(context, Change::Create(token)).await;
-        let unconfirmed_nodes = changed.map_err(explain_unknown_outcome)?;
+        let (unconfirmed_nodes, secret) = match body.certificate {
+            Some(_) => (changed?, String::new()),
+            None => (changed.map_err(explain_unknown_outcome)?, secret.reveal()),
+        };
         tracing::info!(name = details.name, role = %details.role, "token created");
         Ok(NewTokenReply {
-            token: secret.reveal(),
+            token: secret,
             details,
             enforced: self.enforced,
             unconfirmed_nodes,
@@ -108,6 +110,7 @@ impl<'a> Tokens<'a> {
             namespace: None,
             prefix: None,
             expires_at: None,
+            certificate: None,
         };
         Ok(match principal {
             Principal::Unidentified => {
@@ -125,6 +128,7 @@ impl<'a> Tokens<'a> {
                     namespace: row.namespace,
                     prefix: row.prefix,
                     expires_at: row.expires_at,
+                    certificate: row.certificate,
                 }
             }
         })
@@ -132,7 +136,8 @@ impl<'a> Tokens<'a> {
 
     /// Validates a request, and builds the record of its token.
     fn define(self, body: &TokenBody, secret: &Secret) -> Result<Token> {
-        if body.name == ANONYMOUS || body.name.contains(SECRET_PREFIX) {
+        let mut names = body.certificate.iter().chain([&body.name]);
+        if body.name == ANONYMOUS || names.any(|name| name.contains(SECRET_PREFIX)) {
             return Err(invalid(format!(
                 "the name {ANONYMOUS:?} and names that contain {SECRET_PREFIX:?} are reserved; choose another name"
             )));
@@ -153,6 +158,7 @@ impl<'a> Tokens<'a> {
         let token = Token {
             name: body.name.clone(),
             hash: secret.hash(),
+            certificate: body.certificate.clone(),
             role: match body.role {
                 json::Role::Reader => Role::Reader,
                 json::Role::Writer => Role::Writer,
@@ -260,6 +266,7 @@ fn describe(token: &Token, now: u64) -> TokenRow {
         created_at: token.created_at,
         expires_at: token.expires_at,
         expired: token.is_expired(now),
+        certificate: token.certificate.clone(),
     }
 }
 

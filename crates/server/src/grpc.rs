@@ -31,6 +31,7 @@ use hyper::{Method, Request, Version, header};
 use ringwood_service::ServiceError;
 
 use crate::http::app::App;
+use crate::http::remote::Remote;
 use crate::http::response::FullResponse;
 use crate::http::router::{ResponseFuture, Router};
 
@@ -39,8 +40,9 @@ use crate::http::router::{ResponseFuture, Router};
 pub(crate) struct Dispatcher(Router);
 
 impl Dispatcher {
-    pub(crate) fn new(app: Arc<App>, client: IpAddr) -> Self {
-        Self(Router::new(app, Some(client)))
+    pub(crate) fn new(app: Arc<App>, client: IpAddr, certificate: Option<Arc<str>>) -> Self {
+        let remote = Remote::new(app, Some(client)).with_certificate(certificate);
+        Self(Router(Arc::new(remote)))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The per-request information that a protocol adapter passes to every operation.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 use ringwood_types::NamespaceId;
@@ -29,6 +30,8 @@ pub struct Caller {
     pub principal: Principal,
     /// The address of the client, if it is known.
     pub address: Option<IpAddr>,
+    /// The name of the connection's client certificate, for the audit log.
+    pub certificate: Option<Arc<str>>,
     /// The protocol of the request.
     pub protocol: Protocol,
     /// Whether the gate has taken on the request's line in the audit log.
@@ -69,6 +72,7 @@ impl Caller {
         Self {
             principal,
             address,
+            certificate: None,
             protocol,
             is_logged: AtomicBool::new(false),
             namespace: AtomicU32::new(NO_NAMESPACE),
@@ -108,6 +112,7 @@ impl Clone for Caller {
     fn clone(&self) -> Self {
         Self {
             principal: self.principal.clone(),
+            certificate: self.certificate.clone(),
             is_logged: self.is_logged().into(),
             namespace: self.namespace.load(Relaxed).into(),
             spans_shards: self.spans_shards.load(Relaxed).into(),

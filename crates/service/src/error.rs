@@ -373,8 +373,9 @@ const fn code_of_token(why: TokenRefusal) -> Code {
         TokenRefusal::InvalidName
         | TokenRefusal::ScopedMonitor
         | TokenRefusal::AdminWithPrefix
+        | TokenRefusal::InvalidCertificate
         | TokenRefusal::PrefixTooLong => Code::TokenInvalid,
-        TokenRefusal::Exists => Code::TokenExists,
+        TokenRefusal::Exists | TokenRefusal::CertificateMapped => Code::TokenExists,
         TokenRefusal::Unknown => Code::TokenNotFound,
         TokenRefusal::TooMany => Code::TokenLimitReached,
     }

@@ -274,6 +274,7 @@ fn describe<E, T>(
 ) -> T {
     begin(&audit::Request {
         principal: context.principal().name().as_deref(),
+        certificate: context.caller.certificate.as_deref(),
         address: context.caller.address,
         protocol: context.caller.protocol.name(),
         operation: operation.map_or(UNKNOWN_OPERATION, Operation::name),

@@ -4,6 +4,7 @@
 //!   the trusted CAs for mutual TLS between nodes. Both can be [replaced](Reloadable) at any time.
 //! - `port` has what they share: it tells TLS from plain text by the first byte of a connection,
 //!   and counts the results. Either kind of connection becomes a [`Stream`].
+//! - `client_auth` verifies the certificates of clients (decision 199).
 //! - `certificate` and `private_key` parse and check PEM files, and [`Authority`] creates them.
 //!
 //! This module reads no files. The caller passes their text, and passes it again when it changes.
@@ -12,11 +13,15 @@
 //! - `tls-1`: in [`Mode::Required`], no request or peer message travels in plain text.
 //! - `tls-2`: the other side of a TLS connection between nodes has a certificate that a trusted CA
 //!   has issued, and that lists exactly the [`NodeName`].
-//! - `tls-3`: a replacement takes effect whole or not at all, and closes no connection.
+//! - `tls-3`: a replacement takes effect whole or not at all. It closes only the connections of clients
+//!   whose CA it removes.
+//! - `tls-4`: a connection with a client certificate is served only while the certificate is valid and
+//!   its CA is trusted, apart from a second in which its requests finish.
 
 mod algorithms;
 mod authority;
 mod certificate;
+mod client_auth;
 mod clients;
 mod der;
 mod error;
@@ -30,7 +35,8 @@ pub(crate) mod tests;
 
 pub use authority::{Authority, IssueError, Issued, Validity};
 pub use certificate::{CertificateInfo, PemFiles};
-pub use clients::{ClientProtocol, ClientTls};
+pub use client_auth::{ClientCertificate, InvalidCertificate};
+pub use clients::{ClientConnection, ClientProtocol, ClientTls};
 pub use error::date;
 pub use error::{HandshakeError, InvalidPem, PemFile};
 pub use metrics::render as render_metrics;

@@ -23,7 +23,11 @@ impl<'a> Guarded<'a, Tokens<'a>> {
         body: &'a TokenBody,
     ) -> Pending<'a, NewTokenReply> {
         Box::pin(async move {
-            let subject = format!("{} ({})", loggable(&body.name), body.role);
+            let name = loggable(&body.name);
+            let subject = match body.certificate.as_deref().map(loggable) {
+                Some(certificate) => format!("{name} ({}, certificate {certificate})", body.role),
+                None => format!("{name} ({})", body.role),
+            };
             let target = Target {
                 namespace: body.namespace.as_deref(),
                 ..Target::subject(&subject)

@@ -51,6 +51,10 @@ pub struct TokenBody {
     /// The lifetime in seconds. Without it, the token does not expire.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_in: Option<u64>,
+    /// Gives the rights to the client certificates with this name, instead of creating a secret. The name
+    /// of a certificate is its common name, or else its first URI, or else its first DNS name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
 }
 
 /// An issued token, without its secret.
@@ -70,12 +74,16 @@ pub struct TokenRow {
     pub expires_at: Option<u64>,
     /// Whether that time has passed.
     pub expired: bool,
+    /// The name of the client certificates that the token is for. Absent if it has a secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
 }
 
 /// A token that was just created.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct NewTokenReply {
     /// The secret that clients send. The server stores only its hash and cannot show it again.
+    /// It is empty if the token is for a certificate.
     pub token: String,
     /// The properties of the token.
     #[serde(flatten)]
@@ -145,4 +153,7 @@ pub struct WhoAmIReply {
     pub prefix: Option<String>,
     /// The time from which the token is refused, or `null` if it does not expire.
     pub expires_at: Option<u64>,
+    /// The name of the client certificate, if that has identified the client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
 }

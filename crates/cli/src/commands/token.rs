@@ -40,7 +40,7 @@ pub(crate) enum Token {
     },
 }
 
-/// Create a token and print it once.
+/// Create a token and print it once, or give a role to a client certificate.
 ///
 /// The token applies to all namespaces, unless --namespace is given on the command line.
 /// RINGWOOD_NAMESPACE has no effect here. Dropping a namespace revokes its tokens.
@@ -57,6 +57,10 @@ pub(crate) struct Create {
     /// Lifetime of the token, such as 90d or 12h. By default it does not expire.
     #[arg(long, value_name = "DURATION")]
     expires: Option<Lifetime>,
+    /// Give the rights to the client certificates with this name, instead of creating a secret.
+    /// `ringwood cert show FILE` prints the name, which is usually the common name.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    certificate: Option<String>,
 }
 
 /// The value of `--expires`.
@@ -120,16 +124,27 @@ impl Create {
             let help = "add `--namespace default` for the default namespace";
             return Err(error.with_help(help).into());
         }
+        if let Some(name) = &self.certificate
+            && (name.starts_with("CN=")
+                || matches!(name.rsplit_once('.'), Some((_, "crt" | "pem"))))
+        {
+            let error = UsageError::new("--certificate takes a name, without CN=, and not a file");
+            return Err(error
+                .with_help("`ringwood cert show FILE` prints the name")
+                .into());
+        }
         let body = TokenBody {
             name: self.name,
             role: self.role.into(),
             namespace: namespace.map(str::to_owned),
             prefix: self.prefix,
+            certificate: self.certificate,
             expires_in: self.expires.map(|lifetime| lifetime.seconds),
         };
         let created = client.admin().create_token(&body).with_json().wait()?;
         let printed = match format {
             Format::Json => output::json(&mut io::stdout(), &created),
+            Format::Table if body.certificate.is_some() => Ok(()),
             Format::Table => {
                 output::text(format_args!("{}\n", output::single_line(&created.token)))
             }
@@ -170,13 +185,16 @@ impl WhoAmI {
         let me = client.admin().whoami().with_json().wait()?;
         output::show(format, &me, |me| {
             let source = match me.kind {
-                IdentityKind::Anonymous => "none; this node accepts every client",
-                IdentityKind::File => "from the node's token file",
-                IdentityKind::Issued => "issued",
+                IdentityKind::Anonymous => "none; this node accepts every client".to_owned(),
+                IdentityKind::File => "from the node's token file".to_owned(),
+                IdentityKind::Issued => me.certificate.as_ref().map_or_else(
+                    || "issued".to_owned(),
+                    |name| format!("for the client certificate {name}"),
+                ),
             };
             let rows = [
                 ("name", me.name.clone()),
-                ("token", source.to_owned()),
+                ("token", source),
                 ("role", me.role.to_string()),
                 (
                     "scope",
@@ -193,10 +211,14 @@ impl WhoAmI {
 fn confirm_creation(created: &NewTokenReply, format: Format) {
     let token = &created.details;
     let scope = scope(token.namespace.as_deref(), token.prefix.as_deref());
+    let usage = token.certificate.as_ref().map_or_else(
+        || "Store it now; it cannot be shown again".to_owned(),
+        |name| format!("It applies to certificates named {name:?} from a CA in --tls-client-ca"),
+    );
     output::note(
         format,
         format_args!(
-            "created token {}: {}, {scope}, expires {}. Store it now; it cannot be shown again",
+            "created token {}: {}, {scope}, expires {}. {usage}",
             token.name,
             token.role,
             expiry(token.expires_at)
@@ -222,9 +244,16 @@ fn list(client: &Client, namespace: Option<&str>, format: Format) -> Result<()> 
         return Ok(());
     }
     output::show(format, &list, |list| {
-        let header = ["NAME", "ROLE", "SCOPE", "CREATED", "EXPIRES"].map(str::to_owned);
+        let header =
+            ["NAME", "ROLE", "SCOPE", "CREATED", "EXPIRES", "CERTIFICATE"].map(str::to_owned);
+        let has_certificates = list.tokens.iter().any(|token| token.certificate.is_some());
+        let columns = header.len() - usize::from(!has_certificates);
         let rows = list.tokens.iter().map(|token| row(token));
-        [header].into_iter().chain(rows).map(Vec::from).collect()
+        [header]
+            .into_iter()
+            .chain(rows)
+            .map(|row| row[..columns].to_vec())
+            .collect()
     })?;
     if !list.enforced && !list.tokens.is_empty() {
         output::warn(format, NOT_ENFORCED);
@@ -255,7 +284,7 @@ fn revoke(client: &Client, name: &str, format: Format) -> Result<()> {
     Ok(())
 }
 
-fn row(token: &TokenRow) -> [String; 5] {
+fn row(token: &TokenRow) -> [String; 6] {
     let expires = match token.expired {
         true => format!("{} (expired)", expiry(token.expires_at)),
         false => expiry(token.expires_at),
@@ -266,6 +295,7 @@ fn row(token: &TokenRow) -> [String; 5] {
         scope(token.namespace.as_deref(), token.prefix.as_deref()),
         human::timestamp(token.created_at),
         expires,
+        token.certificate.clone().unwrap_or_default(),
     ]
 }
 

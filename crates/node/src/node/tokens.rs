@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwapOption;
 use ringwood_lsm::{Batch, Durability, Keyspace, ReadOptions};
-use ringwood_protocol::topology::{Feature, Token, TokenHash, Tokens};
+use ringwood_protocol::topology::{Token, TokenHash, Tokens};
 use ringwood_wire::Encoded;
 use sha2::{Digest, Sha256};
 
@@ -158,10 +158,9 @@ impl<'a> TokenRegistry<'a> {
             {
                 return Err(catalog::no_such(&scope.namespace));
             }
+            let format = NodeFormat::of(token.feature());
             tokens.insert(token)?;
-            Ok(self
-                .shared
-                .upgrade_format(NodeFormat::of(Feature::Tokens))?)
+            Ok(self.shared.upgrade_format(format)?)
         })
     }
 

@@ -18,6 +18,7 @@ fn token(name: &str) -> Token {
         scope: None,
         created_at: START,
         expires_at: None,
+        certificate: None,
     }
 }
 

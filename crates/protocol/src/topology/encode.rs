@@ -118,6 +118,9 @@ impl Command {
             | Self::RemoveRegion { .. }
             | Self::CreateHomedNamespace { .. }
             | Self::SetHome { .. } => FORMAT_WITH_REGIONS,
+            Self::CreateToken { token } if token.certificate.is_some() => {
+                Release::of(token.feature().protocol()).metadata_format
+            }
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
             Self::BeginSplit { .. }
             | Self::ConfirmSplit { .. }
@@ -481,6 +484,8 @@ encoded_variants!(TokenRefusal {
     5 => Exists {},
     6 => Unknown {},
     7 => TooMany {},
+    8 => InvalidCertificate {},
+    9 => CertificateMapped {},
 });
 
 encoded_variants!(Role {
@@ -506,14 +511,41 @@ encoded_fields!(TokenScope {
     prefix
 });
 
-encoded_fields!(Token {
-    name,
-    hash,
-    role,
-    scope,
-    created_at,
-    expires_at
-});
+/// Precedes the name of a token's certificate, from format 14. No role has this tag, so the record of
+/// any other token keeps its earlier encoding.
+const CERTIFICATE_TAG: u8 = 0;
+
+impl Encoded for Token {
+    fn write(&self, to: &mut Writer) {
+        self.name.write(to);
+        self.hash.write(to);
+        if let Some(name) = &self.certificate {
+            to.u8(CERTIFICATE_TAG);
+            name.write(to);
+        }
+        self.role.write(to);
+        self.scope.write(to);
+        self.created_at.write(to);
+        self.expires_at.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            name: Encoded::read(from)?,
+            hash: Encoded::read(from)?,
+            certificate: if from.0.first() == Some(&CERTIFICATE_TAG) {
+                from.u8()?;
+                Some(Encoded::read(from)?)
+            } else {
+                None
+            },
+            role: Encoded::read(from)?,
+            scope: Encoded::read(from)?,
+            created_at: Encoded::read(from)?,
+            expires_at: Encoded::read(from)?,
+        })
+    }
+}
 
 encoded_variants!(AutoRebalance {
     1 => Off {},

@@ -147,6 +147,8 @@ features! {
     /// A node keeps a local index of the keys of an eventual namespace, which earlier releases would
     /// not maintain. See `docs/internals/key-index.md`.
     58 => KeyIndex, protocol 16, "a key index";
+    /// A token has the name of a client certificate.
+    110 => ClientCertificates, protocol 16, "a token for a client certificate";
     /// A shard keeps the records that writes replace, and serves reads of the past.
     93 => PastVersions, protocol 16, "keeping past versions";
     /// A transaction reads a range of keys.

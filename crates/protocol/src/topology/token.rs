@@ -3,6 +3,9 @@
 //! A record holds the hash of its secret, never the secret. [`Tokens`] has the rules for adding and
 //! removing records. The topology and a standalone node both use it, so they behave alike.
 //!
+//! A token can be for a client certificate. It is then found by the certificate's name. Its secret was
+//! discarded, and the hash only tells it from an earlier token for the same name.
+//!
 //! # Invariants
 //! - `tokens-1`: a revoked token never returns. Each secret is proposed under one command id, and a
 //!   command is applied once.
@@ -17,11 +20,12 @@ use core::fmt;
 
 use ringwood_types::NamespaceId;
 
+use super::feature::Feature;
 use super::model::is_name;
 
 /// The maximum number of issued tokens.
 pub const TOKENS_MAX: usize = 4096;
-/// The maximum length of a token's key prefix, in bytes.
+/// The maximum length of a token's key prefix and certificate name together, in bytes.
 pub const TOKEN_PREFIX_LEN_MAX: usize = 256;
 
 /// The set of operations that a token allows.
@@ -85,6 +89,8 @@ pub struct Token {
     pub name: String,
     /// The hash of the secret.
     pub hash: TokenHash,
+    /// The name of the client certificates that have the token's rights without sending a secret.
+    pub certificate: Option<String>,
     /// The operations that the token allows.
     pub role: Role,
     /// The keys to which the token is limited, if it is limited.
@@ -102,17 +108,32 @@ impl Token {
         self.expires_at.is_some_and(|at| at <= now)
     }
 
-    /// Checks the name, and that the scope suits the role.
+    /// Returns the feature that a node needs to decode the record.
+    #[must_use]
+    pub const fn feature(&self) -> Feature {
+        match self.certificate {
+            Some(_) => Feature::ClientCertificates,
+            None => Feature::Tokens,
+        }
+    }
+
+    /// Checks the names, and that the scope suits the role.
     ///
     /// # Errors
     /// The first problem.
     pub fn check(&self) -> Result<(), TokenRefusal> {
         let prefix_len = self.scope.as_ref().map(|scope| scope.prefix.len());
+        let is_invalid_certificate = self.certificate.as_deref().is_some_and(|name| {
+            name.is_empty()
+                || name.len() + prefix_len.unwrap_or(0) > TOKEN_PREFIX_LEN_MAX
+                || name.contains(char::is_control)
+        });
         match (self.role, prefix_len) {
             _ if !is_name(&self.name) => Err(TokenRefusal::InvalidName),
             (Role::Monitor, Some(_)) => Err(TokenRefusal::ScopedMonitor),
             (Role::Admin, Some(1..)) => Err(TokenRefusal::AdminWithPrefix),
             (_, Some(len)) if len > TOKEN_PREFIX_LEN_MAX => Err(TokenRefusal::PrefixTooLong),
+            _ if is_invalid_certificate => Err(TokenRefusal::InvalidCertificate),
             _ => Ok(()),
         }
     }
@@ -148,6 +169,14 @@ pub enum TokenRefusal {
     /// [`TOKENS_MAX`] tokens exist, and none has expired.
     #[error("the limit of {TOKENS_MAX} tokens is reached; revoke the tokens that are not in use")]
     TooMany,
+    /// The name of the certificate is empty, too long, or has a control character.
+    #[error(
+        "the name of a certificate must be one line of 1 to {TOKEN_PREFIX_LEN_MAX} bytes, less the length of the token's prefix; `ringwood cert show FILE` prints it"
+    )]
+    InvalidCertificate,
+    /// Another token has the name of the certificate.
+    #[error("another token is for this certificate; revoke that token first")]
+    CertificateMapped,
 }
 
 /// All issued tokens that have not been revoked, including expired ones.
@@ -155,6 +184,7 @@ pub enum TokenRefusal {
 pub struct Tokens {
     by_name: BTreeMap<String, Arc<Token>>,
     by_hash: BTreeMap<TokenHash, Arc<Token>>,
+    by_certificate: BTreeMap<String, TokenHash>,
 }
 
 impl Tokens {
@@ -173,6 +203,12 @@ impl Tokens {
     #[must_use]
     pub fn find(&self, hash: &TokenHash) -> Option<&Arc<Token>> {
         self.by_hash.get(hash)
+    }
+
+    /// Returns the token for the client certificates with this name.
+    #[must_use]
+    pub fn for_certificate(&self, name: &str) -> Option<&Arc<Token>> {
+        self.find(self.by_certificate.get(name)?)
     }
 
     /// Returns the token with this name.
@@ -219,8 +255,17 @@ impl Tokens {
                 Some(first.ok_or(TokenRefusal::TooMany)?)
             }
         };
+        if let Some(name) = &token.certificate
+            && let Some(holder) = self.for_certificate(name)
+            && replaced != Some(&**holder)
+        {
+            return Err(TokenRefusal::CertificateMapped);
+        }
         if let Some(name) = replaced.map(|other| other.name.clone()) {
             self.remove(&name)?;
+        }
+        if let Some(name) = &token.certificate {
+            self.by_certificate.insert(name.clone(), token.hash);
         }
         let token = Arc::new(token);
         self.by_hash.insert(token.hash, Arc::clone(&token));
@@ -235,6 +280,9 @@ impl Tokens {
     pub fn remove(&mut self, name: &str) -> Result<(), TokenRefusal> {
         let removed = self.by_name.remove(name).ok_or(TokenRefusal::Unknown)?;
         self.by_hash.remove(&removed.hash);
+        if let Some(name) = &removed.certificate {
+            self.by_certificate.remove(name);
+        }
         Ok(())
     }
 
@@ -258,5 +306,7 @@ impl Tokens {
         let stays = |token: &Token| (token.scope.as_ref()).is_none_or(|at| exists(at.namespace_id));
         self.by_name.retain(|_, token| stays(token));
         self.by_hash.retain(|_, token| stays(token));
+        self.by_certificate
+            .retain(|_, hash| self.by_hash.contains_key(hash));
     }
 }

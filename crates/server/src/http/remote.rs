@@ -44,6 +44,14 @@ impl Remote {
         }
     }
 
+    /// Sets the name of the verified client certificate, which identifies requests without a token.
+    pub(crate) fn with_certificate(self, name: Option<Arc<str>>) -> Self {
+        Self {
+            tokens: TokenCache::new(name),
+            ..self
+        }
+    }
+
     /// Lets a data request occupy this connection while it waits. An HTTP/2 request occupies none.
     #[inline]
     pub(crate) fn occupy(&self, version: Version, tenant: impl FnOnce() -> Tenant) -> Result<()> {
@@ -74,7 +82,9 @@ Problem::new(Code::Overloaded, detail).header(CONNECTION, HeaderValue::from_stat
             }
             address => address,
         };
-        Caller::new(Principal::Unidentified, address, protocol)
+        let mut caller = Caller::new(Principal::Unidentified, address, protocol);
+        caller.certificate = self.tokens.certificate().cloned();
+        caller
     }
 
     /// Checks the forwarded address, the host, the origin and the token of a request, in that order.
@@ -95,7 +105,10 @@ Problem::new(Code::Overloaded, detail).header(CONNECTION, HeaderValue::from_stat
         // INVARIANT token-1
         let credentials = tokens::credentials(headers);
         let principal = self.app.service.authenticate(credentials, &self.tokens);
-        caller.principal = principal.map_err(|error| tokens::challenge(error, credentials))?;
+        caller.principal = principal.map_err(|error| match self.tokens.certificate() {
+            Some(_) => error.into(),
+            None => tokens::challenge(error, credentials),
+        })?;
         Ok(())
     }
 }

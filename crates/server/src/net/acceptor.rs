@@ -1,21 +1,25 @@
-//! Turns an accepted socket into a stream: performs the TLS handshake, or tells a plain client in
-//! its own protocol that the port requires TLS.
+//! Turns an accepted socket into a stream: performs the TLS handshake, or tells the client in its
+//! own protocol that the port requires TLS or refuses its certificate.
 //!
 //! This runs in the connection's task, so a stalled handshake never delays the accept loop. The
 //! connection counts towards the connection limit meanwhile.
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Method, Request};
 use ringwood_api::error::Code;
-use ringwood_service::ServiceError;
-use ringwood_service::tls::{Accepted, ClientProtocol, ClientTls, Mode, Stream};
+use ringwood_service::tls::{
+    ClientCertificate, ClientConnection, ClientProtocol, ClientTls, Mode, Stream,
+};
+use ringwood_service::{ServiceError, Stage};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::config::ServerConfig;
 use super::fixed_response;
@@ -29,6 +33,70 @@ const RESP_REPLY: &[u8] =
 /// The limits on the input that is read and discarded after a final error.
 const LINGER_LEN: u64 = 1 << 20;
 const LINGER_TIME: Duration = Duration::from_secs(1);
+/// How long the requests of a connection may continue after its certificate has become invalid.
+const LAPSE_GRACE: Duration = Duration::from_secs(1);
+
+/// A connection that is ready for its first request.
+pub(super) struct Opened {
+    pub(super) stream: Stream,
+    /// The name of the client's verified certificate.
+    pub(super) certificate: Option<Arc<str>>,
+    /// Tells the connection to close, because the server stops or the certificate has become invalid.
+    pub(super) stage: watch::Receiver<Stage>,
+}
+
+impl Opened {
+    pub(super) fn new(
+        stream: Stream,
+        certificate: Option<ClientCertificate>,
+        server: watch::Receiver<Stage>,
+    ) -> Self {
+        let Some(certificate) = certificate else {
+            return Self {
+                stream,
+                certificate: None,
+                stage: server,
+            };
+        };
+        let name = Arc::clone(certificate.name());
+        let (own, stage) = watch::channel(Stage::Serving);
+        tokio::spawn(supervise(certificate, server, own));
+        Self {
+            stream,
+            certificate: Some(name),
+            stage,
+        }
+    }
+}
+
+/// Passes the stage of the server on to a connection, and closes the connection when its certificate
+/// lapses. Refusing its requests would not do: a client presents a renewed certificate only in a new
+/// handshake.
+async fn supervise(
+    certificate: ClientCertificate,
+    mut server: watch::Receiver<Stage>,
+    connection: watch::Sender<Stage>,
+) {
+    let forward = async {
+        while server.changed().await.is_ok() {
+            let stage = *server.borrow_and_update();
+            connection.send_replace(stage);
+        }
+    };
+    let drain = async {
+        let why = certificate.lapsed().await;
+        tracing::debug!(%why, "closing a connection");
+        connection.send_replace(Stage::Draining);
+        sleep(LAPSE_GRACE).await;
+    };
+    tokio::select! {
+        () = connection.closed() => {}
+        () = forward => {}
+        () = drain => {}
+    }
+    // INVARIANT tls-4
+    connection.send_replace(Stage::Closed);
+}
 
 /// The settings with which connections start.
 #[derive(Clone)]
@@ -49,26 +117,31 @@ impl Acceptor {
         self.tls.is_some()
     }
 
-    /// Returns the stream of a connection, or `None` if the connection has ended.
+    /// Returns the stream and the client certificate of a connection, or `None` if it has ended.
     pub(super) async fn open(
         &self,
         socket: TcpStream,
         client: SocketAddr,
         protocol: ClientProtocol,
-    ) -> Option<Stream> {
+    ) -> Option<(Stream, Option<ClientCertificate>)> {
         let Some(tls) = &self.tls else {
-            return Some(Stream::Plain(socket.into()));
+            return Some((Stream::Plain(socket.into()), None));
         };
         let deadline = Instant::now() + self.handshake_timeout;
         // Without the boxes, the task of every connection would have room for these futures.
-        let plain = match Box::pin(tls.accept(socket, client, protocol, deadline)).await? {
-            Accepted::Open(stream) => return Some(stream),
-            Accepted::NeedsTls(socket) => Stream::Plain(socket.into()),
+        let (stream, error) = match Box::pin(tls.accept(socket, client, protocol, deadline)).await?
+        {
+            ClientConnection::Open(stream, certificate) => return Some((stream, certificate)),
+            ClientConnection::NeedsTls(socket) => (
+                Stream::Plain(socket.into()),
+                ServiceError::new(Code::TlsRequired, HTTP_DETAIL),
+            ),
+            ClientConnection::Refused(stream, why) => (
+                stream,
+                ServiceError::new(Code::Unauthorized, why.to_string()),
+            ),
         };
-        match protocol {
-            ClientProtocol::Http => Box::pin(fixed_response::serve(plain, require_tls)).await,
-            ClientProtocol::Resp => Box::pin(close_with(plain, RESP_REPLY)).await,
-        }
+        Box::pin(refuse(stream, protocol, error)).await;
         None
     }
 }
@@ -101,8 +174,22 @@ pub(super) fn warn_of_plain_text(address: SocketAddr, tls: Option<&ClientTls>) {
     }
 }
 
-fn require_tls(request: &Request<Incoming>, request_id: &str) -> FullResponse {
-    let error = ServiceError::new(Code::TlsRequired, HTTP_DETAIL);
+/// Answers every request of a connection with `error`, and closes the connection.
+async fn refuse(stream: Stream, protocol: ClientProtocol, error: ServiceError) {
+    if protocol != ClientProtocol::Resp {
+        fixed_response::serve(stream, move |request, id| {
+            refusal(request, id, error.clone())
+        })
+        .await;
+    } else if error.code() == Code::TlsRequired {
+        close_with(stream, RESP_REPLY).await;
+    } else {
+        let reply = format!("-NOAUTH {}\r\n", error.detail());
+        close_with(stream, reply.as_bytes()).await;
+    }
+}
+
+fn refusal(request: &Request<Incoming>, request_id: &str, error: ServiceError) -> FullResponse {
     if grpc::is_grpc(request) {
         return grpc::refusal(&error, request_id);
     }

@@ -1,5 +1,5 @@
-//! Serves an HTTP connection without a service behind it: while the node starts, or to tell a plain
-//! client that the port requires TLS.
+//! Serves an HTTP connection without a service behind it: while the node starts, or to tell a
+//! client that it needs TLS or a valid certificate.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -27,11 +27,11 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// `respond` builds the response to a request with the given id.
 pub(super) async fn serve(
     stream: Stream,
-    respond: impl Fn(&Request<Incoming>, &str) -> FullResponse + Copy + Send + Sync + 'static,
+    respond: impl Fn(&Request<Incoming>, &str) -> FullResponse + Clone + Send + Sync + 'static,
 ) {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().keep_alive(false);
-    let service = service_fn(move |request| answer(request, respond));
+    let service = service_fn(move |request| answer(request, respond.clone()));
     let connection = builder.serve_connection(TokioIo::new(stream), service);
     // A failed connection concerns only its client.
     let _ = timeout(CONNECTION_TIMEOUT, connection).await;

@@ -24,12 +24,12 @@ use ringwood_service::network::AllowList;
 use ringwood_service::runtime::{Member, ReplicationDriver};
 use ringwood_service::threads::movable;
 use ringwood_service::threads::when_woken;
-use ringwood_service::tls::{ClientProtocol as Protocol, Stream};
+use ringwood_service::tls::ClientProtocol as Protocol;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
-use super::acceptor::{Acceptor, close_with};
+use super::acceptor::{Acceptor, Opened, close_with};
 use super::config::ServerConfig;
 use super::listener::{BindError, BoundListener, Listeners, validate};
 use crate::grpc::Dispatcher;
@@ -253,21 +253,35 @@ impl Server {
             Ok(local) => local,
             Err(error) => return tracing::debug!(%error, "cannot set up an accepted connection"),
         };
-        let (app, stage) = (Arc::clone(&self.app), self.stage.subscribe());
+        let app = Arc::clone(&self.app);
         let opening = self.open(stream, client, protocol);
         if let Protocol::Resp = protocol {
             tokio::spawn(movable(async move {
                 let _permit = permit;
-                let Some(stream) = opening.await else { return };
-                resp::connection::serve(stream, client, local, &app, stage).await;
+                let Some(Opened {
+                    stream,
+                    certificate,
+                    stage,
+                }) = opening.await
+                else {
+                    return;
+                };
+                resp::connection::serve(stream, client, local, certificate, &app, stage).await;
             }));
             return;
         }
         tokio::spawn(movable(async move {
             let _permit = permit;
             let _counted = GaugeGuard::below(&app.metrics.connections, usize::MAX);
-            let Some(stream) = opening.await else { return };
-            let router = Dispatcher::new(Arc::clone(&app), client.ip());
+            let Some(Opened {
+                stream,
+                certificate,
+                stage,
+            }) = opening.await
+            else {
+                return;
+            };
+            let router = Dispatcher::new(Arc::clone(&app), client.ip(), certificate);
             connection::serve(stream, router, &app.limits, &app.responses, stage).await;
         }));
     }
@@ -278,14 +292,15 @@ impl Server {
         stream: TcpStream,
         client: SocketAddr,
         protocol: Protocol,
-    ) -> impl Future<Output = Option<Stream>> + use<> {
+    ) -> impl Future<Output = Option<Opened>> + use<> {
         let (acceptor, mut stage) = (self.acceptor.clone(), self.stage.subscribe());
         async move {
-            tokio::select! {
+            let (stream, certificate) = tokio::select! {
                 biased;
-                stream = acceptor.open(stream, client, protocol) => stream,
-                _ = stage.changed() => None,
-            }
+                opened = acceptor.open(stream, client, protocol) => opened?,
+                _ = stage.changed() => return None,
+            };
+            Some(Opened::new(stream, certificate, stage))
         }
     }
 
@@ -308,7 +323,9 @@ impl Server {
             let opening = self.open(stream, client, protocol);
             tokio::spawn(async move {
                 let _permit = permit;
-                let Some(stream) = opening.await else { return };
+                let Some(Opened { stream, .. }) = opening.await else {
+                    return;
+                };
                 close_with(stream, &error).await;
             });
         }

@@ -49,11 +49,12 @@ const PIECE_LEN_MIN: usize = 4096;
 const TICK_MAX: Duration = Duration::from_secs(5);
 
 /// Serves requests from `stream` until either side closes the connection. `address` is that of
-/// the client.
+/// the client, and `certificate` the name of its verified certificate.
 pub(crate) async fn serve<T>(
     stream: T,
     address: SocketAddr,
     local_address: SocketAddr,
+    certificate: Option<Arc<str>>,
     app: &App,
     stage: watch::Receiver<Stage>,
 ) where
@@ -63,12 +64,16 @@ pub(crate) async fn serve<T>(
     let request_len_max = request_len_max(app);
     let handler = Handler {
         transport: Transport::new(stream, app, stage.clone(), &ticks),
-        connection: app.service.redis().connect(
-            address,
-            local_address,
-            request_len_max,
-            &app.responses.large,
-        ),
+        connection: app
+            .service
+            .redis()
+            .connect(
+                address,
+                local_address,
+                request_len_max,
+                &app.responses.large,
+            )
+            .with_certificate(certificate),
         parser: RequestParser::default(),
         requests: VecDeque::new(),
         pipeline_len: 0,

@@ -113,6 +113,7 @@ impl Secured {
         role: Role,
         scope: Option<(&str, &str)>,
         expires_at: Option<UnixMillis>,
+        certificate: None,
     ) -> String {
         let (node, secret) = (&self.server.node, format!("rwt_{name:-<48}"));
         let scope = scope.map(|(namespace, prefix)| TokenScope {

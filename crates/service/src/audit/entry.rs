@@ -25,6 +25,8 @@ const TYPICAL_LEN: usize = 256;
 pub struct Request<'a> {
     /// The name of the client's identity. `None` if the client was not identified.
     pub principal: Option<&'a str>,
+    /// The name of the connection's client certificate, if it has one.
+    pub certificate: Option<&'a str>,
     /// The address of the client. `None` if it is not known.
     pub address: Option<IpAddr>,
     /// The protocol of the request, such as `http`.
@@ -72,6 +74,9 @@ impl Entry {
     pub(super) fn new(queue: Arc<Queue>, request: &Request<'_>, is_guaranteed: bool) -> Self {
         let mut line = Vec::with_capacity(TYPICAL_LEN);
         json::name_field(&mut line, "principal", request.principal);
+        if request.certificate.is_some() {
+            json::name_field(&mut line, "certificate", request.certificate);
+        }
         match request.address.map(|address| address.to_canonical()) {
             Some(address) => json::plain_field(&mut line, "address", format_args!("\"{address}\"")),
             None => json::name_field(&mut line, "address", None),

@@ -61,6 +61,7 @@ fn verify_file(path: &Path) -> Result<Report, VerifyError> {
 
 fn request(class: Class) -> Request<'static> {
     Request {
+        certificate: None,
         principal: Some("app"),
         address: Some("::ffff:192.0.2.7".parse().unwrap()),
         protocol: "http",

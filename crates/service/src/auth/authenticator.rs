@@ -3,6 +3,9 @@
 //! Finding an issued token takes a SHA-256 hash of its secret. A connection usually sends the same
 //! token with every request, so it keeps the result in a [`TokenCache`]. While the set of issued
 //! tokens is unchanged, a request then costs one comparison and one atomic load.
+//!
+//! A request without a token has the rights of the token for its connection's client certificate.
+//! The TLS layer has verified the certificate, and closes the connection when it becomes invalid.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -29,12 +32,57 @@ pub enum Credentials<'a> {
     Malformed(&'static str),
 }
 
-/// The first issued token that a connection has sent. Other tokens are looked up every time.
+/// The client certificate of a connection, and the tokens that were found for the connection.
 #[derive(Default)]
-pub struct TokenCache(OnceLock<Cached>);
+pub struct TokenCache {
+    /// The first issued token that the connection has sent, with its secret. Other tokens are looked
+    /// up every time.
+    sent: OnceLock<(Box<[u8]>, Cached)>,
+    certificate: Option<Arc<str>>,
+    /// The first token that was found for the certificate.
+    mapped: OnceLock<Cached>,
+    /// Whether the connection must close instead of using a later token for its certificate.
+    is_pinned: bool,
+}
+
+impl TokenCache {
+    /// Returns the state of a new connection. `certificate` is the name of its verified certificate.
+    #[must_use]
+    pub fn new(certificate: Option<Arc<str>>) -> Self {
+        Self {
+            certificate,
+            ..Self::default()
+        }
+    }
+
+    /// Like [`Self::new`], for a connection that keeps authorized work between its requests, such as
+    /// the queue of a transaction. That work must not continue under another token.
+    pub(crate) fn pinned(certificate: Option<Arc<str>>) -> Self {
+        Self {
+            is_pinned: true,
+            ..Self::new(certificate)
+        }
+    }
+
+    /// Returns the name of the client certificate.
+    #[inline]
+    #[must_use]
+    pub const fn certificate(&self) -> Option<&Arc<str>> {
+        self.certificate.as_ref()
+    }
+
+    /// Returns whether the certificate has ever identified the client.
+    pub(crate) fn was_mapped(&self) -> bool {
+        self.mapped.get().is_some()
+    }
+
+    /// Makes room for the next token that the connection sends.
+    pub(crate) fn clear_sent(&mut self) {
+        self.sent.take();
+    }
+}
 
 struct Cached {
-    secret: Box<[u8]>,
     token: Arc<Token>,
     /// A version of the set of issued tokens that contained the token.
     version: AtomicU64,
@@ -76,27 +124,13 @@ impl Authenticator {
         };
         let secret = match credentials {
             Credentials::Token(secret) => secret,
-            Credentials::Missing => {
-                return Err(refusal(
-                    "this server requires a token, and the request has none",
-                ));
-            }
+            Credentials::Missing => return self.authenticate_certificate(cache),
             Credentials::Malformed(cause) => return Err(refusal(cause)),
         };
-        if let Some(cached) = cache.0.get()
-            && constant_time_eq(&cached.secret, secret).into()
+        if let Some((sent, cached)) = cache.sent.get()
+            && constant_time_eq(sent, secret).into()
         {
-            let known = cached.version.load(Relaxed);
-            let version = self.check_issued(&cached.token, known)?;
-            if version != known {
-                cached.version.store(version, Relaxed);
-            }
-            let token = Arc::clone(&cached.token);
-            return Ok(Principal::Issued {
-                token,
-                version,
-                key: self.scope_key,
-            });
+            return self.reuse(cached);
         }
         match file.find(secret) {
             Some(hash) => Ok(Principal::File { hash }),
@@ -128,6 +162,41 @@ impl Authenticator {
         }
     }
 
+    fn authenticate_certificate(&self, cache: &TokenCache) -> Result<Principal> {
+        let Some(name) = &cache.certificate else {
+            return Err(refusal(
+                "this server requires a token, and the request has none",
+            ));
+        };
+        if let Some(Ok(principal)) = cache.mapped.get().map(|cached| self.reuse(cached)) {
+            return Ok(principal);
+        }
+        let version = self.issued.version();
+        let found = self.admit(self.issued.for_certificate(name)?, version)?;
+        if cache.is_pinned && cache.was_mapped() {
+            let detail = "the role of the client certificate has changed; connect again";
+            return Err(ServiceError::new(Code::Unavailable, detail));
+        }
+        let principal = self.reuse(&found);
+        cache.mapped.get_or_init(|| found);
+        principal
+    }
+
+    /// Returns the principal of a token that was found earlier, if the token is still valid.
+    #[inline(always)]
+    fn reuse(&self, cached: &Cached) -> Result<Principal> {
+        let known = cached.version.load(Relaxed);
+        let version = self.check_issued(&cached.token, known)?;
+        if version != known {
+            cached.version.store(version, Relaxed);
+        }
+        Ok(Principal::Issued {
+            token: Arc::clone(&cached.token),
+            version,
+            key: self.scope_key,
+        })
+    }
+
     /// Checks a token that the set contained at the version `known`. Returns the present version.
     #[inline]
     fn check_issued(&self, token: &Token, known: u64) -> Result<u64> {
@@ -145,16 +214,18 @@ impl Authenticator {
         let token = token.ok_or_else(|| {
             refusal("the token is not one of this server's tokens, or has been revoked")
         })?;
+        let found = self.admit(token, version)?;
+        let principal = self.reuse(&found);
+        cache.sent.get_or_init(|| (secret.into(), found));
+        principal
+    }
+
+    /// Checks a token that was just found in the set of this `version`.
+    fn admit(&self, token: Arc<Token>, version: u64) -> Result<Cached> {
         self.check_namespace(&token)?;
-        cache.0.get_or_init(|| Cached {
-            secret: secret.into(),
-            token: Arc::clone(&token),
-            version: version.into(),
-        });
-        Ok(Principal::Issued {
+        Ok(Cached {
             token,
-            version,
-            key: self.scope_key,
+            version: version.into(),
         })
     }
 

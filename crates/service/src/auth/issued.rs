@@ -91,6 +91,23 @@ impl IssuedTokens {
         Ok(found)
     }
 
+    /// Returns the token for the client certificates that have this name.
+    pub(super) fn for_certificate(&self, name: &str) -> Result<Arc<Token>> {
+        let found = self
+            .node
+            .tokens()
+            .with(|all| all.for_certificate(name).cloned());
+        let token = found.map_err(unavailable)?.ok_or_else(|| {
+            let detail = format!(
+                "the client certificate {name:?} has no role, or its role has been revoked; an \
+                 administrator gives it one with `ringwood token create --certificate`"
+            );
+            ServiceError::new(Code::Unauthorized, detail)
+        })?;
+        self.check_expiry(&token)?;
+        Ok(token)
+    }
+
     /// Returns a number that grows with every change of the set. Read it before a lookup. For as
     /// long as it stays the same, a token that was found needs only [`Self::check_expiry`].
     #[inline]

@@ -22,7 +22,7 @@ pub enum Principal {
         /// The hash of the token.
         hash: TokenHash,
     },
-    /// The client sent an issued token.
+    /// The client sent an issued token, or has the client certificate of one.
     Issued {
         /// The record of the token.
         token: Arc<Token>,

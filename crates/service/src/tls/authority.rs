@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
@@ -72,6 +73,9 @@ pub enum IssueError {
     /// The CA cannot be used.
     #[error(transparent)]
     Ca(#[from] InvalidPem),
+    /// The name of a client does not fit in a common name.
+    #[error("the name of a client may have at most {COMMON_NAME_LEN_MAX} characters")]
+    NameTooLong,
     /// The CA's key could not sign.
     #[error("the key of the CA cannot sign")]
     Signing,
@@ -151,16 +155,34 @@ impl Authority {
         &self,
         name: &str,
         hosts: &[String],
+        validity: Validity,
+    ) -> Result<Issued, IssueError> {
+        self.issue_for(vec![ServerAuth, ClientAuth], name, hosts, validity)
+    }
+
+    /// Issues a certificate with the common name `name`, which can identify only a client.
+    ///
+    /// # Errors
+    /// [`IssueError`].
+    pub fn issue_client(&self, name: &str, validity: Validity) -> Result<Issued, IssueError> {
+        if name.chars().count() > COMMON_NAME_LEN_MAX {
+            return Err(IssueError::NameTooLong);
+        }
+        self.issue_for(vec![ClientAuth], name, &[], validity)
+    }
+
+    fn issue_for(
+        &self,
+        usages: Vec<ExtendedKeyUsagePurpose>,
+        name: &str,
+        hosts: &[String],
         mut validity: Validity,
     ) -> Result<Issued, IssueError> {
         validity.not_after = validity.not_after.min(self.own.not_after);
         let mut params = params(name, hosts, validity)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        ];
+        params.extended_key_usages = usages;
         let mut stand_in = CertificateParams::default();
         if let Some(id) = self.key_identifier() {
             params.use_authority_key_identifier_extension = true;

@@ -36,7 +36,7 @@ impl PemFiles {
         }
     }
 
-    /// Adds the CAs that may issue the certificates of nodes.
+    /// Adds the CAs that may issue the certificates of the other side: nodes or clients.
     #[must_use]
     pub fn with_ca(self, ca: String) -> Self {
         Self { ca, ..self }
@@ -52,6 +52,9 @@ pub struct CertificateInfo {
     pub issuer: String,
     /// The DNS names and IP addresses for which the certificate is valid.
     pub names: Vec<String>,
+    /// The name by which a token refers to the certificate: its common name, or else its first URI, or
+    /// else its first DNS name. A certificate with several common names has none.
+    pub client_name: Option<String>,
     /// Whether the certificate may sign other certificates.
     pub is_ca: bool,
     /// The start of the validity, in seconds since the Unix epoch.
@@ -79,6 +82,7 @@ impl CertificateInfo {
             subject: parsed.subject().to_string(),
             issuer: parsed.issuer().to_string(),
             names: names.filter_map(host_of).collect(),
+            client_name: client_name(&parsed).map(str::to_owned),
             is_ca: parsed.is_ca(),
             not_before: validity.not_before.timestamp().try_into().unwrap_or(0),
             not_after: validity.not_after.timestamp().try_into().unwrap_or(0),
@@ -236,6 +240,28 @@ fn damage(error: &pem::Error) -> &'static str {
         }
         _ => "a PEM block in the file is damaged; write the whole file again",
     }
+}
+
+fn client_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
+    let mut common_names = certificate.subject().iter_common_name();
+    if let Some(first) = common_names.next() {
+        // Programs disagree on which of several names counts, so the CA may have checked another.
+        return first
+            .as_str()
+            .ok()
+            .filter(|_| common_names.next().is_none());
+    }
+    let names = &certificate
+        .subject_alternative_name()
+        .ok()??
+        .value
+        .general_names;
+    let ranked = names.iter().filter_map(|name| match *name {
+        GeneralName::URI(uri) => Some((0, uri)),
+        GeneralName::DNSName(host) => Some((1, host)),
+        _ => None,
+    });
+    ranked.min_by_key(|&(rank, _)| rank).map(|(_, name)| name)
 }
 
 fn host_of(name: &GeneralName<'_>) -> Option<String> {

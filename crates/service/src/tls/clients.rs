@@ -1,5 +1,5 @@
 //! TLS on the client ports. The server presents a certificate, and clients authenticate with their
-//! tokens.
+//! tokens or with certificates of their own.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,12 +9,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
 use rustls::pki_types::UnixTime;
+use rustls::server::WebPkiClientVerifier;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::certificate::{CertificateInfo, Identity, PemFiles, provider};
+use super::client_auth::{ClientCas, ClientCertificate, InvalidCertificate};
 use super::error::{HandshakeError, InvalidPem};
 use super::port::{Accepted, Mode, Port, Reloadable};
+use super::stream::Stream;
 use crate::telemetry::LogLimiter;
 
 /// The protocols of the HTTP port for ALPN, the preferred one first. gRPC uses `h2`.
@@ -29,6 +33,17 @@ pub enum ClientProtocol {
     Resp,
 }
 
+/// An incoming connection of a client.
+#[derive(Debug)]
+pub enum ClientConnection {
+    /// The connection may be served, until its certificate [lapses](ClientCertificate::lapsed).
+    Open(Stream, Option<ClientCertificate>),
+    /// The connection is in plain text, which the port refuses. None of its bytes has been read.
+    NeedsTls(TcpStream),
+    /// The client's certificate is invalid. The connection may be used only to report that.
+    Refused(Stream, InvalidCertificate),
+}
+
 /// The TLS configuration of the client ports. Clones share it and see every replacement.
 #[derive(Clone)]
 pub struct ClientTls(Arc<Inner>);
@@ -36,6 +51,8 @@ pub struct ClientTls(Arc<Inner>);
 struct Inner {
     port: Port,
     current: ArcSwap<Current>,
+    /// The CAs of `current`, for the open connections.
+    cas: watch::Sender<Option<ClientCas>>,
     failure_log: LogLimiter,
 }
 
@@ -43,21 +60,25 @@ struct Inner {
 struct Current {
     http: Arc<ServerConfig>,
     resp: Arc<ServerConfig>,
+    cas: Option<ClientCas>,
     info: CertificateInfo,
     expires_at: u64,
     has_supported_signature: bool,
 }
 
 impl ClientTls {
-    /// Loads a certificate and its key. The ports accept TLS 1.2 and 1.3.
+    /// Loads a certificate and its key. The ports accept TLS 1.2 and 1.3. If the files have CAs, the
+    /// ports ask each client for a certificate.
     ///
     /// # Errors
     /// Fails if a file is malformed, the key is not the certificate's, or the certificate is not
     /// valid at present.
     pub fn new(files: &PemFiles, mode: Mode) -> Result<Self, InvalidPem> {
+        let current = Current::load(files)?;
         Ok(Self(Arc::new(Inner {
             port: Port::new(mode),
-            current: ArcSwap::from_pointee(Current::load(files)?),
+            cas: watch::Sender::new(current.cas.clone()),
+            current: ArcSwap::from_pointee(current),
             failure_log: LogLimiter::new(),
         })))
     }
@@ -110,21 +131,43 @@ impl ClientTls {
         client: SocketAddr,
         protocol: ClientProtocol,
         deadline: Instant,
-    ) -> Option<Accepted> {
+    ) -> Option<ClientConnection> {
         let inner = &*self.0;
         let config = match protocol {
             ClientProtocol::Http => Arc::clone(&inner.current.load().http),
             ClientProtocol::Resp => Arc::clone(&inner.current.load().resp),
         };
         let result = inner.port.accept(socket, config, deadline).await;
-        inner.port.count(&result);
-        if let Err(why) = &result
-            && !matches!(why, HandshakeError::Unused)
-            && let Some(suppressed) = inner.failure_log.allow(Instant::now())
-        {
+        // INVARIANT tls-4
+        let chain = match &result {
+            Ok(Accepted::Open(stream)) => stream.peer_certificates(),
+            _ => None,
+        };
+        let certificate = chain
+            .map(|chain| ClientCertificate::verify(chain, inner.cas.subscribe()))
+            .transpose();
+        if let Err(why) = &certificate {
+            inner.port.failed.fetch_add(1, Relaxed);
+            self.log_failure(client, why);
+        } else {
+            inner.port.count(&result);
+        }
+        match (result, certificate) {
+            (Ok(Accepted::Open(stream)), Ok(valid)) => Some(ClientConnection::Open(stream, valid)),
+            (Ok(Accepted::Open(stream)), Err(why)) => Some(ClientConnection::Refused(stream, why)),
+            (Ok(Accepted::NeedsTls(socket)), _) => Some(ClientConnection::NeedsTls(socket)),
+            (Err(HandshakeError::Unused), _) => None,
+            (Err(why), _) => {
+                self.log_failure(client, &why);
+                None
+            }
+        }
+    }
+
+    fn log_failure(&self, client: SocketAddr, why: &dyn fmt::Display) {
+        if let Some(suppressed) = self.0.failure_log.allow(Instant::now()) {
             tracing::info!(%client, %why, suppressed, "the TLS handshake with a client failed");
         }
-        result.ok()
     }
 
     pub(super) fn port(&self) -> &Port {
@@ -140,7 +183,9 @@ impl ClientTls {
 impl Reloadable for ClientTls {
     fn replace(&self, files: &PemFiles) -> Result<(), InvalidPem> {
         // INVARIANT tls-3
-        self.0.current.store(Arc::new(Current::load(files)?));
+        let current = Current::load(files)?;
+        self.0.cas.send_replace(current.cas.clone());
+        self.0.current.store(Arc::new(current));
         if let Some(warning) = self.warning() {
             tracing::warn!("the client ports have new TLS files, but {warning}");
         }
@@ -155,16 +200,24 @@ impl Reloadable for ClientTls {
 impl Current {
     fn load(files: &PemFiles) -> Result<Self, InvalidPem> {
         let identity = Identity::parse(files)?;
+        let cas = (!files.ca.is_empty())
+            .then(|| ClientCas::parse(&files.ca))
+            .transpose()?;
+        let verifier = cas.as_ref().map_or_else(
+            WebPkiClientVerifier::no_client_auth,
+            ClientCas::for_handshakes,
+        );
         let resp = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("the provider supports the default versions")
-            .with_no_client_auth()
+            .with_client_cert_verifier(verifier)
             .with_cert_resolver(identity.resolver.clone());
         let mut http = resp.clone();
         http.alpn_protocols = HTTP_PROTOCOLS.map(Vec::from).into();
         Ok(Self {
             http: Arc::new(http),
             resp: Arc::new(resp),
+            cas,
             info: identity.info().clone(),
             expires_at: identity.expires_at(),
             has_supported_signature: identity.chain.has_supported_signature(),

@@ -138,6 +138,9 @@ pub(super) fn defect(error: &rustls::Error) -> String {
         _ if is("CaUsedAsEndEntity") => {
             "it is marked as a CA's; issue it with basicConstraints=CA:FALSE".to_owned()
         }
+        _ if is("UnsupportedCertVersion") => {
+            "it is not X.509 version 3; issue it with an extended key usage".to_owned()
+        }
         _ if is("EndEntityUsedAsCa") => "its issuer is not marked as a CA".to_owned(),
         _ if is("PathLenConstraint") => {
             "its chain has more intermediate CAs than one of them permits".to_owned()

@@ -197,7 +197,7 @@ impl Current {
 
 /// The checks of a certificate's chain, for the two ends of a connection.
 pub(super) struct Verifiers {
-    of_clients: Arc<dyn ClientCertVerifier>,
+    pub(super) of_clients: Arc<dyn ClientCertVerifier>,
     of_servers: Arc<WebPkiServerVerifier>,
 }
 

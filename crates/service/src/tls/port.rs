@@ -39,7 +39,7 @@ pub enum Accepted {
 
 /// A TLS configuration whose files can change while it is in use.
 pub trait Reloadable: Send + Sync {
-    /// Uses `files` for all further handshakes. Open connections continue.
+    /// Uses `files` for all further handshakes.
     ///
     /// # Errors
     /// Fails if the files are invalid. The previous ones then stay in use.

@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
@@ -33,6 +34,20 @@ pub enum Stream {
     Plain(MovableSocket),
     /// TLS, after its handshake.
     Tls(Box<TlsStream<Socket>>),
+}
+
+impl Stream {
+    /// Returns the chain that the other side has presented. It may not be verified yet.
+    pub(super) fn peer_certificates(&self) -> Option<&[CertificateDer<'static>]> {
+        match self {
+            Self::Plain(_) => None,
+            Self::Tls(tls) => tls
+                .get_ref()
+                .1
+                .peer_certificates()
+                .filter(|chain| !chain.is_empty()),
+        }
+    }
 }
 
 impl AsyncRead for Stream {

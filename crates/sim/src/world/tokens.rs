@@ -52,6 +52,7 @@ impl TokenOperator {
             scope: None,
             created_at: wall(sim.now),
             expires_at: None,
+            certificate: None,
         };
         control.propose(sim, Command::CreateToken { token });
     }

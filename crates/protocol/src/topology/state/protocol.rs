@@ -30,6 +30,9 @@ impl Topology {
     #[must_use]
     pub fn limited_to(mut self, version: u16) -> Self {
         let needed = match (self.tokens.is_empty(), *self.groups == Groups::default()) {
+            _ if self.tokens.iter().any(|one| one.certificate.is_some()) => {
+                Feature::ClientCertificates.protocol()
+            }
             _ if !self.trash().entries.is_empty() => Feature::Trash.protocol(),
             _ if self.needs_staging() => Feature::StagedRestores.protocol(),
             _ if self.regions.are_used() => Feature::Regions.protocol(),
@@ -114,7 +117,8 @@ impl Command {
                 ..
             } => Some(Feature::GuardedRestores),
             Self::Stage { .. } => Some(Feature::StagedRestores),
-            Self::CreateToken { .. } | Self::RevokeToken { .. } => Some(Feature::Tokens),
+            Self::CreateToken { token } => Some(token.feature()),
+            Self::RevokeToken { .. } => Some(Feature::Tokens),
             Self::BeginSplit { .. }
             | Self::ConfirmSplit { .. }
             | Self::FinishSplit { .. }

@@ -20,6 +20,7 @@ fn admin(name: &str, hash: u8) -> Token {
         scope: None,
         created_at: 100,
         expires_at: None,
+        certificate: None,
     }
 }
 

@@ -88,7 +88,7 @@ async fn accept(listener: TcpListener, config: &ServerConfig, reason: &'static s
         }
         let acceptor = Acceptor::new(config);
         connections.0.spawn(async move {
-            if let Some(stream) = acceptor.open(socket, client, ClientProtocol::Http).await {
+            if let Some((stream, _)) = acceptor.open(socket, client, ClientProtocol::Http).await {
                 fixed_response::serve(stream, move |request, id| respond(request, id, reason))
                     .await;
             }

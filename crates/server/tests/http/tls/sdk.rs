@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ringwood_client::{Client, ClientBuilder, Code, ErrorKind, Method, Outcome};
-use ringwood_service::tls::{Accepted, ClientProtocol, Mode};
+use ringwood_service::tls::{ClientConnection, ClientProtocol, Mode};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
@@ -35,7 +35,7 @@ async fn proxy(ca: &TestCa, node: SocketAddr) -> SocketAddr {
                 ClientProtocol::Http,
                 Instant::now() + LIFETIME,
             );
-            let Some(Accepted::Open(mut client)) = accepted.await else {
+            let Some(ClientConnection::Open(mut client, _)) = accepted.await else {
                 continue;
             };
             let mut node = TcpStream::connect(node).await.unwrap();

@@ -117,6 +117,17 @@ impl<'a> Connection<'a> {
         connection
     }
 
+    /// Sets the name of the verified client certificate, which identifies a client that sends no token.
+    #[must_use]
+    pub fn with_certificate(mut self, name: Option<Arc<str>>) -> Self {
+        if name.is_some() {
+            self.token_cache = TokenCache::pinned(name);
+            self.control.set_owner(&self.caller().principal);
+            self.find_tenant();
+        }
+        self
+    }
+
     /// Returns the owner of the connection's resources, which is the namespace of its database.
     #[inline]
     #[must_use]
@@ -137,7 +148,9 @@ impl<'a> Connection<'a> {
     #[cold]
     #[must_use]
     pub fn must_reconnect(&self) -> bool {
-        (self.authenticate()).is_err_and(|error| error.code() == Code::Unavailable)
+        // A client whose certificate was never accepted may still send a token.
+        (self.session.token().is_some() || self.token_cache.was_mapped())
+            && (self.authenticate()).is_err_and(|error| error.code() == Code::Unavailable)
     }
 
     /// Returns the protocol version for replies.
@@ -431,7 +444,9 @@ impl<'a> Connection<'a> {
     }
 
     fn caller_of(&self, principal: Principal) -> Caller {
-        Caller::new(principal, Some(self.address), context::Protocol::Redis)
+        let mut caller = Caller::new(principal, Some(self.address), context::Protocol::Redis);
+        caller.certificate = self.token_cache.certificate().cloned();
+        caller
     }
 
     /// Runs the first commands of the batch, and returns how many have a reply.

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::{Connection, Flow, pubsub, writes};
 use crate::admission::RequestKind;
-use crate::auth::{Extent, Operation, Target, TokenCache};
+use crate::auth::{Extent, Operation, Target};
 use crate::context::RequestContext;
 use crate::data::redis::access::{self, ClientView};
 use crate::data::redis::blocking::{Attempt, Blocked};
@@ -158,7 +158,7 @@ impl<'a> Connection<'a> {
         }
         let mut caller = context.caller.clone();
         if matches!(spec.id, Id::Auth | Id::Hello) {
-            self.token_cache = TokenCache::default();
+            self.token_cache.clear_sent();
             caller = self.caller();
         }
         let context = RequestContext {
