@@ -6,11 +6,13 @@
 //! | `sync` | Reads the start of a replication stream |
 //! | `change` | Translates a logged command |
 //! | `aof` | Replays append-only files in memory |
+//! | `emulate` | Replays the commands of Redis 8 whose translation depends on the data |
 //! | `contents` | Compares the values of two servers |
 
 mod aof;
 mod change;
 mod contents;
+mod emulate;
 mod response;
 mod sync;
 #[cfg(test)]

@@ -39,7 +39,13 @@ const TEMPORARY: [&str; 6] = [
 #[error("{0}")]
 pub(super) struct Broken(pub(super) String);
 
+/// The refusal of a server that has reached its limit on memory or storage.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct OutOfMemory(String);
+
 /// A server and the credentials for it.
+#[derive(Clone)]
 pub(super) struct Endpoint {
     host: String,
     port: u16,
@@ -64,6 +70,8 @@ pub(super) struct Connection {
     pub(super) reader: Reader<BufReader<Box<dyn Stream>>>,
     pub(super) socket: TcpStream,
     pub(super) address: String,
+    /// The URL of the server, without credentials.
+    pub(super) url: String,
 }
 
 impl Endpoint {
@@ -155,7 +163,9 @@ impl Endpoint {
             input: BufReader::with_capacity(64 << 10, stream),
             offset: 0,
         };
+        let scheme = if self.has_tls() { "rediss" } else { "redis" };
         let mut connection = Connection {
+            url: format!("{scheme}://{address}"),
             reader,
             socket,
             address,
@@ -180,14 +190,24 @@ impl Connection {
         }
     }
 
-    /// Returns the reply to each of `commands`. A temporary error or a missing right fails them all.
+    /// Runs one command that the server may lack or forbid, in which case it returns `None`.
+    pub(super) fn optional(&mut self, args: &[&str]) -> Result<Option<Response>> {
+        self.send(&[words(args)])?;
+        Ok(Some(self.receive()?).filter(|reply| !matches!(reply, Response::Error(_))))
+    }
+
+    /// Returns the value of a setting, if the server has it and allows `CONFIG GET`.
+    pub(super) fn setting(&mut self, name: &str) -> Result<Option<String>> {
+        let reply = self.optional(&["config", "get", name])?;
+        let value = reply.and_then(|reply| reply.strings().into_iter().nth(1));
+        Ok(value.map(|value| String::from_utf8_lossy(&value).into_owned()))
+    }
+
+    /// Returns the reply to each of `commands`. A temporary error, a missing right or a lack of memory
+    /// fails them all, and leaves the connection unusable.
     pub(super) fn pipeline(&mut self, commands: &[Vec<Bytes>]) -> Result<Vec<Response>> {
         self.send(commands)?;
-        let receive = |_| match self
-            .reader
-            .response()
-            .map_err(|error| explain(&self.address, error))?
-        {
+        let receive = |_| match self.receive()? {
             Response::Error(text) if TEMPORARY.iter().any(|start| text.starts_with(start)) => {
                 Err(Broken(format!("{}: {text}", self.address)).into())
             }
@@ -196,10 +216,11 @@ impl Connection {
                 self.address
             )),
             Response::Error(text)
-                if ["NOPERM", "OOM"]
-                    .iter()
-                    .any(|start| text.starts_with(start)) =>
+                if text.starts_with("OOM") || text.contains("because of: OOM") =>
             {
+                Err(OutOfMemory(format!("{}: {text}", self.address)).into())
+            }
+            Response::Error(text) if text.starts_with("NOPERM") => {
                 Err(anyhow!("{}: {text}", self.address))
             }
             response => Ok(response),
@@ -231,6 +252,11 @@ impl Connection {
         }
         let sent = stream.write_all(&request).and_then(|()| stream.flush());
         sent.map_err(|error| explain(&self.address, error.into()))
+    }
+
+    fn receive(&mut self) -> Result<Response> {
+        let response = self.reader.response();
+        response.map_err(|error| explain(&self.address, error))
     }
 }
 

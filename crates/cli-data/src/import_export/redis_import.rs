@@ -5,27 +5,35 @@
 //!
 //! | Module | Contents |
 //! |---|---|
+//! | `status` | The state of the source |
+//! | `guard` | Keeps the source from relying on the import as a replica |
 //! | `link` | Receives the replication stream |
 //! | `target` | The databases in Ringwood, and the position that each has reached |
 //! | `replica` | Loads the snapshot and applies the commands |
 //! | `bulk` | Collects the small keys of the snapshot into transactions |
 //! | `compare` | Compares keys at one offset of the stream, and copies those that differ |
+//! | `settings` | Finds the settings of the source that Ringwood lacks |
 //!
 //! # Invariants
 //!
 //! - `follow-1`: a database stores its position in the transaction that applies the commands, so no
 //!   command is applied twice.
 //! - `follow-2`: a database that has keys but no position is changed only with `--replace`.
+//! - `follow-3`: the import never acknowledges an offset that the source has.
+//! - `follow-4`: only a source that has every write of the copy may change it, except with `--start-over`.
 
 mod bulk;
 mod compare;
+mod guard;
 mod link;
 mod replica;
+mod settings;
+mod status;
 mod target;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use std::{env, fs, io, thread};
+use std::{env, fs, io, mem, thread};
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
@@ -49,7 +57,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Copy a running Redis or Valkey, as its replica, and compare both sides.
 ///
 /// Databases map to namespaces as in `import rdb`. The node needs a Redis listener. After an
-/// interruption, the same command resumes.
+/// interruption, the same command resumes, also with the URL of a replica of the source.
 #[derive(Args)]
 pub struct ImportRedis {
     /// The source, such as `redis://USER:PASSWORD@HOST:6379`, or `rediss://HOST` for TLS. The password may
@@ -62,6 +70,12 @@ pub struct ImportRedis {
     /// Delete the keys that the databases in Ringwood already have.
     #[arg(long)]
     replace: bool,
+    /// Delete the copy of an unfinished import, even if the source no longer has that data.
+    #[arg(long)]
+    start_over: bool,
+    /// Accept that the snapshot leaves an RDB file on a source without persistence.
+    #[arg(long)]
+    allow_source_file: bool,
     /// File with the CAs that verify the source, instead of the system's.
     #[arg(long, value_name = "FILE")]
     source_ca_cert: Option<PathBuf>,
@@ -110,6 +124,8 @@ struct Job<'a> {
     /// Ends the attempts to connect.
     patience: Retry,
     has_connected: bool,
+    /// `--start-over` applies only to the copy that existed before this run.
+    may_start_over: bool,
     /// Unset until the first snapshot is loaded. Before that, a signal simply ends the process.
     interrupts: Option<Interrupts>,
 }
@@ -132,6 +148,7 @@ impl ImportRedis {
             format,
             patience: Retry::new(&self.options.retry),
             has_connected: false,
+            may_start_over: self.start_over,
             interrupts: None,
         };
         let retries = job.run()?;
@@ -168,6 +185,9 @@ impl Job<'_> {
     fn run(&mut self) -> Result<u64> {
         let (began, mut retries) = (Instant::now(), 0);
         while let Err(error) = Replica::start(self).and_then(follow) {
+            if mem::take(&mut self.progress.equal) {
+                self.report()?;
+            }
             self.pause_after(error, began)?;
             self.check_interrupts()?;
             retries += 1;
@@ -233,14 +253,30 @@ impl Job<'_> {
 
 /// Applies commands and compares keys until the import ends.
 fn follow(mut replica: Replica<'_, '_>) -> Result<()> {
+    let followed = apply_and_compare(&mut replica);
+    if followed.as_ref().is_err_and(anyhow::Error::is::<Broken>) {
+        replica.drain();
+    }
+    followed?;
+    replica.job.report()?;
+    // The new error is permanent. A restart would refuse or flush the databases that are released.
+    replica.retrying(|replica| replica.target.release()).map_err(|error| {
+        anyhow!("the copy is complete, but you must delete the key {POSITION_KEY} in each database: {error:#}")
+    })
+}
+
+fn apply_and_compare(replica: &mut Replica<'_, '_>) -> Result<()> {
     if replica.job.interrupts.is_none() {
         replica.job.interrupts = Some(Interrupts::listen()?);
     }
     replica.job.importer.summary.hide_progress();
+    if replica.job.args.follow {
+        replica.report_settings()?;
+    }
     let (mut comparison, mut shown, mut shown_at) = (Comparison::default(), None, Instant::now());
     loop {
         replica.apply_batch(u64::MAX)?;
-        let is_idle = replica.is_close() && !comparison.step(&mut replica)?;
+        let is_idle = replica.is_close() && !comparison.step(replica)?;
         let job = &*replica.job;
         job.patience.note_progress();
         if shown != Some(job.progress) && shown_at.elapsed() >= INTERVAL {
@@ -258,27 +294,29 @@ fn follow(mut replica: Replica<'_, '_>) -> Result<()> {
     }
 }
 
-/// Applies the last commands, and removes the positions from the databases.
-fn finish(mut replica: Replica<'_, '_>, mut comparison: Comparison) -> Result<()> {
-    replica.catch_up()?;
+/// Applies the last commands, and compares the last suspects.
+fn finish(replica: &mut Replica<'_, '_>, mut comparison: Comparison) -> Result<()> {
+    let status = replica.catch_up()?;
     if replica.job.args.follow {
         replica.has_seen_write = false;
+        replica.await_primary(status.offset()?)?;
         thread::sleep(INTERVAL);
         replica.catch_up()?;
-        while !replica.has_seen_write && comparison.step(&mut replica)? {}
+        // The writes of a writable replica's own clients are not in its stream.
+        replica.suspects.are_all |= status.is("slave_read_only", "0");
+        while !replica.has_seen_write && comparison.step(replica)? {}
         if replica.has_seen_write {
             bail!("stopped while the source still gets writes; the same command resumes");
         }
-    } else if !comparison.settle(&mut replica)? {
-        replica.job.progress.equal = false;
-        output::warn(
-            replica.job.format,
-            "recently written keys may differ; use --follow for a source that is in use",
-        );
+    } else {
+        replica.await_primary(replica.first_offset)?;
+        if !comparison.settle(replica)? {
+            replica.job.progress.equal = false;
+            output::warn(
+                replica.job.format,
+                "recently written keys may differ; use --follow for a source that is in use",
+            );
+        }
     }
-    replica.job.report()?;
-    // The new error is permanent. A restart would refuse or flush the databases that are released.
-    replica.retrying(|replica| replica.target.release()).map_err(|error| {
-        anyhow!("the copy is complete, but you must delete the key {POSITION_KEY} in each database: {error:#}")
-    })
+    replica.report_settings()
 }

@@ -19,6 +19,7 @@ use ringwood_env::UnixMillis;
 use ringwood_strong::model::{KeyRange, Kind};
 use ringwood_strong::program::{Halt, Head, MemoryStore, Store};
 
+use super::emulate::Emulated;
 use super::{Change, Error, Reader};
 use crate::collection::Shape;
 use crate::command::{Command, Id, quoted};
@@ -118,7 +119,12 @@ impl Replay {
                 from.line()?;
                 continue;
             }
-            match Change::of(from.command()?) {
+            let args = from.command()?;
+            if let Some(command) = Emulated::of(&args) {
+                self.database(selected).emulate(&command)?;
+                continue;
+            }
+            match Change::of(args) {
                 Change::Select(number) => selected = number,
                 Change::Transaction(starts) => is_in_transaction = starts,
                 change => self.change(selected, change)?,
@@ -225,11 +231,16 @@ impl Replay {
                 let why = format!(
                     "cannot replay {name:?}; load the files into their server, and import its RDB file"
                 );
-                let key = args
-                    .get(1)
-                    .filter(|_| is_keyed)
-                    .ok_or(Error::Unusable(why))?;
-                self.database(selected).give_up(key, &name)?;
+                if !is_keyed || args.len() < 2 {
+                    return Err(Error::Unusable(why));
+                }
+                let has_triples = matches!(&*name, "JSON.MSET" | "TS.MADD");
+                for key in args[1..]
+                    .iter()
+                    .step_by(if has_triples { 3 } else { args.len() })
+                {
+                    self.database(selected).give_up(key, &name)?;
+                }
             }
         }
         Ok(())
@@ -266,6 +277,14 @@ impl Database {
         }
         written_keys(command)
             .try_for_each(|key| self.give_up(key, &command.spec().name.to_uppercase()))
+    }
+
+    fn emulate(&mut self, command: &Emulated<'_>) -> Result<(), Error> {
+        let mut keys = command.inputs.iter().chain([command.key]);
+        if !keys.any(|key| self.unsupported.contains_key(key)) && command.run(&mut self.store) {
+            return Ok(());
+        }
+        self.give_up(command.key, &quoted(command.name, 64).to_uppercase())
     }
 
     /// Records that the value of `key` is not known after `command`.

@@ -18,7 +18,8 @@ pub enum Change {
     Transaction(bool),
     /// The following commands use this database.
     Select(u64),
-    /// These commands have the same effect on the selected database.
+    /// These commands have the same effect on the selected database. For `XACKDEL`, that holds only if
+    /// its `XACK` finds all entries pending.
     Commands(Vec<Command>),
     /// All databases are emptied.
     FlushAll,
@@ -54,10 +55,10 @@ impl Change {
             })
         };
         let (name, rest) = args.split_first()?;
-        Some(match (&*Keyword::new(name), rest) {
+        Some(match (&name.to_ascii_lowercase()[..], rest) {
             (
                 b"ping" | b"replconf" | b"publish" | b"spublish" | b"script" | b"pfcount"
-                | b"xcfgset" | b"xidmprecord",
+                | b"pfdebug" | b"xcfgset" | b"xidmprecord",
                 _,
             ) => Self::None,
             (name @ (b"multi" | b"exec"), []) => Self::Transaction(name == b"multi"),
@@ -103,6 +104,25 @@ fn rewrite(name: &[u8], args: &[Bytes]) -> Option<Vec<Vec<Bytes>>> {
                 .map(|pair| command("set", pair, &options))
                 .collect()
         }
+        b"delex" | b"delifeq" => vec![command("del", args.get(1..2)?, &[])],
+        b"restore-asking" => vec![command("restore", &args[1..], &[])],
+        b"hsetex" => {
+            let (options, fields) = split_fields(args.get(2..)?, 2)?;
+            vec![command(
+                "hsetex",
+                &args[1..2],
+                &[&unconditional(&options), fields].concat(),
+            )]
+        }
+        // The condition stays, because it may have held for only some of the fields.
+        b"hpexpireat" => {
+            let (options, fields) = split_fields(args.get(2..)?, 1)?;
+            vec![command(
+                "hpexpireat",
+                &args[1..2],
+                &[&options, fields].concat(),
+            )]
+        }
         b"xdelex" => vec![command("xdel", args.get(1..2)?, ids(&args[2..])?)],
         b"xackdel" => {
             let ids = ids(args.get(3..)?)?;
@@ -125,13 +145,22 @@ fn rewrite(name: &[u8], args: &[Bytes]) -> Option<Vec<Vec<Bytes>>> {
     })
 }
 
-/// Removes the conditions from the options of `SET`.
+/// Separates the options of a hash command from its list of fields, each of which has `width` arguments.
+/// Redis 8 accepts options after that list too.
+fn split_fields(args: &[Bytes], width: usize) -> Option<(Vec<Bytes>, &[Bytes])> {
+    let (before, rest) = args.split_at(find(args, &["fields"])?);
+    let count = usize::try_from(number(rest.get(1)?)?).ok()?;
+    let (fields, after) = rest.split_at_checked(count.checked_mul(width)?.checked_add(2)?)?;
+    Some(([before, after].concat(), fields))
+}
+
+/// Removes the conditions from the options of `SET` or `HSETEX`.
 fn unconditional(mut options: &[Bytes]) -> Vec<Bytes> {
     let mut kept = Vec::new();
     while let Some(option) = options.split_off_first() {
         match &*Keyword::new(option) {
             b"ifeq" | b"ifne" | b"ifdeq" | b"ifdne" => _ = options.split_off_first(),
-            b"nx" | b"xx" | b"get" => {}
+            b"nx" | b"xx" | b"fnx" | b"fxx" | b"get" => {}
             _ => kept.push(option.clone()),
         }
     }
@@ -160,14 +189,18 @@ fn without_producer(mut args: &[Bytes]) -> Option<Vec<Bytes>> {
 
 /// Returns the ids of `XDELEX` or `XACKDEL`, if the command treats pending entries as `XDEL` does.
 fn ids(args: &[Bytes]) -> Option<&[Bytes]> {
+    listed_ids(args).filter(|_| find(args, &["delref", "acked"]).is_none())
+}
+
+/// Returns the ids that follow `IDS` and their count.
+pub(super) fn listed_ids(args: &[Bytes]) -> Option<&[Bytes]> {
     let [count, rest @ ..] = &args[find(args, &["ids"])? + 1..] else {
         return None;
     };
     rest.get(..usize::try_from(number(count)?).ok()?)
-        .filter(|_| find(args, &["delref", "acked"]).is_none())
 }
 
-fn find(args: &[Bytes], words: &[&str]) -> Option<usize> {
+pub(super) fn find(args: &[Bytes], words: &[&str]) -> Option<usize> {
     args.iter().position(|arg| {
         words
             .iter()
@@ -175,6 +208,6 @@ fn find(args: &[Bytes], words: &[&str]) -> Option<usize> {
     })
 }
 
-fn number(arg: &[u8]) -> Option<u64> {
+pub(super) fn number(arg: &[u8]) -> Option<u64> {
     integer(arg).ok()?.try_into().ok()
 }

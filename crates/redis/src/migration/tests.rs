@@ -69,8 +69,23 @@ fn replay_has_the_result_of_the_server() {
             "0 j a result of JSON.SET",
         ),
         (
-            "mset a 1 b 2; bitop diff d a b; copy a d replace",
+            "mset a 1 b 2; bitop new d a b; copy a d replace",
             "0 d a result of BITOP; 0 a 1; 0 b 2",
+        ),
+        ("mset a c b !; bitop diff d a b; delex a; delex b", "0 d B"),
+        (
+            "hsetex h fields 1 f v fxx; hpexpireat h 5 fields 1 f nx",
+            "0 h f",
+        ),
+        ("sadd s m; zunionstore s 1 s aggregate count", "0 s m"),
+        // The entry is not pending, so it stays beside the records of the stream and the group.
+        (
+            "xadd x 1 f v; xgroup create x g 0; xackdel x g ids 1 1",
+            "0 x record; 0 x record; 0 x record",
+        ),
+        (
+            "json.mset a . 1 b . 2",
+            "0 a a result of JSON.MSET; 0 b a result of JSON.MSET",
         ),
     ] {
         assert_eq!(replay(&log(commands)).unwrap(), expected);

@@ -3,6 +3,9 @@
 //! One transaction on the source returns some keys together with the offset of its stream. The replica
 //! applies the commands up to exactly that offset, and reads the same keys. They must then be equal. A
 //! key that differs is replaced with the source's value, to which the later commands apply.
+//!
+//! A source that is out of memory refuses transactions. It gets a pipeline instead, which counts only if
+//! the offset is the same before and after it.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -13,16 +16,15 @@ use ringwood_redis::migration::{Response, have_equal_contents, items_of};
 use ringwood_redis::rdb::Key;
 
 use super::bulk::restore;
-use super::replica::Replica;
+use super::replica::{CLOCK_TOLERANCE_MS, Replica};
+use super::status::Status;
 use super::target::POSITION_KEY;
 use crate::import_export::import::now_ms;
-use crate::import_export::redis_connection::{Connection, words};
+use crate::import_export::redis_connection::{Connection, OutOfMemory, words};
 
 /// One step compares up to this many keys, and aims at this many bytes.
 const STEP_KEYS_MAX: usize = 1000;
 const STEP_LEN: usize = 1 << 20;
-/// The difference that is tolerated between the clocks, in milliseconds.
-const CLOCK_TOLERANCE_MS: u64 = 1000;
 /// A source that is in use keeps adding suspects, so their last comparison ends after this many rounds.
 const LAST_ROUNDS: usize = 16;
 
@@ -33,6 +35,8 @@ pub(super) struct Comparison {
     step_keys: usize,
     /// Whether the source lacks `PEXPIRETIME`, as Redis 6 does.
     has_only_ttls: bool,
+    /// Whether the source has refused a transaction for lack of memory.
+    is_source_full: bool,
 }
 
 enum Task {
@@ -146,6 +150,10 @@ impl Comparison {
             let tests = Vec::from_iter(keys.iter().map(|key| vec!["exists".into(), key.clone()]));
             let mut found = replica.source(database)?.pipeline(&tests)?.into_iter();
             keys.retain(|_| found.next() != Some(Response::Integer(1)));
+        } else if keys.iter().any(|key| key == POSITION_KEY) {
+            let name = format!("{POSITION_KEY} in database {database}");
+            let why = "the import keeps its position in this key".to_owned();
+            replica.job.importer.summary.skip(name, why);
         }
         if next != "0" {
             self.tasks
@@ -161,8 +169,21 @@ impl Comparison {
         database: u64,
         keys: &[Bytes],
     ) -> Result<()> {
-        let (info, expected) = self.read_source(replica.source(database)?, keys)?;
-        replica.advance_to(&info)?;
+        let read = match self.read_source(replica.source(database)?, keys) {
+            Err(error) if error.is::<OutOfMemory>() && !self.is_source_full => {
+                self.is_source_full = true;
+                replica.close_source();
+                None
+            }
+            read => read?,
+        };
+        let Some((status, expected)) = read else {
+            // A server runs a short pipeline without serving other clients in between.
+            self.step_keys = keys.len() / 4;
+            self.queue(database, keys.to_vec());
+            return Ok(());
+        };
+        replica.advance_to(&status)?;
         replica.own(database)?;
         let found =
             replica.retrying(|replica| read_target(replica.target.in_database(database)?, keys))?;
@@ -197,25 +218,35 @@ impl Comparison {
         recopy(replica, database, &differing)
     }
 
-    /// Returns the reply to `INFO replication`, and the states of `keys` at that moment.
+    /// Returns the source's status and the states of `keys` at one moment, or `None` if a write intervened.
     fn read_source(
         &self,
         source: &mut Connection,
         keys: &[Bytes],
-    ) -> Result<(Response, Vec<State>)> {
-        let start = [words(&["info", "replication"])];
+    ) -> Result<Option<(Status, Vec<State>)>> {
+        let info = || [words(&["info", "replication"])];
         let (time, base) = if self.has_only_ttls {
             ("pttl", now_ms())
         } else {
             ("pexpiretime", 0)
         };
-        let reply = source.transaction(start.into_iter().chain(reads(keys, time)))?;
+        let commands = info().into_iter().chain(reads(keys, time));
+        let reply = if self.is_source_full {
+            let mut replies = source.pipeline(&Vec::from_iter(commands.chain(info())))?;
+            let after = Status(replies.remove(replies.len() - 1));
+            if Status(replies[0].clone()).offset()? != after.offset()? {
+                return Ok(None);
+            }
+            Response::Array(replies)
+        } else {
+            source.transaction(commands)?
+        };
         match reply.items() {
             [info, rest @ ..]
                 if rest.len() == 2 * keys.len()
                     && !rest.iter().any(|one| matches!(one, Response::Error(_))) =>
             {
-                Ok((info.clone(), states(rest, base)))
+                Ok(Some((Status(info.clone()), states(rest, base))))
             }
             _ => bail!(
                 "the comparison needs MULTI, INFO and DUMP, but the source refuses one of them"
@@ -300,5 +331,8 @@ fn recopy(replica: &mut Replica<'_, '_>, database: u64, keys: &[(&Bytes, &State)
             importer.send()?;
         }
     }
-    Ok(())
+    // The namespace may have a default TTL.
+    let permanent = keys.iter().filter(|(_, state)| state.expires_at.is_none());
+    let commands = Vec::from_iter(permanent.map(|&(key, _)| vec!["persist".into(), key.clone()]));
+    run_all(target, &commands).map(drop)
 }

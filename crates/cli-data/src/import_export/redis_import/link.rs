@@ -2,6 +2,8 @@
 //!
 //! A source drops a replica that reads too slowly or stops acknowledging. A thread therefore moves the
 //! stream into a temporary file as it arrives, also while the snapshot is being loaded.
+//!
+//! The acknowledgements only keep the link alive. They carry an offset that the source can never have.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
@@ -14,7 +16,8 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use ringwood_redis::migration::{Reader, SyncStart, copy_snapshot};
 
-use crate::import_export::redis_connection::{Connection, Endpoint, SILENCE_MAX, explain, words};
+use super::guard::{self, Guard};
+use crate::import_export::redis_connection::{Connection, SILENCE_MAX, explain, words};
 
 /// The time between two acknowledgements, and the longest wait for new commands.
 const TICK: Duration = Duration::from_millis(100);
@@ -26,6 +29,7 @@ pub(super) struct Link {
     address: String,
     reader: Reader<BufReader<SpoolReader>>,
     spool: Arc<Spool>,
+    guard: Guard,
 }
 
 /// The bytes that have arrived and are not read yet.
@@ -40,9 +44,8 @@ struct State {
     /// The range of the file that has those bytes.
     start: u64,
     end: u64,
-    /// The offsets in the stream up to which commands have arrived, and have been applied.
+    /// The offset in the stream up to which commands have arrived.
     received: u64,
-    applied: u64,
     /// The reason why nothing more arrives.
     failure: Option<String>,
 }
@@ -53,10 +56,12 @@ impl Link {
     /// Asks for the stream after `position`, which is a history and an offset. Also returns the snapshot
     /// if the source cannot continue there.
     pub(super) fn open(
-        source: &Endpoint,
+        mut connection: Connection,
+        guard: Guard,
         position: Option<(&str, u64)>,
     ) -> Result<(Self, Option<File>)> {
-        let (mut connection, address) = (source.connect()?, source.address());
+        let address = connection.address.clone();
+        guard::hide_from_sentinels(&mut connection)?;
         // Valkey chooses the format of the snapshot by the version. Redis rejects that option.
         connection.pipeline(&[
             words(&["replconf", "capa", "eof", "capa", "psync2"]),
@@ -65,7 +70,9 @@ impl Link {
         let (history, next) = position.map_or(("?", "-1".to_owned()), |(id, offset)| {
             (id, (offset + 1).to_string())
         });
-        let status = connection.call(&["psync", history, &next])?;
+        let status = connection
+            .call(&["psync", history, &next])
+            .map_err(|error| guard.explain(error))?;
         let temporary = || tempfile::tempfile().context("cannot create a temporary file");
         let (history, offset, snapshot) = match (
             status.bytes().and_then(|text| SyncStart::parse(text)),
@@ -77,14 +84,13 @@ impl Link {
             (Some(SyncStart::Full(history, offset)), _) => {
                 let mut file = temporary()?;
                 copy_snapshot(&mut connection.reader, &mut file)
-                    .map_err(|error| explain(&address, error))?;
+                    .map_err(|error| guard.explain(explain(&address, error)))?;
                 (history, offset, Some(file))
             }
             _ => bail!("{address} sent an invalid reply to PSYNC"),
         };
         let state = Mutex::new(State {
             received: offset,
-            applied: offset,
             ..State::default()
         });
         let spool = Arc::new(Spool {
@@ -109,6 +115,7 @@ impl Link {
                 address,
                 reader,
                 spool,
+                guard,
             },
             snapshot,
         ))
@@ -144,12 +151,7 @@ impl Link {
     pub(super) fn command(&mut self) -> Result<Vec<Bytes>> {
         self.reader
             .command()
-            .map_err(|error| explain(&self.address, error))
-    }
-
-    /// Reports to the source that all commands that were read are applied.
-    pub(super) fn acknowledge(&self) {
-        self.spool.lock().applied = self.offset();
+            .map_err(|error| self.guard.explain(explain(&self.address, error)))
     }
 }
 
@@ -164,10 +166,12 @@ impl Spool {
     fn receive(self: &Arc<Self>, mut connection: Connection) -> Result<()> {
         connection.socket.set_read_timeout(Some(TICK))?;
         let (mut heard_at, mut acknowledge_at) = (Instant::now(), Instant::now());
+        // INVARIANT follow-3: a new source has the offset 0, and no command is shorter than three bytes.
+        let impossible = if self.lock().received == 1 { "2" } else { "1" };
         while Arc::strong_count(self) > 1 {
             if Instant::now() >= acknowledge_at {
-                let applied = self.lock().applied.to_string();
-                connection.send(&[words(&["replconf", "ack", &applied])])?;
+                // A failure shows in the read, after the commands that have still arrived.
+                _ = connection.send(&[words(&["replconf", "ack", impossible])]);
                 acknowledge_at = Instant::now() + TICK;
             }
             let len = match connection.reader.input.fill_buf() {

@@ -18,7 +18,10 @@ use ringwood_redis::rdb::{self, Event};
 
 use super::Job;
 use super::bulk::Bulk;
+use super::guard::{self, Guard};
 use super::link::Link;
+use super::settings::Settings;
+use super::status::{PRIMARY_SILENCE_MAX, Status, cut_off};
 use super::target::{Position, Target};
 use crate::import_export::rdb_import::decompressed;
 use crate::import_export::redis_connection::{Broken, Connection, Endpoint, words};
@@ -29,6 +32,8 @@ const BATCH_LEN: u64 = 64 << 10;
 const BATCH_LEN_MAX: u64 = 1 << 20;
 /// With more suspects in a database, all keys are compared.
 const SUSPECTS_MAX: usize = 1 << 20;
+/// The difference that is tolerated between the clocks, in milliseconds.
+pub(super) const CLOCK_TOLERANCE_MS: u64 = 1000;
 
 /// The commands for each database, with the offsets after them.
 type Batch = BTreeMap<u64, Vec<(u64, Command)>>;
@@ -45,7 +50,7 @@ pub(super) struct Suspects {
 pub(super) struct Replica<'j, 'a> {
     pub(super) job: &'j mut Job<'a>,
     /// An ordinary connection to the source.
-    source: Connection,
+    source: Option<Connection>,
     pub(super) target: Target,
     pub(super) suspects: Suspects,
     /// Set by every change that is not possibly an expiry.
@@ -53,28 +58,37 @@ pub(super) struct Replica<'j, 'a> {
     link: Link,
     /// The position after the latest batch.
     position: Position,
+    /// Whether every command that was read has been applied, so that another batch may follow.
+    is_between_batches: bool,
+    /// The source's offset when the link was opened.
+    pub(super) first_offset: u64,
 }
 
 impl<'j, 'a> Replica<'j, 'a> {
     /// Connects to both sides, and loads a snapshot unless the stream can resume.
     pub(super) fn start(job: &'j mut Job<'a>) -> Result<Self> {
-        let info = job.source.connect()?.call(&["info"])?;
-        ensure!(
-            info.field("cluster_enabled") != Some("1"),
-            "the source is a node of a cluster; import the RDB file of each primary instead"
-        );
+        // One connection serves the checks and the stream, so the source cannot restart in between.
+        let mut connection = job.source.connect()?;
         let mut target = Target::open(job)?;
-        for database in databases_in(&info, job).into_iter().chain([target.home]) {
-            target.check_free(database)?;
-        }
-        let stored = target
-            .position(target.home)?
-            .filter(|_| target.owned.contains(&target.home));
+        let status = Status::read(&mut connection)?;
+        let first_offset = status.offset()?;
+        let stored = check_start(job, &mut connection, &status, &mut target)?;
         let resumed = stored
             .as_ref()
             .and_then(|one| Some((one.history.as_deref()?, one.offset)));
-        (job.has_connected, job.progress.equal) = (true, false);
-        let (link, snapshot) = Link::open(&job.source, resumed)?;
+        job.has_connected = true;
+        let guard = Guard::start(
+            &job.source,
+            &status,
+            connection.socket.try_clone()?,
+            job.format,
+        );
+        let (link, snapshot) = Link::open(connection, guard, resumed)?;
+        // INVARIANT follow-4: a replica can load other data without closing its connections.
+        ensure!(
+            stored.is_none() || status.is("master_replid", &link.history),
+            new_history()
+        );
         if resumed.is_some() && snapshot.is_some() {
             output::warn(
                 job.format,
@@ -82,13 +96,14 @@ impl<'j, 'a> Replica<'j, 'a> {
             );
         }
         let position = Position {
-            source: job.source.address(),
+            source: target.origin.clone(),
             history: None,
+            loading: Some(link.history.clone()),
             offset: link.offset(),
             selected: stored.map_or(0, |one| one.selected),
         };
         let mut replica = Self {
-            source: job.source.connect()?,
+            source: None,
             job,
             target,
             suspects: Suspects {
@@ -98,11 +113,13 @@ impl<'j, 'a> Replica<'j, 'a> {
             has_seen_write: false,
             link,
             position,
+            is_between_batches: true,
+            first_offset,
         };
         if let Some(file) = snapshot {
             replica.load(&file)?;
         }
-        replica.position.history = Some(replica.link.history.clone());
+        replica.position.history = replica.position.loading.take();
         replica.apply(replica.target.home, &[])?;
         Ok(replica)
     }
@@ -111,11 +128,30 @@ impl<'j, 'a> Replica<'j, 'a> {
     /// closes that connection while it is idle.
     pub(super) fn source(&mut self, database: u64) -> Result<&mut Connection> {
         let select = ["select", &database.to_string()];
-        if self.source.call(&select).is_err() {
-            self.source = self.job.source.connect()?;
-            self.source.call(&select)?;
+        if let Some(mut source) = self.source.take()
+            && source.call(&select).is_ok()
+        {
+            return Ok(self.source.insert(source));
         }
-        Ok(&mut self.source)
+        let mut source = self.job.source.connect()?;
+        // Otherwise the comparison would make all keys look recently used, which misleads eviction.
+        source.optional(&["client", "no-touch", "on"])?;
+        source.call(&select)?;
+        Ok(self.source.insert(source))
+    }
+
+    /// Closes the ordinary connection to the source, which has unread replies.
+    pub(super) fn close_source(&mut self) {
+        self.source = None;
+    }
+
+    /// Prints the commands that give the databases the settings of the source.
+    pub(super) fn report_settings(&mut self) -> Result<()> {
+        let settings = Settings::read(self.source(0)?)?;
+        for warning in self.retrying(|replica| settings.missing(&mut replica.target))? {
+            output::warn(self.job.format, &warning);
+        }
+        Ok(())
     }
 
     /// Repeats `work` on a new connection after each temporary error of Ringwood. A restart of the
@@ -141,8 +177,8 @@ impl<'j, 'a> Replica<'j, 'a> {
 
     /// Returns the databases that either side has.
     pub(super) fn databases(&mut self) -> Result<BTreeSet<u64>> {
-        let info = self.source(0)?.call(&["info", "keyspace"])?;
-        Ok(&databases_in(&info, self.job) | &self.target.owned)
+        let status = Status::read(self.source(0)?)?;
+        Ok(&databases_in(&status, self.job) | &self.target.owned)
     }
 
     /// Returns whether few commands are waiting.
@@ -155,22 +191,48 @@ impl<'j, 'a> Replica<'j, 'a> {
         self.link.wait();
     }
 
-    /// Applies all commands that the source has run so far.
-    pub(super) fn catch_up(&mut self) -> Result<()> {
-        let info = self.source(0)?.call(&["info", "replication"])?;
-        self.advance_to(&info)
+    /// Applies all commands that the source has run so far, and returns its status at that point.
+    pub(super) fn catch_up(&mut self) -> Result<Status> {
+        let status = Status::read(self.source(0)?)?;
+        self.advance_to(&status)?;
+        Ok(status)
     }
 
-    /// Applies exactly the commands that preceded the source's latest reply to `INFO replication`.
-    pub(super) fn advance_to(&mut self, info: &Response) -> Result<()> {
+    /// If the source is a replica, waits until its primary has sent something after `offset`. A replica
+    /// needs up to a minute to notice that its link has stalled.
+    pub(super) fn await_primary(&mut self, offset: u64) -> Result<()> {
+        let began = Instant::now();
+        let mut has_explained = false;
+        while self.catch_up()?.is_replica() && self.link.offset() <= offset {
+            ensure!(began.elapsed().as_secs() <= PRIMARY_SILENCE_MAX, cut_off());
+            if !mem::replace(&mut has_explained, true) {
+                let line =
+                    "waiting for a ping from the source's primary; any PUBLISH there ends the wait";
+                output::info(self.job.format, line);
+            }
+            self.link.wait();
+            self.apply_batch(u64::MAX)?;
+        }
+        Ok(())
+    }
+
+    /// Applies the commands that have arrived before a failure. They may exist nowhere else.
+    pub(super) fn drain(&mut self) {
+        let end = self.link.offset() + self.link.lag();
+        while self.is_between_batches && self.link.offset() < end {
+            // The caller reports the first failure. A further one ends the loop.
+            _ = self.apply_batch(u64::MAX);
+        }
+    }
+
+    /// Applies exactly the commands that preceded the source's latest `status`.
+    pub(super) fn advance_to(&mut self, status: &Status) -> Result<()> {
+        status.check_current()?;
         ensure!(
-            info.field("master_replid") == Some(&self.link.history),
-            Broken("the source has a new history".to_owned())
+            status.is("master_replid", &self.link.history),
+            new_history()
         );
-        let offset = info
-            .field("master_repl_offset")
-            .context("the source reports no offset")?
-            .parse()?;
+        let offset = status.offset()?;
         while self.link.offset() < offset {
             self.link.wait();
             self.apply_batch(offset)?;
@@ -180,7 +242,32 @@ impl<'j, 'a> Replica<'j, 'a> {
 
     /// Applies some of the commands that have arrived, but none after the offset `end`.
     pub(super) fn apply_batch(&mut self, end: u64) -> Result<()> {
-        let (mut batch, start, mut is_open) = (Batch::new(), self.link.offset(), false);
+        debug_assert!(self.is_between_batches, "follow-1");
+        self.is_between_batches = false;
+        let mut batch = Batch::new();
+        let mut reached = (self.position.offset, self.position.selected);
+        let read = self.read_batch(end, &mut batch, &mut reached);
+        let (offset, selected) = reached;
+        if offset > self.position.offset {
+            batch.keys().try_for_each(|&database| self.own(database))?;
+            self.position.offset = offset;
+            self.position.selected = selected;
+            let last = batch.remove(&self.target.home).unwrap_or_default();
+            for (database, mut commands) in batch.into_iter().chain([(self.target.home, last)]) {
+                commands.retain(|(after, _)| *after <= offset);
+                self.apply(database, &commands)?;
+            }
+        }
+        self.job.progress.lag_bytes = self.link.lag();
+        self.is_between_batches = read.is_ok();
+        read
+    }
+
+    /// Fills `batch`, and sets `reached` to the offset and the selected database at its end. After an
+    /// error, that is the end of the last whole transaction.
+    fn read_batch(&mut self, end: u64, batch: &mut Batch, reached: &mut (u64, u64)) -> Result<()> {
+        let start = self.link.offset();
+        let mut is_open = false;
         while self.link.offset() < end.min(start + if is_open { BATCH_LEN_MAX } else { BATCH_LEN })
             && (is_open || self.link.is_ready())
         {
@@ -194,19 +281,13 @@ impl<'j, 'a> Replica<'j, 'a> {
                         commands.iter().flat_map(Command::keys),
                     );
                 }
-                change => self.collect(change, &mut batch)?,
+                change => self.collect(change, batch)?,
+            }
+            if !is_open {
+                *reached = (self.link.offset(), self.position.selected);
             }
         }
-        if self.link.offset() > start {
-            batch.keys().try_for_each(|&database| self.own(database))?;
-            self.position.offset = self.link.offset();
-            let last = batch.remove(&self.target.home).unwrap_or_default();
-            for (database, commands) in batch.into_iter().chain([(self.target.home, last)]) {
-                self.apply(database, &commands)?;
-            }
-            self.link.acknowledge();
-        }
-        self.job.progress.lag_bytes = self.link.lag();
+        *reached = (self.link.offset(), self.position.selected);
         Ok(())
     }
 
@@ -238,6 +319,7 @@ impl<'j, 'a> Replica<'j, 'a> {
         databases
             .into_iter()
             .try_for_each(|database| self.target.reset(database, &self.position))?;
+        self.job.may_start_over = false;
         let mut bulk = Bulk::default();
         rdb::read_file(BufReader::new(decompressed(snapshot)?), |event| {
             self.job.check_interrupts()?;
@@ -298,13 +380,19 @@ impl<'j, 'a> Replica<'j, 'a> {
                         .push((offset, flush.clone()));
                 }
             }
-            Change::Swap(..) => self.suspects.are_all = true,
+            Change::Swap(one, other) => {
+                let matters = is_wanted(self.job, one) || is_wanted(self.job, other);
+                self.has_seen_write |= matters;
+                self.suspects.are_all |= matters;
+            }
             Change::Transfer {
                 key,
                 database,
                 new_key,
                 ..
             } => {
+                self.has_seen_write |=
+                    is_wanted(self.job, selected) || is_wanted(self.job, database);
                 self.suspect(selected, [&key]);
                 self.suspect(database, [&new_key]);
             }
@@ -329,11 +417,13 @@ impl<'j, 'a> Replica<'j, 'a> {
                 .in_database(target.home)?
                 .pipeline(&[command.args().to_vec()])
         })?;
-        if let [Response::Error(text)] = &replies[..] {
-            output::warn(
-                self.job.format,
-                &format!("a change of the functions failed: {text}"),
-            );
+        self.has_seen_write = true;
+        if let [Response::Error(text)] = &replies[..]
+            && !text.contains("already exists")
+            && !text.contains("Library not found")
+        {
+            let name = "a change of the functions".to_owned();
+            self.job.importer.summary.skip(name, text.clone());
         }
         Ok(())
     }
@@ -390,17 +480,26 @@ impl<'j, 'a> Replica<'j, 'a> {
         commands: &[(u64, Command)],
         replies: Vec<Response>,
     ) {
+        let has_default_ttl = replies.last() == Some(&Response::Integer(1));
         let mut replies = replies.into_iter();
         for (_, command) in commands {
-            let may_have_expired = probe(command).is_some_and(|(_, least)| {
-                replies.next().is_none_or(|reply| is_below(&reply, least))
-            });
-            let has_failed = matches!(replies.next(), None | Some(Response::Error(_)));
+            let least = probe(command).map(|(_, least)| least);
+            let probed = least.and_then(|_| replies.next());
+            let may_have_expired =
+                least.is_some_and(|least| probed.as_ref().is_none_or(|one| is_below(one, least)));
+            let has_failed = replies
+                .next()
+                .is_none_or(|reply| is_failure(command, &reply));
             self.suspects.are_all |= has_failed && command.spec().id == Id::FlushDb;
-            if may_have_expired || has_failed || self.may_spread_difference(database, command) {
+            if may_have_expired
+                || has_failed
+                || has_default_ttl
+                || self.may_spread_difference(database, command)
+            {
                 self.suspect(database, command.keys());
             }
-            self.has_seen_write |= !matches!(command.spec().id, Id::Del | Id::Unlink | Id::HDel);
+            self.has_seen_write |= !matches!(command.spec().id, Id::Del | Id::Unlink | Id::HDel)
+                || probed.as_ref().is_some_and(is_far_from_expiry);
         }
     }
 
@@ -431,6 +530,41 @@ impl<'j, 'a> Replica<'j, 'a> {
     }
 }
 
+/// Checks that a link may be opened, and returns the position of the copy that it continues.
+fn check_start(
+    job: &Job<'_>,
+    source: &mut Connection,
+    status: &Status,
+    target: &mut Target,
+) -> Result<Option<Position>> {
+    ensure!(
+        !status.is("cluster_enabled", "1"),
+        "the source is a node of a cluster; import the RDB file of each primary instead"
+    );
+    // A server learns its history from the file that it loads.
+    ensure!(
+        !status.is("loading", "1"),
+        Broken("the source is loading its data".to_owned())
+    );
+    guard::check_link(source, status, 1)?;
+    let stored = target
+        .position(target.home)?
+        .filter(|_| target.owned.contains(&target.home) && !job.may_start_over);
+    match &stored {
+        Some(stored) => target.check_continues(stored, status)?,
+        None if job.args.allow_source_file => {}
+        None => guard::check_leaves_no_file(source, status)?,
+    }
+    for database in databases_in(status, job).into_iter().chain([target.home]) {
+        target.check_free(database)?;
+    }
+    Ok(stored)
+}
+
+fn new_history() -> Broken {
+    Broken("the source has a new history".to_owned())
+}
+
 /// Returns a read that runs before `command`, and the least number that it should return. After a lower
 /// one, a key or a field may have expired here while it was still alive on the source.
 fn probe(command: &Command) -> Option<(Vec<Bytes>, i64)> {
@@ -446,8 +580,14 @@ fn probe(command: &Command) -> Option<(Vec<Bytes>, i64)> {
             let start = ["hpttl".into(), args[1].clone()];
             Some((start.into_iter().chain(fields.cloned()).collect(), 0))
         }
+        // The remaining TTL shows whether a delete is an expiry. Any number is acceptable.
+        Id::Del | Id::Unlink => Some((vec!["pttl".into(), args[1].clone()], i64::MIN)),
+        Id::HDel => {
+            let read: [&[u8]; 5] = [b"hpttl", &args[1], b"fields", b"1", &args[2]];
+            Some((words(&read), i64::MIN))
+        }
         // The result of these commands does not depend on the old value.
-        Id::Del | Id::Unlink | Id::MSet | Id::Restore => None,
+        Id::MSet | Id::Restore => None,
         Id::Set
             if !args[3..]
                 .iter()
@@ -463,6 +603,23 @@ fn probe(command: &Command) -> Option<(Vec<Bytes>, i64)> {
     }
 }
 
+/// Returns whether `reply` shows that `command` may have had another effect on the source.
+fn is_failure(command: &Command, reply: &Response) -> bool {
+    match (command.spec().id, reply) {
+        // `XACKDEL` arrives as `XACK` and `XDEL`, but has deleted only the entries that were pending.
+        (Id::XAck, Response::Integer(count)) => {
+            count.unsigned_abs() + 3 < command.args().len() as u64
+        }
+        _ => matches!(reply, Response::Error(_)),
+    }
+}
+
+/// Returns whether a reply to `PTTL` or `HPTTL` shows data that cannot have expired on the source.
+fn is_far_from_expiry(reply: &Response) -> bool {
+    matches!(reply, Response::Integer(ttl) if *ttl == -1 || ttl.unsigned_abs() > CLOCK_TOLERANCE_MS)
+        || reply.items().iter().any(is_far_from_expiry)
+}
+
 fn is_below(reply: &Response, least: i64) -> bool {
     matches!(reply, Response::Integer(number) if *number < least)
         || reply.items().iter().any(|item| is_below(item, least))
@@ -475,12 +632,10 @@ fn is_wanted(job: &Job<'_>, database: u64) -> bool {
         .is_none_or(|only| only == database)
 }
 
-/// Returns the wanted databases in a reply to `INFO`.
-fn databases_in(info: &Response, job: &Job<'_>) -> BTreeSet<u64> {
-    let numbers = info
-        .fields()
-        .filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok());
-    numbers
+/// Returns the wanted databases that have keys on the source.
+fn databases_in(status: &Status, job: &Job<'_>) -> BTreeSet<u64> {
+    status
+        .databases()
         .filter(|&database| is_wanted(job, database))
         .collect()
 }

@@ -13,6 +13,7 @@ use ringwood_redis::session::Database;
 use serde::{Deserialize, Serialize};
 
 use super::Job;
+use super::status::Status;
 use crate::import_export::redis_connection::{Broken, Connection, Endpoint, words};
 
 pub(super) const POSITION_KEY: &str = "ringwood:import";
@@ -20,10 +21,12 @@ pub(super) const POSITION_KEY: &str = "ringwood:import";
 /// A point in the replication stream of a source.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Position {
-    /// The address of the source.
+    /// The address of the first source. It identifies the import, which may continue from another server.
     pub(super) source: String,
-    /// The id of its history. `None` until the snapshot is loaded.
+    /// The id of the source's history. `None` until the snapshot is loaded.
     pub(super) history: Option<String>,
+    /// That id while the snapshot is being loaded.
+    pub(super) loading: Option<String>,
     pub(super) offset: u64,
     /// The database that the stream has selected.
     pub(super) selected: u64,
@@ -35,6 +38,8 @@ pub(super) struct Target {
     namespace: Option<String>,
     selected: Option<u64>,
     replaces: bool,
+    /// The [`Position::source`] of this import.
+    pub(super) origin: String,
     pub(super) home: u64,
     /// The databases that have a position.
     pub(super) owned: BTreeSet<u64>,
@@ -53,12 +58,18 @@ impl Target {
             namespace,
             selected: None,
             replaces: job.args.replace,
+            origin: job.source.address(),
             home: only.unwrap_or(0),
             owned: BTreeSet::new(),
         };
         // The listener creates a numbered database with a writer's token, but no other namespace.
         if target.namespace.is_some() {
             job.importer.select(target.home)?;
+        }
+        if let Some(stored) = target.position(target.home)?
+            && (stored.history.is_some() || stored.loading.is_some())
+        {
+            target.origin = stored.source;
         }
         let mut databases = BTreeSet::from([target.home]);
         if only.is_none() {
@@ -72,7 +83,7 @@ impl Target {
         for database in databases {
             if target
                 .position(database)?
-                .is_some_and(|stored| stored.source == job.source.address())
+                .is_some_and(|stored| stored.source == target.origin)
             {
                 target.owned.insert(database);
             }
@@ -80,13 +91,15 @@ impl Target {
         Ok(target)
     }
 
+    /// Returns the argument of `SELECT` for `database`.
+    pub(super) fn name(&self, database: u64) -> String {
+        (self.namespace.clone()).unwrap_or_else(|| database.to_string())
+    }
+
     /// Returns the connection, with `database` selected.
     pub(super) fn in_database(&mut self, database: u64) -> Result<&mut Connection> {
         if self.selected.replace(database) != Some(database) {
-            let name = self
-                .namespace
-                .clone()
-                .unwrap_or_else(|| database.to_string());
+            let name = self.name(database);
             self.connection.call(&["select", &name])?;
         }
         Ok(&mut self.connection)
@@ -97,6 +110,41 @@ impl Target {
         Ok(stored
             .bytes()
             .and_then(|json| serde_json::from_slice(json).ok()))
+    }
+
+    /// Checks that `source` has every write of the unfinished copy, whose home database is at `stored`.
+    pub(super) fn check_continues(&mut self, stored: &Position, source: &Status) -> Result<()> {
+        // INVARIANT follow-4
+        let Some(history) = stored.history.as_ref().or(stored.loading.as_ref()) else {
+            return Ok(());
+        };
+        let mut offset = stored.offset;
+        if stored.history.is_some() {
+            // The other databases can be one batch ahead.
+            for database in self.owned.clone() {
+                offset = offset.max(self.position(database)?.map_or(0, |one| one.offset));
+            }
+        }
+        let reason = match source.reach(history) {
+            Some(reach) if reach >= offset => return Ok(()),
+            Some(_) if source.is("master_replid", history) => {
+                bail!(Broken(
+                    "the source is behind the copy; wait until it has caught up".to_owned()
+                ))
+            }
+            Some(reach) => format!(
+                "the source lacks the last {} bytes of the commands that Ringwood has applied",
+                offset - reach
+            ),
+            None => format!(
+                "the source does not continue the data that was copied from {}; it may have restarted",
+                self.origin
+            ),
+        };
+        bail!(
+            "{reason}. The copy in Ringwood is unchanged. To keep it, delete the key {POSITION_KEY} in \
+             each database. To replace it with the source's data, pass --start-over"
+        )
     }
 
     /// Checks that the import may delete the keys of `database`.
@@ -134,7 +182,7 @@ impl Target {
     }
 
     /// Runs `commands` and stores `position`, atomically. Returns their replies, or the error with which
-    /// the whole transaction was refused.
+    /// the whole transaction was refused. A further, last reply is 1 if the database has a default TTL.
     pub(super) fn commit(
         &mut self,
         commands: impl IntoIterator<Item = Vec<Bytes>>,

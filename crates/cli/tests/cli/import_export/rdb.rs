@@ -145,6 +145,7 @@ fn mock_source(stream: Vec<u8>) -> String {
                 while let Ok(args) = requests.command() {
                     let reply: &[u8] = match &args[0][..] {
                         b"psync" => &stream,
+                        b"info" => b"+master_repl_offset:0\r\n",
                         b"scan" => b"*2\r\n$1\r\n1\r\n*0\r\n",
                         _ => b"+OK\r\n",
                     };
