@@ -23,6 +23,7 @@ SECURED = (
     "--set=encryption.existingSecret=encryption,encryption.backupSecret=backup",
     "--set=audit.enabled=true,audit.path=/var/lib/ringwood/audit/audit.log",
     "--set=redis.enabled=true,service.type=LoadBalancer",
+    "--set=etcd.enabled=true,tls.clientCaSecret=clients",
     "--set=autoscaling.enabled=true,monitoring.dashboard.enabled=true",
     "--set=extraHosts={db.example,203.0.113.7}",
     '--set-json=config={"limits": {"value_len": 4194304}, "log.format": "json"}',
@@ -41,7 +42,11 @@ def main(binary: Path, folder: Path) -> None:
             key = {"key": (folder / name).read_text()}
             secret = {"metadata": {"name": name}, "stringData": key}
             kubernetes.call("POST", f"{CORE}/secrets", secret)
-        check_secured_release(runtime, kubernetes)
+        run(binary, "cert", "create", "--client=app", "--dir", folder / "clients")
+        ca = {"ca.crt": (folder / "clients/ca.crt").read_text()}
+        secret = {"metadata": {"name": "clients"}, "stringData": ca}
+        kubernetes.call("POST", f"{CORE}/secrets", secret)
+        check_secured_release(runtime, kubernetes, folder / "clients/app")
         print("Helm chart with TLS, encryption and an audit log: ok")
 
 
@@ -54,6 +59,7 @@ def check_templates(binary: Path) -> None:
     for message, values in [
         ("replicaCount", "replicaCount=5"),
         ("tokenSecret", "monitoring.podMonitor.enabled=true"),
+        ("needs tls.enabled", "tls.enabled=false,tls.clientCaSecret=clients"),
         ("choose one source", "tls.existingSecret=mine,tls.issuerRef.name=ca"),
     ]:
         expect_failure(message, "helm", "template", CHART, IMAGE, f"--set={values}")
@@ -88,7 +94,7 @@ def check_plain_release(runtime: Runtime, kubernetes: Kubernetes) -> None:
     assert kubernetes.stateful_set(name)["replicas"] == 2
 
 
-def check_secured_release(runtime: Runtime, kubernetes: Kubernetes) -> None:
+def check_secured_release(runtime: Runtime, kubernetes: Kubernetes, client: Path) -> None:
     name, upgrade = "ringwood", helm_upgrade("ringwood", *SECURED)
 
     def state() -> dict[str, object]:
@@ -102,6 +108,7 @@ def check_secured_release(runtime: Runtime, kubernetes: Kubernetes) -> None:
     pods = [runtime.create(kubernetes.pod(name, ordinal)) for ordinal in range(3)]
     with runtime.running(*pods):
         use(kubernetes, name, pods)
+        use_etcd(kubernetes, name, pods[0], client)
 
         # The new pod has a renewed certificate, and the running pods still have the first one.
         run(*upgrade, "--set=replicas=4,tls.revision=2")
@@ -150,6 +157,18 @@ def use(kubernetes: Kubernetes, name: str, pods: list[Container]) -> None:
     with httpx.Client(verify=trust, timeout=PATIENCE, trust_env=False) as client:
         url = f"{origin}/kv/greeting"
         assert client.get(url, headers=headers, extensions={"sni_hostname": host}).text == MARKER
+
+
+def use_etcd(kubernetes: Kubernetes, name: str, pod: Container, files: Path) -> None:
+    """Lists the members through the etcd port, with the client certificate in `files`."""
+    trust = ssl.create_default_context(cadata=kubernetes.secret(f"{name}-tls")["ca.crt"].decode())
+    trust.load_cert_chain(files / "tls.crt", files / "tls.key")
+    url, host = f"https://{pod.address}:2379/v3/cluster/member/list", f"{name}.{NAMESPACE}.svc"
+    with httpx.Client(verify=trust, timeout=PATIENCE, trust_env=False) as client:
+        request = client.build_request("POST", url, json={}, extensions={"sni_hostname": host})
+        assert "members" not in client.send(request).json()
+        pod.ringwood("token", "create", "app", "--certificate=app", "--role=writer")
+        assert len(client.send(request).raise_for_status().json()["members"]) == 3
 
 
 def check_volume(pod: Container) -> None:

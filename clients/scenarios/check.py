@@ -37,10 +37,15 @@ def tests(binary: Path, work: Path) -> None:
     token = secrets.token_hex(32)
     (work / "token").touch(0o600)
     (work / "token").write_text(token)
-    run(work, binary, "cert", "create", "n1")
+    run(work, binary, "cert", "create", "n1", "--client=app")
+    run(work, binary, "cert", "create", "--client=app", "--dir=certs/foreign")
     tls = "--tls-cert", work / "certs/n1/tls.crt", "--tls-key", work / "certs/n1/tls.key"
-    with node(binary, *tls, "--token-file", work / "token", patience=PATIENCE) as server:
-        access = {"TEST_URL": server.url, "TEST_TOKEN": token, "TEST_CA": f"{work}/certs/ca.crt"}
+    ca, admin = f"{work}/certs/ca.crt", f"--token-file={work}/token"
+    with node(binary, *tls, "--tls-client-ca", ca, admin, patience=PATIENCE) as server:
+        rights = "--certificate=app", "--role=writer", "--namespace=default", "--prefix=certified"
+        target = "--url", server.url, "--ca-cert", ca, admin
+        run(work, binary, "token", "create", "app", *rights, *target)
+        access = {"TEST_URL": server.url, "TEST_TOKEN": token, "TEST_CA": ca}
         pytest = "pytest", "--quiet", "--tb=short", "-p", "no:cacheprovider", PYTHON / "tests"
         print("Python:", run(work, *pytest, f"--ringwood-binary={binary}", **access)[-1])
         report = run(

@@ -3,6 +3,7 @@
 x-tls: &tls
   RINGWOOD_TLS_CERT: /etc/ringwood/tls/tls.crt
   RINGWOOD_TLS_KEY: /etc/ringwood/tls/tls.key
+  RINGWOOD_TLS_CLIENT_CA: /etc/ringwood/tls/ca.crt
   RINGWOOD_CLUSTER_PEER_TLS_CERT: /etc/ringwood/tls/tls.crt
   RINGWOOD_CLUSTER_PEER_TLS_KEY: /etc/ringwood/tls/tls.key
   RINGWOOD_CLUSTER_PEER_TLS_CA: /etc/ringwood/tls/ca.crt

@@ -13,6 +13,13 @@ export interface ClientOptions {
   token?: string;
   /** Turns on TLS, and trusts these PEM certificates instead of the default CAs of Node.js. */
   ca?: string | Buffer;
+  /**
+   * Turns on TLS, and presents this PEM certificate. A function is called for each new connection,
+   * so it can return a renewed one. A token takes precedence over the certificate.
+   */
+  cert?: string | Buffer | (() => string | Buffer);
+  /** The private key in the same form, unless it is part of `cert`. */
+  key?: string | Buffer | (() => string | Buffer);
   /** The time for all attempts of one operation. The default is 15,000. */
   timeoutMs?: number;
   /** The region whose nodes to use. The default is that of an address. */
@@ -111,12 +118,12 @@ export class Client implements AsyncDisposable {
     addresses: string | readonly string[] = "localhost:7400",
     options: ClientOptions = {},
   ) {
-    only(options, "token", "ca", "timeoutMs", "region", "discover");
-    const { token, ca, timeoutMs = 15_000, region, discover = true } = options;
+    only(options, "token", "ca", "cert", "key", "timeoutMs", "region", "discover");
+    const { token, ca, cert, key, timeoutMs = 15_000, region, discover = true } = options;
     const listed = (typeof addresses === "string" ? addresses.split(",") : addresses).map((one) =>
       one.trim(),
     );
-    const usesTls = ca !== undefined || listed.some((one) => one.startsWith("https://"));
+    const usesTls = (ca ?? cert) !== undefined || listed.some((one) => one.startsWith("https://"));
     const urls = listed.flatMap((one) => parseAddress(one, usesTls) ?? []);
     if (!urls.length || urls.length < listed.length) {
       throw new TypeError(
@@ -132,7 +139,7 @@ export class Client implements AsyncDisposable {
       urls,
       authorization,
       usesTls,
-      ca,
+      tls: { ca, cert, key },
       timeoutMs,
       region,
       discover,

@@ -18,7 +18,7 @@ import {
 import { parse } from "./model.js";
 import { Monitor, QUIET_MS } from "./monitor.js";
 import { Node, parseAddress, positions, Ring, rotated, type RingJson } from "./ring.js";
-import { Exchange, Transport } from "./transport.js";
+import { Exchange, Transport, type Tls } from "./transport.js";
 
 /** A retry with less time would only replace an informative error with a timeout. */
 export const ATTEMPT_MIN_MS = 50;
@@ -39,7 +39,7 @@ export interface Config {
   urls: string[];
   authorization: string | undefined;
   usesTls: boolean;
-  ca: string | Buffer | undefined;
+  tls: Tls;
   timeoutMs: number;
   region: string | undefined;
   discover: boolean;
@@ -66,7 +66,7 @@ export class Executor {
   constructor(config: Config) {
     this.#config = config;
     this.#seeds = config.urls.map((url) => new Node(url));
-    this.#transport = new Transport(config.ca);
+    this.#transport = new Transport(config.tls);
     this.#monitor = new Monitor(
       this.#transport,
       () => this.#seeds.concat(this.#ring?.nodes ?? []),

@@ -1,7 +1,8 @@
 // Sends single requests with undici. Its handler interface reveals whether a request was sent.
 
 import type { Readable } from "node:stream";
-import { Agent, type Dispatcher } from "undici";
+import { createSecureContext } from "node:tls";
+import { Agent, buildConnector, type Dispatcher } from "undici";
 import type { Call, Pool } from "./call.js";
 import { RingwoodError, transient } from "./errors.js";
 import type { Headers } from "./model.js";
@@ -14,13 +15,21 @@ const HEADER_MAX = 128 * 1024;
 /** The unread bytes of a stream at which its connection pauses. */
 const BUFFER_MAX = 256 * 1024;
 
+type Pem = string | Buffer | undefined;
+
+export interface Tls {
+  ca: Pem;
+  cert: Pem | (() => Pem);
+  key: Pem | (() => Pem);
+}
+
 export class Transport {
   readonly #pools: Record<Pool, Agent>;
 
-  constructor(ca: string | Buffer | undefined) {
+  constructor(tls: Tls) {
     // The monitor enforces the deadlines.
     const options = {
-      connect: { ca, timeout: CONNECT_TIMEOUT_MS },
+      connect: connector(tls),
       headersTimeout: 0,
       bodyTimeout: 0,
       maxHeaderSize: HEADER_MAX,
@@ -51,6 +60,31 @@ export class Transport {
   async close(): Promise<void> {
     await Promise.all(Object.values(this.#pools).map((pool) => pool.destroy()));
   }
+}
+
+/** Returns undici's `connect` option. Throws if the client certificate is unusable. */
+function connector({ ca, cert, key = cert }: Tls): NonNullable<Agent.Options["connect"]> {
+  const timeout = CONNECT_TIMEOUT_MS;
+  if (key === undefined) return { ca, timeout };
+  const load = () => {
+    const pair = [cert, key].map((pem) => (typeof pem === "function" ? pem() : pem));
+    if (!pair.every((pem) => pem?.includes("-----BEGIN")))
+      throw new TypeError("cert and key must be the contents of PEM files");
+    try {
+      return createSecureContext({ ca, cert: pair[0], key: pair[1] });
+    } catch (cause) {
+      throw new TypeError("key must be the private key of cert, without a password", { cause });
+    }
+  };
+  let secureContext = load();
+  return (target, callback) => {
+    try {
+      secureContext = load();
+    } catch {
+      // A renewal replaces one file before the other. The previous pair stays in use meanwhile.
+    }
+    buildConnector({ secureContext, timeout })(target, callback);
+  };
 }
 
 /** One HTTP request and its response. It never sends the request twice. */

@@ -71,6 +71,22 @@ test("bad input is rejected", async () => {
   assert.throws(() => new Client(url.replace("https", "http"), { ca }), /https/);
 });
 
+test("a certificate identifies the client, and is renewed", async () => {
+  const read = (file) => readFileSync(TEST_CA.replace(/ca\.crt$/, file));
+  const files = { cert: "foreign/app/tls.crt", key: "foreign/app/tls.key" };
+  const identity = { cert: () => read(files.cert), key: () => read(files.key) };
+  const kv = new Client(url, { ca, ...identity }).namespace();
+  files.cert = "app/tls.crt";
+  await assert.rejects(kv.put("certified", "v"), /was not issued by/);
+  assert.throws(() => new Client(url, identity), /private key of cert/);
+  files.key = "app/tls.key";
+  await kv.put("certified", "v");
+  await fails("FORBIDDEN", kv.put("other", "v"));
+  await fails("TLS_FAILED", new Client(url, identity).namespace().put("certified", "v"));
+  for (const wrong of [files, { key: read(files.key) }])
+    assert.throws(() => new Client(url, wrong), /contents of PEM files/);
+});
+
 test("conditions guard writes", async () => {
   const kv = await create();
   const { revision } = await kv.put("k", "1", { ifRevision: 0n });

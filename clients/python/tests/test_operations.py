@@ -4,11 +4,13 @@ import io
 import itertools
 import os
 import random
+import shutil
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 import urllib3
@@ -59,6 +61,27 @@ def test_any_key_and_value_survive_a_round_trip(kv):
     assert entry.expires_at
     kv.delete("empty")
     assert kv.get("empty") is None
+
+
+def test_certificate_identifies_the_client_and_is_renewed(connect, tmp_path):
+    certs = Path(CA).parent
+    files = {"cert_file": tmp_path / "tls.crt", "key_file": tmp_path / "tls.key"}
+    shutil.copytree(certs / "foreign/app", tmp_path, dirs_exist_ok=True)
+    kv = connect(URL, ca_file=CA, **files).namespace()
+    shutil.copy(certs / "app/tls.crt", tmp_path)
+    with fails("UNAUTHORIZED") as refusal:
+        kv.put("certified", "v")
+    assert "was not issued by" in str(refusal.value)
+    with pytest.raises(ValueError, match="its key"):
+        connect(URL, **files)
+    shutil.copy(certs / "app/tls.key", tmp_path)
+    kv.put("certified", "v")
+    with fails("FORBIDDEN"):
+        kv.put("other", "v")
+    with fails("TLS_FAILED"):
+        connect(URL, **files).namespace().put("certified", "v")
+    with pytest.raises(ValueError, match="needs cert_file"):
+        connect(URL, key_file=files["key_file"])
 
 
 def test_bad_input_is_rejected(connect, client, kv):

@@ -83,6 +83,8 @@ pub struct Options {
     pub servers: Vec<String>,
     /// The trusted CAs in PEM format, instead of the system's.
     pub ca_cert: Option<String>,
+    /// The client's certificate and its private key, in PEM format.
+    pub client_cert: Option<(String, String)>,
     /// The secret of the token that authenticates each request.
     pub token: Option<String>,
     /// The namespace of data requests.
@@ -145,6 +147,9 @@ impl Client {
         }
         if let Some(pem) = &options.ca_cert {
             builder = builder.ca_cert(pem);
+        }
+        if let Some((cert, key)) = &options.client_cert {
+            builder = builder.client_cert(cert, key);
         }
         if let Some(print) = options.on_trace {
             builder = builder.on_trace(print);

@@ -51,6 +51,20 @@ impl fmt::Debug for Trust {
     }
 }
 
+/// The source of the certificate that the client presents.
+#[derive(Clone)]
+pub(crate) struct ClientCert(pub(crate) Arc<dyn rustls::client::ResolvesClientCert>);
+
+// Its only state is the latest valid certificate, which is replaced whole.
+impl UnwindSafe for ClientCert {}
+impl RefUnwindSafe for ClientCert {}
+
+impl fmt::Debug for ClientCert {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("ClientCert(…)")
+    }
+}
+
 /// The function that receives the timing of each request.
 #[derive(Clone)]
 pub(crate) struct OnTrace(pub(crate) Arc<dyn Fn(&str) + Send + Sync + RefUnwindSafe>);
@@ -68,6 +82,7 @@ pub(crate) struct Config {
     /// Whether all addresses use TLS, even those without a scheme.
     pub(crate) uses_tls: bool,
     pub(crate) trust: Trust,
+    pub(crate) client_cert: Option<ClientCert>,
     pub(crate) routing: Routing,
     pub(crate) zone: Option<String>,
     pub(crate) region: Option<String>,
@@ -87,6 +102,7 @@ impl Default for Config {
             authorization: None,
             uses_tls: false,
             trust: Trust::System,
+            client_cert: None,
             routing: Routing::default(),
             zone: None,
             region: None,

@@ -29,6 +29,7 @@
 //!
 //! An `https://` address turns on TLS for all connections, and the server's certificate is verified
 //! against the CAs of the operating system. [`ClientBuilder::ca_cert`] trusts a private CA instead.
+//! [`ClientBuilder::client_cert_files`] identifies the client by a certificate.
 //!
 //! # Retries
 //!

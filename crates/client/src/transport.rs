@@ -8,6 +8,7 @@
 //!   connection, including those to discovered nodes.
 
 mod address;
+pub(crate) mod client_cert;
 mod connection;
 mod endpoint;
 mod request_body;

@@ -53,6 +53,10 @@ redis:
   # Opens port 6379 for clients of the Redis protocol.
   enabled: false
 
+etcd:
+  # Opens port 2379 for clients of etcd's protocol.
+  enabled: false
+
 auth:
   # A Secret with the keys `tokens` and `peer-secret`. Without one, the chart generates them.
   existingSecret: ""
@@ -71,6 +75,8 @@ tls:
   # The validity of a generated certificate. Raise `revision` to renew it with the same CA.
   days: 365
   revision: 1
+  # A Secret whose entry `ca.crt` has the CAs that issue client certificates.
+  clientCaSecret: ""
 
 encryption:
   # A Secret whose entry `key` comes from `ringwood encryption create-key`. It switches on

@@ -2,7 +2,6 @@
 
 import dataclasses
 import os
-import ssl
 from collections.abc import Iterable
 from datetime import timedelta
 from typing import Literal, Self
@@ -27,6 +26,7 @@ from ._model import (
 from ._namespace import AsyncNamespace
 from ._requests import Requests
 from ._ring import parse_address
+from ._tls import create_context
 from ._update import UNSET, Unset
 
 Conflicts = Literal["lww", "siblings", "pn-counter", "g-counter", "or-set", "g-set"]
@@ -39,6 +39,8 @@ class BaseClient:
         *,
         token: str | None = None,
         ca_file: str | os.PathLike[str] | None = None,
+        cert_file: str | os.PathLike[str] | None = None,
+        key_file: str | os.PathLike[str] | None = None,
         timeout: Duration = 15,
         region: str | None = None,
         discover: bool = True,
@@ -50,6 +52,9 @@ class BaseClient:
                 address turns on TLS for all connections.
             token: The bearer token.
             ca_file: Turns on TLS, and trusts the CAs in this PEM file instead of the system's.
+            cert_file: Turns on TLS, and presents the certificate in this PEM file. Each new
+                connection reads it again. A token takes precedence over the certificate.
+            key_file: The PEM file with the private key, unless the key is in `cert_file`.
             timeout: The time for all attempts of one operation.
             region: The region whose nodes to use. The default is that of an address.
             discover: Whether to use the nodes' own addresses where they are reachable.
@@ -60,11 +65,12 @@ class BaseClient:
         ]
         if not listed:
             raise ValueError("the client needs at least one address")
-        uses_tls = ca_file is not None or any(one.startswith("https://") for one in listed)
+        files = ca_file, cert_file, key_file
+        uses_tls = files != (None,) * 3 or any(one.startswith("https://") for one in listed)
         config = Config(
             urls=[parse_address(one, uses_tls) for one in listed],
             authorization=f"Bearer {header_value('token', token.strip())}" if token else None,
-            tls=ssl.create_default_context(cafile=ca_file) if uses_tls else None,
+            tls=create_context(*files) if uses_tls else None,
             timeout=_positive(timeout),
             region=region,
             discover=discover,

@@ -57,6 +57,8 @@ impl ErrorExt for Error {
 
     fn help(&self) -> Option<&'static str> {
         match self.kind() {
+            // The server's message has the next step.
+            ErrorKind::Rejected if self.detail().starts_with("the client certificate") => None,
             ErrorKind::Rejected => help_for(self.code()?),
             ErrorKind::Unreachable => {
                 Some("start a server with `ringwood dev`, or select another one with --url")

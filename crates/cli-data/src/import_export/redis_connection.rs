@@ -128,7 +128,7 @@ impl Endpoint {
         );
         let files = TlsFiles {
             ca: options.ca_cert.clone(),
-            identity: None,
+            identity: options.client_cert.clone(),
         };
         Ok(Self {
             password: options.token.clone().map(Bytes::from),

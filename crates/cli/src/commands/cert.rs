@@ -1,4 +1,4 @@
-//! The `cert` commands, which create a CA and node certificates, and describe certificates.
+//! The `cert` commands, which create a CA and certificates, and describe certificates.
 //!
 //! `create` checks every argument and builds every certificate before it writes a file, and never
 //! replaces a file. `node` parses the description of a node, and `files` writes the results.
@@ -16,7 +16,7 @@ use ringwood_cli_core::outcome::{Outcome, UsageError};
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_cli_core::units::Span;
-use ringwood_service::tls::{Authority, CertificateInfo, NodeName, Validity};
+use ringwood_service::tls::{Authority, CertificateInfo, Issued, NodeName, Validity};
 use serde::Serialize;
 
 use crate::config::pem_file::{self, PemPaths};
@@ -45,7 +45,7 @@ pub(crate) enum Cert {
     },
 }
 
-/// Create certificates for nodes, and a CA if there is none.
+/// Create certificates for nodes and clients, and a CA if there is none.
 ///
 /// Each node gets a directory with tls.crt, tls.key and ca.crt. The certificate serves both the
 /// client ports and the peer port. Copy that directory to the node, give ca.crt to clients, and
@@ -55,12 +55,18 @@ pub(crate) enum Cert {
 Examples:
   ringwood cert create 192.0.2.1 192.0.2.2 192.0.2.3
   ringwood cert create n1=n1.example,192.0.2.1 n2=n2.example,192.0.2.2 --host db.example
-  ringwood cert create n1=n1.example,192.0.2.1 --ca-dir certs --dir renewed")]
+  ringwood cert create n1=n1.example,192.0.2.1 --ca-dir certs --dir renewed
+  ringwood cert create --client billing")]
 pub(crate) struct Create {
     /// A node, as HOST or as NAME=HOST,HOST. List every DNS name and IP address that clients use
     /// for it. The loopback addresses and localhost are always included.
-    #[arg(required = true, value_name = "NODE")]
+    #[arg(required_unless_present = "client", value_name = "NODE")]
     nodes: Vec<Node>,
+
+    /// A client, which gets a directory like a node. Its certificate has this common name, and cannot
+    /// serve a port or join the cluster. Can be repeated.
+    #[arg(long, value_name = "NAME", value_parser = node::parse_name)]
+    client: Vec<String>,
 
     /// Directory for the new files. It also holds the CA, unless --ca-dir is given.
     #[arg(long, value_name = "DIR", default_value = "certs")]
@@ -74,7 +80,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = node::parse_host)]
     host: Vec<String>,
 
-    /// Lifetime of the node certificates. A new CA lasts ten years, and no certificate outlasts it.
+    /// Lifetime of the certificates. A new CA lasts ten years, and no certificate outlasts it.
     #[arg(long, value_name = "TIME", default_value = "730d")]
     expires: Span,
 
@@ -88,11 +94,12 @@ pub(crate) struct Create {
 struct Created {
     ca_cert: PathBuf,
     ca_created: bool,
-    nodes: Vec<CreatedNode>,
+    nodes: Vec<NewCertificate>,
+    clients: Vec<NewCertificate>,
 }
 
 #[derive(Serialize)]
-struct CreatedNode {
+struct NewCertificate {
     name: String,
     dir: PathBuf,
     hosts: Vec<String>,
@@ -129,8 +136,17 @@ impl Create {
         let ca = existing.map_or_else(|| create_ca(&ca_dir, &mut files), Ok)?;
         let nodes = self.nodes.iter();
         let nodes = nodes.map(|node| self.issue(&ca, node, dir.join(&node.name), &mut files));
+        let nodes = nodes.collect::<Result<_>>()?;
+        let clients = self.client.iter().map(|name| {
+            let issued = ca.issue_client(name, Validity::from_now(self.expires.into()));
+            let issued = issued.map_err(|why| {
+                UsageError::new(format!("cannot create a certificate for {name}: {why}"))
+            })?;
+            Ok(add_files(&ca, &issued, name, dir.join(name), &mut files))
+        });
         let created = Created {
-            nodes: nodes.collect::<Result<_>>()?,
+            nodes,
+            clients: clients.collect::<Result<_>>()?,
             ca_cert: ca_dir.join(CA_CERT),
             ca_created,
         };
@@ -153,9 +169,10 @@ impl Create {
             return Err(UsageError::new("--expires must be at least 1s"));
         }
         let mut names = BTreeSet::new();
-        match self.nodes.iter().find(|node| !names.insert(&node.name)) {
-            Some(Node { name, .. }) => Err(UsageError::new(format!(
-                "the node {name} is listed twice; give each node a name, as in n1=HOST n2=HOST"
+        let mut all = self.nodes.iter().map(|node| &node.name).chain(&self.client);
+        match all.find(|name| !names.insert(*name)) {
+            Some(name) => Err(UsageError::new(format!(
+                "the name {name} is listed twice; give each node a name, as in n1=HOST n2=HOST"
             ))),
             None => Ok(()),
         }
@@ -188,7 +205,7 @@ impl Create {
         node: &Node,
         dir: PathBuf,
         files: &mut NewFiles,
-    ) -> Result<CreatedNode> {
+    ) -> Result<NewCertificate> {
         let mut seen = BTreeSet::new();
         let given = node.hosts.iter().chain(&self.host).map(String::as_str);
         let all = given.chain(LOOPBACK).chain([self.peer_tls_name.as_str()]);
@@ -200,15 +217,28 @@ impl Create {
                 hosts.join(", ")
             ))
         })?;
-        files.add(dir.join(NODE_KEY), &issued.key, Access::Owner);
-        files.add(dir.join(NODE_CERT), &issued.cert, Access::Everybody);
-        files.add(dir.join(CA_CERT), &ca.own().cert, Access::Everybody);
-        Ok(CreatedNode {
-            name: node.name.clone(),
-            dir,
+        Ok(NewCertificate {
             hosts,
-            not_after: issued.not_after,
+            ..add_files(ca, &issued, &node.name, dir, files)
         })
+    }
+}
+
+fn add_files(
+    ca: &Authority,
+    issued: &Issued,
+    name: &str,
+    dir: PathBuf,
+    files: &mut NewFiles,
+) -> NewCertificate {
+    files.add(dir.join(NODE_KEY), &issued.key, Access::Owner);
+    files.add(dir.join(NODE_CERT), &issued.cert, Access::Everybody);
+    files.add(dir.join(CA_CERT), &ca.own().cert, Access::Everybody);
+    NewCertificate {
+        name: name.to_owned(),
+        dir,
+        hosts: Vec::new(),
+        not_after: issued.not_after,
     }
 }
 
@@ -221,7 +251,7 @@ fn create_ca(dir: &Path, files: &mut NewFiles) -> Result<Authority> {
 
 fn report(created: &Created, format: Format) -> Result<()> {
     output::show(format, created, |created| {
-        let row = |node: &CreatedNode| {
+        let row = |node: &NewCertificate| {
             let dir = node.dir.display().to_string();
             vec![dir, date(node.not_after), node.hosts.join(", ")]
         };
@@ -230,7 +260,7 @@ fn report(created: &Created, format: Format) -> Result<()> {
             .to_vec();
         [head]
             .into_iter()
-            .chain(created.nodes.iter().map(row))
+            .chain(created.nodes.iter().chain(&created.clients).map(row))
             .collect()
     })?;
     let (cert, key) = (&created.ca_cert, created.ca_cert.with_file_name(CA_KEY));
@@ -239,15 +269,28 @@ fn report(created: &Created, format: Format) -> Result<()> {
         true => format!("Created a CA. Keep {key} secret: it can admit any machine as a node."),
         false => format!("Used the CA in {cert}."),
     };
-    output::note(
-        format,
-        format_args!(
-            "\n{ca}\nCopy each directory to its node, and start the node with:\n  \
+    output::note(format, format_args!("\n{ca}"));
+    if !created.nodes.is_empty() {
+        output::note(
+            format,
+            format_args!(
+                "Copy each directory to its node, and start the node with:\n  \
              --tls-cert DIR/{NODE_CERT} --tls-key DIR/{NODE_KEY}\n  \
              --peer-tls-cert DIR/{NODE_CERT} --peer-tls-key DIR/{NODE_KEY} --peer-tls-ca \
              DIR/{CA_CERT}\nClients connect with --ca-cert {cert}."
-        ),
-    );
+            ),
+        );
+    }
+    if let Some(NewCertificate { name, .. }) = created.clients.first() {
+        output::note(
+            format,
+            format_args!(
+                "Start the nodes with --tls-client-ca {cert}, and give each client a role:\n  \
+                 ringwood token create NAME --certificate {name} --role writer\n\
+                 It connects with --client-cert DIR/{NODE_CERT} --client-key DIR/{NODE_KEY}."
+            ),
+        );
+    }
     Ok(())
 }
 
@@ -273,9 +316,21 @@ fn show(files: Vec<PathBuf>, format: Format) -> Result<Outcome> {
                 info.issuer.clone(),
                 expires,
                 names,
+                info.client_name
+                    .clone()
+                    .filter(|_| !info.is_ca)
+                    .unwrap_or_default(),
             ]
         };
-        let head = ["FILE", "SUBJECT", "ISSUER", "EXPIRES", "HOSTS"].map(str::to_owned);
+        let head = [
+            "FILE",
+            "SUBJECT",
+            "ISSUER",
+            "EXPIRES",
+            "HOSTS",
+            "CLIENT NAME",
+        ]
+        .map(str::to_owned);
         [head.to_vec()]
             .into_iter()
             .chain(shown.iter().map(row))

@@ -25,7 +25,7 @@ use ringwood_cli_core::{interrupt, os};
 use rustix::process::Signal;
 
 use crate::command_row::CommandRow;
-use crate::config::target::{CA_CERT, SLOPPY, TOKEN_FILE, Target};
+use crate::config::target::{CA_CERT, CLIENT_CERT, CLIENT_KEY, SLOPPY, TOKEN_FILE, Target};
 use crate::help;
 
 /// Display order that lists the prompt's own commands last.
@@ -219,11 +219,16 @@ impl Session {
             .env("RINGWOOD_URL", self.target.url.join(","))
             .env("RINGWOOD_NAMESPACE", &self.target.namespace)
             .env("RINGWOOD_OUTPUT", format);
-        if let Some(file) = &self.target.token_file {
-            command.env(TOKEN_FILE, file);
+        if self.target.client_cert.is_some() {
+            command.env_remove(TOKEN_FILE);
         }
-        if let Some(file) = &self.target.ca_cert {
-            command.env(CA_CERT, file);
+        for (variable, file) in [
+            (TOKEN_FILE, &self.target.token_file),
+            (CA_CERT, &self.target.ca_cert),
+            (CLIENT_CERT, &self.target.client_cert),
+            (CLIENT_KEY, &self.target.client_key),
+        ] {
+            command.envs(file.as_ref().map(|file| (variable, file)));
         }
         if let Some(level) = self.target.consistency {
             command.env("RINGWOOD_CONSISTENCY", level.as_str());

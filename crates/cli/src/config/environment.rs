@@ -25,6 +25,8 @@ const NON_KEY_VARIABLES: &[&str] = &[
     "PREFER_REGION",
     "TOKEN_FILE",
     "CA_CERT",
+    "CLIENT_CERT",
+    "CLIENT_KEY",
     "CONFIG",
     "FENCING_TOKEN",
     "LEASE",

@@ -8,7 +8,7 @@ use ringwood_service::tls::{InvalidPem, PemFile, PemFiles};
 
 use super::paths;
 
-/// The paths of a certificate, its private key and, between nodes, the trusted CAs.
+/// The paths of a certificate, its private key and any CAs that verify the other side.
 #[derive(Clone, Debug)]
 pub(crate) struct PemPaths {
     pub(crate) cert: PathBuf,

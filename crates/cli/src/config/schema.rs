@@ -158,6 +158,8 @@ pub(crate) struct RawTls {
     /// With `tls.cert`: `required`, or `optional` to also accept plain text while clients move to
     /// TLS.
     pub(super) mode: TlsMode,
+    /// PEM file with the CAs that issue client certificates. Needs `tls.cert` and `http.token_file`.
+    pub(super) client_ca: OptionalText,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

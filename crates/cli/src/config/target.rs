@@ -1,7 +1,7 @@
 //! The global options that select the servers, namespace, token and consistency for client
 //! commands.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::parser::ValueSource;
@@ -24,6 +24,9 @@ const NAMESPACE: &str = "RINGWOOD_NAMESPACE";
 pub(crate) const TOKEN_FILE: &str = "RINGWOOD_TOKEN_FILE";
 /// The variable that sets the default of `--ca-cert`.
 pub(crate) const CA_CERT: &str = "RINGWOOD_CA_CERT";
+/// The variables that set the defaults of `--client-cert` and `--client-key`.
+pub(crate) const CLIENT_CERT: &str = "RINGWOOD_CLIENT_CERT";
+pub(crate) const CLIENT_KEY: &str = "RINGWOOD_CLIENT_KEY";
 /// The variable that sets the default of `--sloppy`.
 pub(crate) const SLOPPY: &str = "RINGWOOD_SLOPPY";
 /// The variables that `lock` sets for its program.
@@ -79,6 +82,16 @@ pub(crate) struct Target {
     // Clap does not read the variable, because unlike the flag it yields to an http:// address.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca_cert: Option<PathBuf>,
+
+    /// Use TLS, and present the certificate in this PEM file. The flag overrides RINGWOOD_TOKEN_FILE. [env:
+    /// RINGWOOD_CLIENT_CERT]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) client_cert: Option<PathBuf>,
+
+    /// PEM file with the private key, unless it is in the file of --client-cert. [env:
+    /// RINGWOOD_CLIENT_KEY]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) client_key: Option<PathBuf>,
 
     /// Replicas that each read and write needs. The default is the namespace's level, or else a
     /// quorum. `eventual` is an alias of `one`, and `strong` of `quorum`. In a strong namespace, a
@@ -155,11 +168,14 @@ impl Target {
             );
         }
         let ca_cert = self.ca_cert()?;
+        let client_cert = self.client_cert()?;
         let options = Options {
             token: self.token()?,
             sloppy: self.sloppy()?,
-            servers: self.bases(ca_cert.is_some() || self.has_scheme("https"))?,
+            servers: self
+                .bases(ca_cert.is_some() || client_cert.is_some() || self.has_scheme("https"))?,
             ca_cert,
+            client_cert,
             namespace: self.namespace.clone(),
             level: self.consistency,
             timeout: self.timeout.map(Span::into),
@@ -212,9 +228,7 @@ impl Target {
 
     /// Reads the file of `--ca-cert`, or else that of its variable.
     fn ca_cert(&self) -> Result<Option<String>, UsageError> {
-        let variable = std::env::var_os(CA_CERT).filter(|name| !name.is_empty());
-        let variable = variable.filter(|_| !self.has_scheme("http"));
-        let Some(file) = self.ca_cert.clone().or(variable.map(PathBuf::from)) else {
+        let Some(file) = self.tls_file(self.ca_cert.as_deref(), CA_CERT) else {
             return Ok(None);
         };
         let unusable = |why| UsageError::new(format!("cannot use the CA certificate {why}"));
@@ -225,9 +239,38 @@ impl Target {
         }
     }
 
+    /// Reads the client's certificate and its key.
+    fn client_cert(&self) -> Result<Option<(String, String)>, UsageError> {
+        let key = self.tls_file(self.client_key.as_deref(), CLIENT_KEY);
+        let Some(cert) = self.tls_file(self.client_cert.as_deref(), CLIENT_CERT) else {
+            return key.map_or(Ok(None), |_| {
+                Err(UsageError::new("--client-key needs --client-cert"))
+            });
+        };
+        let unusable = |why| UsageError::new(format!("cannot use the client certificate {why}"));
+        let cert = pem_file::read(&cert).map_err(unusable)?;
+        let key = match key {
+            Some(key) => pem_file::read(&key).map_err(unusable)?,
+            None if cert.contains("PRIVATE KEY") => cert.clone(),
+            None => return Err(UsageError::new("--client-cert needs --client-key")),
+        };
+        Ok(Some((cert, key)))
+    }
+
+    /// Returns the file of a flag, or else that of its variable. The variable yields to an http:// address.
+    fn tls_file(&self, flag: Option<&Path>, variable: &str) -> Option<PathBuf> {
+        let named =
+            std::env::var_os(variable).filter(|name| !name.is_empty() && !self.has_scheme("http"));
+        flag.map(PathBuf::from).or(named.map(PathBuf::from))
+    }
+
     /// Reads the first token of the token file, if one is given.
     fn token(&self) -> Result<Option<String>, UsageError> {
-        let named = || std::env::var_os(TOKEN_FILE).filter(|name| !name.is_empty());
+        // The token of the environment would hide a certificate on the command line.
+        let named = || {
+            std::env::var_os(TOKEN_FILE)
+                .filter(|name| !name.is_empty() && self.client_cert.is_none())
+        };
         let file = self
             .token_file
             .clone()
@@ -294,7 +337,7 @@ fn scheme_of(given: Option<&str>, uses_tls: bool) -> Result<&'static str, String
         (Some("https"), _) | (None, true) => Ok("https"),
         (Some("http") | None, false) => Ok("http"),
         (Some("http"), true) => {
-            Err("is plain text, but --ca-cert or another address asks for TLS".to_owned())
+            Err("is plain text, but a certificate or another address asks for TLS".to_owned())
         }
         (Some(other), _) => Err(format!(
             "has the scheme {other:?}, but only http and https are supported"

@@ -14,6 +14,8 @@ use super::sources::Loaded;
 
 /// Interval between two checks of the files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// The prefix of the configuration keys of the client ports.
+const CLIENT_PREFIX: &str = "tls.";
 
 /// The TLS configurations of a server.
 pub(super) struct Tls {
@@ -38,12 +40,21 @@ impl Loaded {
 
     fn client_tls(&self, watched: &mut Vec<Watched>) -> Result<Option<ClientTls>, ConfigError> {
         let raw = &self.raw.tls;
-        let files = [("cert", &raw.cert), ("key", &raw.key)];
-        let Some(paths) = self.pem_paths("tls.", &files)? else {
+        let mut files = vec![("cert", &raw.cert), ("key", &raw.key)];
+        if raw.client_ca.0.is_some() || self.origin("tls.client_ca").starts_with("flag") {
+            files.push(("client_ca", &raw.client_ca));
+        }
+        let Some(paths) = self.pem_paths(CLIENT_PREFIX, &files)? else {
             return Ok(None);
         };
+        if paths.ca.is_some() && self.raw.http.token_file.0.is_none() {
+            let why = "a node without --token-file accepts every client, with or without a \
+                certificate; add that file, and use its token to give certificates their roles";
+            return Err(self.invalid("tls.client_ca", why.into()));
+        }
         let load = |files: &PemFiles| ClientTls::new(files, raw.mode.into());
-        self.load_watched("tls.", paths, load, watched).map(Some)
+        self.load_watched(CLIENT_PREFIX, paths, load, watched)
+            .map(Some)
     }
 
     fn peer_tls(&self, watched: &mut Vec<Watched>) -> Result<Option<PeerTls>, ConfigError> {
@@ -98,15 +109,20 @@ impl Loaded {
         load: impl FnOnce(&PemFiles) -> Result<T, InvalidPem>,
         watched: &mut Vec<Watched>,
     ) -> Result<T, ConfigError> {
+        let (port, ca_key) = match prefix {
+            CLIENT_PREFIX => ("client ports", "client_ca"),
+            _ => ("peer port", "ca"),
+        };
         let (tls, in_use) = paths.load(load).map_err(|InvalidPem { file, why }| {
             let name = match file {
                 PemFile::Cert => "cert",
                 PemFile::Key => "key",
-                PemFile::Ca => "ca",
+                PemFile::Ca => ca_key,
             };
             self.invalid(&format!("{prefix}{name}"), why)
         })?;
         watched.push(Watched {
+            port,
             paths,
             tls: Box::new(tls.clone()),
             in_use,
@@ -131,6 +147,7 @@ pub(crate) struct TlsFiles(Arc<Mutex<Vec<Watched>>>);
 
 /// The files of one port.
 struct Watched {
+    port: &'static str,
     paths: PemPaths,
     tls: Box<dyn Reloadable>,
     in_use: PemFiles,
@@ -169,10 +186,7 @@ impl Watched {
         };
         let loaded = self.paths.load(replace);
         self.tls.set_reload_failing(loaded.is_err());
-        let port = match self.paths.ca {
-            Some(_) => "peer port",
-            None => "client ports",
-        };
+        let port = self.port;
         match loaded {
             Ok((is_new, files)) => {
                 (self.in_use, self.last_error) = (files, None);

@@ -21,6 +21,11 @@ pub(crate) struct TlsFlags {
     #[arg(long, value_name = "MODE", value_enum)]
     tls_mode: Option<TlsMode>,
 
+    /// PEM file with the CAs that issue client certificates. `ringwood token create --certificate`
+    /// gives a certificate its role. Needs --tls-cert and --token-file.
+    #[arg(long, value_name = "FILE")]
+    tls_client_ca: Option<String>,
+
     /// PEM file with this node's certificate for mutual TLS between nodes.
     #[arg(long, value_name = "FILE")]
     peer_tls_cert: Option<String>,
@@ -44,13 +49,18 @@ pub(crate) struct TlsFlags {
 
 impl TlsFlags {
     /// Returns each flag with its configuration key, and with its value if it was given.
-    pub(super) fn values(&self) -> [(&'static str, &'static str, Option<Value>); 8] {
+    pub(super) fn values(&self) -> [(&'static str, &'static str, Option<Value>); 9] {
         let text = |text: &Option<String>| text.clone().map(Value::from);
         let mode = |mode: Option<TlsMode>| Value::serialize(mode?).ok();
         [
             ("--tls-cert", "tls.cert", text(&self.tls_cert)),
             ("--tls-key", "tls.key", text(&self.tls_key)),
             ("--tls-mode", "tls.mode", mode(self.tls_mode)),
+            (
+                "--tls-client-ca",
+                "tls.client_ca",
+                text(&self.tls_client_ca),
+            ),
             (
                 "--peer-tls-cert",
                 "cluster.peer_tls_cert",

@@ -56,6 +56,12 @@ impl TokenSpec {
         self.with("prefix", prefix)
     }
 
+    /// Gives the rights to the client certificates with this name, which is usually their common name.
+    /// The token then has no secret. Needs servers of release 0.18.0 or later.
+    pub fn certificate(self, name: &str) -> Self {
+        self.with("certificate", name)
+    }
+
     /// Sets the lifetime, which is rounded up to whole seconds.
     pub fn expires_in(self, lifetime: Duration) -> Self {
         self.with("expires_in", whole_seconds(lifetime))
@@ -87,6 +93,8 @@ pub struct TokenInfo {
     pub expires_at: Option<SystemTime>,
     /// Whether that time had passed on the server.
     pub expired: bool,
+    /// The name of the client certificates that the token is for.
+    pub certificate: Option<String>,
 }
 
 /// A token that was just created. Its `Debug` output omits the secret.
@@ -94,7 +102,7 @@ pub struct TokenInfo {
 #[non_exhaustive]
 pub struct NewToken {
     /// The secret, for [`ClientBuilder::token`](crate::ClientBuilder::token). The server cannot
-    /// show it again.
+    /// show it again. It is empty if the token is for a certificate.
     #[serde(rename = "token")]
     pub secret: String,
     /// The properties of the token.
@@ -143,6 +151,8 @@ pub struct Identity {
     /// The time from which the client's token is refused.
     #[serde(default, deserialize_with = "optional_time")]
     pub expires_at: Option<SystemTime>,
+    /// The name of the client certificate, if that has identified the client.
+    pub certificate: Option<String>,
 }
 
 fn time<'de, D: Deserializer<'de>>(field: D) -> Result<SystemTime, D::Error> {

@@ -1,6 +1,7 @@
 //! [`ClientBuilder`]: the settings of a client, with their defaults.
 
 use std::panic::RefUnwindSafe;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,11 +9,11 @@ use hyper::header::HeaderValue;
 
 use super::Client;
 use crate::cache::Cache;
-use crate::config::{Config, OnTrace, Routing};
+use crate::config::{ClientCert, Config, OnTrace, Routing};
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::Executor;
 use crate::scope::{DEFAULT_NAMESPACE, Scope};
-use crate::transport::{Address, trust_only};
+use crate::transport::{Address, client_cert, trust_only};
 
 /// Above the server's default of 10 seconds, so that a failed request leaves time for a retry.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -62,6 +63,28 @@ impl ClientBuilder {
     pub fn ca_cert(mut self, pem: impl AsRef<[u8]>) -> Self {
         match trust_only(pem.as_ref()) {
             Ok(trust) => (self.config.trust, self.config.uses_tls) = (trust, true),
+            Err(error) => self.addresses = Err(error),
+        }
+        self
+    }
+
+    /// Uses TLS, and presents a client certificate. The arguments are the contents of PEM files: the
+    /// certificate with its intermediate CAs, and its private key. A [token](Self::token) takes
+    /// precedence over the certificate.
+    pub fn client_cert(self, cert: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
+        self.presenting(client_cert::from_pem(cert.as_ref(), key.as_ref()))
+    }
+
+    /// Like [`Self::client_cert`], but reads the files now and for each new connection, so a renewed
+    /// certificate needs no restart. While the files are invalid, the previous pair stays in use.
+    pub fn client_cert_files(self, cert: impl AsRef<Path>, key: impl AsRef<Path>) -> Self {
+        self.presenting(client_cert::from_files(cert.as_ref(), key.as_ref()))
+    }
+
+    fn presenting(mut self, cert: Result<ClientCert>) -> Self {
+        self.config.uses_tls = true;
+        match cert {
+            Ok(cert) => self.config.client_cert = Some(cert),
             Err(error) => self.addresses = Err(error),
         }
         self
@@ -162,7 +185,7 @@ impl ClientBuilder {
     /// Creates the client without any I/O. It discovers the cluster after its first response.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidConfig`] if an address, the token or the CA certificate is invalid, or
+    /// [`ErrorKind::InvalidConfig`] if an address, the token or a certificate is invalid, or
     /// there is no address.
     pub fn build(self) -> Result<Client> {
         let addresses = parse(&self.addresses?, &self.config)?;

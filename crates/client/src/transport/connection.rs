@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use super::address::Address;
 use super::request_body::RequestBody;
 use super::tls::{self, Stream};
-use crate::config::Trust;
+use crate::config::{ClientCert, Trust};
 use crate::error::{Error, ErrorKind, Result};
 
 /// `None` once the connection has closed.
@@ -36,13 +36,17 @@ pub(crate) struct Body {
 }
 
 impl Connection {
-    pub(super) async fn open(address: &Address, trust: &Trust) -> Result<Self> {
+    pub(super) async fn open(
+        address: &Address,
+        trust: &Trust,
+        cert: Option<&ClientCert>,
+    ) -> Result<Self> {
         let failed = |why: &dyn std::error::Error| Error::of_kind(ErrorKind::Unreachable, why);
         let stream = TcpStream::connect(address.socket.as_str()).await;
         let stream = stream.map_err(|error| failed(&error))?;
         stream.set_nodelay(true).map_err(|error| failed(&error))?;
         let stream = match &address.tls_name {
-            Some(name) => Box::pin(tls::connect(stream, name, trust)).await?,
+            Some(name) => Box::pin(tls::connect(stream, name, trust, cert)).await?,
             None => Stream::Plain(stream),
         };
         let handshake = http1::handshake(TokioIo::new(stream)).await;

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use super::address::Address;
 use super::connection::{Body, Connection};
-use crate::config::{Config, Trust};
+use crate::config::{ClientCert, Config, Trust};
 use crate::error::{Error, ErrorKind, Result};
 use crate::time::backoff;
 
@@ -43,6 +43,7 @@ pub(crate) struct Endpoint {
     /// The `Ringwood-Node` header of a discovered node. A configured address has none.
     pub(crate) identity: Option<String>,
     trust: Trust,
+    client_cert: Option<ClientCert>,
     connect_timeout: Duration,
     slots: Semaphore,
     in_flight: AtomicUsize,
@@ -83,6 +84,7 @@ impl Endpoint {
             address,
             identity,
             trust: config.trust.clone(),
+            client_cert: config.client_cert.clone(),
             connect_timeout: config.connect_timeout,
             slots: Semaphore::new(config.connections_per_node.clamp(1, Semaphore::MAX_PERMITS)),
             in_flight: AtomicUsize::new(0),
@@ -245,7 +247,8 @@ impl Endpoint {
 
     async fn open(&self, with_check: bool) -> Result<Connection> {
         let opening = async {
-            let connection = Connection::open(&self.address, &self.trust).await?;
+            let connection =
+                Connection::open(&self.address, &self.trust, self.client_cert.as_ref()).await?;
             match with_check {
                 true => self.check(connection).await,
                 false => Ok(connection),

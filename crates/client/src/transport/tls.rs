@@ -14,13 +14,13 @@ use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::config::Trust;
+use crate::config::{ClientCert, Trust};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The size of the read buffer below TLS, in bytes. It holds a record of the maximum size, which
 /// rustls alone would read with five system calls.
 const READ_BUFFER_LEN: usize = 17 << 10;
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Trusts exactly the CAs in `pem`.
 pub(crate) fn trust_only(pem: &[u8]) -> Result<Trust> {
@@ -43,11 +43,18 @@ pub(super) async fn connect(
     socket: TcpStream,
     name: &ServerName<'static>,
     trust: &Trust,
+    cert: Option<&ClientCert>,
 ) -> Result<Stream> {
-    let config = match trust {
+    let mut config = match trust {
         Trust::System => system_config().await?,
         Trust::Only(config) => Arc::clone(config),
     };
+    if let Some(ClientCert(resolver)) = cert {
+        let own = Arc::make_mut(&mut config);
+        own.client_auth_cert_resolver = Arc::clone(resolver);
+        // Other clients share the cache of sessions, and a session keeps its certificate.
+        own.resumption = rustls::client::Resumption::disabled();
+    }
     let socket = BufReader::with_capacity(READ_BUFFER_LEN, socket);
     let handshake = TlsConnector::from(config).connect(name.clone(), socket);
     match handshake.await.map_err(io::Error::downcast) {
@@ -76,14 +83,18 @@ async fn system_config() -> Result<Arc<ClientConfig>> {
     CONFIG.get_or_try_init(load).await.cloned()
 }
 
-fn config(roots: RootCertStore) -> Arc<ClientConfig> {
+pub(super) fn provider() -> rustls::crypto::CryptoProvider {
     #[allow(deprecated)] // `ring` has no post-quantum key exchange, but builds much faster.
     let mut provider = rustls::crypto::ring::default_provider();
     // Offer the group that Ringwood's servers prefer, which saves a round trip.
     provider
         .kx_groups
         .sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
-    let mut config = ClientConfig::builder_with_provider(provider.into())
+    provider
+}
+
+fn config(roots: RootCertStore) -> Arc<ClientConfig> {
+    let mut config = ClientConfig::builder_with_provider(provider().into())
         .with_safe_default_protocol_versions()
         .expect("the provider supports the default versions")
         .with_root_certificates(roots)

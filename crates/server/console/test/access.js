@@ -95,6 +95,15 @@ export function access(cluster, pageTest) {
     assert.equal(await page.getByRole("textbox", { name: "Value" }).inputValue(), "unsaved");
   });
 
+  pageTest("a token for a certificate shows its name and no secret", undefined, async (page) => {
+    await signIn(page, cluster.token, "#/tokens");
+    await press(page, "New token");
+    await submit(page, "Create", { Name: "billing", "Client certificate": "<b>billing</b>" });
+    await sees(page, "Created billing");
+    await row(page, "<b>billing</b>").waitFor();
+    assert.equal(await page.getByRole("dialog").count(), 0);
+  });
+
   pageTest(
     "a new token is shown once, and revoking it signs its user out",
     undefined,

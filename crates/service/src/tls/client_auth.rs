@@ -3,8 +3,8 @@
 //! The handshake checks only that the client has the private key of its certificate.
 //! [`ClientCertificate::verify`] then checks the chain, before any request is read. A failed handshake
 //! could not explain itself: a TLS 1.3 client has already sent its request by then, and usually sees a
-//! reset connection and an unknown outcome. The same check also covers resumed sessions, and runs again
-//! when the CAs change or a certificate of the chain expires.
+//! reset connection and an unknown outcome. The same check runs again when the CAs change or a
+//! certificate of the chain expires.
 
 use std::sync::Arc;
 use std::time::Duration;

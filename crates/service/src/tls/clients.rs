@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
 use rustls::pki_types::UnixTime;
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -207,11 +207,16 @@ impl Current {
             WebPkiClientVerifier::no_client_auth,
             ClientCas::for_handshakes,
         );
-        let resp = ServerConfig::builder_with_provider(provider())
+        let mut resp = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("the provider supports the default versions")
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(identity.resolver.clone());
+        if cas.is_some() {
+            // A resumed session would keep its old certificate after the client has renewed it.
+            resp.session_storage = Arc::new(NoServerSessionStorage {});
+            resp.send_tls13_tickets = 0;
+        }
         let mut http = resp.clone();
         http.alpn_protocols = HTTP_PROTOCOLS.map(Vec::from).into();
         Ok(Self {

@@ -86,6 +86,9 @@ second one, and a cluster of three or more grows without restarts.
 - --data-dir=/var/lib/ringwood/data
 - --name=$(POD_NAME)
 - --listen=0.0.0.0:7400
+{{- if (.Values.etcd).enabled }}
+- --etcd-listen=0.0.0.0:2379
+{{- end }}
 {{- if .Values.redis.enabled }}
 - --resp-listen=0.0.0.0:6379
 {{- end }}
@@ -113,6 +116,10 @@ second one, and a cluster of three or more grows without restarts.
 - --peer-tls-key=/etc/ringwood/tls/tls.key
 - --peer-tls-ca=/etc/ringwood/tls/ca.crt
 - --peer-tls-mode={{ .Values.tls.peerMode }}
+{{- end }}
+{{- if .Values.tls.clientCaSecret }}
+{{- if not .Values.tls.enabled }}{{ fail "tls.clientCaSecret needs tls.enabled" }}{{ end }}
+- --tls-client-ca=/etc/ringwood/client-ca/ca.crt
 {{- end }}
 {{- if .Values.encryption.existingSecret }}
 - --encryption-key-file=/etc/ringwood/encryption/key

@@ -13,6 +13,9 @@ spec:
   selector: {{- include "ringwood.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 7400, targetPort: client}
+    {{- if (.Values.etcd).enabled }}
+    - {name: etcd, port: 2379, targetPort: etcd}
+    {{- end }}
     {{- if .Values.redis.enabled }}
     - {name: redis, port: 6379, targetPort: redis}
     {{- end }}

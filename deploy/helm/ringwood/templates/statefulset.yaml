@@ -4,6 +4,7 @@
 {{- if .Values.tls.enabled }}{{ $_ := set $secrets "tls" (include "ringwood.tlsSecret" .) }}{{ end -}}
 {{- with .Values.encryption.existingSecret }}{{ $_ := set $secrets "encryption" . }}{{ end -}}
 {{- with .Values.encryption.backupSecret }}{{ $_ := set $secrets "backup" . }}{{ end -}}
+{{- with .Values.tls.clientCaSecret }}{{ $_ := set $secrets "client-ca" . }}{{ end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -83,6 +84,9 @@ spec:
           ports:
             - {name: client, containerPort: 7400}
             - {name: peer, containerPort: 7410}
+            {{- if (.Values.etcd).enabled }}
+            - {name: etcd, containerPort: 2379}
+            {{- end }}
             {{- if .Values.redis.enabled }}
             - {name: redis, containerPort: 6379}
             {{- end }}
@@ -111,7 +115,13 @@ spec:
       volumes:
         {{- range $volume, $secret := $secrets }}
         - name: {{ $volume }}
-          secret: {secretName: {{ quote $secret }}, defaultMode: 288} # 0440
+          secret:
+            secretName: {{ quote $secret }}
+            defaultMode: 288 # 0440
+            {{- if eq $volume "client-ca" }}
+            # The Secret of a CA may also hold its private key.
+            items: [{key: ca.crt, path: ca.crt}]
+            {{- end }}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:

@@ -28,16 +28,22 @@ impl FromStr for Node {
             }
             None => (parse_host(text)?, text),
         };
-        let is_allowed = |one: char| one.is_ascii_alphanumeric() || "._-:".contains(one);
-        if name.is_empty() || name.starts_with(['.', '-']) || !name.chars().all(is_allowed) {
-            return Err(format!(
-                "{name:?} cannot name a directory; start with a letter or a digit, and use only \
-                 those, `.`, `_` and `-`"
-            ));
-        }
+        let name = parse_name(&name)?;
         let hosts = hosts.split(',').map(parse_host).collect::<Result<_, _>>()?;
         Ok(Self { name, hosts })
     }
+}
+
+/// Parses the name of a node or a client, which is also that of its directory.
+pub(super) fn parse_name(name: &str) -> Result<String, String> {
+    let is_allowed = |one: char| one.is_ascii_alphanumeric() || "._-:".contains(one);
+    if name.is_empty() || name.starts_with(['.', '-']) || !name.chars().all(is_allowed) {
+        return Err(format!(
+            "{name:?} cannot name a directory; start with a letter or a digit, and use only \
+             those, `.`, `_` and `-`"
+        ));
+    }
+    Ok(name.to_owned())
 }
 
 /// Parses an IP address, a DNS name or a wildcard such as `*.example.com`.

@@ -664,6 +664,7 @@ export type StreamRecord = {
 export type StreamRecordType = "state" | "entry" | "group" | "consumer" | "pending";
 export type TokenList = { enforced: boolean; tokens: TokenRow[] };
 export type TokenRow = {
+  certificate?: string | null;
   created_at: number;
   expired: boolean;
   expires_at?: number | null;
@@ -729,6 +730,7 @@ export type WhereReply = {
   shard?: number | null;
 };
 export type WhoAmIReply = {
+  certificate?: string | null;
   expires_at?: number | null;
   kind: IdentityKind;
   name: string;

@@ -112,6 +112,8 @@ function account({ identity }, signOut) {
     { class: "account" },
     h("p", { class: "identity" }, h("strong", {}, name), h("span", { class: "muted" }, role)),
     themeSwitch(),
-    isSignedIn && button("Sign out", signOut, { style: "small" }),
+    // A page cannot make the browser withhold its certificate.
+    isSignedIn &&
+      button(identity.certificate ? "Use a token" : "Sign out", signOut, { style: "small" }),
   );
 }

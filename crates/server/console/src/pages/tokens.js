@@ -88,6 +88,12 @@ function tokenTable(tokens, ownName, onChange) {
         title: "Role",
         cell: ({ role }) => badge(words(role), role === "admin" ? "info" : "neutral"),
       },
+      {
+        title: "Credential",
+        kind: "wrap",
+        cell: ({ certificate }) =>
+          certificate ? [muted("Certificate "), keyText(fromText(certificate))] : muted("Secret"),
+      },
       { title: "Scope", kind: "wrap", cell: scope },
       { title: "Created", cell: ({ created_at }) => date(created_at) },
       { title: "Expires", cell: expiry },
@@ -111,6 +117,7 @@ function createToken(onDone) {
     textInput({ placeholder: "All" }),
   ];
   const days = numberInput(undefined, { placeholder: "Never expires" });
+  const certificate = textInput({ placeholder: "None" });
   openDialog({
     title: "New token",
     content: [
@@ -123,6 +130,11 @@ function createToken(onDone) {
         field("Key prefix", prefix, "For a reader or writer in a namespace"),
       ),
       field("Lifetime in days", days),
+      field(
+        "Client certificate",
+        certificate,
+        "Its CN. Clients then present the certificate, and the token has no secret.",
+      ),
     ],
     action: "Create",
     async submit() {
@@ -135,10 +147,12 @@ function createToken(onDone) {
         role: role.value,
         ...scope,
         expires_in: numberIn(days, 86_400),
+        certificate: certificate.value.trim() || undefined,
       };
       const { token, unconfirmed_nodes: late } = await request("POST", "v1/tokens", { body });
       // The form closes first, so that the focus returns to the page after the second dialog.
-      setTimeout(() => showSecret(token, late));
+      if (token) setTimeout(() => showSecret(token, late));
+      else toast(`Created ${body.name}${late.length ? `, not confirmed by ${names(late)}` : ""}`);
       onDone();
     },
   });
