@@ -3,7 +3,8 @@
 x-tls: &tls
   RINGWOOD_TLS_CERT: /etc/ringwood/tls/tls.crt
   RINGWOOD_TLS_KEY: /etc/ringwood/tls/tls.key
-  RINGWOOD_TLS_CLIENT_CA: /etc/ringwood/tls/ca.crt
+  # Accepts the client certificates of `ringwood cert create --client NAME --dir secrets/certs`.
+  #RINGWOOD_TLS_CLIENT_CA: /etc/ringwood/tls/ca.crt
   RINGWOOD_CLUSTER_PEER_TLS_CERT: /etc/ringwood/tls/tls.crt
   RINGWOOD_CLUSTER_PEER_TLS_KEY: /etc/ringwood/tls/tls.key
   RINGWOOD_CLUSTER_PEER_TLS_CA: /etc/ringwood/tls/ca.crt

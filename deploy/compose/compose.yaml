@@ -8,6 +8,8 @@ x-node: &node
   command:
     - serve
     - --listen=0.0.0.0:7400
+    # Serves etcd's protocol to other containers, at n1:2379, n2:2379 and n3:2379.
+    #- --etcd-listen=0.0.0.0:2379
     - --allowed-host=n1
     - --allowed-host=n2
     - --allowed-host=n3

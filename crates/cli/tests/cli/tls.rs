@@ -57,3 +57,58 @@ fn server_reloads_its_certificate_and_commands_verify_it() {
         assert_eq!(put.code, 0, "{variable}: {put:?}");
     }
 }
+
+#[test]
+fn client_certificate_gets_a_role_and_its_ca_is_reloaded() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    assert_eq!(run_in(root, "cert create n --client app --dir old").code, 0);
+    assert_eq!(run_in(root, "cert create --client app --dir new").code, 0);
+    fs::write(root.join("token"), "0123456789abcdef").unwrap();
+    let flags = [
+        ("tls-cert", "old/n/tls.crt"),
+        ("tls-key", "old/n/tls.key"),
+        ("tls-client-ca", "old/n/ca.crt"),
+        ("token-file", "token"),
+    ];
+    let flags = flags.map(|(flag, file)| format!("--{flag}={}", root.join(file).display()));
+    let server = Server::start_with(&root.join("data"), &flags.each_ref().map(String::as_str));
+    let call = |command: &str| {
+        let mut command = server.command(&Vec::from_iter(command.split(' ')));
+        let access = [
+            ("RINGWOOD_CA_CERT", "old/ca.crt"),
+            ("RINGWOOD_TOKEN_FILE", "token"),
+        ];
+        run(command.current_dir(root).envs(access))
+    };
+    let whoami = |dir: &str| {
+        call(&format!(
+            "whoami --client-cert {dir}/app/tls.crt --client-key {dir}/app/tls.key"
+        ))
+    };
+    assert_fails(&whoami("old"), 2, "has no role");
+    assert_fails(
+        &call("token create t --role reader --certificate tls.crt"),
+        2,
+        "not a file",
+    );
+    let created = call("token create t --role reader --certificate app");
+    assert!(created.code == 0 && created.out.is_empty(), "{created:?}");
+    assert!(call("token list").out.contains(" app"));
+    assert!(whoami("old").out.contains("client certificate app"));
+    assert_fails(&whoami("new"), 2, "was not issued by");
+
+    fs::write(root.join("old/n/ca.crt"), "").unwrap();
+    wait_for(|| {
+        call("status")
+            .out
+            .contains("cannot be loaded")
+            .then_some(())
+    });
+    assert_eq!(whoami("old").code, 0);
+    fs::copy(root.join("new/ca.crt"), root.join("old/n/ca.crt")).unwrap();
+    wait_for(|| (whoami("new").code == 0).then_some(()));
+    assert_fails(&whoami("old"), 2, "was not issued by");
+    assert_eq!(call("token revoke t").code, 0);
+    assert_fails(&whoami("new"), 2, "has no role");
+}

@@ -102,6 +102,14 @@ Problem::new(Code::Overloaded, detail).header(CONNECTION, HeaderValue::from_stat
         }
         let host = (self.app.hosts).check_on_connection(&self.known_host, version, uri, headers)?;
         check_origin(headers, host)?;
+        // A browser presents its certificate even for a script or an image, which has no `Origin`.
+        if self.tokens.certificate().is_some()
+            && headers
+                .fetch_site
+                .is_some_and(|site| site != "same-origin" && site != "none")
+        {
+            return Err(foreign_origin());
+        }
         // INVARIANT token-1
         let credentials = tokens::credentials(headers);
         let principal = self.app.service.authenticate(credentials, &self.tokens);
@@ -123,9 +131,14 @@ fn check_origin(headers: &KnownHeaders<'_>, host: &[u8]) -> Result<()> {
     let origin = origin.as_bytes();
     match (origin.strip_prefix(b"https://")).or_else(|| origin.strip_prefix(b"http://")) {
         Some(from) if from == host => Ok(()),
-        _ => Err(Problem::new(
-            Code::OriginForbidden,
-            "requests from web pages of other origins are not allowed",
-        )),
+        _ => Err(foreign_origin()),
     }
+}
+
+#[cold]
+fn foreign_origin() -> Box<Problem> {
+    Problem::new(
+        Code::OriginForbidden,
+        "requests from web pages of other origins are not allowed",
+    )
 }

@@ -1,6 +1,7 @@
 //! Roles, scopes, revocation and the audit lines of the gate, with a server that these tests share.
 
 mod audit;
+mod certificates;
 mod matrix;
 mod oracle;
 mod revocation;
@@ -63,6 +64,10 @@ struct Secured {
 
 impl Secured {
     async fn start() -> Self {
+        Self::start_with(|_| {}).await
+    }
+
+    async fn start_with(configure: impl FnOnce(&mut ServerConfig)) -> Self {
         let (directory, log_directory) =
             (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (clock, mut settings) = (Arc::<Skipping>::default(), settings(&directory));
@@ -75,6 +80,7 @@ impl Secured {
             ..resp::config()
         };
         config.tracing.slow_threshold = Duration::ZERO;
+        configure(&mut config);
         let secured = Self {
             server: Running::over(Node::open(settings).unwrap(), directory, config),
             file,
@@ -113,7 +119,6 @@ impl Secured {
         role: Role,
         scope: Option<(&str, &str)>,
         expires_at: Option<UnixMillis>,
-        certificate: None,
     ) -> String {
         let (node, secret) = (&self.server.node, format!("rwt_{name:-<48}"));
         let scope = scope.map(|(namespace, prefix)| TokenScope {
@@ -128,6 +133,7 @@ impl Secured {
             scope,
             created_at: 0,
             expires_at,
+            certificate: None,
         };
         node.tokens().create(token).unwrap();
         secret

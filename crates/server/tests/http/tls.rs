@@ -29,18 +29,18 @@ const GRPC: [(&str, &str); 1] = [("content-type", "application/grpc")];
 const HEALTH_CHECK: &str = "https://localhost/grpc.health.v1.Health/Check";
 
 /// A CA that issues the certificates of one test.
-pub(crate) struct TestCa(Authority);
+pub(crate) struct TestCa(pub(crate) Authority);
 
 impl TestCa {
     pub(crate) fn new() -> Self {
         Self(Authority::create(Validity::from_now(LIFETIME)).unwrap())
     }
 
-    fn pem(&self) -> &str {
+    pub(crate) fn pem(&self) -> &str {
         &self.0.own().cert
     }
 
-    fn files(&self, hosts: &[&str]) -> PemFiles {
+    pub(crate) fn files(&self, hosts: &[&str]) -> PemFiles {
         let hosts = Vec::from_iter(hosts.iter().map(ToString::to_string));
         let issued = self.0.issue("test", &hosts, Validity::from_now(LIFETIME));
         PemFiles::from(issued.unwrap()).with_ca(self.pem().to_owned())
@@ -48,7 +48,9 @@ impl TestCa {
 
     /// Returns the configuration of a server with TLS on both client ports.
     pub(crate) fn server(&self, mode: Mode) -> ServerConfig {
-        let files = self.files(&["127.0.0.1", "*.db.example"]);
+        let files = self
+            .files(&["127.0.0.1", "*.db.example"])
+            .with_ca(String::new());
         ServerConfig {
             tls: Some(ClientTls::new(&files, mode).unwrap()),
             ..resp::config()
@@ -81,16 +83,10 @@ impl TestCa {
 
     /// Returns an address at which one plain client can use a TLS connection to `address`.
     async fn tunnel(&self, address: SocketAddr, protocols: &[&str]) -> SocketAddr {
-        let mut server = self.connect(address, protocols).await.unwrap();
+        let server = self.connect(address, protocols).await.unwrap();
         let chosen = server.get_ref().1.alpn_protocol();
         assert_eq!(chosen, protocols.last().map(|last| last.as_bytes()));
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let entrance = listener.local_addr().unwrap();
-        tokio::spawn(async move {
-            let (mut client, _) = listener.accept().await.unwrap();
-            let _ = copy_bidirectional(&mut client, &mut server).await;
-        });
-        entrance
+        forward(server).await
     }
 
     async fn http(&self, address: SocketAddr) -> Client {
@@ -100,6 +96,17 @@ impl TestCa {
     async fn redis(&self, server: &Running) -> Redis {
         Redis::connect(Some(self.tunnel(server.resp_address.unwrap(), &[]).await)).await
     }
+}
+
+/// Returns an address whose first plain client is connected to `server`.
+pub(crate) async fn forward(mut server: TlsStream<TcpStream>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let entrance = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        let (mut client, _) = listener.accept().await.unwrap();
+        let _ = copy_bidirectional(&mut client, &mut server).await;
+    });
+    entrance
 }
 
 #[tokio::test]

@@ -202,3 +202,28 @@ fn expiry_metric_follows_the_certificate_and_its_own_ca() {
         assert!(text.contains(&sample), "{text}");
     }
 }
+
+#[test]
+fn client_name_is_the_only_common_name_or_else_a_uri_or_else_a_host() {
+    use rcgen::{DistinguishedName, DnType, SanType};
+    let key = KeyPair::generate().unwrap();
+    let host = SanType::DnsName("a.example".try_into().unwrap());
+    let uri = SanType::URI("spiffe://a/b".try_into().unwrap());
+    for (common_names, alternatives, expected) in [
+        (1, vec![uri.clone()], Some("app")),
+        (2, vec![uri.clone()], None),
+        (0, vec![host.clone(), uri], Some("spiffe://a/b")),
+        (0, vec![host], Some("a.example")),
+        (0, vec![], None),
+    ] {
+        let mut params = CertificateParams::default();
+        params.subject_alt_names = alternatives;
+        params.distinguished_name = DistinguishedName::new();
+        let types = [DnType::CommonName, DnType::CustomDnType(vec![2, 5, 4, 3])];
+        for kind in types.into_iter().take(common_names) {
+            params.distinguished_name.push(kind, "app");
+        }
+        let bundle = Bundle::parse(&params.self_signed(&key).unwrap().pem(), PemFile::Cert);
+        assert_eq!(bundle.unwrap().infos[0].client_name.as_deref(), expected);
+    }
+}

@@ -175,3 +175,72 @@ fn format_6_is_stable_and_begins_with_the_raise_to_protocol_7() {
         assert_eq!(Request::from_bytes(&bytes), Ok(request));
     }
 }
+
+fn certified(token: Token, name: &str) -> Token {
+    Token {
+        certificate: Some(name.into()),
+        ..token
+    }
+}
+
+#[test]
+fn certificate_has_at_most_one_token() {
+    let holder = |cluster: &Cluster| {
+        let stored = Topology::from_snapshot(&cluster.topology.to_snapshot()).unwrap();
+        assert_eq!(stored.tokens(), cluster.topology.tokens());
+        stored
+            .tokens()
+            .for_certificate("kube")
+            .map(|one| one.name.clone())
+    };
+    let mut cluster = Cluster::new(1);
+    let app = scoped("app", Role::Writer, "a/");
+    for name in ["", "a\nb", &"n".repeat(TOKEN_PREFIX_LEN_MAX - 1)] {
+        let refused = cluster.refuses(create(certified(app.clone(), name)));
+        assert_eq!(refused, TokenRefusal::InvalidCertificate.into());
+    }
+    cluster.must(create(certified(app.clone(), "kube")));
+    let second = || create(certified(admin("root", 2), "kube"));
+    assert_eq!(
+        cluster.refuses(second()),
+        TokenRefusal::CertificateMapped.into()
+    );
+    let after_expiry = Token {
+        created_at: 300,
+        hash: TokenHash([3; 32]),
+        ..app
+    };
+    cluster.must(create(certified(after_expiry, "kube")));
+    assert_eq!(holder(&cluster).unwrap(), "app");
+    cluster.must(Command::DropNamespace { id: PHOTOS });
+    assert_eq!(holder(&cluster), None);
+    cluster.must(second());
+    assert_eq!(holder(&cluster).unwrap(), "root");
+    cluster.must(revoke("root"));
+    assert_eq!(holder(&cluster), None);
+}
+
+#[test]
+fn token_for_a_certificate_waits_for_protocol_16_and_has_a_stable_format() {
+    let token = certified(admin("root", 2), "cn");
+    let command = create(token.clone());
+    let old = Topology::bootstrap(origin(1)).limited_to(15);
+    let feature = Feature::ClientCertificates;
+    assert_eq!(
+        old.check_supported(&command),
+        Err(Refused::NotUpgraded { feature })
+    );
+    let tokens = Arc::new(Tokens::from_records(vec![token]).unwrap());
+    let founded = Topology::bootstrap(origin(1)).with_tokens(tokens);
+    assert!(founded.limited_to(15).supports(feature));
+
+    let id = CommandId {
+        proposer: node(0x77),
+        number: 1,
+    };
+    let request = Request { id, command };
+    let head = b"\x0e\x77\0\0\0\0\0\0\0\x01\x3c\x04\0\0\0root";
+    let bytes = [&head[..], &[2; 32], b"\0\x02\0\0\0cn\x03\0\x64\0"].concat();
+    assert_eq!(request.to_bytes(), bytes);
+    assert_eq!(Request::from_bytes(&bytes), Ok(request));
+}

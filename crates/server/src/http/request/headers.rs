@@ -39,6 +39,7 @@ head! {
     host "host",
     /// Sent by browsers.
     origin "origin",
+    fetch_site "sec-fetch-site",
     user_agent "user-agent",
     authorization "authorization",
     request_id "x-request-id",
