@@ -9,6 +9,7 @@ use ringwood_testkit::ensure_settled;
 use crate::cluster::Program;
 use crate::grpc::Grpc;
 use crate::http::Connection;
+use crate::protobuf::field;
 use crate::valkey::Valkey;
 
 pub(crate) enum Client {
@@ -53,17 +54,4 @@ impl Client {
         }
         Ok(())
     }
-}
-
-/// Bytes as a field of a protocol buffer.
-pub(crate) fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
-    let mut field = vec![number << 3 | 2];
-    let mut len = bytes.len();
-    while len >= 0x80 {
-        field.push(0x80 | (len & 0x7f) as u8);
-        len >>= 7;
-    }
-    field.push(len as u8);
-    field.extend_from_slice(bytes);
-    field
 }

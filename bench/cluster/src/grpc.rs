@@ -25,6 +25,9 @@ const WHOLE: u8 = 4;
 /// Of `SETTINGS` and `PING`.
 pub(crate) const ACKNOWLEDGED: u8 = 1;
 
+/// The bytes that precede a message: a compression flag and the length.
+pub(crate) const PREFIX_LEN: usize = 5;
+
 const WINDOW_MAX: u32 = 0x7fff_ffff;
 const WINDOW_FIRST: u32 = 0xffff;
 
@@ -32,6 +35,9 @@ pub(crate) struct Grpc {
     stream: BufReader<TcpStream>,
     /// Of the next call.
     next: u32,
+    /// The received data of the latest call, of which the first `consumed` bytes were returned.
+    data: Vec<u8>,
+    consumed: usize,
 }
 
 impl Grpc {
@@ -44,8 +50,13 @@ impl Grpc {
             frame(WINDOW, 0, 0, &(WINDOW_MAX - WINDOW_FIRST).to_be_bytes()),
         ];
         stream.write_all(&hello.concat())?;
-        let stream = BufReader::new(stream);
-        Ok(Self { stream, next: 1 })
+        let stream = BufReader::with_capacity(64 << 10, stream);
+        Ok(Self {
+            stream,
+            next: 1,
+            data: Vec::new(),
+            consumed: 0,
+        })
     }
 
     /// Returns the socket of a connection that has not made a call yet.
@@ -58,24 +69,59 @@ impl Grpc {
         self.next += 2;
         let request = request(call, path, message)?;
         self.stream.get_mut().write_all(&request)?;
-        let mut answer = Vec::new();
-        loop {
-            let (kind, flags, stream, payload) = self.frame()?;
-            match kind {
-                DATA if stream == call => answer.extend(payload),
-                SETTINGS | PING if flags & ACKNOWLEDGED == 0 => {
-                    let same = if kind == PING { &payload[..] } else { &[] };
-                    let acknowledged = frame(kind, ACKNOWLEDGED, 0, same);
-                    self.stream.get_mut().write_all(&acknowledged)?;
-                }
-                RESET | GO_AWAY => bail!("the server gives up"),
-                _ => {}
-            }
-            if matches!(kind, DATA | HEADERS) && stream == call && flags & END != 0 {
-                ensure!(answer.len() > 5, "the call has failed");
-                return Ok(answer.split_off(5));
-            }
+        self.data.clear();
+        while !self.advance()? {}
+        ensure!(self.data.len() > PREFIX_LEN, "the call has failed");
+        Ok(self.data.split_off(PREFIX_LEN))
+    }
+
+    /// Starts a streaming call, which must be the only call of this connection.
+    pub(crate) fn open(&mut self, path: &str, messages: &[&[u8]]) -> Result<()> {
+        let call = self.next;
+        self.next += 2;
+        let mut data: Vec<u8> = Vec::new();
+        for message in messages {
+            data.extend(prefixed(message)?);
         }
+        let frames = [
+            frame(HEADERS, WHOLE, call, &headers(path)),
+            frame(DATA, 0, call, &data),
+        ];
+        Ok(self.stream.get_mut().write_all(&frames.concat())?)
+    }
+
+    /// Returns the next message of the streaming call.
+    pub(crate) fn receive(&mut self) -> Result<&[u8]> {
+        loop {
+            if let [_, a, b, c, d, ..] = self.data[self.consumed..] {
+                let start = self.consumed + PREFIX_LEN;
+                let end = start + u32::from_be_bytes([a, b, c, d]) as usize;
+                if end <= self.data.len() {
+                    self.consumed = end;
+                    return Ok(&self.data[start..end]);
+                }
+            }
+            self.data.drain(..self.consumed);
+            self.consumed = 0;
+            ensure!(!self.advance()?, "the server has ended the stream");
+        }
+    }
+
+    /// Handles one frame, and returns whether it ends the latest call.
+    fn advance(&mut self) -> Result<bool> {
+        let call = self.next - 2;
+        let (kind, flags, stream, payload) = self.frame()?;
+        match kind {
+            DATA if stream == call => self.data.extend(payload),
+            SETTINGS | PING if flags & ACKNOWLEDGED == 0 => {
+                let same = if kind == PING { &payload[..] } else { &[] };
+                let acknowledged = frame(kind, ACKNOWLEDGED, 0, same);
+                self.stream.get_mut().write_all(&acknowledged)?;
+            }
+            RESET | GO_AWAY => bail!("the server reset the stream"),
+            _ => {}
+        }
+        Ok(matches!(kind, DATA | HEADERS) && stream == call && flags & END != 0)
     }
 
     fn frame(&mut self) -> Result<(u8, u8, u32, Vec<u8>)> {
@@ -90,13 +136,17 @@ impl Grpc {
 
 /// Encodes a call on the stream `call`.
 pub(crate) fn request(call: u32, path: &str, message: &[u8]) -> Result<Vec<u8>> {
-    let len = u32::try_from(message.len())?.to_be_bytes();
-    let message = [&[0], &len[..], message].concat();
+    let message = prefixed(message)?;
     let request = [
         frame(HEADERS, WHOLE, call, &headers(path)),
         frame(DATA, END, call, &message),
     ];
     Ok(request.concat())
+}
+
+fn prefixed(message: &[u8]) -> Result<Vec<u8>> {
+    let len = u32::try_from(message.len())?.to_be_bytes();
+    Ok([&[0], &len[..], message].concat())
 }
 
 pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {

@@ -23,6 +23,7 @@ mod cost;
 mod grpc;
 mod healing;
 mod load;
+mod protobuf;
 mod speed;
 mod targets;
 mod valkey;
@@ -65,6 +66,8 @@ enum What {
     Paired(targets::paired::Arguments),
     /// Gets, the mix, batches and pages on data far larger than memory, beside another build and Kvrocks.
     Cold(targets::cold::Arguments),
+    /// etcd's protocol beside etcd: updates, gets, lists and watches. Also one node with 10 GB.
+    Etcd(targets::etcd::Arguments),
     /// Latency, memory and disk use during a long run at half the peak rate.
     Steady(targets::steady::Arguments),
     /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
@@ -90,6 +93,7 @@ fn main() -> Result<()> {
         What::Bulk(what) => targets::bulk::measure(&what, &arguments.binary, data.path()),
         What::Paired(what) => targets::paired::measure(&what, &arguments.binary, data.path()),
         What::Cold(what) => targets::cold::measure(&what, &arguments.binary, data.path()),
+        What::Etcd(what) => targets::etcd::measure(&what, &arguments.binary, data.path()),
         What::Steady(what) => targets::steady::measure(&what, &arguments.binary, data.path()),
         What::Healing(what) => healing::measure(&what, &arguments.binary, data.path()),
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),

@@ -15,6 +15,7 @@ pub(crate) mod cold;
 mod connection;
 mod cpu;
 mod disk;
+pub(crate) mod etcd;
 pub(crate) mod generator;
 mod light;
 pub(crate) mod neighbours;

@@ -82,7 +82,8 @@ impl Connection {
             response_len: 0,
             next_call: 1,
             message_len: 0,
-            swap: (operation == Operation::CompareAndSet).then(|| Swap::new(number)),
+            swap: matches!(operation, Operation::CompareAndSet | Operation::Update)
+                .then(|| Swap::new(number, operation == Operation::Update)),
         })
     }
 

@@ -29,6 +29,8 @@ pub(super) struct Options<'a> {
     pub(super) tls: Option<&'a Connector>,
     /// Use the Redis protocol at these addresses, if there are any.
     pub(super) redis: &'a [SocketAddr],
+    /// Use etcd's protocol at these addresses, if there are any.
+    pub(super) etcd: &'a [SocketAddr],
     /// Connect only to this many nodes, starting with the first.
     pub(super) nodes: Option<usize>,
     /// No request becomes due after this time, which another thread may set.
@@ -178,10 +180,15 @@ impl<'a> Generator<'a> {
 
     fn connect(&self, number: usize, operation: Operation) -> Result<Connection> {
         let Options {
-            tls, redis, nodes, ..
+            tls,
+            redis,
+            etcd,
+            nodes,
+            ..
         } = self.options;
         let node = nodes.map_or(number, |nodes| number % nodes);
         let (program, server) = match redis.len() {
+            0 if !etcd.is_empty() => (Program::Etcd, etcd[node % etcd.len()]),
             0 => (self.cluster.program(), self.cluster.address(node)),
             len => (Program::Valkey, redis[node % len]),
         };

@@ -7,7 +7,7 @@
 //!
 //! `turns` measures one variant, and `ratio` computes the confidence intervals.
 
-mod ratio;
+pub(super) mod ratio;
 mod turns;
 
 use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};

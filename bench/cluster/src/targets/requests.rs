@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use anyhow::{Result, bail};
 
 use crate::workload::{Draw, Zipf};
-use crate::{client, grpc, load, valkey};
+use crate::{grpc, load, protobuf, valkey};
 
 /// The number of keys in a batch.
 pub(super) const BATCH_KEYS: u64 = 1000;
@@ -62,6 +62,8 @@ pub(crate) enum Operation {
     StrongGet,
     /// Puts the connection's own key if it still has the revision that the connection last wrote.
     CompareAndSet,
+    /// Like `CompareAndSet` in etcd's protocol, with the read that Kubernetes adds for a conflict.
+    Update,
     /// A put through Ringwood's gRPC API.
     GrpcPut,
     /// A get through Ringwood's gRPC API.
@@ -92,6 +94,7 @@ impl Operation {
             | Self::GroupPut
             | Self::StrongPut
             | Self::CompareAndSet
+            | Self::Update
             | Self::GrpcPut
             | Self::Zadd => 0,
             Self::Get | Self::StrongGet | Self::GrpcGet => value_len,
@@ -256,7 +259,7 @@ impl Requests {
                 &[]
             }
             Operation::CompareAndSet => bail!("a compare-and-set needs its connection's revision"),
-            Operation::GrpcPut | Operation::GrpcGet | Operation::Zadd => {
+            Operation::GrpcPut | Operation::GrpcGet | Operation::Update | Operation::Zadd => {
                 bail!("this load does not use HTTP/1.1")
             }
         };
@@ -297,15 +300,15 @@ impl Requests {
         // Ringwood's first field is the namespace, which has a default.
         let is_ringwood = matches!(self.operation, Operation::GrpcPut | Operation::GrpcGet);
         let key_field = if is_ringwood { 2 } else { 1 };
-        let mut message = client::field(key_field, self.key_name()?);
+        let mut message = protobuf::field(key_field, self.key_name()?);
         let path = match self.operation {
             Operation::Put | Operation::StrongPut => {
-                message.extend(client::field(2, self.value()));
+                message.extend(protobuf::field(2, self.value()));
                 "/etcdserverpb.KV/Put"
             }
             Operation::Get | Operation::StrongGet => "/etcdserverpb.KV/Range",
             Operation::GrpcPut => {
-                message.extend(client::field(3, self.value()));
+                message.extend(protobuf::field(3, self.value()));
                 "/ringwood.v1.KvService/Put"
             }
             Operation::GrpcGet => "/ringwood.v1.KvService/Get",

@@ -10,14 +10,13 @@ use anyhow::Result;
 
 use super::connection::Outcome;
 use super::requests::STRONG_NAMESPACE;
-use crate::client::field;
 use crate::grpc;
-
-/// The bytes that precede a gRPC message: a compression flag and the length.
-const GRPC_PREFIX_LEN: usize = 5;
+use crate::protobuf::{bytes_in, field, number_field, number_in};
 
 pub(super) struct Swap {
     key: String,
+    /// Whether a transaction reads the key if its condition fails.
+    reads_on_failure: bool,
     /// The revision that the last put returned, unless another put is in flight.
     revision: Option<u64>,
     /// The bytes of etcd's response that have arrived.
@@ -25,9 +24,10 @@ pub(super) struct Swap {
 }
 
 impl Swap {
-    pub(super) fn new(connection: usize) -> Self {
+    pub(super) fn new(connection: usize, reads_on_failure: bool) -> Self {
         Self {
             key: format!("swap-{connection:08}"),
+            reads_on_failure,
             revision: None,
             response: Vec::new(),
         }
@@ -68,6 +68,9 @@ impl Swap {
         }
         let put = [field(1, key), field(2, value)].concat();
         message.extend(field(2, &field(2, &put)));
+        if self.reads_on_failure {
+            message.extend(field(3, &field(1, &field(1, key))));
+        }
         out.extend(grpc::request(call, "/etcdserverpb.KV/Txn", &message)?);
         Ok(())
     }
@@ -85,38 +88,10 @@ impl Swap {
     }
 }
 
-/// Parses a `TxnResponse`. Field 1 is the header, whose fields are numbers and whose field 3 is the
-/// revision. Field 2, `succeeded`, is omitted if it is false.
+/// Parses a `TxnResponse`. Field 1 is the header, whose field 3 is the revision. Field 2 is
+/// `succeeded`.
 fn revision_if_succeeded(response: &[u8]) -> Option<u64> {
-    let mut rest = response
-        .get(GRPC_PREFIX_LEN..)?
-        .strip_prefix(&[1 << 3 | 2])?;
-    let header_len = take_varint(&mut rest)?;
-    let (mut header, rest) = rest.split_at_checked(header_len as usize)?;
-    if !rest.starts_with(&[2 << 3, 1]) {
-        return None;
-    }
-    loop {
-        let (tag, value) = (take_varint(&mut header)?, take_varint(&mut header)?);
-        if tag == 3 << 3 {
-            return Some(value);
-        }
-    }
-}
-
-/// Encodes an integer as a field of a protocol buffer.
-fn number_field(number: u8, mut value: u64) -> Vec<u8> {
-    let mut field = vec![number << 3];
-    while value >= 0x80 {
-        field.push(0x80 | (value & 0x7f) as u8);
-        value >>= 7;
-    }
-    field.push(value as u8);
-    field
-}
-
-fn take_varint(input: &mut &[u8]) -> Option<u64> {
-    let len = input.iter().position(|&byte| byte < 0x80)? + 1;
-    let bytes = input.split_off(..len)?.iter().rev();
-    Some(bytes.fold(0, |value, &byte| value << 7 | u64::from(byte & 0x7f)))
+    let message = response.get(grpc::PREFIX_LEN..)?;
+    let header = bytes_in(message, 1).next()?;
+    (number_in(message, 2) == 1).then(|| number_in(header, 3))
 }

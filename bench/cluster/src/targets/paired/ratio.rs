@@ -5,13 +5,13 @@
 
 use std::fmt;
 
-pub(super) const BLOCKS: usize = 10;
+pub(crate) const BLOCKS: usize = 10;
 /// The 97.5th percentile of Student's t distribution with `BLOCKS - 1` degrees of freedom.
 const STUDENT_T: f64 = 2.262;
 
-pub(super) type Series = [f64; BLOCKS];
+pub(crate) type Series = [f64; BLOCKS];
 
-pub(super) struct Ratio {
+pub(crate) struct Ratio {
     estimate: f64,
     /// The interval reaches from the estimate divided by this factor to the estimate times it.
     factor: f64,
@@ -19,7 +19,7 @@ pub(super) struct Ratio {
 
 impl Ratio {
     /// Uses the delta method on the logarithm of the ratio.
-    pub(super) fn of(numerator: Series, denominator: Series) -> Self {
+    pub(crate) fn of(numerator: Series, denominator: Series) -> Self {
         let (above, below) = (mean(numerator), mean(denominator));
         let pairs = numerator.iter().zip(denominator);
         let squares: f64 = pairs.map(|(a, b)| (a / above - b / below).powi(2)).sum();
@@ -38,7 +38,7 @@ impl fmt::Display for Ratio {
     }
 }
 
-pub(super) fn mean(series: Series) -> f64 {
+pub(crate) fn mean(series: Series) -> f64 {
     series.iter().sum::<f64>() / BLOCKS as f64
 }
 
