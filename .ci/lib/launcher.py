@@ -128,6 +128,7 @@ class Node:
     http_port: int = 0
     redis_port: int | None = None
     peer_port: int | None = None
+    etcd_port: int | None = None
     # `None` leaves the server's default.
     memory_budget: str | None = MEMORY_BUDGET
     # The upper bound, in seconds, on a start and on a request.
@@ -149,6 +150,7 @@ class Node:
             "--listen": self.http_port,
             "--resp-listen": self.redis_port,
             "--peer-listen": self.peer_port,
+            "--etcd-listen": self.etcd_port,
         }
         for flag, port in ports.items():
             if port is not None:
@@ -232,14 +234,18 @@ def node(binary: Path, *flags: str | Path, **fields: Any) -> Iterator[Node]:  # 
 
 @contextmanager
 def cluster(
-    binary: Path, *founder_flags: str, has_redis: bool = False, patience: int = PATIENCE
+    binary: Path,
+    *founder_flags: str,
+    has_redis: bool = False,
+    has_etcd: bool = False,
+    patience: int = PATIENCE,
 ) -> Iterator[Cluster]:
     """Yields a new cluster, once each of its nodes has a replica of every partition."""
     with ExitStack() as running:
         members: list[Node] = []
         for number in range(1, NODES + 1):
             flags = ("--join", members[0].peer_address) if members else founder_flags
-            http_port, redis_port, peer_port = free_ports(3)
+            http_port, redis_port, peer_port, etcd_port = free_ports(4)
             member = node(
                 binary,
                 *flags,
@@ -247,6 +253,7 @@ def cluster(
                 http_port=http_port,
                 redis_port=redis_port if has_redis else None,
                 peer_port=peer_port,
+                etcd_port=etcd_port if has_etcd else None,
                 patience=patience,
             )
             members.append(running.enter_context(member))

@@ -40,6 +40,7 @@ def run(options: Options) -> list[Cell]:
         if not procedure.is_acceptable or number == len(events):
             break
         stage.reset([cell.subject for cell in others if needs_reset(cell)])
+        stage.start_applications()
     return cells
 
 

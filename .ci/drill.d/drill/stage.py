@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 
 from drill import expected
-from drill.apps import APPLICATIONS
+from drill.apps import APPLICATIONS, ON_ETCD, SHORT, WHOLE
 from drill.apps.base import Application, RedisApplication
 from drill.apps.history import Loss
 from drill.checks import Violation, in_parallel, retry
@@ -17,7 +17,7 @@ from drill.options import Options
 from drill.runner import Runner
 from drill.site.balancer import Balancer
 from drill.site.cluster import Cluster
-from drill.site.node import Node
+from drill.site.node import Node, speaks_etcd
 from drill.site.status import await_status
 
 # The seconds for which a check waits in a cell that is expected to fail.
@@ -33,7 +33,13 @@ class Stage:
         self._serials = itertools.count(1)
         self._token_names: dict[str, str] = {}
         Balancer(cluster).start()
-        self.reset(options.applications or list(APPLICATIONS))
+        self.start_applications()
+
+    def start_applications(self) -> None:
+        """Starts the applications that do not run yet. Some must wait for an upgrade."""
+        names = self.options.applications or (SHORT if self.options.short else WHOLE)
+        waiting = set() if speaks_etcd(self.cluster.release) else ON_ETCD
+        self.reset([name for name in names if name not in self.runners.keys() | waiting])
 
     def apps(self, *names: str) -> list[Application]:
         """Returns the running applications with these names, or all of them."""
@@ -41,6 +47,8 @@ class Stage:
 
     def begin(self, event: str) -> None:
         self._event, self.status_failure = event, None
+        for app in self.apps():
+            app.event = event
 
     def reset(self, names: list[str]) -> None:
         """Starts applications with empty namespaces, and waits until they work."""
@@ -70,7 +78,13 @@ class Stage:
         """Creates a token, which the application uses from its next `reconnect`."""
         name = f"{app.name}-{next(self._serials)}"
         scope = f"--namespace {app.name}" if app.has_scoped_token else ""
-        app.token = self.cluster.cli(f"token create {name} --role writer {scope}").strip()
+        command = f"token create {name} --role writer {scope}"
+        if app.has_certificate:
+            self.cluster.cli(f"cert create --client {name}")
+            self.cluster.cli(f"{command} --certificate {name}")
+            app.token = name
+        else:
+            app.token = self.cluster.cli(command).strip()
         self._token_names[app.token] = name
 
     def revoke_token(self, token: str) -> None:
@@ -100,7 +114,7 @@ class Stage:
             runner.await_progress(since, self._limit(name, self.options.progress_limit))
 
     def verify_applications(self) -> None:
-        in_parallel(lambda app: self.perform(app, app.verify), self.apps(), len(self.runners))
+        in_parallel(lambda app: self.perform(app, app.verify), self.apps(), len(APPLICATIONS))
 
     def expect_status(self, node: Node, pattern: str) -> None:
         """Requires that the headline or a warning of `ringwood status` matches `pattern` soon."""

@@ -1,4 +1,4 @@
-"""The interface of an application, and its two families: Redis clients and users of the SDKs."""
+"""The interface of an application, and two of its families: Redis clients and users of the SDKs."""
 
 import json
 import time
@@ -26,6 +26,8 @@ class Application(ABC):
     policy = ""
     # Whether its token is limited to the namespace that has its name.
     has_scoped_token = False
+    # Whether it presents a client certificate. `token` is then the name of that certificate.
+    has_certificate = False
     # The seconds between two steps.
     interval = 1.0
     # The errors after which the application tries again. Any other error fails it.
@@ -34,6 +36,8 @@ class Application(ABC):
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         self.cluster, self.folder = cluster, folder
         self.token = ""
+        # The name of the latest event.
+        self.event = ""
         self.history = History()
         # A number that is unique to the present call of `step` or `verify`.
         self.turn = 0
@@ -76,7 +80,7 @@ class Application(ABC):
         self._processes = []
         self.resources.close()
 
-    def spawn(self, *command: str | Path, is_piped: bool = False) -> Process:
+    def spawn(self, *command: str | Path, is_piped: bool = False, log: str = "worker") -> Process:
         """Starts a worker, whose exit is passed to `on_exit`."""
         variables = {
             "DRILL_URLS": ",".join(node.url for node in self.cluster.nodes),
@@ -84,7 +88,7 @@ class Application(ABC):
             "DRILL_NAMESPACE": self.name,
             "NODE_EXTRA_CA_CERTS": str(self.cluster.ca),
         }
-        process = Process(command, self.folder / "worker.log", variables, is_piped=is_piped)
+        process = Process(command, self.folder / f"{log}.log", variables, is_piped=is_piped)
         self._processes.append(self.resources.enter_context(process))
         return process
 

@@ -10,6 +10,7 @@ from random import Random
 from drill.events import (
     data,
     discovery,
+    etcd,
     failovers,
     faults,
     growth,
@@ -79,6 +80,12 @@ EXTRAS = [
     Event(discovery.sentinel_clients),
     Event(discovery.cluster_clients),
     Event(faults.growth_with_kills),
+    Event(etcd.many_objects),
+    Event(etcd.kubernetes_compaction),
+    Event(etcd.move_from_etcd),
+    Event(etcd.postgres_failover),
+    Event(etcd.each_node_dies),
+    Event(etcd.rapid_faults),
 ]
 EVENTS = {event.name: event for event in [*UPGRADES, *SHUFFLED, LAST, *EXTRAS]}
 SHORT = ["library-features", "subscriber-failover", "restore", "lost-region"]

@@ -1,5 +1,6 @@
 """Growth, as in docs/operations/nodes.md and docs/operations/shards.md."""
 
+from drill.apps import ON_ETCD
 from drill.apps.redis_tools import Cache
 from drill.checks import in_parallel, require
 from drill.site.cluster import REPLICAS, Cluster
@@ -8,7 +9,7 @@ from drill.stage import Stage
 
 
 def shards_auto(stage: Stage) -> None:
-    for name in strong_namespaces(stage):
+    for name in splittable_namespaces(stage):
         stage.cluster.cli(f"namespace set {name} --shards auto --yes")
 
 
@@ -20,7 +21,7 @@ def split(stage: Stage) -> None:
 
     # An application that was reset has fixed shards again.
     shards_auto(stage)
-    in_parallel(split_namespace, strong_namespaces(stage))
+    in_parallel(split_namespace, splittable_namespaces(stage))
 
 
 def add_node(stage: Stage) -> None:
@@ -57,6 +58,10 @@ def quota(stage: Stage) -> None:
 def strong_namespaces(stage: Stage) -> list[str]:
     strong = {shard["namespace"] for shard in stage.cluster.shards()}
     return [name for app in stage.apps() for name in app.namespaces() if name in strong]
+
+
+def splittable_namespaces(stage: Stage) -> list[str]:
+    return [name for name in strong_namespaces(stage) if name not in ON_ETCD]
 
 
 def join(cluster: Cluster) -> Node:

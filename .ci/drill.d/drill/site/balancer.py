@@ -3,6 +3,9 @@
 It gives new connections to the ready nodes in turn, and does not end TLS. It probes `/readyz` every
 second. After two failed probes in a row, it closes the node's connections. As in Kubernetes, a
 process that has just started gets no connections until it has passed a probe.
+
+The clients of etcd fail over by themselves, so each node has a relay for them, without probes. The
+relay of a removed node leads to another one, like a host name that the operator has moved.
 """
 
 import itertools
@@ -15,7 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from drill.site.cluster import Cluster
-from drill.site.node import HTTP_PORT, REDIS_PORT, Node
+from drill.site.node import ETCD_PORT, ETCD_RELAY_PORTS, HTTP_PORT, REDIS_PORT, Node
 from launcher import Process
 
 HOST = "127.0.0.1"
@@ -34,7 +37,7 @@ class Balancer:
 
     def start(self) -> None:
         spawn(self._probe)
-        for port in HTTP_PORT, REDIS_PORT:
+        for port in HTTP_PORT, REDIS_PORT, *ETCD_RELAY_PORTS:
             spawn(self._accept, socket.create_server((HOST, port)), port)
 
     def _probe(self) -> None:
@@ -50,8 +53,16 @@ class Balancer:
             time.sleep(1)
 
     def _accept(self, listener: socket.socket, port: int) -> None:
+        serve = self._relay if port in ETCD_RELAY_PORTS else self._serve
         while True:
-            spawn(self._serve, listener.accept()[0], port)
+            spawn(serve, listener.accept()[0], port)
+
+    def _relay(self, client: socket.socket, port: int) -> None:
+        nodes = list(self._cluster.nodes)
+        owners = (node for node in nodes if node.etcd_endpoint == f"{HOST}:{port}")
+        address = next(owners, nodes[port % len(nodes)]).address, ETCD_PORT
+        with client, suppress(OSError), socket.create_connection(address) as server:
+            exchange(client, server)
 
     def _serve(self, client: socket.socket, port: int) -> None:
         nodes = deque(node for node in list(self._cluster.nodes) if node.process in self._admitted)
@@ -60,11 +71,15 @@ class Balancer:
             for node in sorted(nodes, key=lambda node: self._failed_probes[node]):
                 with suppress(OSError), socket.create_connection((node.address, port)) as server:
                     self._connections[client] = node
-                    replies = spawn(copy, server, client)
-                    copy(client, server)
-                    replies.join()
+                    exchange(client, server)
                     del self._connections[client]
                     return
+
+
+def exchange(client: socket.socket, server: socket.socket) -> None:
+    replies = spawn(copy, server, client)
+    copy(client, server)
+    replies.join()
 
 
 def copy(source: socket.socket, destination: socket.socket) -> None:

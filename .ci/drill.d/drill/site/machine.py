@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-SANDBOX = ["unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc"]
+SANDBOX = ["unshare", "--map-root-user", "--net", "--ipc", "--pid", "--kill-child", "--mount-proc"]
 SUBNET = "192.0.2"
 DISK_MIB = 512
 # No interface has this hardware address, so frames for it vanish without an error.

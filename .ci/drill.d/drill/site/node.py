@@ -1,8 +1,10 @@
 """One node of the cluster: the launcher's node, secured and on a machine of its own."""
 
 import signal
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 
 import launcher
@@ -11,6 +13,9 @@ from drill.site.machine import Machine
 from drill.site.process import Process
 
 HTTP_PORT, PEER_PORT, REDIS_PORT = 7400, 7410, 6379
+ETCD_PORT = 2379
+# The clients of etcd reach each node through one of these loopback ports.
+ETCD_RELAY_PORTS = range(2401, 2417)
 REQUEST_LIMIT = 128
 # These settings and the launcher's memory budget scale a node down, so that light loads reach its
 # limits. Failure detection and all timeouts keep their defaults.
@@ -34,6 +39,7 @@ class Node(launcher.Node):
         )
         self.region = region
         self.url = f"https://{self.address}:{HTTP_PORT}"
+        self.etcd_endpoint = f"{launcher.HOST}:{ETCD_RELAY_PORTS[number - 1]}"
         # The number of times that the node's clients have lost it.
         self.outages = 0
         self.was_damaged = False
@@ -49,6 +55,9 @@ class Node(launcher.Node):
             --encryption-key-file master.key --backup-key-file backup.key --token-file admin.token
         """.split()
         arguments += [f"--set={key}={value}" for key, value in SETTINGS.items()]
+        self.etcd_port = ETCD_PORT if speaks_etcd(binary) else None
+        if self.etcd_port:
+            arguments += ["--etcd-advertise", self.etcd_endpoint, "--tls-client-ca=certs/ca.crt"]
         log = Path(f"{self.name}.log")
         self.process = Process([*self.machine.enter, *self.command(*arguments)], log, VARIABLES)
 
@@ -75,3 +84,8 @@ class Node(launcher.Node):
             yield
         finally:
             self.process.send_signal(signal.SIGCONT)
+
+
+@cache
+def speaks_etcd(binary: Path) -> bool:
+    return "--etcd-listen" in subprocess.check_output([binary, "serve", "--help"], text=True)

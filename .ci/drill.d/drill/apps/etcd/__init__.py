@@ -1,0 +1,1 @@
+"""Programs that were written for etcd. They bind and contact only loopback addresses."""

@@ -1,0 +1,8 @@
+"""Sends the same requests to Ringwood and to a real etcd, and compares the responses.
+
+`pair` translates between the two numberings of revisions, `generate` draws random requests,
+`watches` compares streams of events, and `scripts` has the cases that chance would not reach.
+
+conda-forge has etcd 3.4. The requests avoid the faults that later versions have fixed, and a
+comment marks each such place.
+"""

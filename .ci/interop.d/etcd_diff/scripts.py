@@ -1,0 +1,119 @@
+"""Fixed cases: limits, large messages, locks, elections, lenient JSON and etcd's own client."""
+
+import base64
+import os
+import subprocess
+
+from etcd_client import ALL_KEYS, Client
+from etcd_diff.pair import Pair
+from etcd_diff.watches import watching
+from launcher import PATIENCE, Json
+
+OPERATIONS_MAX = 128
+REQUEST_LEN_MAX = 3 << 19
+
+
+def operation_limits(pair: Pair) -> None:
+    for count in range(OPERATIONS_MAX - 1, OPERATIONS_MAX + 2):
+        puts = [{"request_put": {"key": b"%d" % number}} for number in range(count)]
+        pair.call("Txn", {"success": puts})
+        pair.call("Txn", {"failure": puts})
+        pair.call("Txn", {"compare": [{"key": b"a"}] * count})
+        pair.call("Txn", {"success": [{"request_txn": {"success": puts}}]})
+
+
+def size_limit(pair: Pair) -> None:
+    # etcd counts a header of a few bytes too.
+    for length in REQUEST_LEN_MAX - 100, REQUEST_LEN_MAX + 1:
+        pair.call("Put", {"key": b"a", "value": bytes(length)})
+        pair.call("Range", {"key": b"a"})
+
+
+def large_responses(pair: Pair) -> None:
+    """The last delete has more bytes of previous values than fit into one fragment."""
+    watch = ALL_KEYS | {"prev_kv": True, "filters": []}
+    with watching(pair, [watch, watch | {"fragment": True}]):
+        for number in range(6):
+            pair.call("Put", {"key": b"%d" % number, "value": b"%d" % number * 500_000})
+        pair.call("Range", ALL_KEYS)
+
+
+def many_keys(pair: Pair) -> None:
+    """A revoke and a delete are each one revision, also for more keys than a transaction holds."""
+    pair.call("LeaseGrant", {"ID": 1, "TTL": 600})
+    with watching(pair, [ALL_KEYS | {"filters": ["NOPUT"]}]):
+        for batch in range(24):
+            puts = [{"key": b"%d/%d" % (n, batch), "lease": batch % 2} for n in range(100)]
+            pair.call("Txn", {"success": [{"request_put": put} for put in puts]})
+        pair.call("LeaseRevoke", {"ID": 1})
+        pair.call("Range", ALL_KEYS | {"revision": pair.latest - 1})
+        pair.call("Range", ALL_KEYS | {"limit": 5, "sort_order": "DESCEND"})
+
+
+def locks(pair: Pair) -> None:
+    request = {"name": encoded("lock"), "lease": "255"}
+    pair.post("lock/lock", request)
+    pair.call("LeaseGrant", {"ID": 255, "TTL": 600})
+    for _ in range(2):
+        key = pair.post("lock/lock", request)["key"]
+        pair.call("Range", ALL_KEYS)
+    for _ in range(2):
+        pair.post("lock/unlock", {"key": key})
+        pair.call("Range", ALL_KEYS)
+
+
+def elections(pair: Pair) -> None:
+    name = {"name": encoded("election")}
+    pair.call("LeaseGrant", {"ID": 255, "TTL": 600})
+    for value in "first", "second":
+        pair.post("election/leader", name)
+        campaign = name | {"lease": "255", "value": encoded(value)}
+        leader = {"leader": pair.post("election/campaign", campaign)["leader"]}
+    for request in {}, leader, leader:
+        pair.post("election/proclaim", request | {"value": encoded("third")})
+        pair.post("election/leader", name)
+        pair.post("election/resign", request)
+
+
+def lenient_json(pair: Pair) -> None:
+    key: Json = {"key": encoded("a")}
+    pair.post("lease/grant", {"ID": 7, "TTL": "600"})
+    pair.post("kv/put", key | {"value": encoded("1"), "lease": 7, "unknown": [{}]})
+    pair.post("kv/put", key | {"value": None, "prevKv": True})
+    pair.post("kv/range", key | {"rangeEnd": encoded("b"), "sort_order": 2, "limit": 1})
+    pair.post("kv/lease/revoke", {"ID": "7"})
+    pair.post("kv/range", {})
+    pair.post("maintenance/alarm", {})
+
+
+def etcdctl(pair: Pair) -> None:
+    """etcd's Go client builds its mutex from a transaction with a sorted range."""
+
+    def run(client: Client, command: str) -> str:
+        result = subprocess.run(
+            ["etcdctl", f"--endpoints={client.address}", "--command-timeout=1m", *command.split()],
+            input='value("a") = "1"\n\nput b 2\nget a\n\ndel a\n\n',
+            env={"PATH": os.environ["PATH"]},
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE,
+        )
+        assert result.returncode == 0, f"etcdctl {command}: {result.stderr}"
+        return result.stdout
+
+    for command in "put a 1", "txn", "lock mutex echo held", "del a --from-key --prev-kv":
+        pair.require_equal(command, run(pair.etcd, command), run(next(pair.nodes), command))
+    for command in "member list", "endpoint status --cluster":
+        node = next(pair.nodes)
+        assert node.address in run(node, command), f"`{command}` does not show {node.address}"
+    run(next(pair.nodes), "endpoint health --cluster")
+
+
+def encoded(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+SCRIPTS = [
+    *(operation_limits, size_limit, large_responses, many_keys),
+    *(locks, elections, lenient_json, etcdctl),
+]
