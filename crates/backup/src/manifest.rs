@@ -212,7 +212,10 @@ impl NamespaceEntry {
         let stored = self.generation.map_or(Generation::FIRST, Generation::new);
         match is_planted(Plant::RestoreReusesGeneration) {
             true => Some(stored),
-            false => stored.after(margin),
+            false => {
+                let lift = Policy::deserialize(&self.policy).map_or(0, |one| one.etcd_lift);
+                stored.after(margin.saturating_add(lift))
+            }
         }
     }
 }

@@ -9,11 +9,12 @@
 //! client, which sends only the affected part of the request to the children.
 //!
 //! The position of a scan or a watch travels in a cursor, so any node can continue it, and a watcher
-//! that stops reading holds no memory. Only the `subscription` that watches share outlives a request.
+//! that stops reading holds no memory. Only a `subscription` or a [`Feed`], which watches share, outlives a request.
 
 mod batch;
 mod cursor;
 mod cut;
+mod feed;
 mod layout;
 mod lock;
 mod request;
@@ -35,6 +36,7 @@ use scan::MergedScan;
 use watch::Watch;
 
 pub use cursor::{RangeToken, ScanCursor, WatchCursor, fuzz_cursors};
+pub use feed::{Delivery, Feed};
 pub use layout::Layout;
 pub use request::{LockRequest, Request, Response, ScanPage, ScanRequest, WatchPage, WatchRequest};
 

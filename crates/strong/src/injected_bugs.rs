@@ -161,6 +161,8 @@ pub enum Plant {
     EventLostAtFloor,
     /// A watch drops the events that do not fit into the buffer of a slow watcher.
     SlowWatcherLosesEvents,
+    /// A stream of a feed reports progress while one of its watches still has a backlog.
+    ProgressSkipsBacklog,
     /// A shared subscription moves a cursor past the buffered events that did not fit into the page.
     SubscriptionSkipsEvents,
 

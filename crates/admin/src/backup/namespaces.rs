@@ -266,6 +266,8 @@ impl<'a> RestoredNamespaces<'a> {
             policy.shards = policy.shards.max(depth.map(|depth| 1 << depth));
         }
         policy.shards = policy.shards.map(|shards| shards.min(partitions));
+        // The generation of the restored namespace includes the lift.
+        policy.etcd_lift = 0;
         if entry.is_some_and(|one| one.name != target.name) {
             policy.created_by = None;
         }

@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Keyspace};
 use ringwood_protocol::topology::{
-    Feature, GROUPS_MAX, Refused, Topology, Trash, TrashStep, is_hidden,
+    Feature, GROUPS_MAX, Generation, Refused, Topology, Trash, TrashStep, is_hidden,
 };
 use ringwood_types::NamespaceId;
 use ringwood_wire::Encoded;
@@ -133,6 +133,9 @@ impl Node {
                 .tenant
                 .get_or_insert_with(|| self.shared.random.next_u64());
         }
+        if policy.serves_etcd || policy.etcd_lift > 0 {
+            policy.etcd_lift = etcd_lift(topology, id)?;
+        }
         Ok(TrashStep::Undrop {
             namespace: (id, dropped.revision),
             name: name.to_owned(),
@@ -189,6 +192,30 @@ impl Node {
     pub(super) fn period_start(&self) -> Option<UnixMillis> {
         self.confirmed_time().map(|time| time.latest)
     }
+}
+
+/// Returns the lift that takes the revisions of the namespace `id` above all that etcd's clients have seen.
+fn etcd_lift(topology: &Topology, id: NamespaceId) -> Result<u16, NodeError> {
+    let groups = topology.groups();
+    let generation = |id: NamespaceId| {
+        groups
+            .of(id)
+            .map(|group| group.generation.get())
+            .max()
+            .unwrap_or(0)
+    };
+    let mut highest = groups.highest_generation().get();
+    for one in topology.namespaces() {
+        let lift = catalog::policy_of(one).map_or(0, |policy| policy.etcd_lift);
+        highest = highest.max(generation(one.id).saturating_add(lift));
+    }
+    let next = Generation::new(highest)
+        .after(0)
+        .ok_or(NodeError::UnsupportedPolicy {
+            field: "mode",
+            why: "all generations are used up, so the revisions cannot rise",
+        })?;
+    Ok(next.get() - generation(id))
 }
 
 /// Returns the id and the revision of a visible namespace, if it exists. Fails if it is protected.

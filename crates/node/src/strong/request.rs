@@ -11,7 +11,7 @@ use ringwood_strong::client::{Layout, Request};
 use ringwood_strong::driver::{ClientId, ClientRequest, OnOutage};
 use ringwood_strong::manifests::StoredCopies;
 use ringwood_strong::model::{
-    Error, LeaseId, Operation, PinnedRead, Sharding, Transaction, limits,
+    Error, LeaseId, Nested, Operation, PinnedRead, Sharding, Step, Transaction, limits,
 };
 
 use crate::error::NodeError;
@@ -145,6 +145,7 @@ impl Node {
             Request::Transact(transaction) => {
                 let cost = |operation: &Operation| match operation {
                     Operation::Run { program } => u64::from(program.commands),
+                    Operation::Nested { nested, .. } => nested.then.len() as u64,
                     _ => 1,
                 };
                 match transaction.then[..] {
@@ -350,6 +351,8 @@ impl Node {
                 self.check_lease(namespace, lease, key)?;
             } else if matches!(operation, Operation::Grant { .. }) {
                 self.enable_if_supported(Feature::LeaseCheckpoints)?;
+            } else if let Operation::Nested { nested, .. } = operation {
+                self.check_nested(namespace, nested)?;
             } else if matches!(operation, Operation::Range { .. }) {
                 self.require(Feature::RangeReads)?;
                 // The record of an idempotency key stores the result.
@@ -376,6 +379,33 @@ impl Node {
             };
             keys.add(1);
             if let Some(key) = operation.key() {
+                self.observe_key(namespace, key, access);
+            }
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn check_nested(&self, namespace: &Namespace, nested: &Nested) -> Result<(), NodeError> {
+        self.require(Feature::Etcd)?;
+        for part in nested.parts() {
+            if let Some((key, value)) = part.key().zip(part.value()) {
+                check_key(key)?;
+                self.check_value(namespace, value)?;
+            }
+        }
+        let counters = &self.shared.counters;
+        for step in &nested.then {
+            let (access, keys, key) = match step {
+                Step::Range { read } => (Access::Read, &counters.keys_read, read.range.only_key()),
+                Step::Put { key, .. } => (Access::Write, &counters.keys_put, Some(key)),
+                Step::Delete { range, .. } => {
+                    (Access::Write, &counters.keys_deleted, range.only_key())
+                }
+                _ => continue,
+            };
+            keys.add(1);
+            if let Some(key) = key {
                 self.observe_key(namespace, key, access);
             }
         }

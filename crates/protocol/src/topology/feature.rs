@@ -153,6 +153,8 @@ features! {
     93 => PastVersions, protocol 16, "keeping past versions";
     /// A transaction reads a range of keys.
     94 => RangeReads, protocol 16, "a range read in a transaction";
+    /// A shard runs nested transactions, and a policy marks a namespace that serves etcd's clients.
+    100 => Etcd, protocol 16, "etcd's protocol";
     /// A replica replaces an expired value by its tombstone, which the scrub of an earlier release
     /// would take for corruption.
     80 => ExpiredValueDrop, protocol 16, "dropping expired values before tombstone GC";

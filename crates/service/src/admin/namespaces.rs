@@ -123,6 +123,8 @@ impl<'a> Namespaces<'a> {
             .created_by
             .filter(|&creator| is_database && creator == Creator::Redis);
         policy.tenant = self.new_tenant();
+        policy.serves_etcd = false;
+        policy.etcd_lift = 0;
         let replicas = self.replication_factor().await;
         if let Some(requested) = requested_replicas {
             check_replicas(requested, replicas, self.backend.member().is_none())?;
@@ -461,6 +463,8 @@ impl<'a> Namespaces<'a> {
             policy: Policy {
                 replicas,
                 tenant: None,
+                serves_etcd: false,
+                etcd_lift: 0,
                 ..namespace.policy().clone()
             },
             home: self.backend.node.namespace_admin().home(namespace.id()),

@@ -4,7 +4,7 @@ use ringwood_node::{BatchItem, KeyReply, PageEntry, Reply, Request};
 use ringwood_protocol::scheduling::Work;
 use ringwood_strong::client;
 use ringwood_strong::model::{
-    Check, Condition, OpResult, Operation, PinnedRead, SortBy, Transaction,
+    Check, Condition, NestedPart, OpResult, Operation, PinnedRead, SortBy, Step, Transaction,
 };
 use ringwood_types::NamespaceId;
 
@@ -93,9 +93,21 @@ fn keys_of(transaction: &Transaction) -> usize {
             RANGE_KEYS.max(read.limit as usize)
         }
         Operation::Range { read } => read.limit as usize,
+        Operation::Nested { nested, .. } => nested.parts().map(keys_of_part).sum::<usize>().max(1),
         _ => 1,
     });
     keys.sum()
+}
+
+fn keys_of_part(part: NestedPart<'_>) -> usize {
+    match part {
+        _ if part.range().is_none_or(|range| range.only_key().is_some()) => 1,
+        // A lock reads the first key of a small range, and must not queue behind bulk work.
+        NestedPart::Step(Step::Range { read }) if read.limit > 0 => {
+            RANGE_KEYS.min(read.limit as usize)
+        }
+        _ => RANGE_KEYS,
+    }
 }
 
 const fn is_claim(condition: &Condition) -> bool {

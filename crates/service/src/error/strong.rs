@@ -76,6 +76,7 @@ pub(super) fn code_of(error: &Error) -> Code {
         Error::BeforeWindow { .. } => Code::PastCompacted,
         Error::VersionsNotKept => Code::VersionsNotKept,
         Error::FutureMoment { .. } => Code::FutureTime,
+        Error::KeyNotFound => Code::KeyNotFound,
         Error::PinLost => Code::SnapshotExpired,
         Error::QuotaExceeded => Code::QuotaExceeded,
         Error::DiskFull => Code::DiskFull,

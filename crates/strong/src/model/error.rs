@@ -152,6 +152,9 @@ pub enum Error {
         "the namespace keeps no past versions; set keep_versions_seconds to keep them from now on"
     )]
     VersionsNotKept,
+    /// A put that keeps the value or the lease of its key has found no key.
+    #[error("the key does not exist, so it has no value or lease to keep")]
+    KeyNotFound,
 }
 
 encoded_variants!(Error {
@@ -183,6 +186,7 @@ encoded_variants!(Error {
     40 => BeforeWindow { readable },
     41 => FutureMoment { readable },
     42 => VersionsNotKept {},
+    43 => KeyNotFound {},
 });
 
 /// The text of [`Error::other_shard`]. It identifies that error, also from the leaders of earlier releases.

@@ -10,6 +10,9 @@ pub const KEY_LEN_MAX: usize = 64 << 10;
 /// The maximum number of conditions in a transaction, and of operations in each of its branches.
 pub const OPERATIONS_MAX: usize = 10_000;
 
+/// The maximum number of levels of a [nested](super::Nested) transaction.
+pub const NESTING_MAX: usize = 16;
+
 /// The maximum size of a transaction, and of the effects that it logs in one shard. A log entry is
 /// one value of the engine, and this leaves room for the entry's header.
 pub const TRANSACTION_LEN_MAX: usize = 15 << 20;

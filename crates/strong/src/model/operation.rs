@@ -7,6 +7,7 @@ use ringwood_wire::{encoded_fields, encoded_variants};
 use super::error::Error;
 use super::id::{LeaseId, ShardId};
 use super::limits;
+use super::nested::Nested;
 use super::program::{Program, parts_len};
 use super::range::KeyRange;
 use super::range_read::RangeRead;
@@ -54,6 +55,9 @@ pub enum Operation {
     Expire { key: Bytes, expiry: Expiry },
     /// Performs `read` in every shard that can have keys of its range. It needs peer protocol 16.
     Range { read: Box<RangeRead> },
+    /// Runs `nested`, whose range reads stop after about `page_len` bytes in all. It must be the only part of
+    /// its transaction, and needs peer protocol 16.
+    Nested { nested: Box<Nested>, page_len: u32 },
 }
 
 encoded_variants!(Operation {
@@ -70,6 +74,7 @@ encoded_variants!(Operation {
     11 => Fence { key, time },
     20 => Expire { key, expiry },
     30 => Range { read },
+    31 => Nested { nested, page_len },
 });
 
 impl Operation {
@@ -99,6 +104,7 @@ impl Operation {
             | Self::Fence { key, .. } => Some(key),
             Self::DeleteRange { .. }
             | Self::Range { .. }
+            | Self::Nested { .. }
             | Self::Grant { .. }
             | Self::Revoke { .. }
             | Self::Pin
@@ -118,10 +124,12 @@ impl Operation {
 
     /// Returns whether the operation cannot change a key or a lease.
     #[must_use]
-    pub const fn is_read_only(&self) -> bool {
+    #[inline]
+    pub fn is_read_only(&self) -> bool {
         match self {
             Self::Get { .. } | Self::Pin | Self::Range { .. } => true,
             Self::Run { program } => program.is_read_only,
+            Self::Nested { nested, .. } => nested.is_read_only(),
             _ => false,
         }
     }
@@ -151,6 +159,7 @@ impl Operation {
             Self::Grant { lease, .. } => Some(sharding.at(lease.position())),
             Self::Revoke { lease } => Some(sharding.of_lease(*lease)),
             Self::Run { program } => Some(program.shard),
+            Self::Nested { .. } => Some(sharding.first()),
             _ => self.key().map(|key| sharding.of_key(key)),
         }
     }
@@ -172,6 +181,7 @@ impl Operation {
             Self::DeleteRange { range } => range.size(),
             Self::Range { read } => read.range.size(),
             Self::Run { program } => parts_len(&program.code),
+            Self::Nested { nested, .. } => nested.size(),
             _ => 0,
         };
         self.key().map_or(0, Bytes::len) + rest
@@ -200,6 +210,10 @@ impl Operation {
                 Err(Error::revision_across_shards())
             }
             Self::Range { read } => validate_range(&read.range),
+            Self::Nested { .. } if sharding.count() > 1 || sharding.is_splittable() => Err(
+                Error::invalid("a nested transaction needs a namespace with one fixed shard"),
+            ),
+            Self::Nested { nested, .. } => nested.validate(),
             Self::Run { program } if !sharding.knows(program.shard) => {
                 let why = format!("the namespace has no shard {}", program.shard);
                 Err(Error::invalid(why))

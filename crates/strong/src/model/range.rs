@@ -70,6 +70,12 @@ impl KeyRange {
         !self.ends_after(&self.start)
     }
 
+    /// Returns the key of a range that can contain no other one.
+    #[must_use]
+    pub fn only_key(&self) -> Option<&Bytes> {
+        (self.end.as_deref()?.strip_suffix(&[0])? == &self.start[..]).then_some(&self.start)
+    }
+
     /// Returns whether `key` is in the range.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {

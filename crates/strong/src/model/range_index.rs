@@ -43,6 +43,14 @@ impl RangeIndex {
         }
     }
 
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.levels
+            .values()
+            .flat_map(BTreeMap::values)
+            .flatten()
+            .copied()
+    }
+
     /// Returns the watchers of `key`. It may also return a watcher of a nearby range, if that range is
     /// neither a key nor a prefix.
     pub(crate) fn candidates(&self, key: &[u8]) -> impl Iterator<Item = u64> {
@@ -54,9 +62,8 @@ impl RangeIndex {
 }
 
 fn place_of(range: &KeyRange) -> (Option<usize>, Bytes) {
-    let before_zero = range.end.as_deref().and_then(|end| end.strip_suffix(&[0]));
-    if before_zero == Some(&range.start[..]) {
-        return (None, range.start.clone());
+    if let Some(key) = range.only_key() {
+        return (None, key.clone());
     }
     let prefix = range.common_prefix();
     (Some(prefix.len()), prefix)

@@ -14,7 +14,8 @@ const LAST_REVISION: Revision = Revision::new(u64::MAX);
 pub struct RangeRead {
     /// The keys to read.
     pub range: KeyRange,
-    /// The maximum number of items, from 0 to [`RANGE_KEYS_MAX`](super::limits::RANGE_KEYS_MAX).
+    /// The maximum number of items. Only a [`Step`](super::Step) may exceed
+    /// [`RANGE_KEYS_MAX`](super::limits::RANGE_KEYS_MAX).
     pub limit: u32,
     /// The order of the items. The key decides between equal ones.
     pub sort_by: SortBy,

@@ -249,6 +249,13 @@ impl Transaction {
                 "a large value must be written alone, and with a commit limit",
             ));
         }
+        if self
+            .operations()
+            .any(|one| matches!(one, Operation::Nested { .. }))
+            && (self.sole_operation().is_none() || self.independent || self.idempotency.is_some())
+        {
+            return Err(Error::invalid("a nested transaction must run alone"));
+        }
         for condition in &self.conditions {
             condition.validate(sharding)?;
         }

@@ -12,12 +12,17 @@ pub(crate) fn validate_key(key: &[u8]) -> Result<(), Error> {
     }
 }
 
-pub(super) fn validate_range(range: &KeyRange) -> Result<(), Error> {
+pub(super) fn validate_bounds(range: &KeyRange) -> Result<(), Error> {
     // The bound that follows a key is one byte longer than the key.
     let mut bounds = range.end.iter().chain([&range.start]);
     if bounds.any(|bound| bound.len() > limits::KEY_LEN_MAX + 1) {
         return Err(Limit::KeyLen.into());
     }
+    Ok(())
+}
+
+pub(super) fn validate_range(range: &KeyRange) -> Result<(), Error> {
+    validate_bounds(range)?;
     match range.end.as_ref().is_some_and(|end| *end < range.start) {
         true => Err(Error::invalid("the start of a range is after its end")),
         false => Ok(()),

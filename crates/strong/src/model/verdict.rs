@@ -6,6 +6,7 @@ use ringwood_wire::{Encoded, Reader, Writer, encoded_variants};
 
 use super::error::Error;
 use super::id::Revision;
+use super::nested::NestedResult;
 use super::program::parts_len;
 use super::record::{Item, Lease, Record};
 
@@ -131,6 +132,11 @@ pub enum OpResult {
         /// Whether the limit has excluded a key.
         more: bool,
     },
+    /// The result of a nested transaction.
+    Nested {
+        /// The results of its steps.
+        result: NestedResult,
+    },
 }
 
 encoded_variants!(OpResult {
@@ -145,6 +151,7 @@ encoded_variants!(OpResult {
     9 => Pinned { revisions },
     10 => Ran { output },
     11 => Range { items, count, more },
+    12 => Nested { result },
 });
 
 impl OpResult {
@@ -156,6 +163,7 @@ impl OpResult {
                 record: Some(record),
             } => record.value.len(),
             Self::Ran { output } => parts_len(output),
+            Self::Nested { result } => result.size(),
             Self::Range { items, .. } => items.iter().map(Item::size).sum(),
             _ => 0,
         }

@@ -40,6 +40,7 @@ impl DirectReader {
             now,
             ttl_start: now,
             last: Revision::NONE,
+            committed: Revision::NONE,
             revision: Revision::NONE,
             leases: 0,
             has_lease_tables: false,

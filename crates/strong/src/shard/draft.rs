@@ -54,6 +54,8 @@ pub(super) struct Environment {
     pub(super) ttl_start: UnixMillis,
     /// The revision of the last entry in the log.
     pub(super) last: Revision,
+    /// The revision of the last committed entry.
+    pub(super) committed: Revision,
     /// The revision of the entry that will hold the effects, or [`Revision::NONE`] if unknown.
     pub(super) revision: Revision,
     /// The number of leases in the shard.
@@ -143,6 +145,8 @@ pub(super) struct Draft<'a> {
     pub(super) environment: Environment,
     /// The changes that are not derived from `writes` and `tally`.
     pub(super) changes: Changes,
+    /// The written keys in the order of their events. If it is empty, that is the order of the keys.
+    pub(super) event_order: Vec<Bytes>,
     writes: Writes,
     tally: Tally,
     undo: UndoLog,
@@ -185,6 +189,7 @@ impl<'a> Draft<'a> {
             view,
             environment,
             changes: Changes::default(),
+            event_order: Vec::new(),
             writes: Writes::default(),
             tally: Tally::default(),
             undo: UndoLog::default(),
@@ -381,6 +386,17 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
+    /// Gives `key`, which this draft has just created, the version and the revisions of `original`.
+    pub(super) fn backdate(&mut self, key: &Bytes, original: &Record) {
+        if let Some(change) = self.writes.keys.get_mut(key)
+            && let Ok(record) = &mut change.after
+        {
+            record.revision = original.revision;
+            record.created = original.created;
+            record.version = original.version;
+        }
+    }
+
     /// Deletes `key`, which exists with the footprint `current`.
     pub(super) fn delete(
         &mut self,
@@ -555,6 +571,9 @@ impl<'a> Draft<'a> {
         let mut changes = std::mem::take(&mut self.changes);
         let writes = std::mem::take(&mut self.writes);
         changes.deleted = writes.finish(&self.environment, &mut changes.effects);
+        if !self.event_order.is_sorted() {
+            writes::order_events(&mut changes.effects, &self.event_order);
+        }
         if let Some(undo) = undo {
             strings::add_undo(&mut changes.effects, undo);
         }

@@ -1,6 +1,7 @@
 //! The meaning of conditions and operations. Only the leader runs this code.
 
 mod leases;
+mod nested;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -156,6 +157,9 @@ fn run(
             let result = draft.read_range(read)?;
             count_result(result.value_len(), results_len)?;
             Ok(result)
+        }
+        Operation::Nested { nested, page_len } => {
+            nested::run(draft, nested, *page_len).map(|result| OpResult::Nested { result })
         }
         Operation::Increment { key, by, expiry } => increment(draft, key, *by, *expiry),
         Operation::Expire { key, expiry } => set_expiry(draft, key, *expiry),

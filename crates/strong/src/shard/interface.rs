@@ -28,6 +28,8 @@ pub struct Context {
     /// On a leader, the index of the last entry in the Raft log. The entries that the call appends
     /// follow it without a gap. Otherwise unused.
     pub last_index: Revision,
+    /// The index of the last committed entry, which the shard may not have applied yet.
+    pub commit_index: Revision,
     /// Whether the disk is full. The leader then refuses to store values and leases.
     pub is_disk_full: bool,
     /// Whether the namespace has reached its quota. The leader then refuses to let the shard grow.
@@ -54,6 +56,7 @@ impl Default for Context {
         Self {
             now: Now::default(),
             last_index: Revision::NONE,
+            commit_index: Revision::NONE,
             is_disk_full: false,
             is_quota_reached: false,
             keep_versions_ms: None,

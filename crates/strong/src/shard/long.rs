@@ -145,6 +145,10 @@ impl LongResult {
                         correct(&mut record.revision);
                         correct(&mut record.created);
                     }
+                    OpResult::Nested { result } => result.change_records(&mut |record| {
+                        correct(&mut record.revision);
+                        correct(&mut record.created);
+                    }),
                     OpResult::Range { items, .. } => {
                         for item in items {
                             correct(&mut item.record.revision);

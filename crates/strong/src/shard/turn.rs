@@ -106,6 +106,7 @@ impl Turn<'_> {
             now: self.context.now.wall,
             ttl_start: self.context.now.latest(),
             last: self.context.last_index,
+            committed: self.context.commit_index,
             revision: self.context.last_index.next(),
             leases: self.tenure.timers.leases.count(),
             has_lease_tables: self.context.has_lease_tables,

@@ -267,7 +267,22 @@ impl RestoredNamespaces<'_> {
             true => entry.generation_after(margin),
             false => entry.restored_generation(margin),
         });
-        Ok(generation.ok_or(Refused::GenerationsExhausted)?)
+        let mut generation = generation.ok_or(Refused::GenerationsExhausted)?;
+        // After a recovery, etcd's clients can have seen a generation above the cluster's highest one.
+        if let Some(existing) = self.existing(&target.name)?
+            && let lift @ 1.. = existing.policy().etcd_lift
+            && let Some(view) = self.backend.node.groups()
+        {
+            for group in view.groups.of(existing.id()) {
+                generation = generation.max(
+                    group
+                        .generation
+                        .after(lift)
+                        .ok_or(Refused::GenerationsExhausted)?,
+                );
+            }
+        }
+        Ok(generation)
     }
 
     /// Makes `restore` continue an unfinished restore, if one was interrupted while it wrote the

@@ -186,6 +186,17 @@ policy_fields! {
     /// stored outside it. Unlike the namespace id, it survives a restore.
     #[serde(skip_serializing_if = "is_default")]
     tenant: Option<u64> = None, { access: Hidden, feature: Some(Feature::FunctionsById) }
+
+    /// Whether a client of etcd's protocol has used the namespace since it began to keep versions.
+    #[serde(skip_serializing_if = "is_default")]
+    serves_etcd: bool = false, change(#[serde(skip)] bool) {
+        kind: Switch, scope: Strong, access: Hidden, feature: Some(Feature::Etcd),
+    }
+
+    /// The number of generations by which the revisions in etcd's protocol exceed those of the shard.
+    /// Each undrop raises it.
+    #[serde(skip_serializing_if = "is_default")]
+    etcd_lift: u16 = 0, { kind: Count, scope: Strong, access: Hidden, feature: Some(Feature::Etcd) }
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -45,7 +45,8 @@ impl Policy {
                 why: "cannot be turned off; set shards_max to 1 to stop further splits",
             });
         }
-        let policy = self.changed(change);
+        let mut policy = self.changed(change);
+        policy.serves_etcd &= policy.keep_versions_seconds.is_some();
         policy.check()?;
         Ok(policy)
     }
@@ -110,6 +111,10 @@ impl Policy {
         } else if has_ranges && self.shard_count() != 1 {
             let why = "a namespace of key ranges starts with one shard and splits; omit this field";
             ("shards", why)
+        } else if self.serves_etcd && self.auto_split {
+            let why = "clients of etcd's protocol use this namespace, and need a single shard; if they \
+                       are gone, turn keep_versions_seconds off first";
+            ("auto_split", why)
         } else if has_ranges && self.evict {
             let why =
                 "needs hash partitioning, because key ranges have no fixed share of the quota";

@@ -2,6 +2,7 @@
 //!
 //! A step works on a copy of the topology, so a refusal has no effect.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use ringwood_types::NamespaceId;
@@ -172,6 +173,11 @@ impl Topology {
                     return Err(Refused::InvalidNamespaceName);
                 }
                 self.check_name_is_free(name)?;
+                // The new policy may lift the revisions of a single shard into the next unused generation.
+                if undropped.policy != *policy && self.groups.of(undropped.id).count() == 1 {
+                    let highest = &mut Arc::make_mut(&mut self.groups).highest_generation;
+                    *highest = highest.after(0).unwrap_or(*highest);
+                }
                 undropped.name.clone_from(name);
                 undropped.policy.clone_from(policy);
                 undropped.revision += 1;

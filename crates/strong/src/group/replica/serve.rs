@@ -283,6 +283,7 @@ impl Replica {
         let context = Context {
             now: turn.now,
             last_index: log::revision(self.raft.last()),
+            commit_index: log::revision(self.hard_state().commit),
             is_disk_full: self.host.store.db.is_disk_full() || self.is_quorum_full(),
             is_quota_reached: turn.is_quota_reached,
             keep_versions_ms: turn.config.keep_versions_ms,

@@ -136,6 +136,18 @@ impl Writes {
     }
 }
 
+/// Sorts the changes of keys by their positions in `order`. The changes of other rows come first.
+#[cold]
+pub(super) fn order_events(effects: &mut Effects, order: &[Bytes]) {
+    let positions = BTreeMap::from_iter(order.iter().map(|key| &key[..]).zip(0_usize..));
+    effects
+        .changes
+        .sort_by_cached_key(|effect| match effect.row() {
+            Some((Table::Keys, key)) => positions.get(&key[..]).copied(),
+            _ => None,
+        });
+}
+
 pub(in crate::shard) fn usage_change(
     key: &[u8],
     before: Option<Footprint>,

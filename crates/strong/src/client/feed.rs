@@ -1,0 +1,338 @@
+//! [`Feed`]: passes the events of one shard to many watches, which are grouped into streams.
+//!
+//! One long poll of all keys fills a small buffer. A watch is only a range and a position, so a stream that
+//! stops reading holds no events. A watch that has read everything waits in an index of ranges. One that falls
+//! behind the buffer reads its backlog from the shard's log.
+//!
+//! # Invariants
+//! - `feed-1`: a watch gets each event of its range once and in order, and the events of a revision together.
+//! - `feed-2`: when a stream reports progress to a revision, its watches have received all events up to that
+//!   revision, and no later one. A client can therefore resume all of them from there.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use crate::injected_bugs::{Plant, invariant, is_planted};
+use crate::model::{Event, KeyRange, RangeIndex, Revision};
+
+/// One delivery has about this fraction of the buffer's size.
+const DELIVERIES_PER_BUFFER: usize = 8;
+/// The approximate memory of a watch or an event without its keys and values, in bytes.
+const OVERHEAD: usize = 512;
+
+/// The recent events of a shard, and the positions of the watches that read them.
+///
+/// A method that takes the id of a stream or a watch panics if that one has been removed.
+#[derive(Debug, Default)]
+pub struct Feed {
+    /// All events after the revision `after`, up to and including the revision `through`.
+    events: VecDeque<Arc<Event>>,
+    after: Revision,
+    through: Revision,
+    len: usize,
+    len_max: usize,
+    streams: BTreeMap<u64, Stream>,
+    watches: BTreeMap<u64, Watch>,
+    watches_len: usize,
+    /// The watches that have no unread event up to `through`.
+    idle: RangeIndex,
+    last_id: u64,
+}
+
+#[derive(Debug, Default)]
+struct Stream {
+    watches: BTreeSet<u64>,
+    /// The watches that may have unread events. Removed ones are skipped.
+    ready: VecDeque<u64>,
+    /// The watches that wait until the stream has reported its progress.
+    held: Vec<u64>,
+    /// The highest revision that the stream has seen.
+    revision: Revision,
+    /// Whether progress to `revision` is due. No watch reads beyond that revision meanwhile.
+    owes_progress: bool,
+}
+
+#[derive(Debug)]
+struct Watch {
+    stream: u64,
+    range: KeyRange,
+    after: Revision,
+}
+
+/// The next thing that a stream has to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs)] // Each variant describes its fields.
+pub enum Delivery {
+    /// Send `events` to `watch`.
+    Events { watch: u64, events: Vec<Arc<Event>> },
+    /// Read the events in `range` that follow `after` from the shard, and [pass them on](Feed::accept_backlog).
+    Backlog {
+        watch: u64,
+        range: KeyRange,
+        after: Revision,
+    },
+    /// Report progress to the [revision](Feed::revision) of the stream.
+    Progress,
+}
+
+impl Feed {
+    /// Creates a feed that starts after `revision`, and buffers about `len_max` bytes.
+    #[must_use]
+    pub fn new(revision: Revision, len_max: usize) -> Self {
+        Self {
+            after: revision,
+            through: revision,
+            len_max,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the revision after which the next poll starts.
+    #[must_use]
+    pub const fn through(&self) -> Revision {
+        self.through
+    }
+
+    /// Returns whether a report of progress waits for the next poll, which should then not wait for events.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.streams
+            .values()
+            .any(|stream| stream.owes_progress && stream.revision > self.through)
+    }
+
+    /// Returns the approximate memory of the watches, in bytes.
+    #[must_use]
+    pub const fn watches_len(&self) -> usize {
+        self.watches_len
+    }
+
+    /// Adds the result of a poll.
+    pub fn publish(&mut self, events: Vec<Event>, through: Revision) {
+        for event in events {
+            invariant!(
+                self.through < event.revision && event.revision <= through,
+                "feed-1: a poll continues the previous one"
+            );
+            let is_affected = |id: &u64| {
+                let watch = &self.watches[id];
+                watch.after < event.revision && watch.range.contains(&event.key)
+            };
+            for id in Vec::from_iter(self.idle.candidates(&event.key).filter(is_affected)) {
+                self.wake(id, Revision::new(event.revision.get() - 1));
+            }
+            self.len += OVERHEAD + event.size();
+            self.events.push_back(Arc::new(event));
+        }
+        self.through = self.through.max(through);
+        while self.len > self.len_max
+            && let Some(event) = self.events.pop_front()
+        {
+            self.len -= OVERHEAD + event.size();
+            self.after = event.revision;
+        }
+    }
+
+    /// Continues after `floor`, because the poll has found the log compacted. Each watch that needs the
+    /// missing events gets that error when it reads its backlog.
+    pub fn skip_to(&mut self, floor: Revision) {
+        for id in Vec::from_iter(self.idle.ids()) {
+            self.wake(id, self.through);
+        }
+        self.through = self.through.max(floor);
+        self.after = self.through;
+    }
+
+    /// Returns the streams for which [`next`](Self::next) has work.
+    pub fn ready_streams(&self) -> impl Iterator<Item = u64> {
+        let ready = self
+            .streams
+            .iter()
+            .filter(|(_, stream)| stream.owes_progress || !stream.ready.is_empty());
+        ready.map(|(&id, _)| id)
+    }
+
+    /// Creates a stream, and returns its id.
+    pub fn add_stream(&mut self) -> u64 {
+        self.last_id += 1;
+        self.streams.insert(self.last_id, Stream::default());
+        self.last_id
+    }
+
+    /// Removes a stream with its watches.
+    pub fn remove_stream(&mut self, stream: u64) {
+        while let Some(&watch) = self.streams[&stream].watches.first() {
+            self.remove_watch(watch);
+        }
+        self.streams.remove(&stream);
+    }
+
+    /// Returns the highest revision that a stream has seen.
+    #[must_use]
+    pub fn revision(&self, stream: u64) -> Revision {
+        self.streams[&stream].revision
+    }
+
+    /// Creates a watch of the events that follow `after`, and returns its id. `present` is a committed
+    /// revision, which `after` can exceed.
+    pub fn add_watch(
+        &mut self,
+        stream: u64,
+        range: KeyRange,
+        after: Revision,
+        present: Revision,
+    ) -> u64 {
+        self.last_id += 1;
+        self.watches_len += OVERHEAD + range.size();
+        self.watches.insert(
+            self.last_id,
+            Watch {
+                stream,
+                range,
+                after,
+            },
+        );
+        let stream = existing(&mut self.streams, stream);
+        stream.advance(present);
+        stream.watches.insert(self.last_id);
+        stream.ready.push_back(self.last_id);
+        self.last_id
+    }
+
+    /// Removes a watch.
+    pub fn remove_watch(&mut self, id: u64) {
+        let watch = &self.watches[&id];
+        self.watches_len -= OVERHEAD + watch.range.size();
+        self.idle.remove(&watch.range, id);
+        existing(&mut self.streams, watch.stream)
+            .watches
+            .remove(&id);
+        self.watches.remove(&id);
+    }
+
+    /// Requests a report of progress to the committed revision `present`, or to a later one.
+    pub fn request_progress(&mut self, stream: u64, present: Revision) {
+        let stream = existing(&mut self.streams, stream);
+        stream.advance(present.max(self.through));
+        stream.owes_progress = true;
+    }
+
+    /// Returns the next delivery of a stream, whose watches take turns. `None` waits for the next poll.
+    pub fn next(&mut self, stream: u64) -> Option<Delivery> {
+        let stream = existing(&mut self.streams, stream);
+        let last = stream.admit(self.through);
+        while let Some(id) = stream.ready.pop_front() {
+            let Some(watch) = self.watches.get_mut(&id) else {
+                continue;
+            };
+            if watch.after >= self.through {
+                self.idle.insert(&watch.range, id);
+            } else if watch.after >= last
+                || watch.after < self.after
+                    && stream.owes_progress
+                    && is_planted(Plant::ProgressSkipsBacklog)
+            {
+                stream.held.push(id);
+            } else {
+                stream.ready.push_back(id);
+                if watch.after < self.after {
+                    return Some(Delivery::Backlog {
+                        watch: id,
+                        range: watch.range.clone(),
+                        after: watch.after,
+                    });
+                }
+                let events = watch.read(&self.events, last, self.len_max / DELIVERIES_PER_BUFFER);
+                if !events.is_empty() {
+                    return Some(Delivery::Events { watch: id, events });
+                }
+            }
+        }
+        // INVARIANT feed-2
+        (stream.owes_progress && stream.revision <= self.through).then(|| {
+            stream.owes_progress = false;
+            stream.ready.extend(stream.held.drain(..));
+            Delivery::Progress
+        })
+    }
+
+    /// Takes the result of a [`Delivery::Backlog`], and returns the events to send.
+    pub fn accept_backlog(
+        &mut self,
+        watch: u64,
+        events: Vec<Event>,
+        through: Revision,
+    ) -> Vec<Arc<Event>> {
+        let watch = existing(&mut self.watches, watch);
+        invariant!(
+            events.iter().all(|event| event.revision > watch.after),
+            "feed-1: a backlog starts at the position of its watch"
+        );
+        let last = existing(&mut self.streams, watch.stream).admit(through);
+        watch.after = watch.after.max(last);
+        events
+            .into_iter()
+            .filter(|event| event.revision <= last)
+            .map(Arc::new)
+            .collect()
+    }
+
+    /// Makes an idle watch ready. It has no unread event up to the revision `after`.
+    fn wake(&mut self, id: u64, after: Revision) {
+        let watch = existing(&mut self.watches, id);
+        watch.after = watch.after.max(after);
+        self.idle.remove(&watch.range, id);
+        existing(&mut self.streams, watch.stream)
+            .ready
+            .push_back(id);
+    }
+}
+
+impl Stream {
+    /// Raises the revision. A pending report then has to wait for the held watches again.
+    fn advance(&mut self, revision: Revision) {
+        self.revision = self.revision.max(revision);
+        self.ready.extend(self.held.drain(..));
+    }
+
+    /// INVARIANT feed-2: returns the last of the revisions up to `available` that the stream may deliver now.
+    fn admit(&mut self, available: Revision) -> Revision {
+        if !self.owes_progress {
+            self.advance(available);
+        }
+        self.revision.min(available)
+    }
+}
+
+impl Watch {
+    /// Takes about `len_max` bytes of events from `buffer`, in whole revisions and up to the revision `last`.
+    fn read(
+        &mut self,
+        buffer: &VecDeque<Arc<Event>>,
+        last: Revision,
+        len_max: usize,
+    ) -> Vec<Arc<Event>> {
+        let first = buffer.partition_point(|event| event.revision <= self.after);
+        let mut events = Vec::new();
+        let mut len = 0;
+        for event in buffer
+            .range(first..)
+            .take_while(|event| event.revision <= last)
+        {
+            if len > len_max && event.revision > self.after {
+                return events;
+            }
+            if self.range.contains(&event.key) {
+                self.after = event.revision;
+                len += OVERHEAD + event.size();
+                events.push(Arc::clone(event));
+            }
+        }
+        self.after = last;
+        events
+    }
+}
+
+fn existing<T>(map: &mut BTreeMap<u64, T>, id: u64) -> &mut T {
+    map.get_mut(&id).expect("the id has not been removed")
+}
