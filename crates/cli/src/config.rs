@@ -31,6 +31,7 @@ pub(crate) mod pem_file;
 mod ranges;
 #[cfg(test)]
 mod reference;
+mod resp;
 mod schema;
 pub(crate) mod secret_file;
 mod sources;
@@ -51,7 +52,7 @@ use ringwood_api::json::{ConfigReply, ConfigRow};
 use ringwood_cli_core::units::Bytes;
 use ringwood_lsm::{self as lsm, Compression};
 use ringwood_node::{NodeConfig, OpenError};
-use ringwood_server::{BindError, ExposedPort, RespOptions, Server, ServerConfig};
+use ringwood_server::{BindError, ExposedPort, Server, ServerConfig};
 use ringwood_service::audit::AuditConfig;
 use ringwood_service::network::Port;
 use ringwood_service::runtime::MemberConfig;
@@ -141,6 +142,16 @@ impl Loaded {
         for (key, text, port) in [
             ("listen", Some(&self.raw.listen), CLIENT_PORT),
             ("resp_listen", self.raw.resp_listen.0.as_ref(), RESP_PORT),
+            (
+                "resp.sentinel_listen",
+                self.raw.resp.sentinel_listen.0.as_ref(),
+                RESP_PORT,
+            ),
+            (
+                "resp.cluster_listen",
+                self.raw.resp.cluster_listen.0.as_ref(),
+                RESP_PORT,
+            ),
             ("cluster.peer_listen", peers, PEER_PORT),
         ] {
             if let Some(text) = text
@@ -280,6 +291,7 @@ impl Loaded {
             ) => return Err(invalid(key_of(option), why.to_owned())),
             Err(other) => return Err(invalid("storage", other.to_string())),
         }
+        self.check_role_listeners(&config)?;
         match Server::check(&config.server) {
             Ok(()) => {}
             Err(BindError::OpenPort(port)) => {
@@ -323,6 +335,12 @@ impl Loaded {
             {
                 Some("cluster.peer_tls_cert")
             }
+            "resp.sentinel_advertise" if self.raw.resp.sentinel_listen.0.is_none() => {
+                Some("resp.sentinel_listen")
+            }
+            "resp.cluster_advertise" if self.raw.resp.cluster_listen.0.is_none() => {
+                Some("resp.cluster_listen")
+            }
             "tls.mode" if config.server.tls.is_none() => Some("tls.cert"),
             "audit.keep_files" | "audit.rotate_size" if config.audit.is_none() => Some("audit.log"),
             "tracing.sample_one_in"
@@ -345,41 +363,6 @@ impl Loaded {
             .into_iter()
             .filter_map(warning)
             .collect()
-    }
-
-    fn resp_options(&self) -> Result<RespOptions, ConfigError> {
-        let raw = &self.raw.resp;
-        let advertise =
-            raw.advertise
-                .0
-                .as_deref()
-                .map(|text| match Address::parse(text, RESP_PORT)? {
-                    Address::Ip(one) if one.port() != 0 && !one.ip().is_unspecified() => {
-                        Ok((one.ip().to_string(), one.port()))
-                    }
-                    Address::Name(host, port @ 1..) => Ok((host.to_owned(), port)),
-                    _ => Err(format!("clients cannot connect to {text:?}")),
-                });
-        if raw
-            .sentinel_names
-            .0
-            .iter()
-            .any(|name| name.contains(char::is_whitespace))
-        {
-            return Err(self.invalid(
-                "resp.sentinel_names",
-                "a name cannot contain a space".to_owned(),
-            ));
-        }
-        Ok(RespOptions {
-            advertise: advertise
-                .transpose()
-                .map_err(|why: String| self.invalid("resp.advertise", why))?,
-            sentinel_names: raw.sentinel_names.0.clone(),
-            cluster_mode: raw.cluster_mode,
-            spread_slots: raw.spread_slots,
-            shed_clients: raw.shed_clients,
-        })
     }
 
     fn check_distinct_ports(&self, config: &Config) -> Result<(), ConfigError> {

@@ -96,7 +96,7 @@ pub(crate) fn resolve(args: &[Bytes]) -> Result<&'static Spec, ErrorReply> {
     let found = name.and_then(|name| Spec::find(name));
     let mut spec = found.ok_or_else(|| unknown(args))?;
     if spec.scope == Scope::Unsupported {
-        return Err(unsupported(spec));
+        return Err(unsupported(spec, &args[0]));
     }
     if spec.flags & spec::CONTAINER != 0
         && let Some(subcommand) = args.get(1)
@@ -144,7 +144,7 @@ pub(crate) fn keys<'a>(
     (single.into_iter()).chain(many.unwrap_or_default().iter().step_by(step))
 }
 
-fn unknown(args: &[Bytes]) -> ErrorReply {
+pub(crate) fn unknown(args: &[Bytes]) -> ErrorReply {
     let name = quoted(args.first().map_or(&[], |name| name), QUOTED_LEN_MAX);
     let mut list = String::new();
     for arg in args.iter().skip(1) {
@@ -158,17 +158,14 @@ fn unknown(args: &[Bytes]) -> ErrorReply {
     ))
 }
 
-fn unsupported(spec: &Spec) -> ErrorReply {
-    let name = spec.name.to_uppercase();
-    ErrorReply::new(match spec.group {
-        Group::Generic | Group::Server | Group::Cluster => {
-            format!("ERR Ringwood does not support {name}")
-        }
-        group => format!(
-            "ERR Ringwood does not support {}, so {name} is not available",
-            group.title()
-        ),
-    })
+/// Libraries that probe for a command fall back only after the words `unknown command` and its name.
+fn unsupported(spec: &Spec, name: &[u8]) -> ErrorReply {
+    ErrorReply::new(format!(
+        "ERR unknown command '{}': Ringwood does not support {}. {}",
+        quoted(name, QUOTED_LEN_MAX),
+        spec.name.to_uppercase(),
+        spec.differences
+    ))
 }
 
 /// Returns up to `len_max` bytes of a client's text, for an error.

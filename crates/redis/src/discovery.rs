@@ -10,9 +10,42 @@ pub mod sentinel;
 #[cfg(test)]
 mod simulation;
 
-use ringwood_wire::encoded_fields;
+use ringwood_wire::{encoded_fields, encoded_variants};
 
 pub use self::roster::{Report, Roster, SILENT_TICKS};
+
+/// The kind of Redis server as which a port presents itself. Libraries choose their behaviour by it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// A single server.
+    #[default]
+    Standalone,
+    /// A sentinel, which has no data.
+    Sentinel,
+    /// A node of a Redis Cluster.
+    Cluster,
+}
+
+encoded_variants!(Mode {
+    1 => Standalone {},
+    2 => Sentinel {},
+    3 => Cluster {},
+});
+
+impl Mode {
+    /// Returns the name that `HELLO` and `INFO` report.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Standalone => "standalone",
+            Self::Sentinel => "sentinel",
+            Self::Cluster => "cluster",
+        }
+    }
+}
+
+/// The listeners that a node has beside its main one. Each serves one role.
+pub type Roles = Vec<(Mode, Listener)>;
 
 /// The Redis listener of a node, with the address at which clients reach it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +76,8 @@ pub struct Directory {
     pub epoch: u64,
     /// The listener to which clients are sent.
     pub primary: Listener,
-    /// The listeners that accept clients, ordered by id. They include the primary.
+    /// The listeners that accept clients, ordered by id. These are the main listeners, including the
+    /// primary, or the listeners of one role.
     pub listeners: Vec<Listener>,
 }
 

@@ -23,6 +23,7 @@ mod values;
 
 use std::cell::Cell;
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,6 +47,9 @@ const COMPILE_TIME_MIN: Duration = Duration::from_millis(50);
 const FREE_INPUT_LEN: usize = 16 << 10;
 /// The memory of a key or an argument in Lua, apart from its bytes.
 const INPUT_OVERHEAD: usize = 48;
+
+/// The memory of all machines after their latest runs, in bytes.
+static KEPT_LEN: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     static MACHINE: Cell<Option<Box<Machine>>> = const { Cell::new(None) };
@@ -92,9 +96,15 @@ pub(crate) fn run(
     let result = machine.call(call, limits, host);
     let result = machine.conclude(result);
     if !matches!(result, Err(Stop::Memory)) && machine.shrink() {
+        machine.report_len(machine.sandbox.lua.used_memory());
         MACHINE.set(Some(machine));
     }
     Ok((result?.unwrap_or_else(Reply::Error), started.elapsed()))
+}
+
+/// Returns the memory that the Lua states of this process keep between runs, in bytes.
+pub(crate) fn kept_len() -> usize {
+    KEPT_LEN.load(Relaxed)
 }
 
 /// Checks that a script compiles.
@@ -145,12 +155,21 @@ struct Machine {
     /// The scripts and the libraries, by digest.
     chunks: [HashMap<String, RegistryKey>; 2],
     sandbox: Sandbox,
+    /// This machine's part of [`KEPT_LEN`].
+    reported_len: usize,
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        self.report_len(0);
+    }
 }
 
 impl Machine {
     fn new() -> Result<Box<Self>, Stop> {
         Ok(Box::new(Self {
             chunks: Default::default(),
+            reported_len: 0,
             sandbox: Sandbox::new().map_err(|error| {
                 let why = format!("the Lua runtime did not start: {error}");
                 Stop::Halt(ringwood_strong::model::Error::invalid(why).into())
@@ -254,6 +273,11 @@ impl Machine {
         let result = result.map_err(|error| ErrorReply::new(explain(error)));
         // INVARIANT lua-2
         budget.end(&self.sandbox.lua).map_or(Ok(result), Err)
+    }
+
+    fn report_len(&mut self, len: usize) {
+        KEPT_LEN.fetch_add(len.wrapping_sub(self.reported_len), Relaxed);
+        self.reported_len = len;
     }
 
     /// Returns whether the machine is small enough to keep.

@@ -22,13 +22,14 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 
 use crate::command::{Command, Id, Scope};
+use crate::discovery::Mode;
 use crate::pubsub::EventFilter;
 use crate::resp::{ErrorReply, Protocol, Reply};
 
 pub use client::{ClientInfo, Interrupt};
 pub use database::Database;
 pub use info::{DatabaseSize, info, info_lists_databases};
-pub use server::{CommandStats, ServerFacts};
+pub use server::{CommandStats, ProcessFacts, ServerFacts, Traffic};
 use transaction::Queue;
 
 /// The error for a client without a valid token.
@@ -49,9 +50,9 @@ pub trait Host {
     fn all_clients(&self) -> Vec<ClientInfo>;
     /// Interrupts the connection `id`, if the client may. Returns whether that had an effect.
     fn interrupt(&self, id: u64, interrupt: Interrupt) -> bool;
-    /// Returns whether the server presents itself as a node of a Redis Cluster.
-    fn is_cluster(&self) -> bool {
-        false
+    /// Returns the figures of the process, which are costly to read.
+    fn process(&self) -> ProcessFacts {
+        ProcessFacts::default()
     }
 
     /// Returns the figures for `INFO` and `CONFIG GET`.
@@ -236,16 +237,20 @@ impl Session {
             (Id::Ping, []) => Ok(Reply::Status("PONG")),
             (Id::Ping | Id::Echo, [text]) => copy(text),
             (Id::Ping, _) => Err(command.spec().arity_error()),
-            (Id::Unwatch | Id::ReadOnly | Id::ReadWrite, _) => Ok(Reply::OK),
+            (Id::Asking | Id::MemoryPurge | Id::Unwatch | Id::ReadOnly | Id::ReadWrite, _) => {
+                Ok(Reply::OK)
+            }
             (Id::ReplConf, args) => server::replica_options(args, &mut self.wants_only_snapshot),
             (Id::Sync, _) if !self.wants_only_snapshot => Err(server::NO_REPLICAS),
-            (Id::Role, _) => Ok(server::role()),
+            (Id::Role, _) if self.client.mode() != Mode::Sentinel => Ok(server::role()),
             (Id::Wait, args) => server::wait(args, host.now(), &host.facts()),
+            (Id::WaitAof, args) => server::wait_for_sync(args, host.now(), &host.facts()),
+            (Id::ReplicaOf | Id::SlaveOf, args) => server::replica_of(args),
             (Id::Time, _) => Ok(server::time(host.now())),
             (Id::Client, args) => self.client.command(args, host),
             (Id::Command, args) => catalog::command(args),
-            (Id::Config, args) => server::config(args, &host.facts()),
-            _ => return None,
+            (Id::Config, args) => server::config(args, &self.client, &host.facts()),
+            _ => return server::describe(command.spec(), host),
         }))
     }
 

@@ -37,7 +37,7 @@ pub use net::server::Server;
 pub use ringwood_api::error::ProblemBody;
 pub use ringwood_api::json::{Damage, Object, TornTail, VerifyReply, object, objects};
 pub use ringwood_service::auth::{ExposedPort, InvalidTokens};
-pub use ringwood_service::data::redis::RespOptions;
+pub use ringwood_service::data::redis::{RespMode, RespOptions, RoleListener};
 pub use ringwood_service::peer as peers;
 pub use ringwood_service::runtime::{JoinError, Joining, Member, MemberConfig, ReplicationDriver};
 pub use ringwood_wire::handshake::Secret as PeerSecret;

@@ -188,6 +188,14 @@ pub trait Store {
     /// precede the client's request.
     fn stop_clock(&mut self, _time: UnixMillis) {}
 
+    /// Sets whether [`get`](Self::get) counts as a use of its key, as it does at the start of a run.
+    fn count_uses(&mut self, _counts: bool) {}
+
+    /// Returns a lower bound on the milliseconds since the latest use of `key`.
+    fn idle_ms(&self, _key: &Bytes) -> u64 {
+        0
+    }
+
     /// Describes the shard for an [eviction](crate::cache).
     fn census(&mut self, _query: Query) -> Result<Census, Halt> {
         Ok(Census::default())

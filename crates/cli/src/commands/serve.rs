@@ -21,7 +21,7 @@ use ringwood_cli_core::outcome::{Outcome, UsageError, unreadable};
 use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_cli_core::{interrupt, memory};
 use ringwood_node::{Cluster, DEFAULT_NAMESPACE, Mode, Node, NodeConfig};
-use ringwood_server::{BindError, BoundListener, ServerConfig};
+use ringwood_server::{BindError, BoundListener, RoleListener, ServerConfig};
 use ringwood_service::audit::AuditLog;
 use ringwood_service::runtime::{Joining, MemberConfig, Rebuild};
 use ringwood_service::threads::Threads;
@@ -190,7 +190,8 @@ fn serve(
             config.server.allow_advertised(address);
         }
         let resp_listen = config.server.resp_listen;
-        let bind_error = |error| explain_bind_error(&error, resp_listen);
+        let roles = config.server.resp.roles.clone();
+        let bind_error = |error| explain_bind_error(&error, resp_listen, &roles);
         // Bind first: a node that cannot serve clients must not join a cluster.
         let door = BoundListener::open(config.server).map_err(bind_error)?;
         let opening = open_behind(
@@ -306,7 +307,17 @@ fn serve(
 }
 
 /// Adds the flag that chooses another address to the error of a client port.
-fn explain_bind_error(error: &BindError, resp_listen: Option<SocketAddr>) -> anyhow::Error {
+fn explain_bind_error(
+    error: &BindError,
+    resp_listen: Option<SocketAddr>,
+    roles: &[RoleListener],
+) -> anyhow::Error {
+    if let BindError::Io { address, .. } = error
+        && let Some(role) = roles.iter().find(|role| role.listen == *address)
+    {
+        let name = role.mode.name();
+        return anyhow!("{error}; choose another address with resp.{name}_listen");
+    }
     let flag = match error {
         BindError::Io { address, .. } if Some(*address) == resp_listen => "--resp-listen",
         _ => "--listen",

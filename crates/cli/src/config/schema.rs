@@ -278,11 +278,22 @@ pub(crate) struct RawResp {
     /// Address (`host:port`) that `SENTINEL` and `CLUSTER` announce for this node, if it differs from
     /// `resp_listen`.
     pub(super) advertise: OptionalText,
+    /// Address (`host:port`) of a listener that is only a Redis sentinel, such as `127.0.0.1:26379`. It
+    /// sends clients to `resp_listen`.
+    pub(super) sentinel_listen: OptionalText,
+    /// Address that is announced for `resp.sentinel_listen`. By default it has the host of `resp.advertise`.
+    pub(super) sentinel_advertise: OptionalText,
+    /// Address (`host:port`) of a listener for Redis clients in cluster mode, on which each node has a
+    /// share of the slots. It needs `resp_listen`.
+    pub(super) cluster_listen: OptionalText,
+    /// Address that is announced for `resp.cluster_listen`. By default it has the host of `resp.advertise`.
+    pub(super) cluster_advertise: OptionalText,
     /// Names under which Sentinel lists the primary and announces its changes.
     pub(super) sentinel_names: Names,
-    /// Presents the nodes as a Redis Cluster, for clients in cluster mode.
+    /// Presents `resp_listen` itself as a Redis Cluster. Libraries that detect the mode then lose numbered
+    /// databases and commands across slots.
     pub(super) cluster_mode: bool,
-    /// In cluster mode, divides the slots among all nodes. A client that sends `SCAN` or `DBSIZE` to every
+    /// With `resp.cluster_mode`, divides the slots among all nodes. A client that sends `SCAN` or `DBSIZE` to every
     /// primary then sees each key once per node.
     pub(super) spread_slots: bool,
     /// During an outage, replies with `LOADING`. A node without a quorum also closes its Redis
@@ -497,6 +508,10 @@ impl Default for RawResp {
         let defaults = ringwood_server::RespOptions::default();
         Self {
             advertise: OptionalText::default(),
+            sentinel_listen: OptionalText::default(),
+            sentinel_advertise: OptionalText::default(),
+            cluster_listen: OptionalText::default(),
+            cluster_advertise: OptionalText::default(),
             sentinel_names: Names(defaults.sentinel_names),
             cluster_mode: defaults.cluster_mode,
             spread_slots: defaults.spread_slots,

@@ -74,6 +74,24 @@ fn resp_listener_is_off_by_default_and_needs_its_own_safe_address() {
 }
 
 #[test]
+fn listener_of_a_redis_role_needs_the_main_listener_and_its_own_safe_address() {
+    let main = "resp_listen=127.0.0.1:6379";
+    for key in ["resp.sentinel_listen", "resp.cluster_listen"] {
+        for (other, address, why) in [
+            ("insecure=true", "127.0.0.1:7000", "needs resp_listen"),
+            (main, "127.0.0.1:6379", "another listener"),
+            (main, "0.0.0.0:7000", "--token-file"),
+        ] {
+            let loaded = set(&[other, &format!("{key}={address}")]).unwrap();
+            let error = loaded.check().map(drop).unwrap_err().to_string();
+            assert!(error.contains(key) && error.contains(why), "{error}");
+        }
+        let open = set(&[main, "insecure=true", &format!("{key}=0.0.0.0:7000")]).unwrap();
+        assert!(open.check().is_ok() && open.require_loopback().is_err());
+    }
+}
+
+#[test]
 fn partition_count_must_be_a_power_of_two() {
     let count = |text: &str| {
         let config = set(&[&format!("cluster.partitions={text}")])?.check()?;

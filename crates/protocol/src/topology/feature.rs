@@ -158,6 +158,8 @@ features! {
     /// A replica replaces an expired value by its tombstone, which the scrub of an earlier release
     /// would take for corruption.
     80 => ExpiredValueDrop, protocol 16, "dropping expired values before tombstone GC";
+    /// The Redis listeners exchange the addresses of their Sentinel and cluster ports.
+    113 => ListenerRoles, protocol 16, "finding the Sentinel and cluster ports of other nodes";
     /// A replica copies only its damaged key ranges, and the topology lists doubtful keys.
     59 => Refills, protocol 16, "healing a range of keys";
     /// The return of a permanently failed node makes an automatic rebalance due.

@@ -98,6 +98,38 @@ impl<R: Rows> Collection<R> {
         !matches!(self.order, Order::Hashed)
     }
 
+    /// Returns whether Redis would have a compact encoding for the collection, which it scans in one page.
+    pub(crate) fn is_compact(&mut self) -> Result<bool, R::Error> {
+        if matches!(self.shape, Shape::Hash | Shape::Set) {
+            return Ok(self.is_ordered());
+        }
+        let mut is_compact = self.len() <= TEXT_MEMBERS_MAX;
+        if is_compact && self.shape == Shape::SortedSet {
+            self.visit(0..u64::MAX, false, |element| {
+                is_compact = element.member.len() <= TEXT_LEN_MAX;
+                Ok(if is_compact {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                })
+            })?;
+        }
+        Ok(is_compact)
+    }
+
+    /// Returns the name of the encoding that Redis would have for the collection.
+    pub(crate) fn encoding(&mut self) -> Result<&'static str, R::Error> {
+        let is_compact = self.is_compact()?;
+        Ok(match self.shape {
+            Shape::Stream => "stream",
+            _ if matches!(self.order, Order::Numeric) => "intset",
+            _ if is_compact => "listpack",
+            Shape::Hash | Shape::Set => "hashtable",
+            Shape::List => "quicklist",
+            Shape::SortedSet => "skiplist",
+        })
+    }
+
     /// Like [`visit`](Self::visit), in the order in which Redis lists the elements.
     pub(crate) fn visit_listed(
         &mut self,

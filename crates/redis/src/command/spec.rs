@@ -7,7 +7,7 @@ mod table;
 use std::sync::LazyLock;
 
 pub use self::table::Id;
-use crate::resp::ErrorReply;
+use crate::resp::{ErrorReply, Reply};
 
 /// The size of the hash table that finds a row by its name.
 const BUCKET_COUNT: usize = 512;
@@ -35,7 +35,8 @@ pub struct Spec {
     pub keys: KeyPositions,
     /// One sentence that says what the command does.
     pub summary: &'static str,
-    /// The intended differences from Redis 7.2. Empty if there are none.
+    /// The intended differences from Redis 7.2. Empty if there are none. An unsupported command has
+    /// the reason or the alternative here.
     pub differences: &'static str,
     pub(super) flags: u16,
 }
@@ -150,6 +151,15 @@ impl Spec {
         self.name
             .strip_prefix(container)
             .is_some_and(|rest| rest.starts_with('|'))
+    }
+
+    /// Returns the reply of this row, which is the subcommand `HELP` of a container.
+    pub(crate) fn help(&self) -> Reply {
+        let container = self.name.trim_end_matches("|help");
+        let known = Self::supported().filter(|one| one.is_subcommand_of(container));
+        known
+            .map(|one| Reply::bulk(one.name.replace('|', " ").to_uppercase()))
+            .collect()
     }
 
     /// Returns the supported commands and subcommands, family by family.

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use crc_fast::CrcAlgorithm::Crc16Xmodem;
 
 use super::{Directory, Listener, long_id};
-use crate::command::{Command, Id};
+use crate::command::{Command, Id, quoted};
 use crate::resp::Reply;
 use crate::session::map;
 
@@ -24,8 +24,12 @@ struct Range<'a> {
 pub fn answer(command: &Command, directory: &Directory, spreads: bool) -> Reply {
     let ranges = divide(directory, spreads);
     match command.spec().id {
+        Id::ClusterHelp => command.spec().help(),
+        Id::ClusterLinks => Reply::Array(Vec::new()),
+        Id::ClusterMyShardId if !spreads => Reply::bulk(long_id(directory.primary.node)),
+        Id::ClusterReplicas | Id::ClusterSlaves => replicas(&command.args()[2], &ranges, directory),
         Id::ClusterKeySlot => Reply::count(slot_of(&command.args()[2])),
-        Id::ClusterMyId => Reply::bulk(long_id(directory.own)),
+        Id::ClusterMyId | Id::ClusterMyShardId => Reply::bulk(long_id(directory.own)),
         Id::ClusterSlots => ranges.iter().map(Range::as_slots).collect(),
         Id::ClusterShards => ranges.iter().map(Range::as_shard).collect(),
         Id::ClusterNodes => Reply::Text(
@@ -42,6 +46,23 @@ pub fn answer(command: &Command, directory: &Directory, spreads: bool) -> Reply 
             ranges.len(),
             epoch = directory.epoch
         )),
+    }
+}
+
+fn replicas(id: &[u8], ranges: &[Range<'_>], directory: &Directory) -> Reply {
+    let has_id = |one: &Listener| long_id(one.node).as_bytes() == id;
+    match ranges.iter().find(|range| has_id(range.nodes[0])) {
+        Some(range) => {
+            let text = range.as_lines(directory);
+            text.lines()
+                .skip(1)
+                .map(|line| Reply::bulk(line.to_owned()))
+                .collect()
+        }
+        None if directory.listeners.iter().any(has_id) => {
+            Reply::error("ERR The specified node is not a master")
+        }
+        None => Reply::error(format!("ERR Unknown node {}", quoted(id, 128))),
     }
 }
 

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use ringwood_wire::encoded_fields;
 
-use super::{Directory, Listener};
+use super::{Directory, Listener, Mode, Roles};
 
 /// A peer is silent once this many ticks have passed without its report.
 pub const SILENT_TICKS: u32 = 6;
@@ -43,6 +43,8 @@ encoded_fields!(Report {
 #[derive(Debug, Default)]
 pub struct Roster {
     own: Report,
+    /// The further listeners of this node.
+    pub roles: Roles,
     peers: BTreeMap<u64, Peer>,
 }
 
@@ -50,6 +52,7 @@ pub struct Roster {
 struct Peer {
     is_in_region: bool,
     report: Option<Report>,
+    roles: Roles,
     /// The ticks since the latest report.
     age: u32,
 }
@@ -84,9 +87,10 @@ impl Roster {
     }
 
     /// Records the response of a peer.
-    pub fn on_report(&mut self, from: u64, report: Report) {
+    pub fn on_report(&mut self, from: u64, report: Report, roles: Roles) {
         if let Some(peer) = self.peers.get_mut(&from) {
             (peer.report, peer.age) = (Some(report), 0);
+            peer.roles = roles;
         }
     }
 
@@ -165,6 +169,13 @@ impl Roster {
     /// Returns the listeners in this node's region that accept clients.
     pub fn listeners(&self) -> impl Iterator<Item = &Listener> {
         self.reports().filter_map(|report| report.listener.as_ref())
+    }
+
+    /// Returns the listeners for `mode` of the peers in this region that accept clients, ordered by id.
+    pub fn peers_with(&self, mode: Mode) -> impl Iterator<Item = &Listener> {
+        let live = self.listeners().filter_map(|one| self.peers.get(&one.node));
+        live.flat_map(|peer| &peer.roles)
+            .filter_map(move |(role, listener)| (*role == mode).then_some(listener))
     }
 
     /// Returns whether every peer that still counts is about to fall silent. This node is then probably

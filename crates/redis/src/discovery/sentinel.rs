@@ -1,11 +1,14 @@
-//! The queries and the events of Redis Sentinel. Every listener is also a sentinel.
+//! The queries and the events of Redis Sentinel.
+//!
+//! A Sentinel port serves nothing else. The main port serves them beside the data, which is enough for
+//! the libraries that do not check the role of a sentinel.
 
 use bytes::Bytes;
 
 use super::{Directory, Listener, long_id};
-use crate::command::{Command, Id};
+use crate::command::{Command, Id, unknown};
 use crate::pubsub::{Message, Realm};
-use crate::resp::Reply;
+use crate::resp::{ErrorReply, Reply};
 
 /// The realm of the events. No namespace has its name, so no client can publish in it.
 pub const REALM: Realm = Realm {
@@ -14,7 +17,7 @@ pub const REALM: Realm = Realm {
 };
 
 /// The channels and patterns to which libraries subscribe on a sentinel.
-const TOPICS: [&str; 12] = [
+const TOPICS: &[&str] = &[
     "+switch-master",
     "switch-master",
     "+sdown",
@@ -27,6 +30,17 @@ const TOPICS: [&str; 12] = [
     "+slave",
     "+slave-reconf-done",
     "+replica-reconf-done",
+    "+reboot",
+    "+elected-leader",
+    "+reset-master",
+    "+convert-to-slave",
+    "+role-change",
+    "+fix-slave-config",
+    "fix-slave-config",
+    "+failover-end",
+    "failover-end",
+    "+failover-end-for-timeout",
+    "failover-end-for-timeout",
 ];
 
 /// Returns whether `command` subscribes only to the events of Sentinel.
@@ -38,23 +52,77 @@ pub fn is_subscription(command: &Command) -> bool {
         && command.args()[1..].iter().all(is_event)
 }
 
+/// Checks that a Sentinel port serves `command`.
+///
+/// # Errors
+/// If a sentinel lacks the command.
+pub fn check(command: &Command) -> Result<(), ErrorReply> {
+    use Id::{
+        Auth, Client, Hello, Info, PSubscribe, PUnsubscribe, Ping, Quit, Reset, Role, Subscribe,
+        Unsubscribe,
+    };
+    let spec = command.spec();
+    match spec.id {
+        Auth | Client | Id::Command | Hello | Info | Ping | Quit | Reset | Role => Ok(()),
+        PSubscribe | PUnsubscribe | Subscribe | Unsubscribe => Ok(()),
+        _ if spec.is_subcommand_of("acl") || spec.is_subcommand_of("sentinel") => Ok(()),
+        _ => Err(unknown(command.args())),
+    }
+}
+
+/// Returns the reply of a Sentinel port to a query about a name that is not among `names`. An address
+/// would hide the mistake until a failover, whose events the client would ignore.
+#[must_use]
+pub fn refuse_other_name(command: &Command, names: &[String]) -> Option<Reply> {
+    let name = command.args().get(2)?;
+    match command.spec().id {
+        _ if names.iter().any(|known| name == known) => None,
+        Id::SentinelAddress => Some(Reply::NullArray),
+        _ => Some(Reply::error("ERR No such master with that name")),
+    }
+}
+
+/// Returns the event that announces a new or returned `sentinel`. Libraries then connect to it.
+#[must_use]
+pub fn arrival_event(name: &str, sentinel: &Listener, primary: &Listener) -> Message {
+    let id = long_id(sentinel.node);
+    let [sentinel, primary] = [sentinel, primary].map(address);
+    event(
+        "+sentinel",
+        format!("sentinel {id} {sentinel} @ {name} {primary}"),
+    )
+}
+
 /// Returns the events that announce a new primary under `name`. Libraries differ in the one they await.
 #[must_use]
 pub fn switch_events(name: &str, old: &Listener, new: &Listener) -> [Message; 2] {
-    let [old, new] = [old, new].map(|one| format!("{} {}", one.host, one.port));
-    let events = [
-        ("+sdown", format!("master {name} {old}")),
-        ("+switch-master", format!("{name} {old} {new}")),
-    ];
-    events.map(|(channel, text)| Message {
-        realm: REALM,
-        is_sharded: false,
-        channel: channel.into(),
-        payload: text.into(),
-    })
+    let [old, new] = [old, new].map(address);
+    [
+        event("+sdown", format!("master {name} {old}")),
+        event("+switch-master", format!("{name} {old} {new}")),
+    ]
 }
 
-/// Runs a subcommand of `SENTINEL`. `MASTERS` lists the `names`, and the other queries accept any name.
+/// Returns the lines of the section `Sentinel` of `INFO`.
+#[must_use]
+pub fn info(directory: &Directory, names: &[String]) -> String {
+    let Listener { host, port, .. } = &directory.primary;
+    let sentinels = directory.listeners.len();
+    let mut lines = format!(
+        "sentinel_masters:{}\nsentinel_tilt:0\nsentinel_tilt_since_seconds:-1\n\
+         sentinel_running_scripts:0\nsentinel_scripts_queue_length:0\nsentinel_simulate_failure_flags:0\n",
+        names.len()
+    );
+    for (index, name) in names.iter().enumerate() {
+        lines += &format!(
+            "master{index}:name={name},status=ok,address={host}:{port},slaves=0,sentinels={sentinels}\n"
+        );
+    }
+    lines
+}
+
+/// Runs `ROLE` or a subcommand of `SENTINEL`. `ROLE` and `MASTERS` list the `names`, and the other queries
+/// accept any name.
 #[must_use]
 pub fn answer(command: &Command, directory: &Directory, names: &[String]) -> Reply {
     let others = directory
@@ -70,6 +138,19 @@ pub fn answer(command: &Command, directory: &Directory, names: &[String]) -> Rep
     ];
     let primary = |name: Bytes| describe(name, &directory.primary, "master", &counts);
     match command.spec().id {
+        Id::Role => Reply::Array(vec![
+            Reply::bulk("sentinel"),
+            names.iter().cloned().map(Reply::bulk).collect(),
+        ]),
+        Id::SentinelCheckQuorum => {
+            let count = directory.listeners.len();
+            let status = format!(
+                "+OK {count} usable Sentinels. Quorum and failover authorization can be reached\r\n"
+            );
+            Reply::Encoded(status.into())
+        }
+        Id::SentinelHelp => command.spec().help(),
+        Id::SentinelMyId => Reply::bulk(long_id(directory.own)),
         Id::SentinelAddress => Reply::from_iter([host.clone(), port.to_string()].map(Reply::bulk)),
         Id::SentinelMaster => primary(command.args()[2].clone()),
         Id::SentinelMasters => names
@@ -85,6 +166,19 @@ pub fn answer(command: &Command, directory: &Directory, names: &[String]) -> Rep
     }
 }
 
+fn address(listener: &Listener) -> String {
+    format!("{} {}", listener.host, listener.port)
+}
+
+fn event(channel: &'static str, text: String) -> Message {
+    Message {
+        realm: REALM,
+        is_sharded: false,
+        channel: channel.into(),
+        payload: text.into(),
+    }
+}
+
 fn describe(
     name: Bytes,
     listener: &Listener,
@@ -97,6 +191,7 @@ fn describe(
         ("port", listener.port.to_string().into()),
         ("runid", long_id(listener.node).into()),
         ("flags", flags.into()),
+        ("role-reported", flags.into()),
     ];
     let counts = counts
         .iter()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ringwood_wire::Encoded;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Listener, Report, Roster, SILENT_TICKS};
+use super::{Listener, Mode, Report, Roster, SILENT_TICKS};
 
 const NODES: u8 = 5;
 
@@ -52,7 +52,8 @@ impl Network {
             !self.cuts.contains(&[node, peer]) && !self.cuts.contains(&[peer, node])
         }) {
             let report = self.rosters[usize::from(peer)].report().to_vec();
-            roster.on_report(peer.into(), Report::decode(&report).unwrap());
+            let roles = self.rosters[usize::from(peer)].roles.clone();
+            roster.on_report(peer.into(), Report::decode(&report).unwrap(), roles);
             choose(&mut roster);
         }
         self.rosters[usize::from(node)] = roster;
@@ -117,4 +118,34 @@ fn roster_2_faults_of_other_nodes_do_not_move_the_primary() {
         network.rosters[usize::from(other)] = Roster::default();
         assert_eq!(network.settle(None), primary, "seed {seed}");
     }
+}
+
+#[test]
+fn role_lists_only_the_live_peers_that_have_its_port() {
+    let mut network = Network::default();
+    for (node, mode) in [
+        (1_u8, Mode::Cluster),
+        (2, Mode::Sentinel),
+        (3, Mode::Cluster),
+    ] {
+        let listener = Listener {
+            node: node.into(),
+            ..Listener::default()
+        };
+        network.rosters[usize::from(node)].roles = vec![(mode, listener)];
+    }
+    let listed = |network: &Network| {
+        Vec::from_iter(
+            network.rosters[0]
+                .peers_with(Mode::Cluster)
+                .map(|one| one.node),
+        )
+    };
+    network.isolate(1);
+    network.settle(Some(1));
+    assert_eq!(listed(&network), [3]);
+    network.cuts.clear();
+    network.isolate(3);
+    network.settle(Some(3));
+    assert_eq!(listed(&network), [1]);
 }

@@ -1,5 +1,6 @@
 //! Unions, intersections and differences of sets and sorted sets.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -64,12 +65,30 @@ pub(super) fn of_sets(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     for key in keys {
         combination.inputs.push((db.open(key, Shape::Set)?, 1.0));
     }
-    let mut elements = combination.evaluate(db)?;
+    let are_small =
+        (combination.inputs.iter()).all(|(input, _)| input.is_empty() || input.is_ordered());
+    let mut elements = match operator {
+        Operator::Union if are_small => combination.concatenate(db)?,
+        _ => combination.evaluate(db)?,
+    };
     match spec.id {
         Id::SInterCard => Ok(Reply::count(elements.len())),
         _ if spec.writes() => db.replace(&args[1], Shape::Set, elements),
         _ => {
-            elements.sort_unstable_by(|a, b| a.member.cmp(&b.member));
+            // Redis lists an intersection in the order of its smallest input. It collects the other
+            // results in a new set, which sorts integers.
+            let number = |one: &Element| args::integer(&one.member).ok();
+            let has_order = match operator {
+                Operator::Union => are_small,
+                _ => combination.inputs[0].0.is_ordered(),
+            };
+            if !has_order {
+                elements.sort_unstable_by(|a, b| a.member.cmp(&b.member));
+            } else if operator != Operator::Intersection
+                && elements.iter().all(|one| number(one).is_some())
+            {
+                elements.sort_by_cached_key(number);
+            }
             Ok(set_reply(elements))
         }
     }
@@ -172,6 +191,22 @@ impl Combination<'_> {
         }
     }
 
+    /// Returns the union of small sets, with each member at its first position.
+    fn concatenate(&mut self, db: &Db<'_>) -> Outcome<Vec<Element>> {
+        let mut all = Vec::new();
+        let mut seen = BTreeSet::new();
+        for (input, _) in &mut self.inputs {
+            let elements = input.all()?;
+            db.reserve_scratch(2 * size_of::<Element>() * (all.len() + elements.len()))?;
+            all.extend(
+                elements
+                    .into_iter()
+                    .filter(|one| seen.insert(one.member.clone())),
+            );
+        }
+        Ok(all)
+    }
+
     fn unite(&mut self, db: &Db<'_>) -> Outcome<Vec<Element>> {
         type Hashed = ((u32, Bytes), f64);
         let mut all: Vec<Hashed> = Vec::new();
@@ -206,7 +241,7 @@ impl Combination<'_> {
         let mut kept = Vec::new();
         let ((first, weight), others) = self.inputs.split_first_mut().ok_or(SYNTAX)?;
         let (shape, intersects) = (first.shape(), self.operator == Operator::Intersection);
-        first.visit(0..u64::MAX, false, |element| {
+        first.visit_listed(0..u64::MAX, |element| {
             let mut score = or_zero(weighted(shape, &element, *weight));
             for (other, weight) in &mut *others {
                 match (other.probe(&element.member)?, intersects) {

@@ -18,7 +18,25 @@ use crate::resp::Reply;
 /// `RANDOMKEY` makes this many seeks, and reads this many keys after each.
 const RANDOM_STEPS: usize = 16;
 
+/// Redis has this error under each policy that Ringwood offers.
+const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. \
+    Please note that when switching between policies at runtime LRU and LFU data will take some time \
+    to adjust.";
+
 pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
+    use Id::{Exists, ExpireTime, MemoryUsage, PExpireTime, PTtl, Ttl, Type};
+    // As in Redis, a look at a key neither resets its idle time nor protects it from eviction.
+    let is_inspection = matches!(
+        spec.id,
+        Exists | ExpireTime | MemoryUsage | PExpireTime | PTtl | Ttl | Type
+    ) || spec.is_subcommand_of("object");
+    db.store().count_uses(!is_inspection);
+    let outcome = dispatch(db, spec, args);
+    db.store().count_uses(true);
+    outcome
+}
+
+fn dispatch(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     let count = |test: &dyn Fn(&Bytes) -> Outcome<bool>| {
         let flags = args[1..].iter().map(|key| test(key).map(i64::from));
         flags.sum::<Outcome<_>>().map(Reply::Integer)
@@ -54,6 +72,14 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
             _ => Err(SYNTAX.into()),
         },
         Id::ObjectEncoding => encoding(db, &args[2]),
+        Id::ObjectFreq | Id::ObjectIdleTime | Id::ObjectRefCount
+            if db.head(&args[2])?.is_none() =>
+        {
+            Ok(Reply::Null)
+        }
+        Id::ObjectFreq => fail(NO_FREQUENCY),
+        Id::ObjectIdleTime => Ok(Reply::count(db.store().idle_ms(&args[2]) / 1000)),
+        Id::ObjectRefCount => Ok(Reply::Integer(1)),
         Id::MemoryUsage => usage(db, &args[2], Options(&args[3..])),
         _ => super::misplaced(spec),
     }
@@ -165,10 +191,7 @@ fn encoding(db: &Db<'_>, key: &Bytes) -> Outcome {
         None if value.len() <= 44 => "embstr",
         None => "raw",
         Some(Shape::Stream) => "stream",
-        Some(shape) if db.open(key, shape)?.len() <= 128 => "listpack",
-        Some(Shape::Hash | Shape::Set) => "hashtable",
-        Some(Shape::List) => "quicklist",
-        Some(Shape::SortedSet) => "skiplist",
+        Some(shape) => db.open(key, shape)?.encoding()?,
     }))
 }
 

@@ -41,7 +41,7 @@ pub(super) fn scan(db: &Db<'_>, shape: Shape, args: &[Bytes]) -> Outcome {
     let options = ScanOptions::parse(options, id)?;
     let count = options.count.min(PAGE_LEN_MAX);
     let (next, elements) = match cursor {
-        0 if collection.is_ordered() => (0, collection.all()?),
+        0 if collection.is_compact()? => (0, collection.all()?),
         _ => collection.scan(cursor, count)?,
     };
     let matching =

@@ -56,12 +56,7 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         Id::XClaim => pending::claim(db, args),
         Id::XAutoClaim => pending::auto_claim(db, args),
         Id::XInfoStream | Id::XInfoGroups | Id::XInfoConsumers => info::run(db, spec, args),
-        Id::XGroupHelp | Id::XInfoHelp => {
-            let container = spec.name.trim_end_matches("help");
-            let known = Spec::supported().filter(|one| one.name.starts_with(container));
-            let line = |one: &Spec| Reply::bulk(one.name.replace('|', " ").to_uppercase());
-            Ok(known.map(line).collect())
-        }
+        Id::XGroupHelp | Id::XInfoHelp => Ok(spec.help()),
         _ => super::misplaced(spec),
     }
 }

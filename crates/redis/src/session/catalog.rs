@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::{help, map, subcommand_error};
-use crate::command::args::Keyword;
-use crate::command::{Command, Scope, Spec};
+use crate::command::args::{Keyword, SYNTAX};
+use crate::command::{Command, Glob, Scope, Spec};
 use crate::resp::{ErrorReply, Reply};
 
 const SUBCOMMANDS: &[&str] = &["count", "docs", "getkeys", "help", "info", "list"];
@@ -23,6 +23,9 @@ pub(super) fn command(args: &[Bytes]) -> Result<Reply, ErrorReply> {
         }
         (b"count", []) => Reply::count(top_level().count()),
         (b"list", []) => (Spec::supported().map(|spec| Reply::bulk(spec.name))).collect(),
+        (b"list", [option, kind, value]) if option.eq_ignore_ascii_case(b"filterby") => {
+            filtered(kind, value)?
+        }
         (b"info", []) => top_level().map(describe).collect(),
         (b"info", names) => names.iter().map(|name| find(name).map(describe)).collect(),
         (b"docs", []) => Reply::Map(top_level().map(document).collect()),
@@ -34,6 +37,17 @@ pub(super) fn command(args: &[Bytes]) -> Result<Reply, ErrorReply> {
         (b"help", []) => help("command", SUBCOMMANDS),
         _ => return Err(subcommand_error("command", subcommand, SUBCOMMANDS)),
     })
+}
+
+/// Runs `COMMAND LIST FILTERBY`. No command belongs to a module or to an access category.
+fn filtered(kind: &[u8], value: &[u8]) -> Result<Reply, ErrorReply> {
+    let glob = match &*Keyword::new(kind) {
+        b"pattern" => Glob::new(&value.to_ascii_lowercase())?,
+        b"module" | b"aclcat" => return Ok(Reply::Array(Vec::new())),
+        _ => return Err(SYNTAX),
+    };
+    let matching = Spec::supported().filter(|spec| glob.matches(spec.name.as_bytes()));
+    Ok(matching.map(|spec| Reply::bulk(spec.name)).collect())
 }
 
 fn top_level() -> impl Iterator<Item = &'static Spec> {

@@ -2,6 +2,8 @@
 
 mod interrupt;
 
+use std::net::SocketAddr;
+
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 
@@ -10,11 +12,12 @@ use super::database::Database;
 use super::{Host, help, subcommand_error};
 use crate::command::args::{self, Keyword, SYNTAX};
 use crate::command::quoted;
+use crate::discovery::Mode;
 use crate::resp::{ErrorReply, Protocol, Reply};
 
 const SUBCOMMANDS: &[&str] = &[
     "getname", "help", "id", "info", "kill", "list", "no-evict", "no-touch", "reply", "setinfo",
-    "setname", "unblock",
+    "setname", "unblock", "unpause",
 ];
 /// The maximum size of the name of a client or of its library, in bytes.
 const LABEL_LEN_MAX: usize = 512;
@@ -25,6 +28,9 @@ pub struct ClientInfo {
     id: u64,
     address: String,
     connected_at: UnixMillis,
+    /// The address at which the client has reached this node.
+    local_address: Option<SocketAddr>,
+    mode: Mode,
     pub(super) name: String,
     library_name: String,
     library_version: String,
@@ -68,6 +74,30 @@ impl ClientInfo {
             connected_at,
             ..Self::default()
         }
+    }
+
+    /// Records that the client has connected to `local_address`, whose port has `mode`.
+    #[must_use]
+    pub fn accepted_at(mut self, local_address: SocketAddr, mode: Mode) -> Self {
+        self.local_address = Some(local_address);
+        self.mode = mode;
+        self
+    }
+
+    /// Returns the kind of server that the client sees.
+    #[inline]
+    #[must_use]
+    pub fn mode(&self) -> Mode {
+        self.mode
+    }
+
+    pub(super) fn local_port(&self) -> u16 {
+        self.local_address.map_or(0, |address| address.port())
+    }
+
+    fn local_address(&self) -> String {
+        self.local_address
+            .map_or_else(String::new, |address| address.to_string())
     }
 
     /// Returns the id, which is unique on this node until it restarts.
@@ -126,7 +156,9 @@ impl ClientInfo {
             }
             (b"setname", [name]) => self.name = parse_name(name)?,
             (b"setinfo", [attribute, value]) => self.set_info(attribute, value)?,
-            // Ringwood evicts neither clients nor keys, so these switches have no effect.
+            // Clients are never paused.
+            (b"unpause", []) => {}
+            // Libraries send these switches in their handshake. They have no effect.
             (b"no-evict" | b"no-touch", [switch]) => match &*Keyword::new(switch) {
                 b"on" | b"off" => {}
                 _ => return Err(SYNTAX),
@@ -157,12 +189,13 @@ impl ClientInfo {
         let [sub, ssub, psub] = self.subscriptions.unwrap_or_default();
         let flags = self.subscriptions.map_or('N', |_| 'P');
         format!(
-            "id={} addr={} name={} age={} idle=0 flags={flags} db={} sub={sub} psub={psub} \
+            "id={} addr={} laddr={} name={} age={} idle=0 flags={flags} db={} sub={sub} psub={psub} \
              ssub={ssub} multi=-1 qbuf=0 \
              qbuf-free=0 argv-mem=0 obl=0 oll=0 omem=0 tot-mem=0 user=default resp={} lib-name={} \
              lib-ver={}\n",
             self.id,
             self.address,
+            self.local_address(),
             self.name,
             now.saturating_sub(self.connected_at) / 1000,
             self.database.number().unwrap_or(-1),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::server::{REDIS_VERSION, mode};
+use super::server::REDIS_VERSION;
 use super::{Host, Session, client, map};
 use crate::command::args::{self, Keyword, SYNTAX};
 use crate::command::quoted;
@@ -65,7 +65,7 @@ impl Session {
             ("version", Reply::bulk(REDIS_VERSION)),
             ("proto", self.client.protocol_version().into()),
             ("id", Reply::count(self.client.id())),
-            ("mode", Reply::bulk(mode(host.is_cluster()))),
+            ("mode", Reply::bulk(self.client.mode().name())),
             ("role", Reply::bulk("master")),
             ("modules", Reply::Array(Vec::new())),
         ]))

@@ -1,13 +1,14 @@
-//! The commands that describe the server: `CONFIG GET`, `REPLCONF`, `ROLE`, `TIME` and `WAIT`.
+//! The commands that describe the server, such as `CONFIG GET`, `ROLE` and `WAIT`.
 //!
 //! Every node presents itself as a Redis primary, because it serves every key.
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 
-use super::{help, subcommand_error};
-use crate::command::Glob;
+use super::{ClientInfo, Host, help, map, subcommand_error};
 use crate::command::args::{self, Keyword};
+use crate::command::{Glob, Id, Spec};
+use crate::discovery::Mode;
 use crate::resp::{ErrorReply, Reply};
 
 /// The release of Redis whose commands and replies Ringwood follows.
@@ -24,14 +25,18 @@ pub struct ServerFacts {
     pub process_id: u32,
     /// Differs between nodes, and between the starts of one node.
     pub run_id: u128,
-    /// The port of the listener.
-    pub port: u16,
-    /// The CPU time in user mode and in the kernel, in microseconds.
-    pub cpu_us: [u64; 2],
-    /// The resident memory of the process.
-    pub resident_bytes: u64,
-    /// The highest resident memory so far.
-    pub peak_resident_bytes: u64,
+    /// The figures of the process. Only `INFO` needs them.
+    pub process: ProcessFacts,
+    /// The time of the node.
+    pub now: UnixMillis,
+    /// The time at which the node started.
+    pub started_at: UnixMillis,
+    /// Whether the disk is full or has failed.
+    pub is_disk_failing: bool,
+    /// Whether the selected database acknowledges a write before it is synced.
+    pub is_buffered: bool,
+    /// The duration from which a command enters the slow log, in microseconds.
+    pub slow_threshold_us: u64,
     /// The storage quota of the selected database in bytes, or 0 if it has none.
     pub quota: u64,
     /// Whether the selected database evicts keys at its quota.
@@ -44,8 +49,6 @@ pub struct ServerFacts {
     pub evicted_keys: u64,
     /// The limit on open connections.
     pub clients_max: usize,
-    /// The time since the node started, in seconds.
-    pub uptime_seconds: u64,
     /// The number of open connections.
     pub clients: usize,
     /// The number of connections that wait in a blocking command.
@@ -54,8 +57,16 @@ pub struct ServerFacts {
     pub connections: u64,
     /// The total of connections that were refused at the connection limit.
     pub refused_connections: u64,
-    /// The total of commands.
-    pub commands: u64,
+    /// The totals of commands and bytes.
+    pub traffic: Traffic,
+    /// The recent commands and bytes per second.
+    pub rates: Traffic,
+    /// The total of error replies for each prefix.
+    pub errors: Vec<(String, u64)>,
+    /// The number of cached scripts and sets of libraries.
+    pub cached_scripts: usize,
+    /// Their size, in bytes.
+    pub cached_scripts_len: u64,
     /// The totals of the commands that have been called. Only `INFO` needs them.
     pub command_stats: Vec<CommandStats>,
     /// The total of reads that have found data.
@@ -64,18 +75,57 @@ pub struct ServerFacts {
     pub misses: u64,
     /// The total of keys that have expired in the shards that this node has led.
     pub expired_keys: u64,
-    /// Whether the node presents itself as a node of a Redis Cluster.
-    pub is_cluster: bool,
+    /// The lines of the section `Sentinel` of `INFO`.
+    pub sentinel: String,
     /// The number of connections with a subscription.
     pub pubsub_clients: usize,
     /// The number of channels with a subscriber.
     pub pubsub_channels: usize,
+    /// The number of shard channels with a subscriber.
+    pub pubsub_shard_channels: usize,
     /// The number of patterns with a subscriber.
     pub pubsub_patterns: usize,
     /// The setting `notify-keyspace-events` of the selected database.
     pub keyspace_events: String,
     /// The maximum size of a value, in bytes.
     pub value_len_max: usize,
+}
+
+/// The figures of a node's process. They are 0 if the operating system does not report them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ProcessFacts {
+    /// The CPU time in user mode and in the kernel, in microseconds.
+    pub cpu_us: [u64; 2],
+    /// The resident memory.
+    pub resident_bytes: u64,
+    /// The highest resident memory so far.
+    pub peak_resident_bytes: u64,
+    /// The memory of the machine.
+    pub system_bytes: u64,
+    /// The memory of the Lua states.
+    pub lua_bytes: u64,
+}
+
+impl ProcessFacts {
+    /// Returns the figures that need no help from the operating system.
+    #[must_use]
+    pub fn of_interpreter() -> Self {
+        Self {
+            lua_bytes: crate::lua::kept_len() as u64,
+            ..Self::default()
+        }
+    }
+}
+
+/// An amount of work of the Redis listeners.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// The number of commands.
+    pub commands: u64,
+    /// The size of the requests.
+    pub input_bytes: u64,
+    /// The size of the replies and messages.
+    pub output_bytes: u64,
 }
 
 /// The totals of one command.
@@ -104,9 +154,46 @@ impl ServerFacts {
     }
 }
 
-/// Returns the mode that `HELLO` and `INFO` report.
-pub(super) const fn mode(is_cluster: bool) -> &'static str {
-    if is_cluster { "cluster" } else { "standalone" }
+/// Returns the reply to a command that only reports on the server, or `None` for any other command.
+pub(super) fn describe(spec: &Spec, host: &dyn Host) -> Option<Reply> {
+    Some(match spec.id {
+        Id::AclHelp | Id::MemoryHelp | Id::ModuleHelp | Id::ObjectHelp => spec.help(),
+        Id::AclUsers => Reply::Array(vec![Reply::bulk("default")]),
+        Id::AclWhoAmI => Reply::bulk("default"),
+        Id::LastSave => Reply::count(host.facts().started_at / 1000),
+        Id::Lolwut => Reply::Text(format!(
+            "Ringwood {}, Redis ver. {REDIS_VERSION}\n",
+            env!("CARGO_PKG_VERSION")
+        )),
+        Id::MemoryDoctor => Reply::Text(format!(
+            "Resident memory: {} bytes. The metric ringwood_memory_bytes shows its consumers.\n",
+            host.process().resident_bytes
+        )),
+        Id::MemoryMallocStats => {
+            Reply::Text("Stats not supported for the current allocator".to_owned())
+        }
+        Id::MemoryStats => {
+            let process = host.process();
+            map([
+                ("peak.allocated", Reply::count(process.peak_resident_bytes)),
+                ("total.allocated", Reply::count(process.resident_bytes)),
+                ("replication.backlog", Reply::Integer(0)),
+                ("clients.slaves", Reply::Integer(0)),
+            ])
+        }
+        Id::ModuleList => Reply::Array(Vec::new()),
+        _ => return None,
+    })
+}
+
+/// Runs `REPLICAOF`.
+pub(super) fn replica_of(args: &[Bytes]) -> Result<Reply, ErrorReply> {
+    if args[0].eq_ignore_ascii_case(b"no") && args[1].eq_ignore_ascii_case(b"one") {
+        return Ok(Reply::OK);
+    }
+    Err(ErrorReply::constant(
+        "ERR a node cannot become a replica; use `ringwood import redis --follow`",
+    ))
 }
 
 /// Runs `REPLCONF`.
@@ -149,12 +236,45 @@ pub(super) fn wait(
     }))
 }
 
+/// Runs `WAITAOF`. Unless its namespace is buffered, a write is synced before it is acknowledged.
+pub(super) fn wait_for_sync(
+    args: &[Bytes],
+    now: UnixMillis,
+    facts: &ServerFacts,
+) -> Result<Reply, ErrorReply> {
+    if !(0..=1).contains(&args::integer(&args[0])?) {
+        return Err(ErrorReply::constant(
+            "ERR value is out of range, value must between 0 and 1",
+        ));
+    }
+    args::pop_count(&args[1])?;
+    let replicas = wait(&args[1..], now, facts)?;
+    if facts.is_buffered {
+        return Ok(Reply::Array(vec![Reply::Integer(0); 2]));
+    }
+    Ok(Reply::Array(vec![Reply::Integer(1), replicas]))
+}
+
 /// Runs `CONFIG`. `args` starts with the subcommand.
-pub(super) fn config(args: &[Bytes], facts: &ServerFacts) -> Result<Reply, ErrorReply> {
+pub(super) fn config(
+    args: &[Bytes],
+    client: &ClientInfo,
+    facts: &ServerFacts,
+) -> Result<Reply, ErrorReply> {
     const SUBCOMMANDS: &[&str] = &["get", "help"];
+    let settings = settings(client, facts);
+    let is_in_effect = |pair: &[Bytes]| {
+        let [name, value] = pair else { return false };
+        let known = settings
+            .iter()
+            .find(|one| name.eq_ignore_ascii_case(one.0.as_bytes()));
+        known.is_some_and(|one| *value == one.1)
+    };
     match (&*Keyword::new(&args[0]), &args[1..]) {
-        (b"get", patterns @ [_, ..]) => settings(patterns, facts),
+        (b"get", patterns @ [_, ..]) => matching(&settings, patterns),
         (b"help", []) => Ok(help("config", SUBCOMMANDS)),
+        // Some applications set the values that they need at every start.
+        (b"set", pairs @ [_, ..]) if pairs.chunks(2).all(is_in_effect) => Ok(Reply::OK),
         (b"set" | b"rewrite" | b"resetstat", _) => Err(ErrorReply::constant(
             "ERR Ringwood supports only CONFIG GET and CONFIG SET notify-keyspace-events; change \
              other settings in the node's configuration",
@@ -163,39 +283,45 @@ pub(super) fn config(args: &[Bytes], facts: &ServerFacts) -> Result<Reply, Error
     }
 }
 
-/// Returns the settings of Redis that match `patterns`, with the values that are closest to
-/// Ringwood's behaviour.
-fn settings(patterns: &[Bytes], facts: &ServerFacts) -> Result<Reply, ErrorReply> {
-    let value_len_max = facts.value_len_max.to_string();
-    let (clients_max, quota) = (facts.clients_max.to_string(), facts.quota.to_string());
-    let settings = [
-        ("appendfsync", "always"),
-        ("appendonly", "yes"),
+/// Returns settings of Redis, with the values that are closest to Ringwood's behaviour.
+fn settings(client: &ClientInfo, facts: &ServerFacts) -> Vec<(&'static str, String)> {
+    let is_cluster = client.mode() == Mode::Cluster;
+    let settings: &[(_, &dyn ToString)] = &[
         (
-            "cluster-enabled",
-            if facts.is_cluster { "yes" } else { "no" },
+            "appendfsync",
+            if facts.is_buffered { &"no" } else { &"always" },
         ),
-        ("databases", "16"),
-        ("maxclients", &clients_max),
-        ("maxmemory", &quota),
-        ("maxmemory-policy", facts.eviction_policy()),
+        ("appendonly", &"yes"),
+        ("cluster-enabled", if is_cluster { &"yes" } else { &"no" }),
+        ("cluster-require-full-coverage", &"no"),
+        ("databases", &16),
+        ("maxclients", &facts.clients_max),
+        ("maxmemory", &facts.quota),
+        ("maxmemory-policy", &facts.eviction_policy()),
         ("notify-keyspace-events", &facts.keyspace_events),
-        ("proto-max-bulk-len", &value_len_max),
-        ("replica-read-only", "yes"),
-        ("save", ""),
-        ("slave-read-only", "yes"),
-        ("timeout", "0"),
+        ("port", &client.local_port()),
+        ("proto-max-bulk-len", &facts.value_len_max),
+        ("replica-read-only", &"yes"),
+        ("save", &""),
+        ("slave-read-only", &"yes"),
+        ("slowlog-log-slower-than", &facts.slow_threshold_us),
+        ("timeout", &0),
     ];
-    let mut settings = settings.map(|setting| (setting, false));
+    settings
+        .iter()
+        .map(|&(name, value)| (name, value.to_string()))
+        .collect()
+}
+
+fn matching(settings: &[(&'static str, String)], patterns: &[Bytes]) -> Result<Reply, ErrorReply> {
+    let mut wanted = std::collections::BTreeSet::new();
     for pattern in patterns {
         let glob = Glob::new(&pattern.to_ascii_lowercase())?;
-        for ((name, _), is_wanted) in &mut settings {
-            *is_wanted |= glob.matches(name.as_bytes());
-        }
+        wanted.extend(settings.iter().filter(|one| glob.matches(one.0.as_bytes())));
     }
-    let wanted = settings.into_iter().filter(|(_, is_wanted)| *is_wanted);
-    let pairs = wanted.map(|((name, value), _)| (Reply::bulk(name), Reply::bulk(value.to_owned())));
-    Ok(Reply::Map(pairs.collect()))
+    let pair =
+        |(name, value): &(&'static str, String)| (Reply::bulk(*name), Reply::bulk(value.clone()));
+    Ok(Reply::Map(wanted.into_iter().map(pair).collect()))
 }
 
 /// Returns the reply to `TIME`: seconds and microseconds.

@@ -83,7 +83,7 @@ fn rejected_command_aborts_the_transaction() {
         "NOSUCH",
         "SELECT 1",
         "FLUSHALL",
-        "MODULE LIST",
+        "SWAPDB 0 1",
         &large,
     ] {
         let lines = [
@@ -134,12 +134,12 @@ fn connection_commands_have_the_replies_of_redis() {
         ("CLIENT SETNAME a\nb", "-ERR Client names cannot contain"),
         ("CLIENT SETINFO LIB-NAME py", "+OK"),
         ("CLIENT INFO", "resp=2 lib-name=py"),
-        ("CLIENT LIST ID 7", "id=7 addr=a:1 name= age=5"),
+        ("CLIENT LIST ID 7", "id=7 addr=a:1 laddr= name= age=5"),
         ("CLIENT LIST ID 8", "$0"),
         ("CLIENT ID 1", "arguments for 'client|id'"),
         ("CLIENT X", "-ERR unknown subcommand 'X'. Try CLIENT HELP."),
         ("CONFIG GET SAVE sav?", "*2 $4 save $0"),
-        ("COMMAND INFO module get", "*2 $-1 *10 $3 get :2"),
+        ("COMMAND INFO swapdb get", "*2 $-1 *10 $3 get :2"),
         ("COMMAND GETKEYS MSET a 1 b 2", "*2 $1 a $1 b"),
         ("COMMAND DOCS get x", "*2 $3 get *6 $7 summary"),
     ];

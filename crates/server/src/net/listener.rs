@@ -52,6 +52,7 @@ pub enum BindError {
 pub struct BoundListener {
     http: Port,
     resp: Option<Port>,
+    resp_roles: Vec<Port>,
     pub(super) hosts: AllowedHosts,
     pub(super) config: ServerConfig,
 }
@@ -78,9 +79,17 @@ impl BoundListener {
         let http = Port::bind(listen)?;
         hosts.set_listen_address(http.address);
         hosts.set_certificate(config.tls.clone());
+        let mut resp_roles = Vec::new();
+        for role in &mut config.resp.roles {
+            let port = Port::bind(role.listen)?;
+            role.listen = port.address;
+            tracing::info!(address = %port.address, role = role.mode.name(), "bound a further Redis port");
+            resp_roles.push(port);
+        }
         Ok(Self {
             http,
             resp: config.resp_listen.map(Port::bind).transpose()?,
+            resp_roles,
             hosts,
             config,
         })
@@ -100,9 +109,10 @@ impl BoundListener {
 
     /// Starts listening. Returns the listeners together with the validated configuration.
     pub(super) fn listen(self) -> Result<(Listeners, AllowedHosts, ServerConfig), BindError> {
+        let resp = self.resp.into_iter().chain(self.resp_roles);
         let listeners = Listeners {
             http: self.http.listen()?,
-            resp: self.resp.map(Port::listen).transpose()?,
+            resp: resp.map(Port::listen).collect::<Result<_, _>>()?,
         };
         Ok((listeners, self.hosts, self.config))
     }
@@ -111,7 +121,7 @@ impl BoundListener {
 /// The listening client ports.
 pub(super) struct Listeners {
     pub(super) http: TcpListener,
-    pub(super) resp: Option<TcpListener>,
+    pub(super) resp: Vec<TcpListener>,
 }
 
 /// A bound socket and its address.
@@ -139,7 +149,11 @@ impl Port {
 }
 
 fn addresses(config: &ServerConfig) -> impl Iterator<Item = SocketAddr> {
-    [config.listen].into_iter().chain(config.resp_listen)
+    let roles = config.resp.roles.iter().map(|role| role.listen);
+    [config.listen]
+        .into_iter()
+        .chain(config.resp_listen)
+        .chain(roles)
 }
 
 /// Checks everything that does not depend on the operating system, and parses the allowed hosts.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use ringwood_api::error::Code;
 use ringwood_api::json::ConfigReply;
 use ringwood_node::Node;
@@ -203,7 +203,11 @@ impl Server {
     /// keeps this code out of the caller's crate, which may be unoptimised.
     fn run<'a>(&'a self, permits: &'a Arc<Semaphore>) -> BoxFuture<'a, ()> {
         let accept_resp = async {
-            Some((self.accept(self.listeners.resp.as_ref()?, Protocol::Resp, permits)).await)
+            let mut loops = Vec::new();
+            for listener in &self.listeners.resp {
+                loops.push(self.accept(listener, Protocol::Resp, permits));
+            }
+            join_all(loops).await.pop()
         };
         Box::pin(async {
             tokio::select! {

@@ -154,7 +154,9 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
             let is_authenticated = self.connection.is_authenticated();
             let unparsed_len = self.transport.input.buffer.len();
             let parsed = self.parse(is_authenticated);
-            self.pipeline_len += unparsed_len - self.transport.input.buffer.len();
+            let parsed_len = unparsed_len - self.transport.input.buffer.len();
+            self.pipeline_len += parsed_len;
+            self.app.service.redis().count_input(parsed_len);
             let is_drained = matches!(parsed, Ok(true));
             // Such a command usually needs no wait. The replies that waited for a shard leave in bursts anyway.
             let is_lone_get = self.requests.len() == 1

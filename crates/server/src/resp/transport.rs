@@ -334,6 +334,7 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
             } else {
                 ready!(pin!(self.stream.write_buf(&mut self.output)).poll(context))?
             };
+            self.app.service.redis().count_output(sent);
             if sent == 0 {
                 return Poll::Ready(Err(End::Disconnected));
             }

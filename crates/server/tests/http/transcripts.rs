@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use ringwood_server::{ApiStyle, ServerConfig, Tokens};
+use ringwood_server::{ApiStyle, RespMode, RoleListener, ServerConfig, Tokens};
+use ringwood_testkit::ports;
 use ringwood_testkit::transcript::{Adapter, Request, Variables, escape};
 use tokio::runtime::Runtime;
 
@@ -26,6 +27,7 @@ struct Session {
     options: Vec<String>,
     http: Client,
     redis: HashMap<String, Redis>,
+    roles: Vec<RoleListener>,
     /// The namespace of relative paths.
     namespace: String,
 }
@@ -76,12 +78,15 @@ impl Adapter for ServerAdapter {
 
 impl Session {
     async fn start(directory: tempfile::TempDir, options: Vec<String>) -> Result<Self> {
-        let server = Running::in_directory(directory, config(&options)?).await;
+        let config = config(&options)?;
+        let roles = config.resp.roles.clone();
+        let server = Running::in_directory(directory, config).await;
         Ok(Self {
             http: Client::connect(server.address).await,
             server,
             options,
             redis: HashMap::new(),
+            roles,
             namespace: "default".to_owned(),
         })
     }
@@ -160,7 +165,12 @@ impl Session {
         ensure!(is_redis, "only Redis commands form a pipeline");
         let name = commands[0].remove(0);
         if !self.redis.contains_key(name) {
-            let redis = Redis::connect(self.server.resp_address).await;
+            let role = self
+                .roles
+                .iter()
+                .find(|role| name.starts_with(role.mode.name()));
+            let address = role.map(|role| role.listen).or(self.server.resp_address);
+            let redis = Redis::connect(address).await;
             self.redis.insert(name.to_owned(), redis);
         }
         let redis = self.redis.get_mut(name).unwrap();
@@ -187,6 +197,15 @@ fn config(options: &[String]) -> Result<ServerConfig> {
             ("style", "classic") => config.api_style = ApiStyle::Classic,
             ("style", "native") => config.api_style = ApiStyle::Native,
             ("cluster-mode", "") => config.resp.cluster_mode = true,
+            ("roles", "") => {
+                for mode in [RespMode::Sentinel, RespMode::Cluster] {
+                    config.resp.roles.push(RoleListener {
+                        mode,
+                        listen: ports::free_address()?,
+                        advertise: None,
+                    });
+                }
+            }
             ("resp-advertise", address) => {
                 let (host, port) = address.split_once(':').context("the port is missing")?;
                 config.resp.advertise = Some((host.to_owned(), port.parse()?));

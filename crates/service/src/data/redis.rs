@@ -60,7 +60,8 @@ use crate::telemetry::history::RequestCounts;
 pub use blocking::Blocked;
 pub use connection::{Connection, Flow};
 pub use control::Control;
-pub use discovery::RespOptions;
+pub use discovery::{RespOptions, RoleListener};
+pub use ringwood_redis::discovery::Mode as RespMode;
 pub use ringwood_redis::working_memory::WORKING_MEMORY;
 pub use snapshot::Snapshot;
 
@@ -107,10 +108,12 @@ impl<'a> Redis<'a> {
         transaction_len_max: usize,
         replies: &'a Budget,
     ) -> Connection<'a> {
+        let mode = self.options().mode_at(local_address);
+        let now = self.backend.node.now();
         let client = self
             .state
             .clients
-            .register(address.to_string(), self.backend.node.now());
+            .register(address, local_address, mode, now);
         Connection::new(
             self,
             client,
@@ -126,6 +129,18 @@ impl<'a> Redis<'a> {
         self.state.discovery.configure(options);
         self.state.clients_max.store(clients_max, Relaxed);
         let _ = self.backend.replication.redis.address.set(address);
+    }
+
+    /// Counts `len` bytes of requests.
+    #[inline]
+    pub fn count_input(self, len: usize) {
+        self.state.clients.count_input(len);
+    }
+
+    /// Counts `len` bytes of replies and messages.
+    #[inline]
+    pub fn count_output(self, len: usize) {
+        self.state.clients.count_output(len);
     }
 
     /// Counts a connection that the connection limit kept out.
@@ -159,6 +174,13 @@ impl<'a> Redis<'a> {
     /// Tracks the listeners of the other nodes. The future completes if there is nothing to track.
     pub(crate) async fn follow_peers(self) {
         Box::pin(discovery::follow_peers(self)).await;
+    }
+
+    /// Measures the rates for `INFO`. The future completes only if the listener is off.
+    pub(crate) async fn sample_traffic(self) {
+        if self.backend.resp_address().is_some() {
+            self.state.clients.sample_traffic().await;
+        }
     }
 
     fn options(self) -> &'a RespOptions {

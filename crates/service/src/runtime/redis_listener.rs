@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringwood_env::{Random, SystemRandom};
-use ringwood_redis::discovery::{Report, Roster};
+use ringwood_redis::discovery::{Report, Roles, Roster};
 use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::{Encoded, Kind, RpcRequest, encoded_variants};
 
@@ -57,6 +57,20 @@ impl RpcRequest for RosterRequest {
     const ANSWER: Kind = Kind::RedisResponse;
 }
 
+/// Like [`RosterRequest`], and also asks for the further listeners. It needs peer protocol 16.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RolesRequest {
+    Report,
+}
+
+encoded_variants!(RolesRequest { 20 => Report {} });
+
+impl RpcRequest for RolesRequest {
+    type Answer = (Report, Roles);
+    const KIND: Kind = Kind::RedisRequest;
+    const ANSWER: Kind = Kind::RedisResponse;
+}
+
 /// The address, the roster and the cursors of this node's listener.
 #[derive(Default)]
 pub(crate) struct RedisListener {
@@ -78,6 +92,10 @@ impl RedisListener {
 
     /// Answers the encoded request of a peer. Returns `None` if it is malformed.
     pub(super) fn serve(&self, request: &[u8]) -> Option<Vec<u8>> {
+        if RolesRequest::decode(request).is_ok() {
+            let roster = self.roster();
+            return Some((roster.report().clone(), roster.roles.clone()).to_vec());
+        }
         Some(match RosterRequest::decode(request) {
             Ok(RosterRequest::Report) => self.roster().report().to_vec(),
             Err(_) => self.answer(RedisRequest::decode(request).ok()?).to_vec(),

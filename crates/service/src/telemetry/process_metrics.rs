@@ -100,6 +100,12 @@ pub(crate) fn usage() -> Usage {
     }
 }
 
+/// Returns the memory of the machine, in bytes.
+pub(crate) fn system_memory() -> Option<u64> {
+    let text = fs::read_to_string("/proc/meminfo").ok()?;
+    field(&text, "MemTotal:").map(|kb: u64| kb * 1024)
+}
+
 /// The times in `/proc/self/stat`, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Times {

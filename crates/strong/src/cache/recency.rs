@@ -1,7 +1,8 @@
 //! [`Recency`]: the time of the latest use of a shard's most recently used keys.
 //!
 //! The table has two generations. Uses enter the young one, which replaces the old one when it is full.
-//! The table is active only while censuses arrive, so other shards pay one atomic load for each use.
+//! The table is active only while censuses arrive, or while clients ask for idle times. Other shards
+//! note only the time of the latest use of any key.
 //! Every replica also keeps a [`Timeline`] of its writes, because it may lead a cache later.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -19,6 +20,8 @@ const GENERATION_MIN: usize = 1000;
 const GENERATION_MAX: usize = 450_000;
 /// The table is dropped after this many milliseconds without a census.
 const IDLE_MS_MAX: u64 = 60_000;
+/// A question about an idle time keeps the table for this many milliseconds, which covers a daily job.
+const INSPECTION_MS: u64 = 48 * 3_600_000;
 /// A new table knows the busiest keys after this many milliseconds.
 const WARM_UP_MS: u64 = 1000;
 /// The least time between two marks of the timeline, in milliseconds.
@@ -31,6 +34,8 @@ pub(crate) struct Recency {
     table: Mutex<Table>,
     timeline: Mutex<Timeline>,
     marked_at: AtomicU64,
+    /// An upper bound on the time of every read that the inactive table has missed.
+    missed_at: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -39,7 +44,9 @@ struct Table {
     old: Generation,
     capacity: usize,
     started_at: UnixMillis,
-    renewed_at: UnixMillis,
+    needed_until: UnixMillis,
+    /// The table has every use after this time.
+    complete_from: UnixMillis,
 }
 
 #[derive(Debug, Default)]
@@ -58,27 +65,42 @@ impl Recency {
     /// Starts or continues to note the uses of a shard with this many `keys`. Returns whether the table
     /// has warmed up.
     pub(crate) fn renew(&self, now: UnixMillis, keys: u64) -> bool {
-        let mut table = self.lock();
-        if !self.is_active.swap(true, Relaxed) {
-            (table.started_at, table.young.started_at) = (now, now);
-        }
-        let keys = usize::try_from(keys).unwrap_or(usize::MAX);
-        table.capacity = keys.clamp(GENERATION_MIN, GENERATION_MAX);
-        table.renewed_at = now;
-        now.abs_diff(table.started_at) >= WARM_UP_MS
+        let started_at = self.activate(now, keys, IDLE_MS_MAX).started_at;
+        now.abs_diff(started_at) >= WARM_UP_MS
+    }
+
+    /// Returns a lower bound on the milliseconds since the latest use of `key`, in a shard with this many
+    /// `keys`. Programs delete idle keys, so an unknown use counts as recent.
+    pub(crate) fn idle_ms(&self, key: &[u8], now: UnixMillis, keys: u64) -> u64 {
+        let used_at = self.used_at(key);
+        let complete_from = self.activate(now, keys, INSPECTION_MS).complete_from;
+        now.saturating_sub(used_at.max(complete_from))
     }
 
     /// Drops the table.
     pub(crate) fn stop(&self) {
         let mut table = self.lock();
         self.is_active.store(false, Relaxed);
+        self.miss(UnixMillis::MAX);
         *table = Table::default();
     }
 
-    /// Notes a use of `key`, if the table is active.
+    /// Notes a use of `key`. It reads the clock only if the table is active.
     #[inline]
     pub(crate) fn touch(&self, key: &[u8], now: impl FnOnce() -> UnixMillis) {
-        if self.is_active() && !self.insert(key, now()) {
+        if self.is_active() {
+            self.touch_at(key, now());
+        } else {
+            self.miss(UnixMillis::MAX);
+        }
+    }
+
+    /// Notes a use of `key` at a known time.
+    #[inline]
+    pub(crate) fn touch_at(&self, key: &[u8], now: UnixMillis) {
+        if !self.is_active() {
+            self.miss(now);
+        } else if !self.insert(key, now) {
             self.stop();
         }
     }
@@ -103,6 +125,33 @@ impl Recency {
         self.timeline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    #[inline]
+    fn miss(&self, time: UnixMillis) {
+        // Most calls only read, so that the threads can share the cache line.
+        if self.missed_at.load(Relaxed) != time {
+            self.missed_at.store(time, Relaxed);
+        }
+    }
+
+    /// Keeps the table active for at least `span_ms`.
+    fn activate(&self, now: UnixMillis, keys: u64, span_ms: u64) -> MutexGuard<'_, Table> {
+        let mut table = self.lock();
+        if !self.is_active.swap(true, Relaxed) {
+            table.started_at = now;
+            table.young.started_at = now;
+            // The latest mark bounds the writes. It also bounds the reads of earlier leaders, because a
+            // term starts with an entry.
+            table.complete_from = match self.marked_at.load(Relaxed) {
+                0 => now,
+                marked_at => marked_at.max(self.missed_at.load(Relaxed)).min(now),
+            };
+        }
+        let keys = usize::try_from(keys).unwrap_or(usize::MAX);
+        table.capacity = keys.clamp(GENERATION_MIN, GENERATION_MAX);
+        table.needed_until = table.needed_until.max(now.saturating_add(span_ms));
+        table
+    }
+
     /// Returns whether the table is still needed.
     #[inline(never)]
     fn insert(&self, key: &[u8], now: UnixMillis) -> bool {
@@ -111,6 +160,9 @@ impl Recency {
         let offset = match u32::try_from(now.saturating_sub(table.young.started_at)) {
             Ok(offset) if table.young.uses.len() < table.capacity => offset,
             _ => {
+                if !table.old.uses.is_empty() {
+                    table.complete_from = table.young.started_at;
+                }
                 std::mem::swap(&mut table.young, &mut table.old);
                 table.young.uses.clear();
                 table.young.started_at = now;
@@ -118,7 +170,7 @@ impl Recency {
             }
         };
         table.young.uses.insert(hash, offset);
-        now.saturating_sub(table.renewed_at) < IDLE_MS_MAX
+        now < table.needed_until
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
@@ -129,4 +181,33 @@ impl Recency {
 /// A collision only makes a key seem more recent than it is.
 fn hash(key: &[u8]) -> u32 {
     (xxh3_64(key) >> 32) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_time_counts_an_unknown_use_as_recent() {
+        let recency = Recency::default();
+        recency.mark(Revision::default(), 1000);
+        recency.touch_at(b"other", 2000);
+        assert_eq!(recency.idle_ms(b"key", 5000, 2), 3000);
+
+        // The question has activated the table, which tells the keys apart.
+        recency.touch_at(b"other", 6000);
+        assert_eq!(recency.idle_ms(b"key", 7000, 2), 5000);
+        assert_eq!(recency.idle_ms(b"other", 7000, 2), 1000);
+
+        // Later uses push that use out of the table.
+        for number in 0..3 * GENERATION_MIN {
+            recency.touch_at(&number.to_le_bytes(), 8000);
+        }
+        assert_eq!(recency.idle_ms(b"other", 9000, 2), 1000);
+
+        recency.stop();
+        recency.touch_at(b"other", 9000);
+        recency.touch(b"key", || unreachable!("the table is inactive"));
+        assert_eq!(recency.idle_ms(b"key", 20_000, 2), 0);
+    }
 }

@@ -129,7 +129,7 @@ impl Turn<'_> {
     /// Notes that a client has used `key`.
     #[inline]
     pub(super) fn touch(&self, key: &[u8]) {
-        self.recency.touch(key, || self.context.now.latest());
+        self.recency.touch_at(key, self.context.now.latest());
     }
 
     /// Returns whether the shard has used its work for this turn of the lane.

@@ -9,7 +9,7 @@ use super::generate::Generator;
 use crate::server::resp::{Connection, Value};
 
 /// These commands keep their collections small, so the replies must be equal in their order too.
-const ORDERED: [&str; 8] = [
+const ORDERED: [&str; 12] = [
     "hset $h M N [M=N]",
     "hdel $h M",
     "hgetall|hkeys|hvals $h",
@@ -17,6 +17,10 @@ const ORDERED: [&str; 8] = [
     "srem $t I|M",
     "smembers $t",
     "hscan=$h|sscan=$t 0 count 1",
+    "zadd $z C M",
+    "zscan $z 0 count 1",
+    "sinter $t",
+    "object encoding $h|$t|$z",
     "copy=$h=$h=replace|copy=$t=$t=replace|del=$k",
 ];
 const MUTED: &str = "client reply off\nincr n\nget n\nclient reply skip\nincr n\nincr n\nclient reply on\n\

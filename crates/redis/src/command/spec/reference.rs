@@ -25,7 +25,7 @@ All of them work in a strong namespace. The column *Eventual* marks those that a
   `ZUNIONSTORE`, delays the other writes of its shard. Large commands of a node may also wait for each other. One that
   outlasts the request timeout is cancelled. `DEL` and `RENAME` take constant time.
 - **Order.** Small hashes and sets have the order of Redis with its default limits, unless a release before 0.17.0 created them.
-  The results of `SINTER`, `SUNION` and `SDIFF` do not. `ZSCAN` follows `COUNT` for small sets too. `COUNT` has an effect up to 10,000.
+  A scan returns a small hash, set or sorted set in that order, in one page. Otherwise `COUNT` has an effect up to 10,000.
 - **Patterns** have up to 255 characters after their first wildcard.
 - **Numbers** are decimal. Hexadecimal floats such as `0x1p3` are rejected, and a score of `-0` is stored as `0`.
   A score is shown with the fewest digits that identify it. Redis uses more digits for a few numbers.
@@ -50,15 +50,15 @@ fn render() -> String {
             .unwrap();
         }
     }
-    page += "\n## Unsupported commands\n\nThese commands return an error that says so.\n\n";
-    page += "| Family | Commands |\n|---|---|\n";
-    for family in UNSUPPORTED.chunk_by(|a, b| a.group == b.group) {
-        let names: Vec<_> = family.iter().map(|spec| spec.name.to_uppercase()).collect();
+    page += "\n## Unsupported commands\n\nThese commands return `ERR unknown command` with the reason.\n\n";
+    page += "| Commands | Reason |\n|---|---|\n";
+    for alike in UNSUPPORTED.chunk_by(|a, b| a.differences == b.differences) {
+        let names: Vec<_> = alike.iter().map(|spec| spec.name.to_uppercase()).collect();
         writeln!(
             page,
-            "| {} | `{}` |",
-            family[0].group.title(),
-            names.join("`, `")
+            "| `{}` | {} |",
+            names.join("`, `"),
+            alike[0].differences
         )
         .unwrap();
     }

@@ -57,7 +57,7 @@ macro_rules! commands {
 }
 
 macro_rules! unsupported {
-    ($($group:ident: $($name:literal)*;)*) => {
+    ($($group:ident: $($name:literal)* => $reason:literal;)*) => {
         pub(super) static UNSUPPORTED: &[Spec] = &[$($(Spec {
             id: Id::Unsupported,
             name: $name,
@@ -66,7 +66,7 @@ macro_rules! unsupported {
             scope: Scope::Unsupported,
             keys: NONE,
             summary: "",
-            differences: "",
+            differences: $reason,
             flags: 0,
         },)*)*];
     };
@@ -233,10 +233,14 @@ commands! {
         ExpireTime "expiretime" 2 Keys ONE, [FAST EVENTUAL] "Returns the Unix time in seconds at which a key expires.";
         Keys "keys" 2 Database NONE, [] "Returns all keys that match a pattern."
             / "Fails if it must examine more than about a million keys. A pattern that starts with fixed text examines only the keys with that prefix.";
-        Object "object" -2 Keys NONE, [CONTAINER] "Inspects a key."
-            / "`ENCODING` is the only subcommand.";
+        Object "object" -2 Keys NONE, [CONTAINER] "Inspects a key.";
         ObjectEncoding "object|encoding" 3 Keys range(2, 2, 1), [] "Returns the name of a key's encoding."
-            / "The name depends only on the type and the size of the key. It does not describe how Ringwood stores the key.";
+            / "The name is the one that Redis typically has for such a key. It does not describe how Ringwood stores the key.";
+        ObjectFreq "object|freq" 3 Keys range(2, 2, 1), [] "Fails for an existing key, as in Redis without an LFU policy.";
+        ObjectHelp "object|help" 2 Connection NONE, [EVENTUAL] "Lists the subcommands.";
+        ObjectIdleTime "object|idletime" 3 Keys range(2, 2, 1), [] "Returns the seconds since a key was read or written."
+            / "The result is a [lower bound](../clients/redis.md#monitoring-tools).";
+        ObjectRefCount "object|refcount" 3 Keys range(2, 2, 1), [] "Returns 1 for an existing key.";
         Persist "persist" 2 Keys ONE, [WRITE FAST] "Removes the expiry of a key.";
         PExpire "pexpire" -3 Keys ONE, [WRITE FAST] "Makes a key expire after some milliseconds.";
         PExpireAt "pexpireat" -3 Keys ONE, [WRITE FAST] "Makes a key expire at a Unix time in milliseconds.";
@@ -253,13 +257,14 @@ commands! {
         Sort "sort" -2 Keys SORT, [WRITE] "Returns or stores the elements of a list, set or sorted set in order."
             / "With several shards, patterns can name about 10,000 keys. `ALPHA` compares bytes.";
         SortRo "sort_ro" -2 Keys ONE, [] "Is `SORT` without the option `STORE`.";
-        Touch "touch" -2 Keys ALL, [FAST EVENTUAL] "Counts how many of the keys exist."
-            / "Ringwood records no access time.";
+        Touch "touch" -2 Keys ALL, [FAST EVENTUAL] "Counts how many of the keys exist, and resets their idle time.";
         Ttl "ttl" 2 Keys ONE, [FAST EVENTUAL] "Returns the seconds until a key expires.";
         Type "type" 2 Keys ONE, [FAST EVENTUAL] "Returns the type of a key.";
         Unlink "unlink" -2 Keys ALL, [WRITE FAST EVENTUAL] "Is another name for `DEL`.";
         Wait "wait" 3 Connection NONE, [EVENTUAL] "Counts the further replicas that have every acknowledged write."
             / "Never waits. Returns a majority minus one, or 0 in an eventual namespace.";
+        WaitAof "waitaof" 4 Connection NONE, [EVENTUAL] "Counts the first and the further copies that have synced every acknowledged write."
+            / "Never waits. Returns 1 and the result of `WAIT`, or two zeros if the namespace has buffered durability.";
     }
     Stream {
         XAck "xack" -4 Keys ONE, [WRITE FAST EXTENDED] "Acknowledges pending entries.";
@@ -367,6 +372,8 @@ commands! {
             / "`EXEC` can also fail without a change if a watched key is missing and the shard has changed its leader or deleted many keys.";
     }
     Connection {
+        Asking "asking" 1 Connection NONE, [FAST EVENTUAL] "Has no effect, because every node serves every slot."
+            / "Succeeds without cluster mode.";
         Auth "auth" -2 Connection NONE, [FAST EVENTUAL] "Authenticates the connection with a token.";
         Client "client" -2 Connection NONE, [EVENTUAL] "Reads and sets the properties of the connection.";
         Echo "echo" 2 Connection NONE, [FAST EVENTUAL] "Returns its argument.";
@@ -382,14 +389,21 @@ commands! {
             / "Also accepts the name of a namespace.";
     }
     Server {
+        Acl "acl" -2 Connection NONE, [CONTAINER EVENTUAL] "Describes the only user."
+            / "Tokens take the place of users and rules.";
+        AclHelp "acl|help" 2 Connection NONE, [EVENTUAL] "Lists the subcommands.";
+        AclUsers "acl|users" 2 Connection NONE, [EVENTUAL] "Lists the user `default`.";
+        AclWhoAmI "acl|whoami" 2 Connection NONE, [EVENTUAL] "Returns `default`.";
         Command "command" -1 Connection NONE, [EVENTUAL] "Describes the commands.";
-        Config "config" -2 Connection NONE, [EVENTUAL] "Returns the settings that tools ask for.";
+        Config "config" -2 Connection NONE, [EVENTUAL] "Returns the settings that tools ask for."
+            / "`SET` changes only `notify-keyspace-events`, and accepts the present value of another setting. There is no `REWRITE` or `RESETSTAT`.";
         DbSize "dbsize" 1 Database NONE, [FAST] "Returns the number of keys.";
         FlushAll "flushall" -1 Connection NONE, [WRITE] "Deletes the keys of all databases."
             / "Clears only the namespaces that the Redis listener or an import of Redis data created, and none if one of them is protected.";
         FlushDb "flushdb" -1 Database NONE, [WRITE] "Deletes all keys of the database."
             / "A protected namespace refuses it. `SYNC` and `ASYNC` have the same effect.";
         Info "info" -1 Connection NONE, [EVENTUAL] "Returns facts about the server.";
+        LastSave "lastsave" 1 Connection NONE, [FAST EVENTUAL] "Returns the start time of the node, as in a Redis that writes no RDB file.";
         Latency "latency" -2 Connection NONE, [CONTAINER EVENTUAL] "Shows the slow log as the event `command`."
             / "Not allowed in a transaction.";
         LatencyDoctor "latency|doctor" 2 Connection NONE, [EVENTUAL] "Summarizes the samples.";
@@ -398,21 +412,31 @@ commands! {
         LatencyHistory "latency|history" 3 Connection NONE, [EVENTUAL] "Returns the samples.";
         LatencyLatest "latency|latest" 2 Connection NONE, [EVENTUAL] "Returns the newest sample.";
         LatencyReset "latency|reset" -2 Connection NONE, [EVENTUAL] "Removes the samples.";
-        Memory "memory" -2 Keys NONE, [CONTAINER] "Reports sizes."
-            / "`USAGE` is the only subcommand.";
+        Lolwut "lolwut" -1 Connection NONE, [FAST EVENTUAL] "Returns the version.";
+        Memory "memory" -2 Keys NONE, [CONTAINER] "Reports sizes.";
+        MemoryDoctor "memory|doctor" 2 Connection NONE, [EVENTUAL] "Summarizes the resident memory.";
+        MemoryHelp "memory|help" 2 Connection NONE, [EVENTUAL] "Lists the subcommands.";
+        MemoryMallocStats "memory|malloc-stats" 2 Connection NONE, [EVENTUAL] "Has no figures, as in Redis without jemalloc.";
+        MemoryPurge "memory|purge" 2 Connection NONE, [EVENTUAL] "Has no effect, as in Redis without jemalloc.";
+        MemoryStats "memory|stats" 2 Connection NONE, [EVENTUAL] "Returns the resident memory and its peak.";
         MemoryUsage "memory|usage" -3 Keys range(2, 2, 1), [] "Returns the size of a key in bytes."
             / "Estimates the stored size before compression. `SAMPLES` has no effect.";
         Monitor "monitor" 1 Connection NONE, [EVENTUAL] "Shows the commands that this node receives." / "Needs an administrator. Shortens long commands, and omits those inside scripts.";
         ReplConf "replconf" -1 Connection NONE, [EVENTUAL] "Accepts the options of `redis-cli --rdb`.";
-        Role "role" 1 Connection NONE, [FAST EVENTUAL] "Describes the node as a primary.";
+        ReplicaOf "replicaof" 3 Connection NONE, [EVENTUAL] "Confirms that the node is a primary." / "Accepts only `NO ONE`.";
+        Role "role" 1 Connection NONE, [FAST EVENTUAL] "Describes the node as a primary, or as a sentinel on that port.";
         Sentinel "sentinel" -2 Connection NONE, [CONTAINER EVENTUAL] "Finds a live node."
             / "Not allowed in a transaction.";
         SentinelAddress "sentinel|get-master-addr-by-name" 3 Connection NONE, [EVENTUAL] "Returns the address of the primary.";
+        SentinelCheckQuorum "sentinel|ckquorum" 3 Connection NONE, [EVENTUAL] "Counts the live sentinels. Fails on a node without a quorum.";
+        SentinelHelp "sentinel|help" 2 Connection NONE, [EVENTUAL] "Lists the subcommands.";
         SentinelMaster "sentinel|master" 3 Connection NONE, [EVENTUAL] "Describes the primary.";
         SentinelMasters "sentinel|masters" 2 Connection NONE, [EVENTUAL] "Describes the primary under each of `resp.sentinel_names`.";
+        SentinelMyId "sentinel|myid" 2 Connection NONE, [EVENTUAL] "Returns the id of this node.";
         SentinelReplicas "sentinel|replicas" 3 Connection NONE, [EVENTUAL] "Returns nothing.";
         SentinelSentinels "sentinel|sentinels" 3 Connection NONE, [EVENTUAL] "Lists the other live nodes.";
         SentinelSlaves "sentinel|slaves" 3 Connection NONE, [EVENTUAL] "Returns nothing.";
+        SlaveOf "slaveof" 3 Connection NONE, [EVENTUAL] "Is another name for `REPLICAOF`.";
         SlowLog "slowlog" -2 Connection NONE, [CONTAINER EVENTUAL] "Reads the node's slow commands."
             / "Not allowed in a transaction.";
         SlowLogGet "slowlog|get" -2 Connection NONE, [EVENTUAL] "Returns the newest entries."
@@ -424,20 +448,32 @@ commands! {
         Time "time" 1 Connection NONE, [FAST EVENTUAL] "Returns the time of the node.";
     }
     Cluster {
-        Cluster "cluster" -2 Connection NONE, [CONTAINER EVENTUAL] "Describes the live nodes." / "Needs `resp.cluster_mode`. Not allowed in a transaction.";
+        Cluster "cluster" -2 Connection NONE, [CONTAINER EVENTUAL] "Describes the live nodes." / "Needs `resp.cluster_listen` or `resp.cluster_mode`. Not allowed in a transaction.";
+        ClusterHelp "cluster|help" 2 Connection NONE, [EVENTUAL] "Lists the subcommands.";
         ClusterInfo "cluster|info" 2 Connection NONE, [EVENTUAL] "Summarizes the nodes and slots.";
         ClusterKeySlot "cluster|keyslot" 3 Connection NONE, [EVENTUAL] "Returns the slot of a key." / "Slots are unrelated to shards.";
+        ClusterLinks "cluster|links" 2 Connection NONE, [EVENTUAL] "Returns nothing, because there is no cluster bus.";
         ClusterMyId "cluster|myid" 2 Connection NONE, [EVENTUAL] "Returns the id of this node.";
+        ClusterMyShardId "cluster|myshardid" 2 Connection NONE, [EVENTUAL] "Returns the id of the primary of this node's slots.";
         ClusterNodes "cluster|nodes" 2 Connection NONE, [EVENTUAL] "Lists the nodes with their slots.";
+        ClusterReplicas "cluster|replicas" 3 Connection NONE, [EVENTUAL] "Lists the nodes that appear as replicas of a primary.";
         ClusterShards "cluster|shards" 2 Connection NONE, [EVENTUAL] "Lists the ranges of slots with their nodes.";
+        ClusterSlaves "cluster|slaves" 3 Connection NONE, [EVENTUAL] "Is another name for `CLUSTER REPLICAS`.";
         ClusterSlots "cluster|slots" 2 Connection NONE, [EVENTUAL] "Is the older form of `CLUSTER SHARDS`.";
+    }
+    Module {
+        Module "module" -2 Connection NONE, [CONTAINER EVENTUAL] "Describes the modules." / "No module can be loaded.";
+        ModuleHelp "module|help" 2 Connection NONE, [EVENTUAL] "Lists the subcommands.";
+        ModuleList "module|list" 2 Connection NONE, [EVENTUAL] "Returns nothing.";
     }
 }
 
 unsupported! {
-    Generic: "migrate" "move" "waitaof";
-    Server: "acl" "bgrewriteaof" "bgsave" "debug" "failover" "lastsave" "lolwut"
-        "psync" "replicaof" "save" "shutdown" "slaveof" "swapdb";
-    Cluster: "asking";
-    Module: "module";
+    Generic: "migrate" "move" "restore-asking" => "No command spans databases or servers. Use `DUMP` and `RESTORE`.";
+    Server: "swapdb" => "A database is a namespace, to which tokens and policies are bound.";
+    Server: "bgsave" "save" => "A node writes no RDB file. Use `redis-cli --rdb` or `ringwood backup`.";
+    Server: "bgrewriteaof" => "The storage engine compacts its files by itself.";
+    Server: "failover" "psync" => "The nodes replicate and fail over by themselves.";
+    Server: "shutdown" => "Send SIGTERM to the node.";
+    Server: "debug" "pfdebug" "pfselftest" => "The command concerns the internals of Redis.";
 }

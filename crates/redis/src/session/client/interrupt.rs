@@ -54,11 +54,7 @@ pub(super) fn kill(own_id: u64, filters: &[Bytes], host: &impl Host) -> Result<R
             }
             b"skipme" if value.eq_ignore_ascii_case(b"yes") => skips_caller = true,
             b"skipme" if value.eq_ignore_ascii_case(b"no") => skips_caller = false,
-            b"laddr" => {
-                return Err(ErrorReply::constant(
-                    "ERR Ringwood does not support the filter LADDR",
-                ));
-            }
+            b"laddr" => clients.retain(|client| client.local_address().as_bytes() == &value[..]),
             _ => return Err(SYNTAX),
         }
     }

@@ -1,6 +1,7 @@
 //! Sentinel, cluster mode, and nodes that send their clients away.
 
-use ringwood_server::RespOptions;
+use ringwood_server::{RespMode, RespOptions, RoleListener};
+use ringwood_testkit::ports;
 use serde_json::json;
 
 use super::operations::until;
@@ -86,6 +87,58 @@ async fn sentinels_agree_and_announce_the_successor_of_a_dead_primary() {
         }
     }
     timeout(PATIENCE, agreed(&nodes)).await.unwrap();
+}
+
+#[tokio::test]
+async fn ports_of_each_role_find_each_other() {
+    let addresses = [(); 4].map(|()| ports::free_address().unwrap());
+    let with_roles = |listen: &[SocketAddr]| {
+        let roles = [RespMode::Sentinel, RespMode::Cluster]
+            .into_iter()
+            .zip(listen);
+        let roles = roles.map(|(mode, &listen)| RoleListener {
+            mode,
+            listen,
+            advertise: None,
+        });
+        config_with(|resp| resp.roles = roles.collect())
+    };
+    let one = Whole::with(members::config("n1", None), with_roles(&addresses[..2])).await;
+    let mut sentinel = Redis::connect(Some(addresses[0])).await;
+    until(&mut sentinel, "SENTINEL master mymaster", |reply| {
+        reply.contains("config-epoch 1")
+    })
+    .await;
+    let mut subscriber = Redis::connect(Some(addresses[0])).await;
+    subscriber
+        .expect(&[("PSUBSCRIBE *", "[psubscribe * 1]")])
+        .await;
+    let _two = Whole::with(
+        members::config("n2", Some(&one)),
+        with_roles(&addresses[2..]),
+    )
+    .await;
+
+    let ports = addresses.map(|address| address.port());
+    let event = subscriber.reply().await;
+    assert!(
+        event.starts_with("[pmessage * +sentinel sentinel "),
+        "{event}"
+    );
+    assert!(
+        event.contains(&format!(" {} @ mymaster ", ports[2])),
+        "{event}"
+    );
+    until(&mut sentinel, "SENTINEL sentinels mymaster", |reply| {
+        reply.contains(&format!("port {} ", ports[2]))
+    })
+    .await;
+    let mut cluster = Redis::connect(Some(addresses[1])).await;
+    until(&mut cluster, "CLUSTER NODES", |nodes| {
+        nodes.contains(&format!(":{}@0 myself,master ", ports[1]))
+            && nodes.contains(&format!(":{}@0 master ", ports[3]))
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -132,3 +132,38 @@ async fn info_counts_expired_keys_and_a_monitor_sees_no_token() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn idle_time_grows_under_inspection_and_ends_with_a_use() {
+    let (_server, mut redis) = start(config()).await;
+    redis
+        .expect(&[("MSET read 1 written 1", "OK"), ("SADD idle a", "1")])
+        .await;
+    let idle_time = async |redis: &mut Redis, key: &str| {
+        let reply = redis.call(&format!("OBJECT IDLETIME {key}")).await;
+        reply.parse::<u64>().expect(&reply)
+    };
+    let inspect = async {
+        while idle_time(&mut redis, "idle").await == 0 {
+            let looks = [
+                ("TYPE idle", "set"),
+                ("TTL idle", "-1"),
+                ("OBJECT ENCODING idle", "listpack"),
+            ];
+            redis.expect(&looks).await;
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, inspect).await.expect("the key ages");
+    for (command, key) in [("GET read", "read"), ("SET written 2", "written")] {
+        redis.call(command).await;
+        assert!(
+            idle_time(&mut redis, key).await < idle_time(&mut redis, "idle").await,
+            "{command}"
+        );
+    }
+    until(&mut redis, "INFO stats", |info| {
+        info.contains("instantaneous_ops_per_sec:") && !info.contains("ops_per_sec:0")
+    })
+    .await;
+}

@@ -8,13 +8,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ringwood_api::error::Code;
 use ringwood_env::UnixMillis;
+use ringwood_node::Durability;
 use ringwood_redis::command::{Command, Group, Id, Scope, Spec};
-use ringwood_redis::discovery::sentinel;
+use ringwood_redis::discovery::{Mode, sentinel};
 use ringwood_redis::pubsub::revealed_prefix;
 use ringwood_redis::resp::Reply;
-use ringwood_redis::session::{ClientInfo, Database, Host, Interrupt, ServerFacts};
+use ringwood_redis::session::{ClientInfo, Database, Host, Interrupt, ProcessFacts, ServerFacts};
 
-use super::Redis;
+use super::{Redis, clients};
 use crate::auth::{Credentials, Extent, Extents, Operation, Principal, Role, Target, TokenCache};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -56,18 +57,45 @@ pub(super) fn operation(spec: &Spec) -> Operation {
         | Id::Role
         | Id::Sentinel
         | Id::SentinelAddress
+        | Id::SentinelCheckQuorum
+        | Id::SentinelHelp
+        | Id::SentinelMyId
         | Id::SentinelMaster
         | Id::SentinelMasters
         | Id::SentinelReplicas
         | Id::SentinelSentinels
         | Id::SentinelSlaves
         | Id::Wait => Operation::RedisSession,
+        Id::Acl
+        | Id::AclHelp
+        | Id::AclUsers
+        | Id::AclWhoAmI
+        | Id::Asking
+        | Id::LastSave
+        | Id::Lolwut
+        | Id::MemoryDoctor
+        | Id::MemoryHelp
+        | Id::MemoryMallocStats
+        | Id::MemoryPurge
+        | Id::MemoryStats
+        | Id::Module
+        | Id::ModuleHelp
+        | Id::ModuleList
+        | Id::ObjectHelp
+        | Id::ReplicaOf
+        | Id::SlaveOf
+        | Id::WaitAof => Operation::RedisSession,
         Id::SlowLogReset | Id::LatencyReset => Operation::RedisSlowLogReset,
         Id::Select => Operation::RedisSelect,
         Id::Monitor => Operation::RedisMonitor,
         Id::Sync => Operation::RedisSnapshot,
         Id::Cluster
+        | Id::ClusterHelp
         | Id::ClusterInfo
+        | Id::ClusterLinks
+        | Id::ClusterMyShardId
+        | Id::ClusterReplicas
+        | Id::ClusterSlaves
         | Id::ClusterKeySlot
         | Id::ClusterMyId
         | Id::ClusterNodes
@@ -80,12 +108,9 @@ pub(super) fn operation(spec: &Spec) -> Operation {
     }
 }
 
-/// Like [`operation`], for a command that may subscribe to the events of Sentinel. Any token may do that.
-pub(super) fn operation_of(command: &Command) -> Operation {
-    match sentinel::is_subscription(command) {
-        true => Operation::RedisSession,
-        false => operation(command.spec()),
-    }
+/// Returns whether `command` concerns only Sentinel, on a port with `mode`. Any token may send it.
+pub(super) fn is_for_sentinel(command: &Command, mode: Mode) -> bool {
+    mode == Mode::Sentinel || sentinel::is_subscription(command)
 }
 
 /// Returns the target of a command in `database`. For `SELECT`, that is the database to select.
@@ -102,7 +127,7 @@ pub(super) fn target<'a>(
             | Operation::RedisSlowLogReset
             | Operation::RedisMonitor
             | Operation::RedisSnapshot
-    ) || sentinel::is_subscription(command);
+    );
     let range = match spec.id {
         Id::Sort | Id::SortRo => command.pattern_prefix().map(Extent::Prefix),
         _ if spec.scope == Scope::Keys || is_global => None,
@@ -258,8 +283,12 @@ impl Host for ClientView<'_> {
             .interrupt(self.client_id, &self.principal, id, interrupt)
     }
 
-    fn is_cluster(&self) -> bool {
-        self.redis.options().cluster_mode
+    fn process(&self) -> ProcessFacts {
+        if self.sees_others {
+            clients::process()
+        } else {
+            ProcessFacts::default()
+        }
     }
 
     fn facts(&self) -> ServerFacts {
@@ -297,9 +326,11 @@ impl Host for ClientView<'_> {
             evicts_volatile: policy.is_some_and(|policy| policy.evict_volatile),
             confirmed_replicas: voters.unwrap_or(0) / 2,
             clients_max: self.redis.state.clients_max.load(Relaxed),
-            is_cluster: self.is_cluster(),
+            is_buffered: policy.is_some_and(|policy| policy.durability == Durability::Buffered),
+            slow_threshold_us: backend.replication.tracer.threshold_us(),
             process_id: std::process::id(),
-            uptime_seconds: self.now().saturating_sub(backend.started_at()) / 1000,
+            now: self.now(),
+            started_at: backend.started_at(),
             value_len_max: backend.admission.limits.value_len,
             ..counts
         }

@@ -4,16 +4,19 @@ mod monitors;
 mod statistics;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_env::{Striped, UnixMillis};
-use ringwood_redis::session::{ClientInfo, ServerFacts};
+use ringwood_redis::discovery::Mode;
+use ringwood_redis::session::{ClientInfo, ProcessFacts, ServerFacts, Traffic};
+use tokio::time::{Instant, sleep};
 
 use crate::telemetry::history::RequestCounts;
-use crate::telemetry::{Histogram, Page};
+use crate::telemetry::{Histogram, Page, process_metrics};
 
 /// The registry of connections, and their counters.
 #[derive(Default)]
@@ -26,20 +29,31 @@ pub(super) struct Clients {
     pub(super) monitors: monitors::Monitors,
     pub(super) statistics: statistics::Statistics,
     stripes: Striped<Stripe>,
+    /// The traffic of the latest whole second.
+    rates: Mutex<Traffic>,
     errors: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 #[derive(Default)]
 struct Stripe {
     commands: AtomicU64,
+    input_bytes: AtomicU64,
+    output_bytes: AtomicU64,
     /// Indexed by whether the batch is a pipeline of data commands.
     latency: [Histogram; 2],
 }
 
 impl Clients {
     /// Adds a connection with a new id.
-    pub(super) fn register(&self, address: String, now: UnixMillis) -> ClientInfo {
-        let client = ClientInfo::new(self.accepted.fetch_add(1, Relaxed) + 1, address, now);
+    pub(super) fn register(
+        &self,
+        address: SocketAddr,
+        local_address: SocketAddr,
+        mode: Mode,
+        now: UnixMillis,
+    ) -> ClientInfo {
+        let id = self.accepted.fetch_add(1, Relaxed) + 1;
+        let client = ClientInfo::new(id, address.to_string(), now).accepted_at(local_address, mode);
         self.update(&client);
         client
     }
@@ -63,6 +77,49 @@ impl Clients {
         stripe.latency[usize::from(is_data)].add(took);
     }
 
+    #[inline]
+    pub(super) fn count_input(&self, len: usize) {
+        self.stripes
+            .own()
+            .input_bytes
+            .fetch_add(len as u64, Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn count_output(&self, len: usize) {
+        self.stripes
+            .own()
+            .output_bytes
+            .fetch_add(len as u64, Relaxed);
+    }
+
+    /// Updates the rates once a second. The future never completes.
+    pub(super) async fn sample_traffic(&self) {
+        loop {
+            let started = Instant::now();
+            let before = self.traffic();
+            sleep(Duration::from_secs(1)).await;
+            let after = self.traffic();
+            let millis = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+            let rate = |count: u64| (count * 1000).div_ceil(millis.max(1));
+            *lock(&self.rates) = Traffic {
+                commands: rate(after.commands - before.commands),
+                input_bytes: rate(after.input_bytes - before.input_bytes),
+                output_bytes: rate(after.output_bytes - before.output_bytes),
+            };
+        }
+    }
+
+    fn traffic(&self) -> Traffic {
+        let mut total = Traffic::default();
+        for stripe in self.stripes.all() {
+            total.commands += stripe.commands.load(Relaxed);
+            total.input_bytes += stripe.input_bytes.load(Relaxed);
+            total.output_bytes += stripe.output_bytes.load(Relaxed);
+        }
+        total
+    }
+
     /// Records a request that the store or the admission control failed.
     pub(super) fn count_error(&self, code: Code) {
         *lock(&self.errors).entry(code.as_str()).or_default() += 1;
@@ -70,13 +127,13 @@ impl Clients {
 
     /// Returns the figures that this registry knows.
     pub(super) fn facts(&self) -> ServerFacts {
-        let commands = self.stripes.all().map(|one| one.commands.load(Relaxed));
         ServerFacts {
             clients: lock(&self.open).len(),
             blocked_clients: self.blocked.load(Relaxed),
             connections: self.accepted.load(Relaxed),
             refused_connections: self.refused.load(Relaxed),
-            commands: commands.into_iter().sum(),
+            traffic: self.traffic(),
+            rates: *lock(&self.rates),
             ..ServerFacts::default()
         }
     }
@@ -124,7 +181,7 @@ impl Clients {
             "ringwood_resp_commands_total",
             "counter",
             "Redis commands received.",
-            facts.commands,
+            facts.traffic.commands,
         );
         self.render_requests(page);
     }
@@ -149,6 +206,19 @@ impl Clients {
         for (code, count) in lock(&self.errors).iter() {
             page.sample("", &format!("code=\"{code}\""), count);
         }
+    }
+}
+
+/// Reads the figures of this process.
+pub(super) fn process() -> ProcessFacts {
+    let usage = process_metrics::usage();
+    let [total, system] = [usage.cpu_us, usage.system_us].map(Option::unwrap_or_default);
+    ProcessFacts {
+        cpu_us: [total.saturating_sub(system), system],
+        resident_bytes: usage.resident_bytes.unwrap_or(0),
+        peak_resident_bytes: usage.peak_resident_bytes.unwrap_or(0),
+        system_bytes: process_metrics::system_memory().unwrap_or(0),
+        ..ProcessFacts::of_interpreter()
     }
 }
 

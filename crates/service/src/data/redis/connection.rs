@@ -20,6 +20,7 @@ use bytes::Buf;
 use ringwood_api::error::Code;
 use ringwood_lsm::Fetch;
 use ringwood_redis::command::{Command, Id, Spec};
+use ringwood_redis::discovery::{Mode, sentinel};
 use ringwood_redis::resp::{Output, Protocol, Reply};
 use ringwood_redis::script;
 use ringwood_redis::session::{ClientInfo, Request, Session};
@@ -195,6 +196,13 @@ impl<'a> Connection<'a> {
             || (self.redis.state.discovery.is_shedding() && self.is_shed(requests))
         {
             return self.send_away(requests, output);
+        }
+        // No command of a sentinel joins a batch, so each one passes here as the first.
+        if self.mode() == Mode::Sentinel
+            && let Some(Ok(command)) = requests.front()
+            && let Err(error) = sentinel::check(command)
+        {
+            requests[0] = Err(error);
         }
         let trace = self.redis.backend.replication.tracer.begin(None, false);
         let first = requests
@@ -425,6 +433,10 @@ impl<'a> Connection<'a> {
     fn authenticate(&self) -> Result<Principal> {
         let credentials = (self.session.token()).map_or(Credentials::Missing, Credentials::Token);
         (self.redis.gate.authenticator()).authenticate(credentials, &self.token_cache)
+    }
+
+    fn mode(&self) -> Mode {
+        self.session.client().mode()
     }
 
     fn find_tenant(&mut self) {

@@ -18,7 +18,7 @@ use ringwood_node::DefaultLevel;
 use ringwood_protocol::topology::{Feature, ViewNode};
 use ringwood_redis::command::{Command, Group};
 use ringwood_redis::discovery::{
-    Directory, Listener, Report, Roster, SILENT_TICKS, cluster, sentinel,
+    Directory, Listener, Mode, Report, Roles, Roster, SILENT_TICKS, cluster, sentinel,
 };
 use ringwood_redis::resp::Reply;
 use ringwood_redis::session::Database;
@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Redis;
 use crate::error::{Result, ServiceError};
-use crate::runtime::{Member, RedisRequest, RosterRequest};
+use crate::runtime::{Member, RedisRequest, RolesRequest, RosterRequest};
 
 /// The time between two polls of each peer. In a large cluster it grows with the number of peers.
 const TICK: Duration = Duration::from_millis(500);
@@ -44,12 +44,60 @@ pub struct RespOptions {
     pub advertise: Option<(String, u16)>,
     /// The names of the primary in `SENTINEL MASTERS` and in the events of Sentinel.
     pub sentinel_names: Vec<String>,
-    /// Whether the node presents itself as a node of a Redis Cluster.
+    /// Whether the main listener presents itself as a node of a Redis Cluster.
     pub cluster_mode: bool,
-    /// Whether each listener has a share of the slots, instead of the primary having them all.
+    /// Whether each main listener has a share of the slots, instead of the primary having them all.
     pub spread_slots: bool,
     /// Whether an outage gives `LOADING` and closes connections, instead of giving `TRYAGAIN`.
     pub shed_clients: bool,
+    /// The further listeners. They need the main listener.
+    pub roles: Vec<RoleListener>,
+}
+
+/// A listener that presents itself only as a sentinel, or only as a node of a Redis Cluster.
+#[derive(Clone, Debug)]
+pub struct RoleListener {
+    /// The role.
+    pub mode: Mode,
+    /// The address to bind.
+    pub listen: SocketAddr,
+    /// The host and the port that are announced, instead of the listener's own.
+    pub advertise: Option<(String, u16)>,
+}
+
+impl RespOptions {
+    /// Returns the mode of the listener that has accepted a connection to `local`.
+    pub(super) fn mode_at(&self, local: SocketAddr) -> Mode {
+        match self.role_at(local) {
+            Some(role) => role.mode,
+            None if self.cluster_mode => Mode::Cluster,
+            None => Mode::Standalone,
+        }
+    }
+
+    fn role_at(&self, local: SocketAddr) -> Option<&RoleListener> {
+        self.roles.iter().find(|RoleListener { listen, .. }| {
+            let is_wildcard = listen.ip().is_unspecified() && listen.is_ipv4() == local.is_ipv4();
+            listen.port() == local.port() && (is_wildcard || listen.ip() == local.ip())
+        })
+    }
+
+    /// Applies the advertised address to this node's listener for `role`, or to its main listener. A role
+    /// without such an address has the advertised host of the main listener.
+    fn advertised(&self, role: Option<&RoleListener>, own: Listener) -> Listener {
+        let main = self.advertise.clone();
+        let address = match role {
+            Some(role) => role
+                .advertise
+                .clone()
+                .or(main.map(|(host, _)| (host, own.port))),
+            None => main,
+        };
+        match address {
+            Some((host, port)) => Listener { host, port, ..own },
+            None => own,
+        }
+    }
 }
 
 impl Default for RespOptions {
@@ -60,6 +108,7 @@ impl Default for RespOptions {
             cluster_mode: false,
             spread_slots: false,
             shed_clients: true,
+            roles: Vec::new(),
         }
     }
 }
@@ -97,10 +146,10 @@ impl Discovery {
     }
 }
 
-/// Runs `SENTINEL` or `CLUSTER` for a client that has connected to the address `local`.
+/// Runs `SENTINEL`, `CLUSTER` or the `ROLE` of a sentinel, for a client that has connected to the address `local`.
 pub(super) fn answer(redis: Redis<'_>, command: &Command, local: SocketAddr) -> Result<Reply> {
     let (options, is_cluster) = (redis.options(), command.spec().group == Group::Cluster);
-    if is_cluster && !options.cluster_mode {
+    if is_cluster && options.mode_at(local) != Mode::Cluster {
         // Libraries compare the whole text.
         return Ok(Reply::error(
             "ERR This instance has cluster support disabled",
@@ -109,34 +158,72 @@ pub(super) fn answer(redis: Redis<'_>, command: &Command, local: SocketAddr) -> 
     if !is_healthy(redis) || redis.state.discovery.is_cut_off.load(Relaxed) {
         return Err(refusal());
     }
-    let node = redis.backend.node.identity().node.get();
-    let mut directory = redis
-        .backend
-        .replication
-        .redis
-        .roster()
-        .directory(node)
-        .unwrap_or_else(|| {
-            let (host, port) = (local.ip().to_canonical().to_string(), local.port());
-            Directory::alone(advertised(
-                redis,
-                Listener {
-                    node,
-                    name: String::new(),
-                    host,
-                    port,
-                },
-            ))
-        });
-    if !knows_health_of_peers(redis)
-        && let Some(own) = directory.listeners.iter().find(|one| one.node == node)
-    {
-        directory.primary = own.clone();
-    }
-    Ok(match is_cluster {
-        true => cluster::answer(command, &directory, options.spread_slots),
-        false => sentinel::answer(command, &directory, &options.sentinel_names),
+    let directory = directory(redis, local);
+    let role = options.role_at(local).map(|role| role.mode);
+    let names = &options.sentinel_names;
+    Ok(match role {
+        // Some libraries fail over only to another primary, so a cluster port always has several.
+        _ if is_cluster => {
+            cluster::answer(command, &directory, role.is_some() || options.spread_slots)
+        }
+        Some(Mode::Sentinel) => sentinel::refuse_other_name(command, names)
+            .unwrap_or_else(|| sentinel::answer(command, &directory, names)),
+        Some(_) => Reply::error("ERR unknown command 'SENTINEL': this is a cluster port"),
+        None => sentinel::answer(command, &directory, names),
     })
+}
+
+/// Returns the section `Sentinel` of `INFO`, if `local` belongs to a Sentinel port.
+pub(super) fn sentinel_info(redis: Redis<'_>, local: SocketAddr) -> String {
+    match redis.options().mode_at(local) {
+        Mode::Sentinel => sentinel::info(&directory(redis, local), &redis.options().sentinel_names),
+        _ => String::new(),
+    }
+}
+
+/// Returns the listeners of the same kind as the one at `local`. The primary is always a main listener.
+fn directory(redis: Redis<'_>, local: SocketAddr) -> Directory {
+    let options = redis.options();
+    let node = redis.backend.node.identity().node.get();
+    // Without a roster, the client's connection shows a host at which this node is reachable.
+    let unlisted = |role: Option<&RoleListener>, bound: SocketAddr| {
+        let reachable = if bound.ip().is_unspecified() {
+            local
+        } else {
+            bound
+        };
+        let own = Listener {
+            node,
+            name: String::new(),
+            host: reachable.ip().to_canonical().to_string(),
+            port: bound.port(),
+        };
+        options.advertised(role, own)
+    };
+    let main = redis.backend.resp_address().unwrap_or(local);
+    let names_itself = !knows_health_of_peers(redis);
+    let roster = redis.backend.replication.redis.roster();
+    let mut directory =
+        (roster.directory(node)).unwrap_or_else(|| Directory::alone(unlisted(None, main)));
+    let listed = directory
+        .listeners
+        .iter()
+        .find(|one| one.node == node)
+        .cloned();
+    if let Some(role) = options.role_at(local) {
+        directory.listeners = roster.peers_with(role.mode).cloned().collect();
+        // A leaving node lists itself only if no peer has the role.
+        if listed.is_some() || directory.listeners.is_empty() {
+            let own = roster.roles.iter().find(|(mode, _)| *mode == role.mode);
+            let own = own.map_or_else(|| unlisted(Some(role), role.listen), |(_, own)| own.clone());
+            directory.listeners.push(own);
+            directory.listeners.sort();
+        }
+    }
+    if let Some(own) = listed.filter(|_| names_itself) {
+        directory.primary = own;
+    }
+    directory
 }
 
 /// Returns the error of a node that sends its clients away.
@@ -189,13 +276,21 @@ pub(super) async fn follow_peers(redis: Redis<'_>) {
                 .map(|one| (one.id.get(), one.region == own.region)),
         );
         polls.extend(peers.into_iter().map(|peer| poll(redis, member, peer)));
-        let own = advertised(redis, listener_of(&own, bound));
+        let options = redis.options();
+        let describe = |role: &RoleListener| {
+            (
+                role.mode,
+                options.advertised(Some(role), listener_of(&own, role.listen)),
+            )
+        };
+        listener.roster().roles = options.roles.iter().map(describe).collect();
+        let own = options.advertised(None, listener_of(&own, bound));
         loop {
             review(redis, &own, &voters);
             tokio::select! {
                 biased;
-                Some(polled) = polls.next() => if let Some((from, report)) = polled {
-                    listener.roster().on_report(from, report);
+                Some(polled) = polls.next() => if let Some((from, report, roles)) = polled {
+                    record(redis, from, report, roles);
                 },
                 () = sleep_until(next_tick) => break,
             }
@@ -203,8 +298,15 @@ pub(super) async fn follow_peers(redis: Redis<'_>) {
     }
 }
 
-async fn poll(redis: Redis<'_>, member: &Member, peer: ViewNode) -> Option<(u64, Report)> {
+async fn poll(redis: Redis<'_>, member: &Member, peer: ViewNode) -> Option<(u64, Report, Roles)> {
     let (peers, until) = (member.peers(), Instant::now() + POLL_TIMEOUT);
+    if redis.backend.node.supports(Feature::ListenerRoles) {
+        let (report, roles) = peers
+            .call(peer.id, &RolesRequest::Report, until)
+            .await
+            .ok()?;
+        return Some((peer.id.get(), report, roles));
+    }
     let report = match knows_health_of_peers(redis) {
         true => peers
             .call(peer.id, &RosterRequest::Report, until)
@@ -218,7 +320,31 @@ async fn poll(redis: Redis<'_>, member: &Member, peer: ViewNode) -> Option<(u64,
             Report::of_listener(bound.and_then(|text| Some(listener_of(&peer, text.parse().ok()?))))
         }
     };
-    Some((peer.id.get(), report))
+    Some((peer.id.get(), report, Roles::new()))
+}
+
+/// Records the response of a peer, and announces its Sentinel port if that was not listed.
+fn record(redis: Redis<'_>, from: u64, report: Report, roles: Roles) {
+    let find = |roster: &Roster| {
+        roster
+            .peers_with(Mode::Sentinel)
+            .find(|one| one.node == from)
+            .cloned()
+    };
+    let own = redis.backend.node.identity().node.get();
+    let mut roster = redis.backend.replication.redis.roster();
+    let before = find(&roster);
+    roster.on_report(from, report, roles);
+    if let Some(arrived) = find(&roster).filter(|one| Some(one) != before.as_ref())
+        && let Some(directory) = roster.directory(own)
+    {
+        drop(roster);
+        for name in &redis.options().sentinel_names {
+            redis
+                .hub()
+                .deliver(&sentinel::arrival_event(name, &arrived, &directory.primary));
+        }
+    }
 }
 
 /// Decides whether this node accepts clients, and announces a change of the primary to its subscribers.
@@ -337,12 +463,5 @@ fn listener_of(node: &ViewNode, bound: SocketAddr) -> Listener {
         name: node.name.clone(),
         host,
         port: bound.port(),
-    }
-}
-
-fn advertised(redis: Redis<'_>, own: Listener) -> Listener {
-    match redis.options().advertise.clone() {
-        Some((host, port)) => Listener { host, port, ..own },
-        None => own,
     }
 }

@@ -4,16 +4,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringwood_api::json::NodeState;
 use ringwood_node::Scan;
+use ringwood_redis::discovery::Mode;
 use ringwood_redis::resp::Reply;
 use ringwood_redis::session::{self, ClientInfo, DatabaseSize, ServerFacts};
 
-use super::Redis;
 use super::database::Database;
+use super::{Redis, clients};
 use crate::admission::Deadline;
 use crate::context::RequestContext;
 use crate::data::strong::ReadOptions;
-use crate::telemetry::process_metrics;
 
 /// How long `INFO` waits for the sizes of the databases. Clients send `INFO` to check that the
 /// server is ready, so an unavailable shard must not hold it up.
@@ -31,7 +32,10 @@ pub(super) async fn run(
 ) -> Reply {
     let (backend, principal) = (redis.backend, context.principal());
     let mut sizes = Vec::<DatabaseSize>::new();
-    if session::info_lists_databases(sections) && principal.prefix_scope().is_none() {
+    if client.mode() != Mode::Sentinel
+        && session::info_lists_databases(sections)
+        && principal.prefix_scope().is_none()
+    {
         let context = RequestContext {
             deadline: Deadline::after(TIMEOUT),
             ..*context
@@ -44,23 +48,18 @@ pub(super) async fn run(
         sizes.sort_by_key(|size| size.number);
     }
     if principal.may_monitor() {
-        let usage = process_metrics::usage();
-        let [total, system] = [usage.cpu_us, usage.system_us].map(Option::unwrap_or_default);
-        facts.cpu_us = [total.saturating_sub(system), system];
-        facts.resident_bytes = usage.resident_bytes.unwrap_or(0);
-        facts.peak_resident_bytes = usage.peak_resident_bytes.unwrap_or(0);
+        facts.process = clients::process();
+        (facts.cached_scripts, facts.cached_scripts_len) = redis.state.scripts.usage();
         facts.expired_keys = ringwood_strong::shard::expired_keys();
         redis.state.clients.statistics.describe(&mut facts);
         facts.evicted_keys = backend.evicted_keys.load(Relaxed);
     }
     facts.run_id =
         u128::from(backend.node.identity().node.get()) << 64 | u128::from(backend.started_at());
-    facts.port = backend
-        .replication
-        .redis
-        .address
-        .get()
-        .map_or(0, |address| address.port());
+    facts.is_disk_failing = matches!(
+        backend.state().0,
+        NodeState::DiskFull | NodeState::DiskHung | NodeState::Failed
+    );
     session::info(client, sections, &facts, &sizes)
 }
 

@@ -115,6 +115,7 @@ impl Subscribers {
                 .count()
         };
         facts.pubsub_channels = count(Family::Channel);
+        facts.pubsub_shard_channels = count(Family::Sharded);
         facts.pubsub_patterns = count(Family::Pattern);
         facts.pubsub_clients = self.clients.len();
     }

@@ -19,7 +19,16 @@ impl Draft<'_> {
     /// Notes that a client has read `key`.
     #[inline]
     pub(in crate::shard) fn touch(&self, key: &[u8]) {
-        (self.environment.recency).touch(key, || self.environment.ttl_start);
+        (self.environment.recency).touch_at(key, self.environment.ttl_start);
+    }
+
+    /// Returns a lower bound on the milliseconds since the latest use of `key`.
+    pub(super) fn idle_ms(&self, key: &Bytes) -> u64 {
+        if self.writes.keys.contains_key(key) {
+            return 0;
+        }
+        let keys = self.view.usage.keys.try_into().unwrap_or(0);
+        (self.environment.recency).idle_ms(key, self.environment.ttl_start, keys)
     }
 
     /// Returns the size of the shard, and the details that `query` asks for.

@@ -49,6 +49,7 @@ impl Draft<'_> {
             marked_read_len: 0,
             first_key: None,
             keys_visited: 0,
+            counts_uses: true,
             recent: IdMap::default(),
         };
         let output = interpreter.run(&program.code, &mut store)?;
@@ -115,6 +116,7 @@ struct ShardStore<'r, 'a> {
     /// The first key since [`Store::begin_independent`], in a shard that can split.
     first_key: Option<Bytes>,
     keys_visited: usize,
+    counts_uses: bool,
     /// The stored elements that a writing program has read last. A write needs their sizes again.
     /// They are found by the hash of their row key.
     recent: IdMap<u64, (Bytes, Option<Bytes>)>,
@@ -164,12 +166,20 @@ impl Store for ShardStore<'_, '_> {
     }
 
     fn get(&mut self, key: &Bytes) -> Result<Option<Head>, Halt> {
-        let head = self
-            .record(key)?
-            .map(Head::from)
-            .inspect(|_| self.draft.touch(key));
+        let head = self.record(key)?.map(Head::from);
+        if head.is_some() && self.counts_uses {
+            self.draft.touch(key);
+        }
         self.count_read(head.as_ref().map(|head| &head.value))?;
         Ok(head)
+    }
+
+    fn count_uses(&mut self, counts: bool) {
+        self.counts_uses = counts;
+    }
+
+    fn idle_ms(&self, key: &Bytes) -> u64 {
+        self.draft.idle_ms(key)
     }
 
     fn put(&mut self, key: &Bytes, head: Head) -> Result<(), Halt> {

@@ -24,7 +24,7 @@ pub(in crate::access) const READS: &str = "\
     zrangebylex @ - +; zrangebyscore @ 0 9; zrank @ e; zrevrange @ 0 -1; zrevrangebylex @ + -; \
     zrevrangebyscore @ 9 0; zrevrank @ e; zscan @ 0; zscore @ e; zunion 2 @ @; exists @ @; \
     expiretime @; keys @*; object encoding @; pexpiretime @; pttl @; sort_ro @ alpha; touch @ @; \
-    ttl @; type @; memory usage @; watch @ @";
+    object freq @; object idletime @; object refcount @; ttl @; type @; memory usage @; watch @ @";
 
 /// The commands that write the keys that they name. None leaves a key with an expiry time.
 pub(in crate::access) const WRITES: &str = "\
@@ -91,6 +91,10 @@ const CASES: &[(Allowed, &str)] = &[
          sentinel replicas m; sentinel sentinels m; sentinel slaves m; \
          cluster info; cluster keyslot k; cluster myid; cluster nodes; cluster shards; \
          cluster slots; replconf capa eof; \
+         cluster help; cluster links; cluster myshardid; cluster replicas n; cluster slaves n; \
+         sentinel ckquorum m; sentinel help; sentinel myid; acl help; acl users; acl whoami; asking; \
+         lastsave; lolwut; memory doctor; memory help; memory malloc-stats; memory purge; memory stats; \
+         module help; module list; object help; replicaof no one; slaveof no one; waitaof 0 0 0; \
          command count; config get save; info; time; slowlog get 1; slowlog len; slowlog help",
     ),
     (READ_CLUSTER, "sync"),

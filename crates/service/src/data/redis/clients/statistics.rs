@@ -1,9 +1,11 @@
-//! [`Statistics`]: the calls of each command, and the hits and misses of reads, for `INFO`.
+//! [`Statistics`]: the calls of each command, the errors, and the hits and misses of reads, for `INFO`.
 //!
 //! The keys are looked up on other nodes, possibly more than once. Hits and misses are therefore
 //! counted from the replies: a null, an empty collection or a length of 0 is a miss.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use ringwood_env::Striped;
@@ -11,8 +13,16 @@ use ringwood_redis::command::{Command, Group, Id, Scope, Spec};
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_redis::session::{CommandStats, ServerFacts};
 
+/// The limits on the prefixes of errors, which scripts can choose. An error beyond them counts as `ERR`.
+const PREFIXES_MAX: usize = 128;
+const PREFIX_LEN_MAX: usize = 32;
+
 #[derive(Default)]
-pub(in crate::data::redis) struct Statistics(Striped<Stripe>);
+pub(in crate::data::redis) struct Statistics {
+    stripes: Striped<Stripe>,
+    /// The number of error replies, by prefix.
+    errors: Mutex<BTreeMap<String, u64>>,
+}
 
 struct Stripe {
     /// Indexed by [`Id`].
@@ -82,16 +92,38 @@ impl Statistics {
             other => matches!(other, Reply::Error(_)),
         };
         if is_error {
-            self.0.own().commands[spec.id as usize]
+            self.count_error(reply);
+            self.stripes.own().commands[spec.id as usize]
                 .failures
                 .fetch_add(1, Relaxed);
         }
         is_error
     }
 
+    /// Counts the prefix of `error`.
+    #[cold]
+    pub(in crate::data::redis) fn count_error(&self, error: &Reply) {
+        let text = match error {
+            Reply::Error(error) => error.text().as_bytes(),
+            Reply::Encoded(bytes) => bytes.get(1..).unwrap_or_default(),
+            _ => return,
+        };
+        let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let prefix = text
+            .split(u8::is_ascii_whitespace)
+            .next()
+            .filter(|word| (1..=PREFIX_LEN_MAX).contains(&word.len()))
+            .filter(|word| word.iter().all(u8::is_ascii_uppercase))
+            .and_then(|word| str::from_utf8(word).ok())
+            .filter(|word| errors.len() < PREFIXES_MAX || errors.contains_key(*word));
+        *errors
+            .entry(prefix.unwrap_or("ERR").to_owned())
+            .or_default() += 1;
+    }
+
     #[inline]
     pub(in crate::data::redis) fn count_lookups(&self, hits: u64, misses: u64) {
-        let stripe = self.0.own();
+        let stripe = self.stripes.own();
         for (total, count) in [(&stripe.hits, hits), (&stripe.misses, misses)] {
             if count > 0 {
                 total.fetch_add(count, Relaxed);
@@ -101,7 +133,7 @@ impl Statistics {
 
     pub(in crate::data::redis) fn describe(&self, facts: &mut ServerFacts) {
         let sum = |counter: &dyn Fn(&Stripe) -> &AtomicU64| {
-            self.0
+            self.stripes
                 .all()
                 .iter()
                 .map(|one| counter(one).load(Relaxed))
@@ -115,11 +147,13 @@ impl Statistics {
             failures: sum(&|one| &one.commands[spec.id as usize].failures),
         });
         facts.command_stats = all.filter(|one| one.calls > 0).collect();
+        let errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        facts.errors = Vec::from_iter(errors.clone());
     }
 
     #[inline]
     fn add(&self, spec: &Spec, calls: u64, nanos: u64) {
-        let totals = &self.0.own().commands[spec.id as usize];
+        let totals = &self.stripes.own().commands[spec.id as usize];
         totals.calls.fetch_add(calls, Relaxed);
         totals.nanos.fetch_add(nanos, Relaxed);
     }

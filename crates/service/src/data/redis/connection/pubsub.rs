@@ -19,8 +19,8 @@ use crate::admin::Namespaces;
 use crate::auth::{Operation, Principal, Target};
 use crate::context::RequestContext;
 use crate::data::redis::database::Database;
-use crate::data::redis::errors;
 use crate::data::redis::notify::{self, expiry};
+use crate::data::redis::{access, errors};
 use crate::error::{Result, ServiceError};
 
 /// A connection looks for requests again after it has sent about this many bytes of messages.
@@ -182,7 +182,7 @@ impl Connection<'_> {
         command: &Command,
     ) -> Reply {
         let (principal, args) = (context.principal(), &command.args()[1..]);
-        let realm = match sentinel::is_subscription(command) {
+        let realm = match access::is_for_sentinel(command, self.mode()) {
             true => sentinel::REALM,
             false => notify::realm_of(self.session.database().namespace(), principal),
         };

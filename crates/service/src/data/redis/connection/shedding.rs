@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use ringwood_redis::command::{Command, Id, Spec};
+use ringwood_redis::discovery::Mode;
 use ringwood_redis::resp::{ErrorReply, Output, Reply};
 use ringwood_redis::session::Request;
 
@@ -60,7 +61,7 @@ impl<'a> Connection<'a> {
             first,
             None | Some(Id::Auth | Id::Client | Id::Hello | Id::Select)
         );
-        (self.redis.options().cluster_mode || !is_handshake)
+        (self.mode() == Mode::Cluster || !is_handshake)
             && discovery::sheds_clients_of(self.redis, self.session.database())
     }
 
@@ -82,7 +83,7 @@ impl<'a> Connection<'a> {
         output: &mut Output,
     ) -> Flow<'a> {
         // Jedis in cluster mode looks for another node only after broken connections, and not after errors.
-        if self.is_new && self.redis.options().cluster_mode {
+        if self.is_new && self.mode() == Mode::Cluster {
             requests.clear();
         }
         for request in requests.drain(..) {

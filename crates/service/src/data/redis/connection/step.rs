@@ -96,6 +96,8 @@ impl<'a> Connection<'a> {
             let statistics = &self.redis.state.clients.statistics;
             statistics.count_call(spec, started.elapsed());
             statistics.count_failure(spec, &reply);
+        } else if spec.is_none() {
+            self.redis.state.clients.statistics.count_error(&reply);
         }
         self.flush_messages(id, output);
         output.is_muted = self.session.is_muted() && !spec.is_some_and(Spec::changes_subscriptions);
@@ -116,9 +118,16 @@ impl<'a> Connection<'a> {
         if matches!(spec.id, Id::Auth | Id::Hello | Id::Quit | Id::Reset) {
             return Ok(());
         }
+        if access::is_for_sentinel(command, self.mode()) {
+            return (self.redis.gate).authorize(
+                context,
+                Operation::RedisSession,
+                &access::named(spec),
+            );
+        }
         let database = self.database_of(command);
         let target = access::target(command, &database);
-        (self.redis.gate).authorize(context, access::operation_of(command), &target)
+        (self.redis.gate).authorize(context, access::operation(spec), &target)
     }
 
     /// Returns the database that `command` uses or selects.
@@ -178,19 +187,27 @@ impl<'a> Connection<'a> {
     /// Calls [`Connection::run`] and logs the command. One that blocks is logged when it ends.
     async fn run_logged(&mut self, context: &RequestContext<'_>, command: &Command) -> Attempt<'a> {
         let (spec, database) = (command.spec(), self.database_of(command));
-        let target = access::target(command, &database);
-        let (pass, result) =
-            match (self.redis.gate).begin(context, access::operation_of(command), &target) {
-                Err(error) => (None, Err(error)),
-                Ok(pass) => match self.run(context, command).await {
-                    Ok(Attempt::Blocked(mut blocked)) => {
-                        blocked.pass = Some(pass);
-                        return Attempt::Blocked(blocked);
-                    }
-                    Ok(Attempt::Done(reply)) => (Some(pass), Ok(reply)),
-                    Err(error) => (Some(pass), Err(error)),
-                },
-            };
+        let gate = self.redis.gate;
+        let begun = if access::is_for_sentinel(command, self.mode()) {
+            gate.begin(context, Operation::RedisSession, &access::named(spec))
+        } else {
+            gate.begin(
+                context,
+                access::operation(spec),
+                &access::target(command, &database),
+            )
+        };
+        let (pass, result) = match begun {
+            Err(error) => (None, Err(error)),
+            Ok(pass) => match self.run(context, command).await {
+                Ok(Attempt::Blocked(mut blocked)) => {
+                    blocked.pass = Some(pass);
+                    return Attempt::Blocked(blocked);
+                }
+                Ok(Attempt::Done(reply)) => (Some(pass), Ok(reply)),
+                Err(error) => (Some(pass), Err(error)),
+            },
+        };
         self.watches.is_broken |= spec.id == Id::Watch && result.is_err();
         Attempt::Done(self.conclude(pass, result, spec.writes()))
     }
@@ -293,7 +310,9 @@ impl<'a> Connection<'a> {
         }
         // Health checks and the search for a node must work while the selected database is unavailable.
         let spec = command.spec();
-        let is_discovery = spec.group == Group::Cluster || spec.is_subcommand_of("sentinel");
+        let is_discovery = spec.group == Group::Cluster
+            || spec.id == Id::Role
+            || spec.is_subcommand_of("sentinel");
         let is_probe = is_discovery || matches!(spec.id, Id::Info | Id::Monitor | Id::Select);
         let _permit = self.admit(if is_probe {
             RequestKind::Administration
@@ -407,7 +426,8 @@ impl<'a> Connection<'a> {
     }
 
     async fn info(&self, context: &RequestContext<'_>, sections: &[Bytes]) -> Reply {
-        let facts = self.view(context).facts();
+        let mut facts = self.view(context).facts();
+        facts.sentinel = discovery::sentinel_info(self.redis, self.local_address);
         info::run(self.redis, context, self.session.client(), sections, facts).await
     }
 }

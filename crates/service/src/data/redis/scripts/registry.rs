@@ -76,6 +76,14 @@ impl Weighter<Key, Entry> for Size {
     }
 }
 
+impl Cache {
+    /// Returns the number of entries, and their size in bytes.
+    pub(in crate::data::redis) fn usage(&self) -> (usize, u64) {
+        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        (entries.len(), entries.weight())
+    }
+}
+
 impl Default for Cache {
     fn default() -> Self {
         Self(Mutex::new(Entries::with_weighter(CACHE_LEN, Size)))
