@@ -15,7 +15,7 @@ mod splits;
 
 pub use commit::{commit, wait_for_peers};
 pub(crate) use namespaces::DataType;
-pub use namespaces::{Namespaces, SCRIPTS_NAMESPACE};
+pub use namespaces::{ETCD_NAMESPACE, Namespaces, SCRIPTS_NAMESPACE};
 pub use shards::ShardReports;
 pub use snapshot::{ClusterSnapshot, is_departing};
 pub use splits::collect_loads;

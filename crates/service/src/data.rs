@@ -29,8 +29,10 @@ pub use results::{BatchResults, ItemResult, Lookup, Missing, ScanPage, Written};
 pub(crate) use sets::SETS;
 pub use sets::{SetKey, Sets};
 pub use strong::{
-    CollectionPage, CollectionPart, Committed, ElementEdit, ElementRange, KeyState, LOCK_WAIT_MAX,
-    LeaseState, LeaseTarget, PastMoment, PastPage, PastTime, REVERT_KEYS_MAX, Ran, ReadOptions,
-    Requirement, Reversal, Revert, RevertStep, Strong, StrongBatch, StrongWrite, Versions, Watch,
-    WatchStep, Watched, collection_type, record_from_json, record_to_json,
+    CollectionPage, CollectionPart, Committed, ElementEdit, ElementRange, EtcdWatches, KeyState,
+    LOCK_WAIT_MAX, LeaseState, LeaseTarget, PastMoment, PastPage, PastTime, REVERT_KEYS_MAX, Ran,
+    ReadOptions, Requirement, Reversal, Revert, RevertStep, Strong, StrongBatch, StrongWrite,
+    Versions, Watch, WatchMessage, WatchStart, WatchStep, Watched, collection_type,
+    record_from_json, record_to_json,
 };
+pub(crate) use strong::{EtcdState, EtcdStore, outcome_of};

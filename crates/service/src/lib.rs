@@ -55,6 +55,7 @@ pub mod trace;
 pub mod trash;
 pub mod waits;
 
+pub use admin::ETCD_NAMESPACE;
 pub use admission::Stage;
 pub use context::{Caller, Protocol, RequestContext};
 pub use error::{Result, ServiceError};

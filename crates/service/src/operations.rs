@@ -47,4 +47,4 @@ pub use eventual::implied_namespace;
 pub use keys::{
     ChangeOptions, GetOptions, GuardedRead, Keys, NamespaceHandle, Read, StrongOnly, Writer,
 };
-pub use strong::GuardedStrong;
+pub use strong::{Etcd, GuardedStrong};

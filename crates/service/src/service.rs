@@ -12,6 +12,7 @@ use ringwood_api::json::{ConfigReply, RequestTrace};
 use ringwood_env::{Clock, UnixMillis};
 use ringwood_node::{Namespace, Node};
 use ringwood_protocol::scheduling::Class;
+use ringwood_strong::model::Revision;
 use tokio::sync::watch;
 
 use crate::admin::Namespaces;
@@ -25,13 +26,13 @@ use crate::backend::Backend;
 use crate::backup::LedgerRegister;
 use crate::context::{Caller, RequestContext};
 use crate::data::redis::{Redis, RedisState};
-use crate::data::{Large, Sets, Strong};
+use crate::data::{EtcdState, Large, Sets, Strong};
 use crate::encryption::KeyFiles;
 use crate::error::{Result, ServiceError};
 use crate::gate::{Gate, Guarded, loggable};
 use crate::housekeeping;
 use crate::internals::Internals;
-use crate::operations::{GuardedStrong, Keys};
+use crate::operations::{Etcd, GuardedStrong, Keys};
 use crate::runtime::{Member, ReplicationDriver};
 use crate::task::spawn_blocking_on;
 use crate::telemetry::history::RequestCounts;
@@ -47,6 +48,7 @@ pub struct Service {
     waiters: Waiters,
     gate: Arc<Gate>,
     redis: RedisState,
+    etcd: EtcdState,
 }
 
 impl Service {
@@ -72,6 +74,7 @@ impl Service {
             backend,
             waiters,
             gate: Arc::new(gate),
+            etcd: EtcdState::default(),
             redis: RedisState::default(),
         }
     }
@@ -278,6 +281,43 @@ impl Service {
             self.gate.guard(strong),
             namespace,
             &self.backups,
+        ))
+    }
+
+    /// Returns the namespace of an etcd client: that of its scope, or else [`ETCD_NAMESPACE`](crate::ETCD_NAMESPACE),
+    /// which the first call creates.
+    ///
+    /// # Errors
+    /// `OTHER_KIND` if the namespace does not suit the protocol, or the errors of [`Namespaces::create`].
+    pub async fn etcd_namespace(&self, context: &RequestContext<'_>) -> Result<Arc<Namespace>> {
+        self.namespaces().for_etcd(context).await
+    }
+
+    /// Returns a namespace for [`Etcd::load`] whose own revisions all exceed `source_revision`. It creates a
+    /// missing one.
+    ///
+    /// # Errors
+    /// `NAMESPACE_EXISTS` if the namespace has lower revisions, or the errors of [`Service::etcd_namespace`].
+    pub async fn begin_etcd_import(
+        &self,
+        context: &RequestContext<'_>,
+        name: &str,
+        source_revision: Revision,
+    ) -> Result<Arc<Namespace>> {
+        self.namespaces()
+            .for_etcd_import(context, name, source_revision)
+            .await
+    }
+
+    /// Returns the operations of etcd's protocol.
+    ///
+    /// # Errors
+    /// `OTHER_KIND` if the namespace is eventual.
+    pub fn etcd<'a>(&'a self, namespace: &'a Arc<Namespace>) -> Result<Etcd<'a>> {
+        Ok(Etcd::new(
+            self.strong(namespace)?,
+            &self.backend,
+            &self.etcd,
         ))
     }
 

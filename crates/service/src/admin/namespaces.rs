@@ -9,6 +9,8 @@
 //! The scripts and functions of a namespace's tokens are stored in [`SCRIPTS_NAMESPACE`], and so
 //! outlive a drop. [`Policy::tenant`] keeps them from the next namespace with that name (decision 145).
 
+mod etcd;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +32,8 @@ use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 use crate::guard::{Guard, Risk};
 use crate::runtime::Member;
+
+pub use etcd::ETCD_NAMESPACE;
 
 /// The built-in namespace that stores Redis scripts and functions.
 pub const SCRIPTS_NAMESPACE: &str = "redis-scripts";

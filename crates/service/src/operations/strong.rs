@@ -2,6 +2,8 @@
 //!
 //! A caller with a key prefix has its own idempotency keys and lease ids (see `auth::scope`).
 
+mod etcd;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +28,8 @@ use crate::data::{
 };
 use crate::error::{Result, ServiceError};
 use crate::gate::{Guarded, Pass};
+
+pub use etcd::Etcd;
 
 /// How many ids a scope tries for a new lease. In a shard that is full of leases, an id is taken
 /// with a probability of 0.6 %.

@@ -233,13 +233,13 @@ impl<'a> Strong<'a> {
     }
 
     /// Returns a handle of the namespace without its request quota, if it has such a quota.
-    fn exempt_namespace(self) -> Option<Arc<Namespace>> {
+    pub(super) fn exempt_namespace(self) -> Option<Arc<Namespace>> {
         let quota = self.namespace.policy().requests_per_second;
         quota.map(|_| Arc::new(self.namespace.without_rate_limit()))
     }
 
     /// Returns the operations that use the handle `exempt`, if there is one.
-    fn through(self, exempt: Option<&'a Arc<Namespace>>) -> Self {
+    pub(super) fn through(self, exempt: Option<&'a Arc<Namespace>>) -> Self {
         let namespace = exempt.unwrap_or(self.namespace);
         Self { namespace, ..self }
     }

@@ -146,14 +146,7 @@ impl Strong<'_> {
         cursor: Option<WatchCursor>,
         wait: Duration,
     ) -> Result<WatchPage> {
-        if self.namespace.policy().history().is_zero() {
-            let detail = format!(
-                "namespace {:?} keeps no history, so it cannot be watched; raise its \
-                 history_seconds",
-                self.namespace.name()
-            );
-            return Err(ServiceError::new(Code::OtherKind, detail));
-        }
+        self.require_history()?;
         let request = Request::Watch(WatchRequest {
             range,
             cursor,
@@ -166,6 +159,18 @@ impl Strong<'_> {
             Response::Events(page) => require_values(&page).map(|()| page),
             _ => Err(ServiceError::unexpected_reply()),
         }
+    }
+
+    pub(super) fn require_history(self) -> Result<()> {
+        if self.namespace.policy().history().is_zero() {
+            let detail = format!(
+                "namespace {:?} keeps no history, so it cannot be watched; raise its \
+                 history_seconds",
+                self.namespace.name()
+            );
+            return Err(ServiceError::new(Code::OtherKind, detail));
+        }
+        Ok(())
     }
 
     /// Returns whether a restore separates `cursor` from the history of this namespace.

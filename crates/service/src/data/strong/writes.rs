@@ -202,7 +202,8 @@ impl<'a> Strong<'a> {
             otherwise,
             ..Transaction::default()
         };
-        let deletion = self.begin_range_deletion(context, &transaction)?;
+        let deletion =
+            self.begin_range_deletion(context, transaction.operations().filter_map(deleted_range))?;
         let verdict = self.commit(context, transaction, write).await;
         if let Some(deletion) = deletion {
             deletion.finish_if(&verdict, has_deleted_keys);
@@ -214,18 +215,16 @@ impl<'a> Strong<'a> {
     }
 
     /// Starts the report of a transaction that deletes ranges. The range of all keys counts as a flush.
-    fn begin_range_deletion(
+    pub(super) fn begin_range_deletion<'r>(
         self,
         context: &RequestContext<'_>,
-        transaction: &Transaction,
+        ranges: impl Iterator<Item = &'r KeyRange>,
     ) -> Result<Option<Guard<'a>>> {
         let (name, mut has_range) = (self.namespace.name(), false);
-        for operation in transaction.then.iter().chain(&transaction.otherwise) {
-            if let Operation::DeleteRange { range } = operation {
-                has_range = true;
-                if has_all_keys(range) {
-                    Guard::check(self.backend, Risk::Namespace(self.namespace, "emptied"))?;
-                }
+        for range in ranges {
+            has_range = true;
+            if has_all_keys(range) {
+                Guard::check(self.backend, Risk::Namespace(self.namespace, "emptied"))?;
             }
         }
         let operation = has_range.then(|| format!("Range delete in namespace {name}"));
@@ -320,6 +319,13 @@ impl<'a> Strong<'a> {
                 Err(Box::pin(self.name_non_integer(context, &incremented, error.into())).await)
             }
         }
+    }
+}
+
+const fn deleted_range(operation: &Operation) -> Option<&KeyRange> {
+    match operation {
+        Operation::DeleteRange { range } => Some(range),
+        _ => None,
     }
 }
 

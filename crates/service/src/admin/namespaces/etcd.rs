@@ -1,0 +1,128 @@
+//! Finds, creates and marks the namespaces that serve etcd's protocol.
+
+use std::sync::Arc;
+
+use ringwood_api::error::{Code, Outcome};
+use ringwood_node::{Mode, Namespace, NodeError, Policy, PolicyChange};
+use ringwood_protocol::topology::{Feature, Generation, Refused};
+use ringwood_strong::model::Revision;
+use tokio::time::{Instant, sleep};
+
+use super::{Namespaces, POLL_INTERVAL};
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+
+/// The namespace of an etcd client whose credential has no scope.
+pub const ETCD_NAMESPACE: &str = "etcd";
+
+/// How long a new namespace keeps its versions and its events, unless a client compacts them.
+const KEEP_SECONDS: u64 = 3600;
+
+impl Namespaces<'_> {
+    /// Resolves the namespace of an etcd client. At first use, it creates or marks that namespace.
+    pub(crate) async fn for_etcd(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+    ) -> Result<Arc<Namespace>> {
+        match self.backend.node.namespace(name) {
+            Ok(found) if found.policy().serves_etcd => Ok(found),
+            _ => {
+                // The clients of a dropped namespace must not see its revisions again.
+                let generation = Generation::new(self.backend.node.has_trash().into());
+                Box::pin(self.prepare_for_etcd(context, name, generation)).await
+            }
+        }
+    }
+
+    /// Like [`for_etcd`](Self::for_etcd), for a namespace whose generation must follow that of `revision`.
+    pub(crate) async fn for_etcd_import(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        revision: Revision,
+    ) -> Result<Arc<Namespace>> {
+        let generation = Generation::of_index(revision.get())
+            .after(0)
+            .ok_or(Refused::GenerationsExhausted)?;
+        let namespace = self.prepare_for_etcd(context, name, generation).await?;
+        let view = self.backend.node.groups().ok_or(NodeError::NoView)?;
+        if namespace.policy().etcd_lift > 0
+            || view
+                .groups
+                .of(namespace.id())
+                .any(|group| group.generation < generation)
+        {
+            let detail = format!(
+                "namespace {name:?} exists, and its revisions cannot follow those of the source; stop \
+                 its clients and run `ringwood namespace drop {name}`, or import into another namespace"
+            );
+            return Err(ServiceError::new(Code::NamespaceExists, detail));
+        }
+        Ok(namespace)
+    }
+
+    async fn prepare_for_etcd(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        generation: Generation,
+    ) -> Result<Arc<Namespace>> {
+        self.backend.node.require(Feature::Etcd)?;
+        loop {
+            let prepared = match self.backend.node.namespace(name) {
+                Ok(found) if found.policy().serves_etcd => return Ok(found),
+                Ok(found) => {
+                    check_suitable(&found)?;
+                    let change = PolicyChange {
+                        serves_etcd: Some(true),
+                        ..PolicyChange::default()
+                    };
+                    self.update(context, name, change).await.map(drop)
+                }
+                Err(NodeError::NoSuchNamespace { .. }) => {
+                    let policy = Policy {
+                        mode: Mode::Strong,
+                        keep_versions_seconds: Some(KEEP_SECONDS),
+                        history_seconds: Some(KEEP_SECONDS),
+                        serves_etcd: true,
+                        tenant: self.new_tenant(),
+                        ..Policy::default()
+                    };
+                    self.add(context, name.to_owned(), policy, generation, None)
+                        .await
+                        .map(drop)
+                }
+                Err(error) => return Err(error.into()),
+            };
+            // The change of a concurrent request soon reaches the local catalog.
+            if let Err(error) = prepared
+                && !matches!(error.code(), Code::NamespaceExists | Code::ChangedMeanwhile)
+            {
+                return Err(error.with_outcome(Outcome::NotApplied));
+            }
+            if Instant::now() >= context.deadline.expires_at() {
+                return Err(NodeError::NoView.into());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+fn check_suitable(namespace: &Namespace) -> Result<()> {
+    let name = namespace.name();
+    let policy = namespace.policy();
+    let detail = if !policy.is_strong() || policy.shard_count() > 1 || policy.auto_split {
+        format!(
+            "etcd's protocol needs a strong namespace with one fixed shard, which {name:?} is not; \
+             create one with `ringwood namespace create NAME --mode strong --keep-versions 1h`"
+        )
+    } else if policy.keep_versions_seconds.is_none() {
+        format!(
+            "etcd's protocol needs past versions; run `ringwood namespace set {name} --keep-versions 1h`"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ServiceError::new(Code::OtherKind, detail))
+}
