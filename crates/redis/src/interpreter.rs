@@ -98,6 +98,8 @@ impl Redis {
         let code = Code::unpack(code).ok_or_else(|| Error::invalid("the program is malformed"))?;
         let mut db = Db::new(store);
         db.audience = audience;
+        // Only a node has clients that track keys.
+        db.outbox.reports_field_expiry = audience.is_some();
         db.outbox.reports_events.set(code.reports_events);
         let mut buffer = BytesMut::new();
         let (mut output, mut used) = (Vec::with_capacity(code.commands.len()), 0);
@@ -211,6 +213,7 @@ pub fn execute_on_facts(
     db.memory = facts.memory.second();
     db.outbox.reports_events.set(around.reports_events);
     db.audience = around.audience;
+    db.outbox.reports_field_expiry = true;
     let reply = attempt(&db, command.args(), 0, room_max(&db))?;
     emissions.extend(db.outbox.take());
     Ok(reply)
@@ -275,7 +278,12 @@ fn run_in_family(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         Group::Bitmap => bits::run(db, spec, args),
         Group::Geo => geo::run(db, spec, args),
         Group::HyperLogLog => hyperloglog::run(db, spec, args),
-        Group::Hash => hashes::run(db, spec, args),
+        Group::Hash => {
+            db.outbox.is_hash_read.set(!spec.writes());
+            let reply = hashes::run(db, spec, args);
+            db.outbox.is_hash_read.set(false);
+            reply
+        }
         Group::List => lists::run(db, spec, args),
         Group::Scripting => scripts::unbound(spec, args),
         Group::Stream => streams::run(db, spec, args),

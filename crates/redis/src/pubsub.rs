@@ -24,6 +24,8 @@ pub use broker::{Broker, PeerId, RETRY_PAUSE, Request, Response, Ticket};
 pub use emission::Emission;
 pub use events::{EventFilter, revealed_prefix};
 pub(crate) use outbox::Outbox;
-pub use push::{encode_confirmation, encode_delivery, push_marker};
+pub use push::{
+    encode_broken_redirect, encode_confirmation, encode_delivery, encode_invalidation, push_marker,
+};
 pub use query::Query;
 pub use topic::{Family, Message, Realm, Topic, check_message};

@@ -26,7 +26,7 @@ use crate::discovery::Mode;
 use crate::pubsub::EventFilter;
 use crate::resp::{ErrorReply, Protocol, Reply};
 
-pub use client::{ClientInfo, Interrupt};
+pub use client::{ClientInfo, Interrupt, Tracking};
 pub use database::Database;
 pub use info::{DatabaseSize, info, info_lists_databases};
 pub use server::{CommandStats, ProcessFacts, ServerFacts, Traffic};
@@ -53,6 +53,11 @@ pub trait Host {
     /// Returns the figures of the process, which are costly to read.
     fn process(&self) -> ProcessFacts {
         ProcessFacts::default()
+    }
+
+    /// Returns whether the connection `id` is open, and the client may send its invalidations there.
+    fn may_redirect_to(&self, id: u64) -> bool {
+        self.clients().iter().any(|client| client.id() == id)
     }
 
     /// Returns the figures for `INFO` and `CONFIG GET`.
@@ -167,6 +172,11 @@ impl Session {
         self.client.replies != client::Replies::On
     }
 
+    /// Ends the effect of `CLIENT CACHING` after a command. It lasts through a whole transaction.
+    pub fn end_caching_mark(&mut self) {
+        self.client.has_caching_mark &= self.queue.is_some();
+    }
+
     /// Handles one request.
     pub fn handle(&mut self, request: Request, is_authenticated: bool, host: &impl Host) -> Step {
         let command = match request {
@@ -255,7 +265,8 @@ impl Session {
     }
 
     /// Returns whether the client can only listen. In RESP2 a reply could look like a message.
-    fn is_listening(&self) -> bool {
+    #[must_use]
+    pub fn is_listening(&self) -> bool {
         self.client.subscriptions.is_some() && self.client.protocol == Protocol::Resp2
     }
 

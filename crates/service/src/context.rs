@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
+use ringwood_strong::model::Revision;
 use ringwood_types::NamespaceId;
 
 use crate::admission::{Deadline, Tenant};
@@ -40,6 +41,8 @@ pub struct Caller {
     namespace: AtomicU32,
     /// Whether the request has run a Redis script across shards.
     pub(crate) spans_shards: AtomicBool,
+    /// See [`Caller::program_revision`]. The maximum stands for `None`.
+    program_revision: AtomicU64,
 }
 
 /// The protocol in which a request arrived.
@@ -77,6 +80,7 @@ impl Caller {
             is_logged: AtomicBool::new(false),
             namespace: AtomicU32::new(NO_NAMESPACE),
             spans_shards: AtomicBool::new(false),
+            program_revision: AtomicU64::new(u64::MAX),
         }
     }
 
@@ -98,6 +102,18 @@ impl Caller {
         self.namespace.store(id.get(), Relaxed);
     }
 
+    /// Returns the revision in the verdict of the request's Redis commands, if they ran in one shard and
+    /// shared their program with no other request.
+    pub(crate) fn program_revision(&self) -> Option<Revision> {
+        let revision = self.program_revision.load(Relaxed);
+        (revision != u64::MAX).then_some(Revision::new(revision))
+    }
+
+    #[inline]
+    pub(crate) fn set_program_revision(&self, revision: Revision) {
+        self.program_revision.store(revision.get(), Relaxed);
+    }
+
     pub(crate) fn is_logged(&self) -> bool {
         self.is_logged.load(Relaxed)
     }
@@ -116,6 +132,7 @@ impl Clone for Caller {
             is_logged: self.is_logged().into(),
             namespace: self.namespace.load(Relaxed).into(),
             spans_shards: self.spans_shards.load(Relaxed).into(),
+            program_revision: self.program_revision.load(Relaxed).into(),
             ..*self
         }
     }

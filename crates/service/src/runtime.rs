@@ -9,6 +9,7 @@
 //!   handoff.
 //! - `strong` runs the driver of strong namespaces: their Raft groups and their requests.
 //! - `pubsub` carries published messages to their subscribers.
+//! - `tracking` records the keys that Redis clients may have cached.
 //! - `faults` finds the faults of the node and its links, for operators.
 //! - `diagnostics` reports the node's recent work and its events to other nodes.
 //! - `redis_listener` holds the `SCAN` cursors, which other nodes ask for too.
@@ -25,6 +26,7 @@ mod read_rings;
 mod redis_listener;
 mod replication;
 mod strong;
+pub(crate) mod tracking;
 
 pub(crate) use diagnostics::Diagnostics;
 pub use diagnostics::DiagnosticsRequest;

@@ -129,6 +129,7 @@ impl Service {
                 when_woken(Box::pin(housekeeping::run(&self.backend))),
                 when_woken(housekeeping::reclaim::run(&self.backend, &self.backups)),
                 when_woken(self.redis().announce_expiries()),
+                when_woken(self.redis().run_feeds()),
                 when_woken(self.redis().follow_peers()),
                 when_woken(self.redis().sample_traffic()),
             );

@@ -41,7 +41,7 @@ pub(super) struct Number<'a> {
 pub(super) fn numbers(raw: &mut Raw) -> Vec<Number<'_>> {
     const ANY: RangeInclusive<u64> = 0..=u64::MAX;
     const POSITIVE: RangeInclusive<u64> = 1..=u64::MAX;
-    let Raw { grace, threads, audit, cluster, storage: s, limits: l, tracing: t, .. } = raw;
+    let Raw { grace, threads, audit, cluster, resp, storage: s, limits: l, tracing: t, .. } = raw;
     vec![
         key("grace", grace, 0..=DAY).clamps(ANY),
         key("threads", threads, 0..=1024),
@@ -86,6 +86,7 @@ pub(super) fn numbers(raw: &mut Raw) -> Vec<Number<'_>> {
         key("limits.http2_bytes", &mut l.http2_bytes, 64 * KIB..=4 * GIB),
         key("limits.request_timeout", &mut l.request_timeout, 100..=DAY).clamps(POSITIVE),
         key("limits.idle_timeout", &mut l.idle_timeout, SECOND..=DAY).clamps(POSITIVE),
+        key("resp.tracking_lag", &mut resp.tracking_lag, 500..=60 * SECOND),
     ]
 }
 

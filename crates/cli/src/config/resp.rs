@@ -53,6 +53,7 @@ impl Loaded {
             cluster_mode: raw.cluster_mode,
             spread_slots: raw.spread_slots,
             shed_clients: raw.shed_clients,
+            tracking_lag: raw.tracking_lag.into(),
             roles,
         })
     }

@@ -299,6 +299,9 @@ pub(crate) struct RawResp {
     /// During an outage, replies with `LOADING`. A node without a quorum also closes its Redis
     /// connections and may fail `/readyz`. If off, the node only replies with `TRYAGAIN`.
     pub(super) shed_clients: bool,
+    /// How far the invalidations of `CLIENT TRACKING` may fall behind, before clients must drop
+    /// their whole caches. Raise it if a round trip to a shard's leader takes over 150 ms.
+    pub(super) tracking_lag: Span,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -516,6 +519,7 @@ impl Default for RawResp {
             cluster_mode: defaults.cluster_mode,
             spread_slots: defaults.spread_slots,
             shed_clients: defaults.shed_clients,
+            tracking_lag: Span(750),
         }
     }
 }

@@ -65,6 +65,15 @@ impl<R: Rows> Collection<R> {
         self.shape == Shape::Hash && self.scores.root.len() > 0
     }
 
+    /// Returns the earliest expiry time of a live field.
+    pub(crate) fn next_expiry(&mut self) -> Result<Option<UnixMillis>, R::Error> {
+        let rank = self.expired.count;
+        if 2 * rank >= self.scores.root.len() {
+            return Ok(None);
+        }
+        Ok(self.by_time(rank..rank + 1)?.pop().map(|(time, _)| time))
+    }
+
     pub(super) fn expiry_of(&mut self, field: &[u8]) -> Result<Option<UnixMillis>, R::Error> {
         match self.has_expiring_fields() {
             true => look_up(&mut self.scores, &mut self.pages, field),

@@ -19,7 +19,7 @@ use crate::collection::{Collection, Damaged, Element, Rows, Shape, lifetime};
 use crate::command::End;
 use crate::command::args::WRONG_TYPE;
 use crate::element_limits::ElementLimits;
-use crate::pubsub::{Audience, Outbox};
+use crate::pubsub::{Audience, Emission, Outbox};
 use crate::resp::{ErrorReply, Reply};
 use crate::script::Sources;
 use crate::working_memory::{FREE_LEN, Share};
@@ -343,7 +343,16 @@ impl<'a> Db<'a> {
                 let mut opened = Collection::open(shape, &head.value, self.rows(key, shape, true))?;
                 opened.rows().has_end = lifetime::has_end(&head.value);
                 if opened.has_expiring_fields() {
-                    opened.hide_expired(unsigned(self.now()))?;
+                    let now = unsigned(self.now());
+                    opened.hide_expired(now)?;
+                    if self.outbox.claim_announcement(key)
+                        && let Some(time) = opened.next_expiry()?
+                    {
+                        self.outbox.push(Emission::field_expiry(
+                            key.clone(),
+                            time.saturating_sub(now),
+                        ));
+                    }
                 }
                 self.charge(head.value.len() + opened.root_memory())?;
                 Ok(opened)

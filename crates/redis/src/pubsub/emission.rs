@@ -6,10 +6,15 @@
 //!
 //! The emissions are one further part of the output. It starts with a zero byte, as no reply does.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use ringwood_wire::{Encoded, Writer, encoded_variants};
 
 const MARKER: u8 = 0;
+/// The class of the event that announces the expiry of a hash field. No letter selects it, so nodes of
+/// earlier releases ignore it. Its name is the remaining time in milliseconds, as 8 big-endian bytes.
+const FIELD_EXPIRY: u8 = 0;
 
 /// An effect of a program that is published after the commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +50,32 @@ impl Emission {
     pub fn take_from(output: &mut Vec<Bytes>) -> Option<Vec<Self>> {
         let part = output.pop_if(|part| part.first() == Some(&MARKER))?;
         Vec::decode(&part[1..]).ok()
+    }
+
+    /// Announces that a field of the hash `key`, which a command has read, expires in `millis`.
+    pub(crate) fn field_expiry(key: Bytes, millis: u64) -> Self {
+        Self::Event {
+            class: FIELD_EXPIRY,
+            name: Bytes::copy_from_slice(&millis.to_be_bytes()),
+            key,
+        }
+    }
+
+    /// If this announces the expiry of a hash field, returns the key and the remaining time.
+    #[must_use]
+    pub fn as_field_expiry(&self) -> Option<(&Bytes, Duration)> {
+        let Self::Event {
+            class: FIELD_EXPIRY,
+            name,
+            key,
+        } = self
+        else {
+            return None;
+        };
+        Some((
+            key,
+            Duration::from_millis(u64::from_be_bytes(*name.first_chunk()?)),
+        ))
     }
 
     /// Returns the last part of the output of a program.

@@ -12,6 +12,12 @@ use super::emission::Emission;
 pub(crate) struct Outbox {
     /// Whether commands produce keyspace events.
     pub(crate) reports_events: Cell<bool>,
+    /// Whether reads of hashes [announce](Emission::field_expiry) the expiry of their fields.
+    pub(crate) reports_field_expiry: bool,
+    /// Whether the running command is such a read.
+    pub(crate) is_hash_read: Cell<bool>,
+    /// The hashes that have an announcement.
+    announced: RefCell<Option<BTreeSet<Bytes>>>,
     emissions: RefCell<Vec<Emission>>,
     size: Cell<usize>,
     /// The collections that the running command has written, if events are reported.
@@ -35,12 +41,24 @@ impl Outbox {
         self.emissions.borrow_mut().push(emission);
     }
 
+    /// Returns whether the running command must announce the next expiry in the hash `key`.
+    pub(crate) fn claim_announcement(&self, key: &Bytes) -> bool {
+        self.reports_field_expiry
+            && self.is_hash_read.get()
+            && self
+                .announced
+                .borrow_mut()
+                .get_or_insert_default()
+                .insert(key.clone())
+    }
+
     /// Discards the emissions since the outbox had `size`.
     pub(crate) fn truncate(&self, size: usize) {
         while self.size() > size
             && let Some(last) = self.emissions.borrow_mut().pop()
         {
             self.size.set(self.size() - last.size());
+            self.announced.take();
         }
     }
 

@@ -1,4 +1,4 @@
-//! The encoding of messages and of confirmations: push frames in RESP3, and arrays in RESP2.
+//! The encoding of messages, confirmations and invalidations: push frames in RESP3, and arrays in RESP2.
 
 use bytes::Bytes;
 
@@ -55,4 +55,25 @@ pub fn encode_confirmation(
     ])
     .encode(protocol, out);
     out[start] = push_marker(protocol)[0];
+}
+
+/// Appends the invalidation of a tracked `key`, or of all keys.
+pub fn encode_invalidation(key: Option<&[u8]>, protocol: Protocol, out: &mut Vec<u8>) {
+    out.extend_from_slice(match protocol {
+        Protocol::Resp2 => b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n".as_slice(),
+        Protocol::Resp3 => b">2\r\n$10\r\ninvalidate\r\n",
+    });
+    match key {
+        Some(key) => {
+            out.extend_from_slice(b"*1\r\n");
+            Reply::encode_bulk(key, out);
+        }
+        None => Reply::Null.encode(protocol, out),
+    }
+}
+
+/// Appends the RESP3 notice that the connection `id`, which received a client's invalidations, has closed.
+pub fn encode_broken_redirect(id: u64, out: &mut Vec<u8>) {
+    out.extend_from_slice(b">2\r\n$21\r\ntracking-redir-broken\r\n");
+    Reply::count(id).encode(Protocol::Resp3, out);
 }

@@ -63,6 +63,22 @@ impl Output {
         Reply::encode_bulk(value, &mut self.tail);
     }
 
+    /// Appends encoded frames, even if replies are muted.
+    pub fn push_frames(&mut self, frames: Bytes) {
+        let was_muted = std::mem::take(&mut self.is_muted);
+        self.push(Reply::Encoded(frames), Protocol::Resp3);
+        self.is_muted = was_muted;
+    }
+
+    /// Appends the bytes of `other`, and takes over whether replies are muted.
+    pub fn append(&mut self, mut other: Self) {
+        other.seal_tail();
+        for chunk in other.chunks {
+            self.push_frames(chunk);
+        }
+        self.is_muted = other.is_muted;
+    }
+
     fn seal_tail(&mut self) {
         if !self.tail.is_empty() {
             let tail = self.tail.split();

@@ -1,6 +1,9 @@
 //! [`ClientInfo`], the properties of a connection, and the command `CLIENT`.
 
 mod interrupt;
+mod tracking;
+
+use std::sync::Arc;
 
 use std::net::SocketAddr;
 
@@ -8,6 +11,7 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 
 pub use self::interrupt::Interrupt;
+pub use self::tracking::Tracking;
 use super::database::Database;
 use super::{Host, help, subcommand_error};
 use crate::command::args::{self, Keyword, SYNTAX};
@@ -16,8 +20,23 @@ use crate::discovery::Mode;
 use crate::resp::{ErrorReply, Protocol, Reply};
 
 const SUBCOMMANDS: &[&str] = &[
-    "getname", "help", "id", "info", "kill", "list", "no-evict", "no-touch", "reply", "setinfo",
-    "setname", "unblock", "unpause",
+    "caching",
+    "getname",
+    "getredir",
+    "help",
+    "id",
+    "info",
+    "kill",
+    "list",
+    "no-evict",
+    "no-touch",
+    "reply",
+    "setinfo",
+    "setname",
+    "tracking",
+    "trackinginfo",
+    "unblock",
+    "unpause",
 ];
 /// The maximum size of the name of a client or of its library, in bytes.
 const LABEL_LEN_MAX: usize = 512;
@@ -39,6 +58,8 @@ pub struct ClientInfo {
     /// The number of subscriptions in each family, if there are any.
     pub(super) subscriptions: Option<[usize; 3]>,
     pub(super) replies: Replies,
+    tracking: Option<Arc<Tracking>>,
+    pub(super) has_caching_mark: bool,
 }
 
 /// The state of `CLIENT REPLY`.
@@ -128,6 +149,7 @@ impl ClientInfo {
     pub(super) fn reset(&mut self) {
         (self.name, self.protocol, self.database, self.subscriptions) = Default::default();
         self.replies = Replies::On;
+        self.stop_tracking();
     }
 
     /// Runs `CLIENT`. `args` starts with the subcommand.
@@ -163,10 +185,10 @@ impl ClientInfo {
                 b"on" | b"off" => {}
                 _ => return Err(SYNTAX),
             },
-            (b"tracking" | b"caching", _) => {
-                let text = "ERR Ringwood does not support client-side caching";
-                return Err(ErrorReply::constant(text));
-            }
+            (b"tracking", [switch, options @ ..]) => self.set_tracking(switch, options, host)?,
+            (b"caching", [choice]) => self.set_caching(choice)?,
+            (b"getredir", []) => return Ok(Reply::Integer(self.redirection())),
+            (b"trackinginfo", []) => return Ok(self.tracking_info(host)),
             _ => return Err(subcommand_error("client", &args[0], SUBCOMMANDS)),
         }
         Ok(Reply::OK)
@@ -187,12 +209,19 @@ impl ClientInfo {
     /// require.
     fn line(&self, now: UnixMillis) -> String {
         let [sub, ssub, psub] = self.subscriptions.unwrap_or_default();
-        let flags = self.subscriptions.map_or('N', |_| 'P');
+        let mut flags = String::from_iter(self.subscriptions.map(|_| 'P'));
+        match &self.tracking {
+            Some(tracking) if tracking.is_broadcast() => flags += "tB",
+            Some(_) => flags += "t",
+            None if flags.is_empty() => flags += "N",
+            None => {}
+        }
+        let redir = self.redirection();
         format!(
             "id={} addr={} laddr={} name={} age={} idle=0 flags={flags} db={} sub={sub} psub={psub} \
              ssub={ssub} multi=-1 qbuf=0 \
-             qbuf-free=0 argv-mem=0 obl=0 oll=0 omem=0 tot-mem=0 user=default resp={} lib-name={} \
-             lib-ver={}\n",
+             qbuf-free=0 argv-mem=0 obl=0 oll=0 omem=0 tot-mem=0 user=default redir={redir} resp={} \
+             lib-name={} lib-ver={}\n",
             self.id,
             self.address,
             self.local_address(),

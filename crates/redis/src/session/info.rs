@@ -142,6 +142,7 @@ fn clients(facts: &ServerFacts) -> String {
         ("blocked_clients", &facts.blocked_clients),
         ("maxclients", &facts.clients_max),
         ("pubsub_clients", &facts.pubsub_clients),
+        ("tracking_clients", &facts.tracking_clients),
     ])
 }
 
@@ -180,6 +181,8 @@ fn stats(facts: &ServerFacts) -> String {
         ("pubsub_channels", &facts.pubsub_channels),
         ("pubsub_patterns", &facts.pubsub_patterns),
         ("pubsubshard_channels", &facts.pubsub_shard_channels),
+        ("tracking_total_items", &facts.tracking_items),
+        ("tracking_total_prefixes", &facts.tracking_prefixes),
         ("total_error_replies", &errors),
         ("acl_access_denied_auth", &bad_logins.map_or(0, |one| one.1)),
     ]);

@@ -79,6 +79,12 @@ pub struct ServerFacts {
     pub sentinel: String,
     /// The number of connections with a subscription.
     pub pubsub_clients: usize,
+    /// The number of connections with `CLIENT TRACKING` on.
+    pub tracking_clients: usize,
+    /// The number of tracked keys, counted once for each client.
+    pub tracking_items: usize,
+    /// The number of distinct prefixes of the mode `BCAST`.
+    pub tracking_prefixes: usize,
     /// The number of channels with a subscriber.
     pub pubsub_channels: usize,
     /// The number of shard channels with a subscriber.

@@ -101,6 +101,7 @@ impl Queue {
                 || command.spec().is_slow_log()
                 || matches!(id, Id::Monitor | Id::ReplConf | Id::Sync)
                 || (id == Id::Client && command.args()[1].eq_ignore_ascii_case(b"reply"))
+                || (id == Id::Client && command.args()[1].eq_ignore_ascii_case(b"tracking"))
                 || command.spec().is_subcommand_of("cluster")
                 || command.spec().is_subcommand_of("latency")
                 || command.spec().is_subcommand_of("sentinel") =>

@@ -3,7 +3,8 @@
 //! All complete requests in the input buffer usually run before their replies go out in one
 //! write. The next requests run only after those replies are sent, so a client that does not read
 //! holds the replies of one batch at most. A subscriber gets its messages whenever the connection
-//! waits for a request or in a blocking command.
+//! waits for a request or in a blocking command. A client that tracks keys also gets its
+//! invalidations while a command is slow.
 //!
 //! As in HTTP, one timer per connection polls the request in flight periodically, so a fast request
 //! registers no timer of its own.
@@ -11,25 +12,27 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Buf;
+use futures_util::FutureExt;
 use futures_util::future::select;
 use ringwood_redis::command::{Command, Id, Scope};
-use ringwood_redis::resp::{ErrorReply, Reply, RequestLimit, RequestParser};
+use ringwood_redis::resp::{ErrorReply, Output, Reply, RequestLimit, RequestParser};
 use ringwood_redis::script;
 use ringwood_redis::session::Request;
 use ringwood_service::admission::{Deadline, Reservation, Tenant};
-use ringwood_service::data::redis::{Blocked, Connection, Control, Flow, Snapshot};
+use ringwood_service::data::redis::{Blocked, Connection, Control, Flow, Relay, Snapshot};
 use ringwood_service::threads::when_woken;
 use ringwood_service::{Stage, threads};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::transport::{End, Transport, request_len_max};
 use crate::http::app::App;
@@ -47,6 +50,8 @@ const BATCH_REQUESTS_MAX: usize = 1024;
 const PIECE_LEN_MIN: usize = 4096;
 /// The longest time between two polls of a connection.
 const TICK_MAX: Duration = Duration::from_secs(5);
+/// The longest time for which a running command delays invalidations.
+const RELAY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Serves requests from `stream` until either side closes the connection. `address` is that of
 /// the client, and `certificate` the name of its verified certificate.
@@ -90,14 +95,15 @@ pub(crate) async fn serve<T>(
     select(requests, signal).await;
 }
 
-/// Wakes the task at every tick and at every change of the stage. Returns when the connection must
-/// close at once.
+/// Wakes the task at every tick, at every change of the stage and for invalidations. Returns when the
+/// connection must close at once.
 async fn supervise(
     mut stage: watch::Receiver<Stage>,
     control: &Control,
     tick: Duration,
     ticks: &AtomicU32,
 ) {
+    let mut timer = pin!(sleep(tick));
     loop {
         tokio::select! {
             biased;
@@ -105,12 +111,43 @@ async fn supervise(
             changed = stage.changed() => if changed.is_err() || *stage.borrow() == Stage::Closed {
                 return;
             },
-            () = sleep(tick) => {
+            () = control.invalidated() => {}
+            () = &mut timer => {
+                timer.as_mut().reset(Instant::now() + tick);
                 ticks.fetch_add(1, Relaxed);
             }
         }
         // The handler was polled before this future, and may have missed the event.
         yield_now().await;
+    }
+}
+
+/// Waits for `work`, and sends invalidations meanwhile. If it `is_cancellable`, a disconnection ends it.
+async fn relaying<T: AsyncRead + AsyncWrite + Unpin, F: Future>(
+    transport: &mut Transport<'_, T>,
+    relay: Option<Relay<'_>>,
+    is_cancellable: bool,
+    mut work: Pin<&mut F>,
+) -> Result<F::Output, End> {
+    loop {
+        let wait = async {
+            if is_cancellable {
+                transport.unless_disconnected(&mut work).await
+            } else {
+                Ok(work.as_mut().await)
+            }
+        };
+        let Some(relay) = &relay else {
+            return wait.await;
+        };
+        if let Ok(result) = timeout(RELAY_INTERVAL, wait).await {
+            return result;
+        }
+        if transport.output.remaining() <= SMALL_LEN_MAX {
+            relay.take(&mut transport.output);
+        }
+        // Other clients may wait for `work`, so it must not wait for this socket. An error shows later.
+        let _ = transport.flush().now_or_never();
     }
 }
 
@@ -178,6 +215,9 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
                     self.connection.end_pipeline();
                     continue;
                 }
+                if self.connection.has_invalidations() {
+                    Box::pin(self.send_messages()).await?;
+                }
                 if is_lone_get {
                     threads::requeue().await;
                 }
@@ -188,7 +228,7 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
     }
 
     /// Waits for more input. It continues the pipeline if a request is incomplete, or if it follows a
-    /// long piece without a wait.
+    /// long piece without a wait. Between two requests, invalidations end the wait too.
     async fn receive(&mut self, login_due: Option<Instant>) -> Result<(), End> {
         let is_complete = self.transport.input.buffer.is_empty();
         let mut fill = pin!(self.transport.fill(login_due, &self.parser));
@@ -197,6 +237,9 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
             if is_complete && (self.pipeline_len < PIECE_LEN_MIN || filled.is_pending()) {
                 self.pipeline_len = 0;
                 self.connection.end_pipeline();
+            }
+            if filled.is_pending() && is_complete && self.connection.has_invalidations() {
+                return Poll::Ready(Ok(()));
             }
             filled
         })
@@ -254,9 +297,14 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
         {
             self.charge()?;
         }
-        let (deadline, output) = (self.deadline(), &mut self.transport.output);
-        let flow = (self.connection).execute(deadline, &mut self.requests, output);
-        let flow = flow.await;
+        let flow = if self.connection.is_tracking() {
+            Box::pin(self.execute_tracked()).await?
+        } else {
+            let (deadline, output) = (self.deadline(), &mut self.transport.output);
+            self.connection
+                .execute(deadline, &mut self.requests, output)
+                .await
+        };
         self.transport.input.tenant = self.connection.tenant();
         self.keep_reservation();
         match flow {
@@ -270,6 +318,22 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
             self.transport.flush().await?;
         }
         self.transport.retain(self.connection.retained_len()).await
+    }
+
+    /// Collects the replies apart from the transport, which sends invalidations meanwhile.
+    async fn execute_tracked(&mut self) -> Result<Flow<'a>, End> {
+        let deadline = self.deadline();
+        let relay = self.connection.relay();
+        let mut replies = Output::default();
+        let flow = {
+            let work = pin!(
+                self.connection
+                    .execute(deadline, &mut self.requests, &mut replies)
+            );
+            relaying(&mut self.transport, relay, false, work).await?
+        };
+        self.transport.output.append(replies);
+        Ok(flow)
     }
 
     /// Counts the connection against the share of its namespace, if the next command uses data.
@@ -309,12 +373,21 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
     async fn wait(&mut self, mut blocked: Box<Blocked<'a>>) -> Result<(), End> {
         self.transport.flush().await?;
         self.connection.control().set_blocked(true);
-        self.transport.unless_disconnected(blocked.ready()).await?;
+        relaying(
+            &mut self.transport,
+            self.connection.relay(),
+            true,
+            pin!(blocked.ready()),
+        )
+        .await?;
         let reply = loop {
             // Dropping the attempt cancels a pop that still waits on its way to the log.
             let deadline = self.deadline();
-            let attempt = self.connection.attempt(deadline, &mut blocked);
-            let reply = self.transport.unless_disconnected(attempt).await?;
+            let relay = self.connection.relay();
+            let reply = {
+                let attempt = pin!(self.connection.attempt(deadline, &mut blocked));
+                relaying(&mut self.transport, relay, true, attempt).await?
+            };
             if let Some(reply) = reply {
                 break reply;
             }

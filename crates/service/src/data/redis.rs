@@ -11,7 +11,7 @@
 //! | `eventual`, `sharded` | Commands in eventual namespaces, and commands that span shards |
 //! | `cross_shard` | Scripts that span shards |
 //! | `blocking`, `stream_wait` | Commands that wait for an element, or for an entry of a stream |
-//! | `notify` | The messages of scripts, and keyspace notifications |
+//! | `notify` | The messages of scripts, keyspace notifications, and the feeds of `CLIENT TRACKING` |
 //! | `control` | `CLIENT KILL` and `CLIENT UNBLOCK` |
 //! | `flush` | `FLUSHDB` and `FLUSHALL` |
 //! | `reply_memory` | Reserves the memory for replies |
@@ -58,7 +58,7 @@ use crate::telemetry::Page;
 use crate::telemetry::history::RequestCounts;
 
 pub use blocking::Blocked;
-pub use connection::{Connection, Flow};
+pub use connection::{Connection, Flow, Relay};
 pub use control::Control;
 pub use discovery::{RespOptions, RoleListener};
 pub use ringwood_redis::discovery::Mode as RespMode;
@@ -79,6 +79,7 @@ pub(crate) struct RedisState {
     controls: control::Controls,
     discovery: discovery::Discovery,
     expiries: notify::expiry::Expiries,
+    feeds: notify::feeds::Feeds,
 }
 
 impl RedisState {
@@ -109,11 +110,10 @@ impl<'a> Redis<'a> {
         replies: &'a Budget,
     ) -> Connection<'a> {
         let mode = self.options().mode_at(local_address);
-        let now = self.backend.node.now();
         let client = self
             .state
             .clients
-            .register(address, local_address, mode, now);
+            .register(address, local_address, mode, &self.backend.node);
         Connection::new(
             self,
             client,
@@ -169,6 +169,11 @@ impl<'a> Redis<'a> {
     /// Sends the keyspace event `expired` to this node's subscribers. The future never completes.
     pub(crate) async fn announce_expiries(self) {
         Box::pin(notify::expiry::run(self)).await;
+    }
+
+    /// Reports changed keys to the clients that track them. The future never completes.
+    pub(crate) async fn run_feeds(self) {
+        Box::pin(notify::feeds::run(self)).await;
     }
 
     /// Tracks the listeners of the other nodes. The future completes if there is nothing to track.

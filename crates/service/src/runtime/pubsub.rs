@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub(crate) use self::audience::HubAudience;
 pub(crate) use self::mailbox::Mailbox;
 use self::subscribers::Subscribers;
+use super::tracking;
 use crate::peer::Peers;
 use crate::telemetry::Page;
 
@@ -37,6 +38,7 @@ pub(crate) struct Hub {
     /// The origin of the broker's time.
     started: Instant,
     state: Mutex<State>,
+    tracking: Mutex<tracking::Table>,
     /// Notified after each input from a peer.
     progress: Notify,
 }
@@ -50,6 +52,7 @@ struct State {
 
 impl Hub {
     /// Creates a hub that buffers `capacity` bytes for subscribers, and half as much for a peer.
+    /// Client tracking gets another `capacity` bytes.
     pub(crate) fn new(node: Node, capacity: usize) -> Self {
         Self {
             node,
@@ -61,6 +64,7 @@ impl Hub {
                 subscribers: Subscribers::new(capacity),
                 listed: None,
             }),
+            tracking: Mutex::new(tracking::Table::new(capacity)),
             progress: Notify::new(),
         }
     }
@@ -68,6 +72,11 @@ impl Hub {
     pub(super) fn connect(&self, peers: Arc<Peers>) {
         let _ = self.peers.set(peers);
         let _ = self.runtime.set(Handle::current());
+    }
+
+    /// Locks the table of the keys that clients track.
+    pub(crate) fn tracking(&self) -> MutexGuard<'_, tracking::Table> {
+        self.tracking.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Subscribes a client to distinct `topics` that it does not have yet.
@@ -168,12 +177,18 @@ impl Hub {
         response
     }
 
-    /// Fills in the figures of this node's subscribers.
+    /// Fills in the figures of this node's subscribers and trackers.
     pub(crate) fn describe(&self, facts: &mut ServerFacts) {
+        [
+            facts.tracking_clients,
+            facts.tracking_items,
+            facts.tracking_prefixes,
+        ] = self.tracking().counts();
         self.lock().subscribers.describe(facts);
     }
 
     pub(crate) fn render(&self, page: &mut Page) {
+        self.tracking().render(page);
         let state = self.lock();
         page.single(
             "ringwood_pubsub_published_total",

@@ -17,7 +17,8 @@ pub struct Verdict {
     pub failed: Option<u32>,
     /// One result for each operation of the branch that ran.
     pub results: Vec<OpResult>,
-    /// The revision of the shard after the transaction. [`Revision::NONE`] across shards.
+    /// The revision of the shard after the transaction. [`Revision::NONE`] across shards, and if
+    /// the only operation is a writing program that has changed nothing.
     pub revision: Revision,
     /// Whether this is the recorded result of an earlier request with the same idempotency key.
     pub replayed: bool,

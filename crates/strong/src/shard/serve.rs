@@ -34,7 +34,7 @@ use super::turn::Turn;
 use super::{evaluate, expiry, plain, staging};
 use crate::commit::{self, Committer, LockSet};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, Transaction};
+use crate::model::{Error, Operation, Transaction};
 use crate::program::Halt;
 
 /// The maximum number of entries that one request appends to delete overdue keys. Beyond them the
@@ -323,6 +323,12 @@ impl Server<'_> {
             }
             None => Barrier::Confirmed(observed),
         };
+        // The sender of a program must not mistake the latest entry for its own.
+        if let (Barrier::Confirmed(_), Ok(verdict)) = (&barrier, &mut result)
+            && matches!(&transaction.then[..], [Operation::Run { program }] if !program.is_read_only)
+        {
+            verdict.revision = Revision::NONE;
+        }
         let result = result.map(|verdict| ShardResponse::Verdict { verdict });
         self.respond(run, result, barrier);
         Ok(())

@@ -276,6 +276,10 @@ impl Host for ClientView<'_> {
         self.redis.state.clients.list()
     }
 
+    fn may_redirect_to(&self, id: u64) -> bool {
+        id == self.client_id || self.redis.state.controls.is_reachable(&self.principal, id)
+    }
+
     fn interrupt(&self, id: u64, interrupt: Interrupt) -> bool {
         self.redis
             .state

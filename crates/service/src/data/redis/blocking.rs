@@ -110,6 +110,11 @@ impl<'a> Blocked<'a> {
         self.waiting.is_some()
     }
 
+    /// Returns the command, as a batch of one.
+    pub(super) const fn commands(&self) -> &[Command] {
+        std::slice::from_ref(&self.command)
+    }
+
     /// Returns whether the command may change data.
     pub(super) const fn writes(&self) -> bool {
         self.command.spec().writes()
@@ -257,6 +262,7 @@ impl<'a> Blocked<'a> {
         memory: &mut ReplyMemory<'_>,
     ) -> Result<Option<Reply>> {
         self.database.namespace.clone_from(self.place.namespace());
+        context.caller.set_namespace(self.database.namespace.id());
         let turn = self.place.conditions();
         let command = self
             .streams

@@ -10,7 +10,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringwood_api::error::Code;
-use ringwood_env::{Striped, UnixMillis};
+use ringwood_env::Striped;
+use ringwood_node::Node;
 use ringwood_redis::discovery::Mode;
 use ringwood_redis::session::{ClientInfo, ProcessFacts, ServerFacts, Traffic};
 use tokio::time::{Instant, sleep};
@@ -23,6 +24,7 @@ use crate::telemetry::{Histogram, Page, process_metrics};
 pub(super) struct Clients {
     open: Mutex<BTreeMap<u64, ClientInfo>>,
     accepted: AtomicU64,
+    last_id: AtomicU64,
     pub(super) refused: AtomicU64,
     pub(super) dropped: AtomicU64,
     pub(super) blocked: AtomicUsize,
@@ -50,10 +52,18 @@ impl Clients {
         address: SocketAddr,
         local_address: SocketAddr,
         mode: Mode,
-        now: UnixMillis,
+        node: &Node,
     ) -> ClientInfo {
-        let id = self.accepted.fetch_add(1, Relaxed) + 1;
-        let client = ClientInfo::new(id, address.to_string(), now).accepted_at(local_address, mode);
+        // Members count from different numbers. `REDIRECT` to a connection of another node then fails,
+        // instead of choosing an unrelated connection of this one.
+        if node.view().is_some_and(|view| view.nodes().len() > 1) {
+            self.last_id
+                .fetch_max(node.identity().node.get() % 10_007 * 100_000, Relaxed);
+        }
+        self.accepted.fetch_add(1, Relaxed);
+        let id = self.last_id.fetch_add(1, Relaxed) + 1;
+        let client =
+            ClientInfo::new(id, address.to_string(), node.now()).accepted_at(local_address, mode);
         self.update(&client);
         client
     }

@@ -179,6 +179,9 @@ impl Combiner {
         script::omit_repeated_sources(&mut program, commands);
         let ran = strong.run(context, program, &[]).await;
         drop(place);
+        if let (Ok(ran), []) = (&ran, &members[..]) {
+            context.caller.set_program_revision(ran.revision);
+        }
         let mut output =
             ran.and_then(|ran| ran.output.ok_or_else(ServiceError::unexpected_write_reply));
         if let Some(key) = script_key {

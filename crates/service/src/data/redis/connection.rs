@@ -9,6 +9,7 @@ mod pubsub;
 mod scripting;
 mod shedding;
 mod step;
+mod tracking;
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -26,6 +27,8 @@ use ringwood_redis::script;
 use ringwood_redis::session::{ClientInfo, Request, Session};
 use tokio::time::Instant;
 
+pub use self::tracking::Relay;
+use self::tracking::{Run, Tracker};
 use super::blocking::Blocked;
 use super::control::Control;
 use super::database::{Database, Watches, writes};
@@ -41,6 +44,8 @@ use crate::trace::{Finished, Trace};
 
 /// A connection keeps room for this many requests between two batches.
 const REQUESTS_KEPT: usize = 64;
+/// A connection looks for requests again after it has sent about this many bytes of messages.
+const PORTION_LEN: usize = 64 << 10;
 /// A batch of direct reads ends once this many bytes of replies are waiting.
 const DIRECT_OUTPUT_LEN: usize = 256 << 10;
 
@@ -57,6 +62,7 @@ pub struct Connection<'a> {
     watches: Watches,
     control: Arc<Control>,
     subscriptions: Box<pubsub::Subscriptions>,
+    tracker: Option<Box<Tracker>>,
     memory: ReplyMemory<'a>,
     /// The commands of the running pipeline. Kept for its allocation.
     batch: Vec<Command>,
@@ -103,6 +109,7 @@ impl<'a> Connection<'a> {
             token_cache: TokenCache::default(),
             control: redis.state.controls.register(client.id()),
             subscriptions: Box::default(),
+            tracker: None,
             session: Session::new(client, transaction_len_max),
             watches: Watches::default(),
             memory: ReplyMemory::new(replies),
@@ -160,10 +167,11 @@ impl<'a> Connection<'a> {
         self.session.protocol()
     }
 
-    /// Returns the memory of the queued commands, the watched keys and the subscriptions, in bytes.
+    /// Returns the memory of the queued commands, watched keys, subscriptions and prefixes, in bytes.
     #[must_use]
     pub fn retained_len(&self) -> usize {
-        self.session.queued_len() + self.watches.len() + self.subscriptions.len
+        let prefixes_len = self.tracker.as_ref().map_or(0, |tracker| tracker.len);
+        self.session.queued_len() + self.watches.len() + self.subscriptions.len + prefixes_len
     }
 
     /// Returns the reservation for the `len` bytes of replies that wait to be sent, if they need one.
@@ -236,6 +244,9 @@ impl<'a> Connection<'a> {
             if self.redis.state.clients.monitors.is_active() {
                 self.show_batch();
             }
+            if self.is_tracking() {
+                Box::pin(self.begin_tracked(context, &self.batch, Run::Pipeline)).await;
+            }
             let mut fetch = Fetch::default();
             let mut direct = fetch.attempt(|| self.get_directly(&caller, output));
             if direct == 0 && fetch.has_reads() {
@@ -260,6 +271,9 @@ impl<'a> Connection<'a> {
             {
                 requests.push_front(Ok(command));
             }
+            if self.is_tracking() {
+                self.finish_tracked(&caller, &self.batch);
+            }
             writes = self.batch.iter().filter(|one| one.spec().writes()).count();
         } else if let Some(request) = requests.pop_front() {
             let spec = request.as_ref().map(Command::spec);
@@ -275,6 +289,9 @@ impl<'a> Connection<'a> {
             _ => {}
         }
         let (done, took) = (waiting - requests.len(), started.elapsed());
+        if self.is_tracking() && done > 0 {
+            self.end_tracked_batch(first.map(|spec| spec.id), output);
+        }
         self.redis.state.clients.count_batch(done, is_data, took);
         self.redis
             .state
@@ -321,10 +338,14 @@ impl<'a> Connection<'a> {
                     deadline,
                     request_id: &self.request_id,
                 };
-                blocked
-                    .attempt(&context, &mut self.memory)
-                    .await
-                    .transpose()
+                if self.is_tracking() {
+                    Box::pin(self.begin_tracked(&context, blocked.commands(), Run::Blocked)).await;
+                }
+                let result = blocked.attempt(&context, &mut self.memory).await;
+                if self.is_tracking() {
+                    self.finish_tracked(context.caller, blocked.commands());
+                }
+                result.transpose()
             }
             Err(error) => Some(Err(error)),
         };
@@ -480,7 +501,7 @@ impl<'a> Connection<'a> {
             passes = access::begin_all(gate, context, commands, selected)?.into_iter();
             let mut answered = commands.iter();
             let answer = |mut reply: Reply| {
-                scripts::log_calls(self.redis, context, selected, &mut reply);
+                scripts::log_calls(self.redis, context, &self.session, &mut reply);
                 if let Some(command) = answered.next() {
                     statistics.count_reply(command, &reply);
                 }
@@ -548,6 +569,8 @@ impl<'a> Connection<'a> {
 impl Drop for Connection<'_> {
     fn drop(&mut self) {
         self.unsubscribe_all();
+        self.stop_tracking();
+        self.control.inbox.close();
         self.redis.state.controls.remove(self.session.client().id());
         self.redis.state.clients.remove(self.session.client());
     }

@@ -1,4 +1,4 @@
-//! [`Control`]: the part of a connection that `CLIENT KILL` and `CLIENT UNBLOCK` can reach.
+//! [`Control`]: the part of a connection that `CLIENT KILL`, `CLIENT UNBLOCK` and `REDIRECT` can reach.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use crate::auth::{Principal, Role};
 use crate::runtime::Mailbox;
+use crate::runtime::tracking::Inbox;
 
 /// The controls of the open connections of a node, by client id.
 #[derive(Default)]
@@ -18,6 +19,7 @@ pub(super) struct Controls(Mutex<BTreeMap<u64, Arc<Control>>>);
 #[derive(Default)]
 pub struct Control {
     pub(super) mailbox: Arc<Mailbox>,
+    pub(super) inbox: Arc<Inbox>,
     state: Mutex<State>,
     unblocked: Notify,
 }
@@ -31,6 +33,17 @@ struct State {
     verdict: Option<Reply>,
     /// The client has killed its own connection, which still sends the reply.
     quits: bool,
+}
+
+impl State {
+    /// Only an administrator without a scope reaches the connections of other tokens.
+    fn admits(&self, principal: &Principal) -> bool {
+        let is_admin = principal.role() == Some(Role::Admin) && principal.scope().is_none();
+        is_admin
+            || principal
+                .name()
+                .is_some_and(|name| self.owner.as_deref() == Some(&*name))
+    }
 }
 
 impl Controls {
@@ -47,6 +60,22 @@ impl Controls {
         lock(&self.0).remove(&id);
     }
 
+    /// Returns whether the connection `id` is open, and `principal` may reach it.
+    pub(super) fn is_reachable(&self, principal: &Principal, id: u64) -> bool {
+        let control = lock(&self.0).get(&id).cloned();
+        control.is_some_and(|control| lock(&control.state).admits(principal))
+    }
+
+    /// Returns the inbox of the connection `id`, or a closed one.
+    pub(super) fn inbox(&self, id: u64) -> Arc<Inbox> {
+        if let Some(control) = lock(&self.0).get(&id) {
+            return Arc::clone(&control.inbox);
+        }
+        let closed = Inbox::default();
+        closed.close();
+        Arc::new(closed)
+    }
+
     /// Closes the connection `id` at once.
     pub(super) fn close(&self, id: u64) {
         if let Some(control) = lock(&self.0).get(&id) {
@@ -55,7 +84,6 @@ impl Controls {
     }
 
     /// Interrupts the connection `id` for the client `caller_id`. Returns whether that had an effect.
-    /// Only an administrator without a scope reaches the connections of other tokens.
     pub(super) fn interrupt(
         &self,
         caller_id: u64,
@@ -67,12 +95,8 @@ impl Controls {
             return false;
         };
         let mut state = lock(&control.state);
-        let is_admin = principal.role() == Some(Role::Admin) && principal.scope().is_none();
-        let is_owner = principal
-            .name()
-            .is_some_and(|name| state.owner.as_deref() == Some(&*name));
         match interrupt {
-            _ if !is_admin && !is_owner => return false,
+            _ if !state.admits(principal) => return false,
             Interrupt::Kill if id == caller_id => state.quits = true,
             Interrupt::Kill => return control.mailbox.close(),
             Interrupt::Unblock(_) if !state.is_blocked => return false,
@@ -89,6 +113,12 @@ impl Control {
     /// Waits until the connection must close, because it was killed or is a slow subscriber.
     pub async fn killed(&self) {
         self.mailbox.closed().await;
+    }
+
+    /// Waits until invalidations arrive. Nothing else wakes the connection for them, so the adapter must
+    /// always be waiting for this.
+    pub async fn invalidated(&self) {
+        self.inbox.arrival().await;
     }
 
     /// Marks the start or the end of a blocking command.

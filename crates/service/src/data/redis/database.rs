@@ -172,7 +172,10 @@ impl<'a> Database<'a> {
                 }
                 notify::prepare(strong, &mut program);
                 let enlarged = match strong.run(current, program, &[]).await {
-                    Ok(ran) => break ran.output,
+                    Ok(ran) => {
+                        context.caller.set_program_revision(ran.revision);
+                        break ran.output;
+                    }
                     Err(error) if error.is_moved || error.needs_other_shard => {
                         // The commands before the first script can still share a program.
                         if error.needs_other_shard
@@ -409,7 +412,10 @@ async fn atomically(
                     notify::publish(strong, context, &mut replies);
                     replies.into_iter().map(Reply::Encoded).collect()
                 };
-                (strong.run(context, program, watched).await).map(|ran| ran.output.map(wrap))
+                (strong.run(context, program, watched).await).map(|ran| {
+                    context.caller.set_program_revision(ran.revision);
+                    ran.output.map(wrap)
+                })
             }
         };
         if ran.as_ref().is_err_and(|error| error.needs_other_shard) {

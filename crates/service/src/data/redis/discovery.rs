@@ -50,6 +50,8 @@ pub struct RespOptions {
     pub spread_slots: bool,
     /// Whether an outage gives `LOADING` and closes connections, instead of giving `TRYAGAIN`.
     pub shed_clients: bool,
+    /// How far the invalidations of `CLIENT TRACKING` may fall behind, before clients must drop their caches.
+    pub tracking_lag: Duration,
     /// The further listeners. They need the main listener.
     pub roles: Vec<RoleListener>,
 }
@@ -108,6 +110,7 @@ impl Default for RespOptions {
             cluster_mode: false,
             spread_slots: false,
             shed_clients: true,
+            tracking_lag: Duration::from_millis(750),
             roles: Vec::new(),
         }
     }

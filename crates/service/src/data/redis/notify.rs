@@ -1,9 +1,11 @@
 //! Publishes the messages and keyspace events that programs return.
 //!
 //! The output of a program reaches this node once, after the commit, however often the program has
-//! run. `expiry` announces the keys that expire, because no program deletes them.
+//! run. `expiry` announces the keys that expire, because no program deletes them. `feeds` reports changed
+//! keys to the clients that track them.
 
 pub(super) mod expiry;
+pub(super) mod feeds;
 
 use bytes::Bytes;
 use ringwood_node::Namespace;
@@ -11,6 +13,7 @@ use ringwood_redis::program::report_events;
 use ringwood_redis::pubsub::{Emission, EventFilter, Message, Realm, revealed_prefix};
 use ringwood_redis::session::Database;
 use ringwood_strong::model::Program;
+use tokio::time::Instant;
 
 use crate::auth::{Extent, Principal};
 use crate::context::RequestContext;
@@ -44,6 +47,15 @@ pub(super) fn emit(strong: Strong<'_>, principal: &Principal, emissions: Vec<Emi
     let realm = realm_of(strong.namespace().name(), principal);
     let mut messages = Vec::new();
     for emission in emissions {
+        if let Some((key, delay)) = emission.as_field_expiry() {
+            if let Some(time) = Instant::now().checked_add(delay) {
+                strong
+                    .hub()
+                    .tracking()
+                    .invalidate_at(strong.namespace().name(), key, time);
+            }
+            continue;
+        }
         match emission {
             Emission::Event { class, name, key } => {
                 messages.extend(source.messages(class, &name, &key))

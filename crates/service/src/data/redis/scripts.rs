@@ -65,7 +65,7 @@ impl<'a> Scripts<'a> {
         let caller = Caller {
             prefix: Bytes::copy_from_slice(prefix.as_bytes()),
             is_resp3: session.protocol() == Protocol::Resp3,
-            is_audited: redis.gate.has_audit_log(),
+            is_audited: redis.gate.has_audit_log() || tracks_reads(session),
             limits: Limits {
                 time_ms: time.as_millis().try_into().unwrap_or(u64::MAX),
                 memory,
@@ -233,12 +233,38 @@ pub(super) async fn library_sources(
 pub(super) fn log_calls(
     redis: Redis<'_>,
     context: &RequestContext<'_>,
-    database: &Database,
+    session: &Session,
     reply: &mut Reply,
 ) {
     if let Some(uses) = Trail::detach(reply) {
-        log_uses(redis, context, database, &uses);
+        log_uses(redis, context, session.database(), &uses);
+        if tracks_reads(session) {
+            disclaim_reads(redis, session, &uses);
+        }
     }
+}
+
+/// Returns whether the client may cache the keys that its scripts read.
+fn tracks_reads(session: &Session) -> bool {
+    let client = session.client();
+    client.tracking().is_some_and(|tracking| {
+        tracking.tracks_read(false) || tracking.tracks_read(client.has_caching_mark())
+    })
+}
+
+/// Invalidates the undeclared keys that a script has read, because they were not registered in time.
+fn disclaim_reads(redis: Redis<'_>, session: &Session, uses: &[Use]) {
+    let reads = uses
+        .iter()
+        .filter(|used| Spec::find(used.command.as_bytes()).is_some_and(|spec| !spec.writes()));
+    let keys: Vec<_> = reads
+        .flat_map(|used| &used.keys)
+        .filter_map(|(key, is_prefix)| (!is_prefix).then_some(key))
+        .collect();
+    redis
+        .hub()
+        .tracking()
+        .disclaim(session.client().id(), session.database().namespace(), &keys);
 }
 
 fn log_uses(redis: Redis<'_>, context: &RequestContext<'_>, database: &Database, uses: &[Use]) {

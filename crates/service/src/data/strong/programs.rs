@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_node::NodeError;
 use ringwood_protocol::topology::Feature;
-use ringwood_strong::client::{Request, Response, WatchCursor, WatchRequest};
+use ringwood_strong::client::{Request, Response, WatchCursor, WatchPage, WatchRequest};
 use ringwood_strong::model::{
     Check, Condition, Error, KeyRange, OpResult, Operation, Program, ReadMode, Record, Revision,
     Sharding, Transaction, Verdict,
@@ -27,6 +27,8 @@ use crate::error::{Result, ServiceError};
 /// the following rate.
 const LARGE_LEN: usize = 15 << 20;
 const BYTES_PER_SECOND: usize = 2 << 20;
+/// The size of the keys and values, in bytes, after which a page of changed keys ends.
+const CHANGES_LEN: u32 = 1 << 20;
 
 /// The state of a key at one moment. Programs that are guarded by it run only if the key has not been
 /// written, deleted or created since.
@@ -44,7 +46,7 @@ pub struct Ran {
     /// The output, or `None` if a watched key has changed and the program did not run.
     pub output: Option<Vec<Bytes>>,
     /// The revision of the shard after the program. It may be [`Revision::NONE`] if the program is
-    /// read-only, or if a watched key is in another shard.
+    /// read-only or has changed nothing, or if a watched key is in another shard.
     pub revision: Revision,
 }
 
@@ -165,6 +167,26 @@ impl Strong<'_> {
             }
         });
         self.waiters.unless_stopping(first).await?
+    }
+
+    /// Like [`events`](Self::events) for all keys, but the values may be missing. It therefore works in a
+    /// namespace without history, whose shards keep their entries briefly while they are watched.
+    pub(crate) async fn changed_keys(
+        self,
+        cursor: Option<WatchCursor>,
+        wait: Duration,
+        deadline: &Deadline,
+    ) -> Result<WatchPage> {
+        let request = Request::Watch(WatchRequest {
+            range: KeyRange::ALL,
+            cursor,
+            len_max: CHANGES_LEN,
+            wait,
+        });
+        match self.call(request, deadline).await? {
+            Response::Events(page) => Ok(page),
+            _ => Err(ServiceError::unexpected_reply()),
+        }
     }
 
     async fn run_guarded(

@@ -1,7 +1,8 @@
 //! The pub/sub commands of a connection, and the delivery of its messages.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::pending;
+use std::future::{pending, poll_fn};
+use std::task::Poll;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
@@ -14,7 +15,7 @@ use ringwood_redis::pubsub::{
 };
 use ringwood_redis::resp::{ErrorReply, Output, Reply};
 
-use super::Connection;
+use super::{Connection, PORTION_LEN};
 use crate::admin::Namespaces;
 use crate::auth::{Operation, Principal, Target};
 use crate::context::RequestContext;
@@ -23,8 +24,6 @@ use crate::data::redis::notify::{self, expiry};
 use crate::data::redis::{access, errors};
 use crate::error::{Result, ServiceError};
 
-/// A connection looks for requests again after it has sent about this many bytes of messages.
-const PORTION_LEN: usize = 64 << 10;
 /// Bounds the time for which one command locks the hub.
 const NAMES_MAX: usize = 65_536;
 /// The estimated memory of a subscription apart from its name.
@@ -64,6 +63,21 @@ impl Connection<'_> {
 
     /// Waits until [`Connection::take_messages`] has a message or an error.
     pub async fn message_ready(&self) {
+        // `Control::invalidated` wakes the task.
+        let invalidated = poll_fn(|_| {
+            if self.has_invalidations() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        });
+        tokio::select! {
+            () = invalidated => {}
+            () = self.publication_ready() => {}
+        }
+    }
+
+    async fn publication_ready(&self) {
         match &self.subscriptions.owner {
             Some(owner) => drop(
                 self.redis
@@ -75,16 +89,21 @@ impl Connection<'_> {
         }
     }
 
-    /// Appends some of the waiting messages to `output`.
+    /// Appends some of the waiting messages and invalidations to `output`.
     ///
     /// # Errors
-    /// If the subscriber's token is no longer valid. The connection must then close.
+    /// If the client's token is no longer valid. The connection must then close.
     pub fn take_messages(&self, output: &mut Output) -> Result<(), ErrorReply> {
         self.check_subscriber()
             .map_err(|error| errors::to_reply(&error, false))?;
         self.control
             .mailbox
             .take(PORTION_LEN, self.protocol(), output);
+        if self.has_invalidations() {
+            self.authenticate()
+                .map_err(|error| errors::to_reply(&error, false))?;
+            self.take_invalidations(PORTION_LEN, output);
+        }
         Ok(())
     }
 

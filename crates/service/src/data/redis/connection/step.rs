@@ -13,7 +13,7 @@ use ringwood_redis::resp::{Output, Reply};
 use ringwood_redis::session::{self, Host, Request, Step};
 use tokio::time::Instant;
 
-use super::{Connection, Flow, pubsub, writes};
+use super::{Connection, Flow, Run, pubsub, writes};
 use crate::admission::RequestKind;
 use crate::auth::{Extent, Operation, Target};
 use crate::context::RequestContext;
@@ -99,6 +99,9 @@ impl<'a> Connection<'a> {
         } else if spec.is_none() {
             self.redis.state.clients.statistics.count_error(&reply);
         }
+        if self.is_tracking() || self.session.client().tracking().is_some() {
+            self.review_tracking(context, id, &reply).await;
+        }
         self.flush_messages(id, output);
         output.is_muted = self.session.is_muted() && !spec.is_some_and(Spec::changes_subscriptions);
         output.push(reply, self.protocol());
@@ -118,6 +121,7 @@ impl<'a> Connection<'a> {
         if matches!(spec.id, Id::Auth | Id::Hello | Id::Quit | Id::Reset) {
             return Ok(());
         }
+        self.authorize_broadcast(context, command)?;
         if access::is_for_sentinel(command, self.mode()) {
             return (self.redis.gate).authorize(
                 context,
@@ -238,7 +242,13 @@ impl<'a> Connection<'a> {
             Err(error) => return self.failure(&error, false),
         };
         let (started, statistics) = (Instant::now(), &self.redis.state.clients.statistics);
+        if self.is_tracking() {
+            Box::pin(self.begin_tracked(context, commands, Run::Transaction)).await;
+        }
         let result = self.exec(context, commands, &watches).await;
+        if self.is_tracking() {
+            self.finish_tracked(context.caller, commands);
+        }
         if let Ok(Reply::Array(replies)) = &result {
             statistics.count_batch(commands, started.elapsed());
             for (command, reply) in commands.iter().zip(replies) {
@@ -390,7 +400,7 @@ impl<'a> Connection<'a> {
             match ran? {
                 Some(mut replies) => {
                     for reply in &mut replies {
-                        scripts::log_calls(self.redis, context, self.session.database(), reply);
+                        scripts::log_calls(self.redis, context, &self.session, reply);
                     }
                     results = replies.into_iter();
                 }
