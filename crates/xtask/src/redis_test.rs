@@ -18,6 +18,7 @@ mod scripts;
 mod sentinel;
 mod sizes;
 mod streams;
+mod tracking;
 mod unspecified;
 
 use std::fmt::Write;
@@ -161,6 +162,8 @@ impl Comparison {
         let (ours, theirs) = (self.ours.server_address()?, self.theirs.server_address()?);
         let played = pubsub::check(ours, theirs, &mut self.differences);
         self.differences.add_failure("pub/sub", played);
+        let played = tracking::check(ours, theirs, &mut self.differences);
+        self.differences.add_failure("client tracking", played);
         let played = habits::check(&mut self.ours, &mut self.theirs);
         self.differences
             .add_failure("order, replies and statistics", played);

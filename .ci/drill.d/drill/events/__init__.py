@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from random import Random
 
 from drill.events import (
+    caches,
     data,
     discovery,
     etcd,
@@ -79,6 +80,7 @@ EXTRAS = [
     Event(failovers.leader_kills),
     Event(discovery.sentinel_clients),
     Event(discovery.cluster_clients),
+    Event(caches.local_caches),
     Event(faults.growth_with_kills),
     Event(etcd.many_objects),
     Event(etcd.kubernetes_compaction),

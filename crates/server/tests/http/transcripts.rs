@@ -14,7 +14,7 @@ use crate::Running;
 use crate::client::{self, Answer, Client};
 use crate::resp::{self, Redis};
 
-ringwood_testkit::transcript_tests!(ServerAdapter::new; access, bad_input, conflicts, headers, keys, past, redis, strong, transactions);
+ringwood_testkit::transcript_tests!(ServerAdapter::new; access, bad_input, conflicts, headers, keys, past, redis, strong, tracking, transactions);
 
 struct ServerAdapter {
     session: Option<Session>,
@@ -190,8 +190,9 @@ impl Session {
 /// Returns the configuration for the options of a `server` request.
 fn config(options: &[String]) -> Result<ServerConfig> {
     let mut config = resp::config();
-    // No transcript depends on this timeout, which a loaded machine must not reach.
+    // No transcript depends on these timeouts, which a loaded machine must not reach.
     config.limits.request_timeout = Duration::from_secs(60);
+    config.resp.tracking_lag = Duration::from_secs(60);
     for option in options {
         match option.split_once('=').unwrap_or((option, "")) {
             ("style", "classic") => config.api_style = ApiStyle::Classic,
@@ -209,6 +210,9 @@ fn config(options: &[String]) -> Result<ServerConfig> {
             ("resp-advertise", address) => {
                 let (host, port) = address.split_once(':').context("the port is missing")?;
                 config.resp.advertise = Some((host.to_owned(), port.parse()?));
+            }
+            ("tracking-lag-ms", time) => {
+                config.resp.tracking_lag = Duration::from_millis(time.parse()?)
             }
             ("advertise", address) => config.allow_advertised(address),
             ("token", token) => config.tokens = Some(Tokens::parse(token.as_bytes()).unwrap()),

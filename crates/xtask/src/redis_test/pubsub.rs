@@ -47,7 +47,7 @@ fn play([subscriber, other]: &mut [Connection; 2], line: &str) -> Result<Vec<Val
 }
 
 /// Sends the commands of `line`, and returns all replies and messages up to that point.
-fn exchange(client: &mut Connection, line: &str) -> Result<Vec<Value>> {
+pub(super) fn exchange(client: &mut Connection, line: &str) -> Result<Vec<Value>> {
     let ping = format!("ping {END}");
     let commands = line.split_terminator("; ").chain([&*ping]);
     let commands: Vec<Vec<String>> = commands
