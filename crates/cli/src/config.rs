@@ -72,7 +72,7 @@ pub(crate) use sources::{Loaded, Sources};
 pub(crate) use tls::TlsFiles;
 
 /// The default of `limits.connections` for `dev`.
-const DEV_CONNECTIONS: usize = 1000;
+const DEV_CONNECTIONS: usize = 1200;
 /// The size up to which the engine derives its memtables from the memory budget, in bytes.
 const ENGINE_MEMTABLE_LEN_MAX: usize = 64 << 20;
 /// The largest default of a server's memtables, in bytes. Larger ones write no faster, take longer

@@ -41,17 +41,19 @@ pub(super) fn smaller_defaults(limit: Bytes) -> impl Iterator<Item = (&'static s
         storage, limits, ..
     } = Raw::default();
     let shared = limit.0 - PROCESS_LEN.min(limit.0 / 2);
+    let eighths = |count: u64| (shared / 8 * count / MIB * MIB).max(BUDGET_MIN);
+    // One namespace gets 7/8 of a pool with shares, which must amount to an eighth.
+    let pool = (eighths(1) / MIB * 8).div_ceil(7) * MIB;
     let shares = [
-        ("storage.memory_budget", storage.memory_budget, 3),
-        ("limits.body_bytes", limits.body_bytes, 1),
-        ("limits.answer_bytes", limits.answer_bytes, 1),
-        ("limits.command_bytes", limits.command_bytes, 2),
-        ("limits.http2_bytes", limits.http2_bytes, 1),
+        ("storage.memory_budget", storage.memory_budget, eighths(3)),
+        ("limits.body_bytes", limits.body_bytes, pool),
+        ("limits.answer_bytes", limits.answer_bytes, pool),
+        ("limits.command_bytes", limits.command_bytes, eighths(2)),
+        ("limits.http2_bytes", limits.http2_bytes, eighths(1)),
     ];
-    shares.into_iter().filter_map(move |(key, usual, eighths)| {
-        let share = (shared / 8 * eighths / MIB * MIB).max(BUDGET_MIN);
-        (share < usual.0).then_some((key, Bytes(share)))
-    })
+    shares
+        .into_iter()
+        .filter_map(|(key, usual, share)| (share < usual.0).then_some((key, Bytes(share))))
 }
 
 /// If a line of `mountinfo` describes a hierarchy that can limit memory, returns its mount point

@@ -235,15 +235,15 @@ pub(crate) struct RawLimits {
     pub(super) page_items: usize,
     /// Maximum number of namespaces. Existing namespaces above the limit are kept.
     pub(super) namespaces: usize,
-    /// Maximum number of client connections, over all protocols. The default for `dev` is 1000.
+    /// Maximum number of client connections, over all protocols. The default for `dev` is 1200.
     pub(super) connections: usize,
     /// Maximum number of requests in flight.
     pub(super) requests: usize,
     /// Memory for request bodies, over all connections. A body is charged as it arrives. The
-    /// default is at most 1/8 of the cgroup memory limit.
+    /// default is at most 1/7 of the cgroup memory limit.
     pub(super) body_bytes: Bytes,
     /// Memory for responses that have not been sent yet, over all connections. A quarter is
-    /// reserved for responses of up to 16 KiB. The default is at most 1/8 of the cgroup memory
+    /// reserved for responses of up to 16 KiB. The default is at most 1/7 of the cgroup memory
     /// limit.
     pub(super) answer_bytes: Bytes,
     /// Memory for one run of a Redis script or function that this node accepts. 0 turns scripts off.
@@ -493,10 +493,10 @@ impl Default for RawLimits {
             batch_items: 10_000,
             page_items: 10_000,
             namespaces: 1024,
-            connections: 20_000,
-            requests: 4096,
-            body_bytes: Bytes(128 << 20),
-            answer_bytes: Bytes(128 << 20),
+            connections: 24_000,
+            requests: 5120,
+            body_bytes: Bytes(160 << 20),
+            answer_bytes: Bytes(160 << 20),
             script_bytes: Bytes(64 << 20),
             command_bytes: Bytes(1 << 30),
             http2_bytes: Bytes(2 << 30),

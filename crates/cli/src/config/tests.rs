@@ -31,12 +31,12 @@ fn default_budgets_shrink_to_the_cgroup_limit() {
         ];
         (budgets.map(|bytes| bytes >> 20), config.warnings.len())
     };
-    assert_eq!(within(32, &[]), ([8, 8, 8], 0));
-    assert_eq!(within(256, &[]), ([60, 20, 20], 0));
-    assert_eq!(within(4096, &[]), ([512, 128, 128], 0));
+    assert_eq!(within(32, &[]), ([8, 10, 10], 0));
+    assert_eq!(within(256, &[]), ([60, 23, 23], 0));
+    assert_eq!(within(4096, &[]), ([512, 160, 160], 0));
     assert_eq!(
         within(256, &["storage.memory_budget=1GiB"]),
-        ([1024, 20, 20], 1)
+        ([1024, 23, 23], 1)
     );
 }
 

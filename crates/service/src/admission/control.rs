@@ -20,7 +20,8 @@ use crate::waits::WaitKind;
 
 /// The engine refuses all writes while 32 groups wait for its log. A chunk fills one group, and the
 /// small writes behind it start another, so this limit keeps uploads from filling that queue.
-const CHUNK_WRITES_MAX: usize = 12;
+/// The share of one namespace is 12.
+const CHUNK_WRITES_MAX: usize = 14;
 /// How long a chunk counts against that limit. A slower one probably waits for another node, and must
 /// not block the uploads that do not need that node.
 const CHUNK_SLOT_TIME: Duration = Duration::from_secs(2);

@@ -43,10 +43,10 @@ impl Default for Limits {
             object_len: 5 << 30,
             script_bytes: 64 << 20,
             batch_len: 8 << 20,
-            requests: 4096,
+            requests: 5120,
             blocking_reads: 32,
             blocking_queue: 2048,
-            behind_bytes: 64 << 20,
+            behind_bytes: 80 << 20,
         }
     }
 }

@@ -9,8 +9,9 @@ use super::budget::Budget;
 use crate::id_map::IdMap;
 use crate::shard::RequestId;
 
-/// The maximum number of unanswered requests from other nodes, in all lanes together.
-const REQUESTS_MAX: usize = 1 << 16;
+/// The maximum number of unanswered requests from other nodes, in all lanes together. The polls of
+/// blocked clients count too, and must leave room for the writes that they wait for.
+const REQUESTS_MAX: usize = 1 << 21;
 
 /// A node, and the id that it gave a request.
 pub(super) type Origin = (NodeId, RequestId);

@@ -38,8 +38,9 @@ use key::{KeyQueue, Write};
 /// The time that a waiter has to use its turn, or to repeat its request.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The maximum number of waiters in one shard.
-const PLACES_MAX: usize = 16_384;
+/// The maximum number of waiters in one shard. It is only a backstop: the node of each waiter limits
+/// its connections and their memory.
+const PLACES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Queues {

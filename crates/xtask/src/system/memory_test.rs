@@ -29,8 +29,8 @@ use crate::{binary, process};
 const CONTAINER_MIB: u64 = 256;
 const BUDGETS: [&str; 5] = [
     "storage.memory_budget=60MiB",
-    "limits.body_bytes=20MiB",
-    "limits.answer_bytes=20MiB",
+    "limits.body_bytes=23MiB",
+    "limits.answer_bytes=23MiB",
     "limits.command_bytes=40MiB",
     "limits.http2_bytes=20MiB",
 ];

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringwood_testkit::http;
 
 use crate::cluster::{TIMEOUT, free_address, wait_until};
-use crate::support::{Server, must};
+use crate::support::{Server, must, ringwood, run};
 
 /// Starts a node with the strong namespaces `busy` and `calm`.
 fn start(arguments: &[&str]) -> (tempfile::TempDir, Server) {
@@ -89,6 +89,63 @@ fn namespace_gets_a_share_of_the_redis_connections() {
     assert!(held.len() > 48, "{}", held.len());
     assert!(hold(&redis, "PING\r\n", "PONG").is_some());
     http::call("PUT", &node.url, "/v1/namespaces/calm/raw/k", "v").unwrap();
+}
+
+/// Blocks `count` clients in `wait`, and checks that `wake` serves them all.
+fn check_blocked_clients(count: usize, setting: &str, wait: &str, wake: &str) {
+    let redis = free_address();
+    let (_directory, node) = start(&["--resp-listen", &redis, "--set", setting]);
+    let mut clients = Vec::new();
+    while clients.len() < count {
+        // A first attempt counts as a request in flight.
+        clients.extend((0..50).map(|_| send(&redis, wait)));
+        wait_until("the clients are blocked", || {
+            let page = http::call("GET", &node.url, "/metrics", "").unwrap();
+            assert!(
+                !page.contains("ringwood_resp_errors_total{"),
+                "one of {} clients was refused",
+                clients.len()
+            );
+            page.contains(&format!(
+                "\nringwood_resp_connections_blocked {}\n",
+                clients.len()
+            ))
+        });
+    }
+    assert!(hold(&node.url, &head("GET", "redis", "watch?key=k", ""), " 200 ").is_some());
+    let _producer = send(&redis, wake);
+    for client in &mut clients {
+        let reply = next_line(client);
+        assert!(matches!(&*reply, "*1" | "*2"), "{reply}");
+    }
+}
+
+#[test]
+fn blocked_clients_need_no_request_permits() {
+    let push = format!("LPUSH jobs{}\r\n", " j".repeat(150));
+    check_blocked_clients(150, "limits.requests=64", "BRPOP jobs 0\r\n", &push);
+    check_blocked_clients(
+        150,
+        "limits.requests=64",
+        "XREAD BLOCK 0 STREAMS s $\r\n",
+        "XADD s * f v\r\n",
+    );
+}
+
+#[test]
+fn default_share_of_one_namespace_is_the_capacity_of_a_0_16_node() {
+    let shown = run(&mut ringwood(&["config", "show"])).out;
+    let value = |key: &str| -> u64 {
+        let line = shown
+            .lines()
+            .find(|line| line.contains(&format!("limits.{key} ")))
+            .expect(key);
+        line.split(|c: char| !c.is_ascii_digit())
+            .find_map(|part| part.parse().ok())
+            .unwrap()
+    };
+    assert!(value("requests") * 7 / 8 >= 4096);
+    assert!(value("connections") * 31 / 32 * 7 / 8 >= 20_000);
 }
 
 #[test]

@@ -18,7 +18,7 @@ All of them work in a strong namespace. The column *Eventual* marks those that a
 - **Keys** have 1 byte to 64 KiB. Writing the empty key is an error.
 - **Strings** are limited to 512 MiB, and **elements** to 1 MiB by default. Commands cannot read, rename or copy a
   [large value](../concepts/large-values.md#redis-commands).
-- **Work is bounded.** A command or transaction has up to 96 MiB by default, replies with as much, and reads up to about two million
+- **Work is bounded.** A command or transaction has up to 96 MiB by default, replies with 120 MiB, and reads up to about two million
   small elements. A command beyond a [limit](limits.md#redis-commands) returns an error and changes nothing.
   Such an error, a quota or a full disk fails a transaction as a whole.
 - **A shard runs one write at a time.** A write that handles every element of a large collection, such as `COPY` or

@@ -64,7 +64,10 @@ async fn ends_all_requests(secured: &Secured, token: &str, end: impl FnOnce()) {
     )
     .await;
     secured
-        .until_metric(&observer, "ringwood_http_waiters 4")
+        .until_metric(&observer, "ringwood_http_waiters 3")
+        .await;
+    secured
+        .until_metric(&observer, "ringwood_resp_connections_blocked 1")
         .await;
 
     end();

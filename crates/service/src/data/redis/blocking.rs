@@ -4,6 +4,8 @@
 //! is no element, it waits for its turn in the leader's queues, and attempts the command again.
 //! A read of streams joins no queue, and gets its turns from a [`StreamWait`].
 //!
+//! A waiting command holds no permit. Only the limits on connections and on memory apply to it.
+//!
 //! An element that is popped for a client that has left is lost. Every long wait, including that for
 //! an election before the first attempt, is therefore part of [`Blocked::ready`], which takes
 //! nothing. The adapter checks the connection between that wait and the attempt.
@@ -20,7 +22,7 @@ use super::database::Database;
 use super::errors;
 use super::reply_memory::ReplyMemory;
 use super::stream_wait::StreamWait;
-use crate::admission::{Deadline, GaugeGuard, RequestKind, WaiterPermit};
+use crate::admission::{Deadline, GaugeGuard, RequestKind};
 use crate::context::{Caller, RequestContext};
 use crate::data::strong::Place;
 use crate::error::{Result, ServiceError};
@@ -57,7 +59,7 @@ pub struct Blocked<'a> {
     /// The error of the last wait or attempt.
     failure: Option<ServiceError>,
     /// Counts the client as blocked. `None` until the first attempt has found no element.
-    waiting: Option<(WaiterPermit, Option<GaugeGuard<'a>>)>,
+    waiting: Option<GaugeGuard<'a>>,
 }
 
 impl<'a> Blocked<'a> {
@@ -244,13 +246,11 @@ impl<'a> Blocked<'a> {
         let reply = self.pop(context, memory).await?;
         self.streams = streams;
         if reply.is_none() {
-            let permit = redis.waiters.admit(tenant)?;
             // ORDER: a client that `INFO` counts as blocked has its place.
             if self.streams.is_none() {
                 self.failure = self.place.join(&context.deadline).await.err();
             }
-            let counted = GaugeGuard::below(&redis.state.clients.blocked, usize::MAX);
-            self.waiting = Some((permit, counted));
+            self.waiting = GaugeGuard::below(&redis.state.clients.blocked, usize::MAX);
         }
         Ok(reply)
     }

@@ -51,8 +51,8 @@ const SMALL_LEN_MAX: usize = 1 << 20;
 /// The room for the replies of one shard always suffices for a few small values.
 const SHARD_ROOM_MIN: usize = 4 << 10;
 
-/// Bounds the memory of the attempts in this process.
-static LARGE_ATTEMPTS: LazyLock<Budget> = LazyLock::new(|| Budget::new(4));
+/// Bounds the memory of the attempts in this process. The share of one namespace is 4.
+static LARGE_ATTEMPTS: LazyLock<Budget> = LazyLock::new(|| Budget::new(5));
 
 /// Returns one reply for each command, or `None` if a `watched` key has changed. A script that needs
 /// several shards fails as it does on a leader.

@@ -22,6 +22,8 @@ use crate::shard::{self, Barrier, Context, RequestId, Shard, ShardRequest, Shard
 
 /// The number of requests that may wait in each of a replica's queues.
 const WAITING_MAX: usize = 16_384;
+/// The number of waiting polls. Each blocked reader of a stream has one, so this is only a backstop.
+const POLLS_MAX: usize = 1 << 20;
 
 impl Replica {
     pub(in super::super) fn request(&mut self, request: Request, turn: &mut Turn<'_>) {
@@ -219,7 +221,7 @@ impl Replica {
                 turn.out.responses.push((id, Err(Error::NotLeader)));
             }
             ShardRequest::Events { after: None, .. } => self.start_watch(id, turn),
-            ShardRequest::Events { .. } if self.watchers.len() >= WAITING_MAX => {
+            ShardRequest::Events { .. } if self.watchers.len() >= POLLS_MAX => {
                 turn.out.responses.push((id, Err(Error::Overloaded)));
             }
             ShardRequest::Events {
