@@ -17,6 +17,7 @@ runs:
         rustup default "$rust"
         sudo apt-get update
         sudo apt-get install --yes btrfs-progs buildah iproute2 libc6-arm64-cross man-db qemu-user-binfmt valgrind
+        xargs sudo apt-get install --yes --no-install-recommends <.ci/libraries.d/packages.txt
         # Several checks run their servers in user namespaces.
         sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
         # The checks run as root in the runner's checkout. Inside a user namespace, root needs the
