@@ -10,6 +10,8 @@ from ringwood_client.api.default import (
     collection_edit_post_v_1_namespaces_ns_collections_key,
     collection_get_get_v_1_namespaces_ns_collections_key,
     collection_put_put_v_1_namespaces_ns_collections_key,
+    etcd_import_begin_put_v_1_namespaces_ns_etcd_import,
+    etcd_import_load_post_v_1_namespaces_ns_etcd_import,
     exists_get_v_1_namespaces_ns_exists_key,
     expire_post_v_1_namespaces_ns_expire_key,
     lease_get_get_v_1_namespaces_ns_leases_id,
@@ -45,6 +47,16 @@ def use_strong(client: Client, contract: Contract) -> None:
     collection(client)
     shards = cluster_shards_get_v_1_cluster_shards.sync(client=client)
     assert len(expect(models.ShardsReply, shards).shards) == 1
+    import_from_etcd(client)
+
+
+def import_from_etcd(client: Client) -> None:
+    begin = etcd_import_begin_put_v_1_namespaces_ns_etcd_import.sync
+    expect(models.NamespaceReply, begin("moved", client=client, body=models.EtcdImportBody("9")))
+    item = models.EtcdItem(key64="YQ", value="", revision="9", create_revision="9", version_count=1)
+    load = etcd_import_load_post_v_1_namespaces_ns_etcd_import.sync
+    loaded = load("moved", client=client, body=models.EtcdLoadBody([item]))
+    assert int(expect(models.EtcdLoadReply, loaded).revision) > 9
 
 
 def compare_and_set(client: Client) -> str:

@@ -68,6 +68,7 @@ pub use kv::{
     EntryEncoding, EntryReply, ExistsReply, ExpireBody, PageReply, PutBody, WriteReply, WriteStatus,
 };
 pub use lease::{LeaseBody, LeaseList, LeaseReply, LockBody, LockReply, RevokeReply};
+pub use namespace::etcd_import::{EtcdImportBody, EtcdItem, EtcdLoadBody, EtcdLoadReply};
 pub use namespace::{
     CreateBody, DropReply, DroppedNamespace, HomeBody, HomeReply, NamespaceList, NamespaceReply,
     Policy, PolicyChange, PurgeReply, SplitBody, SplitReply, TrashReply, UndropBody, UnsplitShard,

@@ -1,21 +1,23 @@
 //! The `import` and `export` commands, for directory trees, newline-delimited JSON (NDJSON), CSV and
-//! the data of Redis: its RDB files, its append-only files and its replication stream.
+//! the data of Redis: its RDB files, its append-only files and its replication stream. A running etcd
+//! can be imported too.
 //!
 //! A transfer survives server restarts by retrying unacknowledged requests. Retries are safe
 //! because they write the same value to the same key. With a journal, a transfer also resumes after
 //! its own process was interrupted.
 //!
-//! `tree_*`, `rdb_*`, `aof_import`, `redis_import`, `ndjson` and `csv` implement the formats.
+//! `tree_*`, `rdb_*`, `aof_import`, `redis_import`, `etcd_import`, `ndjson` and `csv` implement the formats.
 //! The last two only convert
 //! records, and leave the transfer to `import` and `export`. `window` sends the records of an import,
 //! `value_field` interprets the value of a JSON item, and `collections` transfers hashes, sets, lists
 //! and sorted sets, and `large` transfers large values. The formats share `journal` (resume
 //! state), `workers` (a thread pool), `pages` (a scan with retries) and `summary` (progress and
-//! totals). `put_item` and `values` encode and decode values.
+//! totals). `put_item` and `values` encode and decode values. `remote` serves the connections to other systems.
 
 mod aof_import;
 mod collections;
 mod csv;
+mod etcd_import;
 mod export;
 mod import;
 mod journal;
@@ -27,6 +29,7 @@ mod rdb_export;
 mod rdb_import;
 mod redis_connection;
 mod redis_import;
+mod remote;
 mod summary;
 mod tree_export;
 mod tree_import;
@@ -41,7 +44,7 @@ use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::output::Format;
 
-/// Import a directory tree, NDJSON, CSV, or the data of Redis.
+/// Import a directory tree, NDJSON, CSV, or the data of Redis or etcd.
 #[derive(Subcommand, Debug)]
 #[allow(missing_docs, reason = "a doc comment would change `--help`")]
 pub enum Import {
@@ -51,6 +54,7 @@ pub enum Import {
     Rdb(rdb_import::ImportRdb),
     Aof(aof_import::ImportAof),
     Redis(redis_import::ImportRedis),
+    Etcd(etcd_import::ImportEtcd),
 }
 
 /// Export keys as a directory tree, NDJSON, CSV or RDB.
@@ -77,6 +81,7 @@ impl Import {
             Self::Rdb(rdb) => rdb.run(client, format),
             Self::Aof(aof) => aof.run(client, format),
             Self::Redis(redis) => redis.run(client, format),
+            Self::Etcd(etcd) => etcd.run(client, format),
         }
     }
 }

@@ -173,6 +173,12 @@ calls! {
     purge_namespace(name: &str) -> PurgeReply = Delete(&trash_path(name));
     /// Deletes one dropped namespace.
     purge_entry(name: &str, id: u32) -> PurgeReply = Delete(&trash_path(name)).query("id", id.to_string());
+    /// Creates a namespace whose revisions continue those of an etcd.
+    begin_etcd_import(name: &str, body: &EtcdImportBody) -> NamespaceReply
+        = Put(&format!("{}/etcd-import", namespace_path(name))).json(body);
+    /// Stores keys in such a namespace, with the revisions that they have in etcd.
+    load_etcd_keys(name: &str, body: &EtcdLoadBody) -> EtcdLoadReply
+        = Post(&format!("{}/etcd-import", namespace_path(name))).idempotent().json(body);
 
     /// Lists the issued tokens.
     tokens() -> TokenList = Get("/v1/tokens");

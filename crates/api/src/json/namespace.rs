@@ -6,6 +6,8 @@
 //! [`Policy`] and [`PolicyChange`] are typed views for Rust clients. The server takes its fields and
 //! their schemas from the node, so a new field belongs here only if a client's code uses it.
 
+pub(super) mod etcd_import;
+
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;

@@ -15,10 +15,10 @@ use ringwood_cli_core::outcome::UsageError;
 use ringwood_client::blocking::Wait;
 use ringwood_redis::migration::{self, Reader, Response};
 use ringwood_redis::resp::Reply;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use url::Url;
+
+use super::remote::{Broken, TlsFiles};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest silence of a server. It equals the default `repl-timeout` of Redis.
@@ -34,11 +34,6 @@ const TEMPORARY: [&str; 6] = [
     "UNCONFIRMED",
 ];
 
-/// A failure after which a new connection may succeed.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct Broken(pub(super) String);
-
 /// The refusal of a server that has reached its limit on memory or storage.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -52,14 +47,6 @@ pub(super) struct Endpoint {
     tls: Option<Arc<ClientConfig>>,
     user: Bytes,
     pub(super) password: Option<Bytes>,
-}
-
-/// The contents of the PEM files for TLS.
-pub(super) struct TlsFiles {
-    /// Replaces the CAs of the system.
-    pub(super) ca: Option<String>,
-    /// The client's certificate and key.
-    pub(super) identity: Option<(String, String)>,
 }
 
 pub(super) trait Stream: Read + Write + Send {}
@@ -94,7 +81,7 @@ impl Endpoint {
         Ok(Self {
             host: url.host_str().ok_or_else(invalid)?.to_owned(),
             port: url.port().unwrap_or(6379),
-            tls: is_secure.then(|| tls_config(files)).transpose()?,
+            tls: is_secure.then(|| files.config(&[])).transpose()?,
             user: decode(
                 Some(url.username())
                     .filter(|name| !name.is_empty())
@@ -288,40 +275,4 @@ fn open_socket(address: &str) -> io::Result<TcpStream> {
     socket.set_read_timeout(Some(SILENCE_MAX))?;
     socket.set_write_timeout(Some(SILENCE_MAX))?;
     Ok(socket)
-}
-
-fn tls_config(files: &TlsFiles) -> Result<Arc<ClientConfig>> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match &files.ca {
-        Some(pem) => certificates(pem),
-        None => rustls_native_certs::load_native_certs().certs,
-    });
-    ensure!(
-        !roots.is_empty(),
-        "there is no valid CA certificate in PEM format"
-    );
-    #[allow(deprecated)] // The other crates use `ring` too.
-    let provider = rustls::crypto::ring::default_provider();
-    let builder = ClientConfig::builder_with_provider(provider.into())
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots);
-    let Some((chain, key)) = &files.identity else {
-        return Ok(builder.with_no_client_auth().into());
-    };
-    let key = PrivateKeyDer::from_pem_slice(without_bom(key))
-        .context("the client's key is not an unencrypted key in PEM format")?;
-    let config = builder.with_client_auth_cert(certificates(chain), key);
-    Ok(config
-        .context("the client's certificate is invalid, or belongs to another key")?
-        .into())
-}
-
-fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
-    CertificateDer::pem_slice_iter(without_bom(pem))
-        .flatten()
-        .collect()
-}
-
-fn without_bom(pem: &str) -> &[u8] {
-    pem.trim_start_matches('\u{feff}').as_bytes()
 }

@@ -33,13 +33,13 @@ mod target;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use std::{env, fs, io, mem, thread};
+use std::{env, io, mem, thread};
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use ringwood_cli_core::client::{Client, ClientError, ErrorExt};
 use ringwood_cli_core::interrupt::Interrupts;
-use ringwood_cli_core::outcome::{Outcome, UsageError, unreadable};
+use ringwood_cli_core::outcome::{Outcome, UsageError};
 use ringwood_cli_core::retry::Retry;
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
@@ -49,7 +49,8 @@ use self::compare::Comparison;
 use self::replica::Replica;
 use self::target::POSITION_KEY;
 use super::rdb_import::{DatabaseArgs, Importer};
-use super::redis_connection::{Broken, Endpoint, TlsFiles};
+use super::redis_connection::Endpoint;
+use super::remote::{Broken, TlsFiles};
 
 /// The time between two lines of progress, and between two attempts to connect.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -159,16 +160,9 @@ impl ImportRedis {
     }
 
     fn endpoint(&self) -> Result<Endpoint> {
-        let read =
-            |path: &PathBuf| fs::read_to_string(path).map_err(|error| unreadable(path, error));
-        let [ca, cert, key] = [&self.source_ca_cert, &self.source_cert, &self.source_key]
-            .map(|path| path.as_ref().map(read).transpose());
-        let files = TlsFiles {
-            ca: ca?,
-            identity: cert?.zip(key?),
-        };
+        let files = TlsFiles::read([&self.source_ca_cert, &self.source_cert, &self.source_key])?;
         let mut source = Endpoint::parse(&self.source, &files)?;
-        if !source.has_tls() && (files.ca.is_some() || files.identity.is_some()) {
+        if !source.has_tls() && !files.is_empty() {
             bail!(UsageError::new(
                 "a certificate needs a URL that starts with rediss://"
             ));

@@ -5,9 +5,9 @@ use std::marker::PhantomData;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringwood_api::json::{
-    CollectionBody, CollectionReply, CountBody, CounterReply, EntryReply, LockBody, LockReply,
-    PageReply, RevertBody, RevertReply, SetBody, SetReply, TxnBody, TxnReply, VersionList,
-    WriteReply,
+    CollectionBody, CollectionReply, CountBody, CounterReply, EntryReply, LeaseBody, LeaseReply,
+    LockBody, LockReply, PageReply, RevertBody, RevertReply, SetBody, SetReply, TxnBody, TxnReply,
+    VersionList, WriteReply,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -50,6 +50,8 @@ calls! {
     encoded_batch(body: Vec<u8>) -> BatchReport = Post("batch").replace_body(body);
     /// Runs a transaction.
     transact(body: &TxnBody) -> TxnReply = Post("txn").json(body);
+    /// Grants a lease.
+    grant(body: &LeaseBody) -> LeaseReply = Post("leases").json(body);
     /// Acquires a lock under an existing lease.
     lock(key: impl AsRef<[u8]>, body: &LockBody) -> LockReply
         = Post("locks").key(key).idempotent().json(body);

@@ -56,6 +56,7 @@ const MODULES: &[&[Row]] = &[
     strong::past::ROWS,
     key_metadata::ROWS,
     namespaces::ROWS,
+    strong::etcd_import::ROWS,
     tokens::ROWS,
     cluster::ROWS,
     load::ROWS,

@@ -118,8 +118,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-cli-core",
             "ringwood-client",
             "ringwood-node",
+            "ringwood-proto",
             "ringwood-redis",
             "ringwood-service",
+            "ringwood-strong",
         ],
     ),
     (
@@ -186,8 +188,13 @@ const ONLY_IN: &[(&str, &[&str], &str)] = &[
     ),
     (
         "hyper",
-        &["ringwood-server", "ringwood-client", "ringwood-bare"],
-        "only the server and the client speak HTTP",
+        &[
+            "ringwood-server",
+            "ringwood-client",
+            "ringwood-cli-data",
+            "ringwood-bare",
+        ],
+        "only the server, the client and the import from etcd speak HTTP",
     ),
     ("rand", &[], "randomness comes in through env::Random"),
 ];

@@ -1,7 +1,8 @@
 //! Handlers for the routes that only strong namespaces have: transactions, watches, leases, locks,
-//! collections and past versions.
+//! collections, past versions and the import from etcd.
 
 pub(super) mod collections;
+pub(super) mod etcd_import;
 pub(super) mod leases;
 pub(super) mod past;
 pub(crate) mod txn;

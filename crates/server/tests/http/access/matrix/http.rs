@@ -128,6 +128,8 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
         "lock_release" => return (WRITE, "?token=1", Value::Null),
         "cluster_where" => return (READ, "?namespace=redis&key=a/k", Value::Null),
         "namespace_create" => return body(json!({"name": "default"})),
+        "etcd_import_begin" => return body(json!({"revision": "1"})),
+        "etcd_import_load" => return (CONFIGURE, "", json!({"items": []})),
         "cluster_leave" | "cluster_stay" | "cluster_remove" => return body(json!({"node": "x"})),
         "cluster_replace" => return body(json!({"old": "x", "new": "y"})),
         "node_checkpoint" => return body(json!({"to": "relative"})),

@@ -1,0 +1,149 @@
+//! The `import etcd` command, which copies one revision of a running etcd and compares both sides.
+//!
+//! Keys keep their revisions and version counts, and leases keep their ids, because clients store them.
+//! The import only reads from the source.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `connection` | Calls the gRPC methods of the source |
+//! | `source` | Reads its keys and leases |
+//! | `target` | Creates the namespace, and stores and reads its keys |
+//! | `leases` | Grants the leases, and keeps them alive during the import |
+
+mod connection;
+mod leases;
+mod source;
+mod target;
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::retry::{Retry, RetryArgs};
+use ringwood_cli_core::ui::output::{self, Format, printable};
+use ringwood_proto::etcd::KeyValue;
+use ringwood_service::ETCD_NAMESPACE;
+
+use self::connection::{Connection, SourceArgs};
+use self::source::{Keys, Snapshot};
+use self::target::Target;
+use super::summary::Summary;
+
+/// Copy one revision of a running etcd, with its leases, and compare both sides.
+///
+/// Stop the programs that write to etcd first. The keys go to the namespace `etcd`, unless --namespace
+/// names another. They keep their revisions, and all later revisions are higher.
+#[derive(Args, Debug)]
+pub struct ImportEtcd {
+    #[command(flatten)]
+    etcd: SourceArgs,
+    /// Drop the namespace first, even if it has keys or tokens.
+    #[arg(long)]
+    replace: bool,
+    /// Succeed even if the source is written to meanwhile, as in a rehearsal.
+    #[arg(long)]
+    allow_writes: bool,
+    #[command(flatten)]
+    retry: RetryArgs,
+}
+
+impl ImportEtcd {
+    /// Runs the import.
+    ///
+    /// # Errors
+    /// If either side refuses the import or stays unavailable, or the sides differ afterwards.
+    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        let retry = Retry::new(&self.retry);
+        // The renewals of leases must not restart the timeout of the other requests.
+        let lease_retry = Retry::new(&self.retry);
+        let mut source = Connection::new(&self.etcd, &retry)?;
+        let name = client.chosen_namespace().unwrap_or(ETCD_NAMESPACE);
+        let target = Target::new(client.in_namespace(name)?, &retry)?;
+        let snapshot = Snapshot::take(&mut source).context("nothing was imported")?;
+        target.create(&mut source, &snapshot, self.replace, format)?;
+
+        let mut summary = Summary::start(format, "keys");
+        let holder = Target::new(target.client.clone(), &lease_retry)?;
+        let imported = leases::hold(&holder, &snapshot.leases, format, || {
+            copy(&mut source, &snapshot, &target, &mut summary)?;
+            compare(&mut source, &snapshot, &target, &mut summary)?;
+            if self.allow_writes {
+                return Ok(Vec::new());
+            }
+            snapshot.check_unchanged(&mut source)
+        });
+        summary.hide_progress();
+        imported
+            .and_then(|ended| {
+                ended
+                    .into_iter()
+                    .try_for_each(|id| leases::revoke(&target, id))
+            })
+            .with_context(|| {
+                format!("do not use namespace {name}; repeat the import with --replace")
+            })?;
+        let line = format!(
+            "equal: namespace {name} has revision {} of the source; leases: {}",
+            snapshot.revision,
+            snapshot.leases.len()
+        );
+        output::info(format, line);
+        if self.etcd.has_credentials() {
+            let warning = "etcd's users and roles are not copied; give each program access with \
+                           `ringwood token create`";
+            output::warn(format, warning);
+        }
+        summary.finish(format, retry.retries() + source.retries)
+    }
+}
+
+fn copy(
+    source: &mut Connection<'_>,
+    snapshot: &Snapshot,
+    target: &Target<'_>,
+    summary: &mut Summary,
+) -> Result<()> {
+    let mut keys = Keys::with_values(snapshot.revision);
+    let mut batch = target.batch();
+    let mut count = 0;
+    while let Some(one) = keys.next(source)? {
+        count += 1;
+        if snapshot.is_live(&one) {
+            summary.add(one.value.len() as u64);
+            batch.push(one)?;
+        }
+    }
+    ensure!(
+        count == snapshot.keys,
+        "the source has counted {} keys, but listed {count}",
+        snapshot.keys
+    );
+    batch.send()
+}
+
+/// Reads both sides again, and fails at the first difference.
+fn compare(
+    source: &mut Connection<'_>,
+    snapshot: &Snapshot,
+    target: &Target<'_>,
+    summary: &mut Summary,
+) -> Result<()> {
+    let mut keys = Keys::with_values(snapshot.revision);
+    let mut check = |found: Option<KeyValue>| {
+        let mut expected = keys.next(source)?;
+        while expected.as_ref().is_some_and(|one| !snapshot.is_live(one)) {
+            expected = keys.next(source)?;
+        }
+        let first = expected.iter().chain(&found).map(|one| &one.key).min();
+        match first {
+            Some(key) if expected != found => {
+                bail!("the copy differs at the key {}", printable(key))
+            }
+            Some(_) => summary.verify(),
+            None => {}
+        }
+        Ok(())
+    };
+    target.scan(&mut |found| check(Some(found)))?;
+    check(None)
+}
