@@ -53,6 +53,9 @@ struct Arguments {
     /// Also keep past versions, and compare reads of the past with a model.
     #[arg(long, requires = "strong")]
     past: bool,
+    /// Like --past, on one shard and with the nested transactions and the watches of etcd's protocol.
+    #[arg(long, requires = "strong", conflicts_with_all = ["splits", "past"])]
+    etcd: bool,
     /// Hold long leases while a strong namespace is converted, splits and changes its leaders.
     #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "progress", "large", "regions", "ownerless_siblings", "tokens"])]
     long_leases: bool,
@@ -130,6 +133,9 @@ impl Arguments {
         }
         if self.damage {
             mix = mix.with_damage();
+        }
+        if self.etcd {
+            mix = mix.with_etcd();
         }
         if self.past {
             mix = mix.with_past();

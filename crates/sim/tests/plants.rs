@@ -258,6 +258,13 @@ fn bugs_in_past_versions_are_detected() {
 
 #[test]
 #[ignore = "slow"]
+fn progress_that_overtakes_a_backlog_is_detected() {
+    let cases: &[Case<_>] = &[(Strong::ProgressSkipsBacklog, &[33], 20, 0)];
+    assert_detected(Plant::Strong, cases);
+}
+
+#[test]
+#[ignore = "slow"]
 fn bugs_in_long_leases_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::KeepAliveKeepsCheckpoint, &[34], 30, 0),

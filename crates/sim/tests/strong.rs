@@ -76,6 +76,21 @@ fn reads_of_the_past_equal_the_model_across_faults_and_splits() {
 
 #[test]
 #[ignore = "slow"]
+fn nested_transactions_and_feeds_equal_the_model_across_faults() {
+    for seed in 0..2 {
+        let lived = World::new(Mix::draw(seed).with_strong().with_etcd()).live();
+        let counts = lived
+            .unwrap_or_else(|violation| panic!("{violation}"))
+            .strong;
+        assert!(
+            counts.nested > 0 && counts.progress_reports > 0,
+            "seed {seed}: {counts:?}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn merges_keep_histories_strictly_serializable() {
     for seed in 0..budget::seeds("SPLIT") {
         let lived = World::new(Mix::draw(seed).with_strong().with_splits().with_merges()).live();

@@ -40,6 +40,10 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
             mix.strong = Some(strong);
             return mix.with_past();
         }
+        Bug::ProgressSkipsBacklog => {
+            mix.strong = Some(strong);
+            return mix.with_etcd();
+        }
         Bug::SplitDropsPast => {
             mix.strong = Some(strong);
             return mix.with_splits().with_past();

@@ -30,6 +30,8 @@ pub(super) struct History {
     latest: BTreeMap<Key, u64>,
     /// The holders of each lock, by fencing token.
     tenures: BTreeMap<(Key, Revision), Tenure>,
+    /// The highest revision in a response to a nested transaction.
+    pub(super) nested_revision: Revision,
     pub(super) counts: Counts,
 }
 
@@ -60,6 +62,10 @@ pub struct Counts {
     pub past_reads: u64,
     /// Reads of a moment before the window.
     pub pruned: u64,
+    /// Nested transactions that were compared with the model.
+    pub nested: u64,
+    /// Reports of progress from a feed.
+    pub progress_reports: u64,
 }
 
 /// A request to append to lists and to increment counters.

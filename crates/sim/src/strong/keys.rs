@@ -36,6 +36,8 @@ pub(crate) enum Key {
     Guarded(u32),
     /// A key that is written once and soon deleted. Its first digit is its slot.
     Transient(u32),
+    /// A key of the nested transactions.
+    Nested(u32),
 }
 
 impl Key {
@@ -61,6 +63,7 @@ impl Key {
                 "lock" => Self::Lock,
                 "leased" => Self::Leased,
                 "transient" => Self::Transient,
+                "nested" => Self::Nested,
                 _ => return None,
             };
             number.parse().ok().map(kind)
@@ -80,6 +83,7 @@ impl fmt::Display for Key {
             Self::Guarded(number) => write!(f, "lock-{number}/guarded"),
             Self::Expiring(number) => write!(f, "expiring-{number}"),
             Self::Transient(number) => write!(f, "transient-{number}"),
+            Self::Nested(number) => write!(f, "nested-{number}"),
             Self::Gate(number) => write!(f, "gate-{number}"),
             Self::Lasting(number) => write!(f, "lasting-{number}"),
             Self::Beacon(number) => write!(f, "beacon-{number}"),

@@ -336,3 +336,32 @@ impl Watch {
 fn existing<T>(map: &mut BTreeMap<u64, T>, id: u64) -> &mut T {
     map.get_mut(&id).expect("the id has not been removed")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn feed_1_an_idle_watch_does_not_skip_a_gap_in_the_log() {
+        let start = Revision::new(5);
+        let mut feed = Feed::new(start, 1000);
+        let stream = feed.add_stream();
+        let watch = feed.add_watch(stream, KeyRange::ALL, start, start);
+        assert_eq!(feed.next(stream), None);
+        let after = Revision::new(7);
+        feed.publish(Vec::new(), after);
+        assert_eq!(feed.ready_streams().count(), 0);
+
+        feed.skip_to(Revision::new(20));
+        assert_eq!(
+            feed.next(stream),
+            Some(Delivery::Backlog {
+                watch,
+                range: KeyRange::ALL,
+                after
+            })
+        );
+        feed.remove_stream(stream);
+        assert_eq!(feed.watches_len(), 0);
+    }
+}

@@ -327,6 +327,17 @@ impl<'a> NestedPart<'a> {
 }
 
 impl NestedResult {
+    /// Returns whether the transaction has changed a key.
+    #[must_use]
+    pub fn has_written(&self) -> bool {
+        self.results.iter().any(|result| match result {
+            StepResult::Range { .. } => false,
+            StepResult::Put { .. } => true,
+            StepResult::Delete { keys, .. } => *keys > 0,
+            StepResult::Nested { result } => result.has_written(),
+        })
+    }
+
     /// Returns the size of all items, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {

@@ -7,6 +7,7 @@ mod long;
 mod manifests;
 mod merge;
 mod model;
+mod nested;
 mod operations;
 mod past;
 mod plain;

@@ -72,7 +72,7 @@ impl EtcdStore<'_> {
             None => self.run(context, &nested).await,
         };
         if let Some(deletion) = deletion {
-            deletion.finish_if(&done, |done| has_written(&done.result));
+            deletion.finish_if(&done, |done| done.result.has_written());
         }
         let mut done = done?;
         done.revision = lift.up(done.revision);
@@ -384,18 +384,9 @@ fn deleted_range(part: NestedPart<'_>) -> Option<&KeyRange> {
 
 /// Returns whether a transaction has changed a key.
 pub(crate) fn outcome_of(result: &NestedResult) -> Outcome {
-    if has_written(result) {
+    if result.has_written() {
         Outcome::Applied
     } else {
         Outcome::NotApplied
     }
-}
-
-fn has_written(result: &NestedResult) -> bool {
-    result.results.iter().any(|result| match result {
-        StepResult::Range { .. } => false,
-        StepResult::Put { .. } => true,
-        StepResult::Delete { keys, .. } => *keys > 0,
-        StepResult::Nested { result } => has_written(result),
-    })
 }

@@ -9,9 +9,24 @@ pub struct PastMix {
     pub keep_seconds: u64,
     /// Whether a disk can become full. A delete then does not keep the value.
     pub has_full_disks: bool,
+    /// Number of clients that use nested transactions and feeds.
+    pub etcd_clients: usize,
 }
 
 impl Mix {
+    /// Like [`with_past`](Self::with_past), with one shard and with clients that behave like those of etcd.
+    #[must_use]
+    pub fn with_etcd(self) -> Self {
+        let mut mix = self.with_past();
+        if let Some(strong) = &mut mix.strong
+            && let Some(past) = &mut strong.past
+        {
+            past.etcd_clients = 3;
+            strong.shards = 1;
+        }
+        mix
+    }
+
     /// Returns this configuration with past versions, and with clients that read them. Call this last.
     #[must_use]
     pub fn with_past(mut self) -> Self {
@@ -22,6 +37,7 @@ impl Mix {
             strong.past = Some(PastMix {
                 keep_seconds,
                 has_full_disks,
+                etcd_clients: 0,
             });
             // The clients build their model from a watch.
             strong.history_seconds = 300;
