@@ -59,7 +59,7 @@ use ringwood_service::runtime::MemberConfig;
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
-use address::{Address, CLIENT_PORT, PEER_PORT, RESP_PORT};
+use address::{Address, CLIENT_PORT, ETCD_PORT, PEER_PORT, RESP_PORT};
 pub(crate) use cluster::check_region;
 use encryption::ServerKeys;
 pub(crate) use error::ConfigError;
@@ -152,6 +152,7 @@ impl Loaded {
                 self.raw.resp.cluster_listen.0.as_ref(),
                 RESP_PORT,
             ),
+            ("etcd_listen", self.raw.etcd_listen.0.as_ref(), ETCD_PORT),
             ("cluster.peer_listen", peers, PEER_PORT),
         ] {
             if let Some(text) = text
@@ -294,6 +295,14 @@ impl Loaded {
         self.check_role_listeners(&config)?;
         match Server::check(&config.server) {
             Ok(()) => {}
+            Err(BindError::OpenPort(port))
+                if config
+                    .server
+                    .etcd_listen
+                    .is_some_and(|etcd| port == ExposedPort::Clients(etcd)) =>
+            {
+                return Err(invalid("etcd_listen", port.to_string()));
+            }
             Err(BindError::OpenPort(port)) => {
                 let is_http = port == ExposedPort::Clients(config.server.listen);
                 let key = if is_http { "listen" } else { "resp_listen" };
@@ -368,10 +377,14 @@ impl Loaded {
     fn check_distinct_ports(&self, config: &Config) -> Result<(), ConfigError> {
         let (http, resp) = (Some(config.server.listen), config.server.resp_listen);
         let peers = config.member.as_ref().map(|member| member.listen);
+        let etcd = config.server.etcd_listen;
         for (key, address, other, owner) in [
             ("cluster.peer_listen", peers, http, "the HTTP API"),
             ("resp_listen", resp, http, "the HTTP API"),
             ("resp_listen", resp, peers, "the peer listener"),
+            ("etcd_listen", etcd, http, "the HTTP API"),
+            ("etcd_listen", etcd, peers, "the peer listener"),
+            ("etcd_listen", etcd, resp, "the Redis listener"),
         ] {
             if let Some(address) = address.filter(|one| Some(*one) == other && one.port() != 0) {
                 let why = format!("{address} is also the address of {owner}; use another port");
@@ -446,6 +459,7 @@ impl Loaded {
         if let Ok(Address::Name(host, _)) = Address::parse(&self.raw.listen, CLIENT_PORT) {
             server.allowed_hosts.push(host.to_owned());
         }
+        self.configure_etcd(&mut server)?;
         server.limits.value_len = limits.value_len.len();
         server.limits.object_len = limits.object_len.0;
         server.limits.batch_len = limits.batch_len.len();

@@ -95,6 +95,16 @@ pub fn body(bytes: &[u8]) {
     let _ = std::str::from_utf8(bytes).map(base64_decode);
 }
 
+/// Decodes arbitrary bytes as requests of etcd's protocol.
+pub fn etcd_messages(bytes: &[u8]) {
+    crate::etcd::fuzz::messages(bytes);
+}
+
+/// Parses arbitrary bytes as the body of each request to etcd's JSON gateway.
+pub fn etcd_gateway(bytes: &[u8]) {
+    crate::etcd::fuzz::gateway(bytes);
+}
+
 /// A server without a socket.
 pub struct Connections {
     app: Arc<App>,

@@ -15,7 +15,7 @@ pub(crate) mod app;
 mod console;
 pub(crate) mod handlers;
 pub(crate) mod limits;
-mod metrics;
+pub(crate) mod metrics;
 mod openapi;
 pub(crate) mod remote;
 pub(crate) mod request;

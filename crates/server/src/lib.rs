@@ -8,10 +8,12 @@
 //! - `http` serves HTTP/1.1 and HTTP/2 on a connection: routing, decoding, handlers and OpenAPI.
 //! - `grpc` serves the gRPC calls that arrive on those connections.
 //! - `resp` serves the Redis protocol on a connection to the second, optional port.
+//! - `etcd` serves etcd's API, as gRPC and as JSON, on a further optional port.
 //!
 //! The server uses `hyper` without a web framework (decision 6). Keys are arbitrary bytes in the
 //! path, which routers treat as text, and a cached read must complete without allocating a future.
 
+mod etcd;
 mod expiry;
 #[cfg(fuzzing)]
 #[doc(hidden)]

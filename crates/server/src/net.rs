@@ -2,6 +2,7 @@
 
 mod acceptor;
 pub(crate) mod config;
+mod dispatcher;
 mod file_limit;
 mod fixed_response;
 pub(crate) mod listener;

@@ -54,6 +54,8 @@ pub enum Protocol {
     Grpc,
     /// The Redis protocol.
     Redis,
+    /// etcd's protocol, as gRPC or through its JSON gateway.
+    Etcd,
     /// The node made the request on its own behalf.
     Internal,
 }
@@ -146,6 +148,7 @@ impl Protocol {
             Self::Http => "http",
             Self::Grpc => "grpc",
             Self::Redis => "redis",
+            Self::Etcd => "etcd",
             Self::Internal => "internal",
         }
     }

@@ -36,6 +36,7 @@ macro_rules! guarded {
     };
 }
 
+mod etcd_cluster;
 mod eventual;
 mod keys;
 mod large;
@@ -43,6 +44,7 @@ mod namespaces;
 mod strong;
 mod targets;
 
+pub use etcd_cluster::{EtcdCluster, EtcdMember, EtcdStatus};
 pub use eventual::implied_namespace;
 pub use keys::{
     ChangeOptions, GetOptions, GuardedRead, Keys, NamespaceHandle, Read, StrongOnly, Writer,

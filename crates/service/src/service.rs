@@ -32,7 +32,7 @@ use crate::error::{Result, ServiceError};
 use crate::gate::{Gate, Guarded, loggable};
 use crate::housekeeping;
 use crate::internals::Internals;
-use crate::operations::{Etcd, GuardedStrong, Keys};
+use crate::operations::{Etcd, EtcdCluster, GuardedStrong, Keys};
 use crate::runtime::{Member, ReplicationDriver};
 use crate::task::spawn_blocking_on;
 use crate::telemetry::history::RequestCounts;
@@ -131,6 +131,7 @@ impl Service {
                 when_woken(self.redis().announce_expiries()),
                 when_woken(self.redis().run_feeds()),
                 when_woken(self.redis().follow_peers()),
+                when_woken(Box::pin(self.etcd_cluster().follow_peers())),
                 when_woken(self.redis().sample_traffic()),
             );
         })
@@ -361,6 +362,15 @@ impl Service {
             waiters: &self.waiters,
             gate: &self.gate,
             state: &self.redis,
+        }
+    }
+
+    /// Returns the description of the cluster for the clients of etcd's protocol.
+    #[must_use]
+    pub fn etcd_cluster(&self) -> EtcdCluster<'_> {
+        EtcdCluster {
+            gate: &self.gate,
+            backend: &self.backend,
         }
     }
 

@@ -66,10 +66,22 @@ const RESP_REQUESTS: &[&str] = &[
     "\x08POST / HTTP/1.1\r\nHost: localhost\r\n\r\nFLUSHALL\r\n",
 ];
 
+const ETCD_BODIES: &[&str] = &[
+    r#"{"compare":[{"key":"aw==","target":"MOD","mod_revision":"7"}],"success":[{"requestPut":{"key":"aw==","lease":1}}],"failure":[{"request_txn":{}}]}"#,
+    r#"{"create_request":{"key":"aw==","filters":["NOPUT",1],"prev_kv":true}} {"progress_request":{}}"#,
+];
+/// A nested transaction with a put, and a framed request for a watch with packed filters.
+const ETCD_MESSAGES: &[&str] = &[
+    "\x0a\x07\x10\x02\x1a\x01k\x30\x07\x12\x09\x22\x07\x12\x05\x12\x03\x0a\x01k",
+    "\0\0\0\0\x09\x0a\x07\x0a\x01k\x2a\x02\0\x01",
+];
+
 fn main() -> Result<()> {
     let corpus = PathBuf::from(std::env::args_os().nth(1).ok_or("where to?")?);
     texts(&corpus, "http_target", TARGETS)?;
     texts(&corpus, "http_body", BODIES)?;
+    texts(&corpus, "etcd_gateway", ETCD_BODIES)?;
+    texts(&corpus, "etcd_messages", ETCD_MESSAGES)?;
     texts(&corpus, "http_connection", CONVERSATIONS)?;
     texts(&corpus, "resp_requests", RESP_REQUESTS)?;
     for name in [

@@ -30,7 +30,7 @@ pub struct RequestTrace {
     /// The W3C trace id, if the request had one or was exported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace_id: Option<String>,
-    /// `http`, `grpc` or `redis`.
+    /// `http`, `grpc`, `redis` or `etcd`.
     pub protocol: String,
     /// The IP address of the client, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]

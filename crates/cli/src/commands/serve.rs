@@ -190,8 +190,9 @@ fn serve(
             config.server.allow_advertised(address);
         }
         let resp_listen = config.server.resp_listen;
+        let etcd_listen = config.server.etcd_listen;
         let roles = config.server.resp.roles.clone();
-        let bind_error = |error| explain_bind_error(&error, resp_listen, &roles);
+        let bind_error = |error| explain_bind_error(&error, resp_listen, etcd_listen, &roles);
         // Bind first: a node that cannot serve clients must not join a cluster.
         let door = BoundListener::open(config.server).map_err(bind_error)?;
         let opening = open_behind(
@@ -233,7 +234,11 @@ fn serve(
         if let Some(member) = &member {
             server.set_member(member.clone());
         }
-        let addresses = (server.address(), server.resp_address());
+        let addresses = (
+            server.address(),
+            server.resp_address(),
+            server.etcd_address(),
+        );
         let ready = async {
             if let Some(member) = &member {
                 member.wait_for_topology().await;
@@ -310,6 +315,7 @@ fn serve(
 fn explain_bind_error(
     error: &BindError,
     resp_listen: Option<SocketAddr>,
+    etcd_listen: Option<SocketAddr>,
     roles: &[RoleListener],
 ) -> anyhow::Error {
     if let BindError::Io { address, .. } = error
@@ -320,6 +326,7 @@ fn explain_bind_error(
     }
     let flag = match error {
         BindError::Io { address, .. } if Some(*address) == resp_listen => "--resp-listen",
+        BindError::Io { address, .. } if Some(*address) == etcd_listen => "--etcd-listen",
         _ => "--listen",
     };
     anyhow!("{error}; choose another address with {flag}")
@@ -478,12 +485,13 @@ fn announce(
     format: Format,
     hints: bool,
     (http, redis): (&str, &str),
-    (address, resp_address): (SocketAddr, Option<SocketAddr>),
+    (address, resp_address, etcd_address): (SocketAddr, Option<SocketAddr>, Option<SocketAddr>),
     data_dir: &Path,
     started: Instant,
 ) -> Result<()> {
     let url = format!("{http}://{address}");
     let resp_url = resp_address.map(|address| format!("{redis}://{address}"));
+    let etcd_url = etcd_address.map(|address| format!("{http}://{address}"));
     if format == Format::Json {
         let took_ms = started.elapsed().as_millis();
         let mut ready = serde_json::json!({
@@ -492,6 +500,9 @@ fn announce(
         });
         if let Some(resp_url) = resp_url {
             ready["resp_url"] = resp_url.into();
+        }
+        if let Some(etcd_url) = etcd_url {
+            ready["etcd_url"] = etcd_url.into();
         }
         output::json(&mut std::io::stdout().lock(), &ready)?;
         return Ok(());
@@ -508,6 +519,12 @@ fn announce(
         output::info(
             format,
             format_args!("Redis clients can connect to {resp_url}"),
+        );
+    }
+    if let Some(etcd_url) = etcd_url {
+        output::info(
+            format,
+            format_args!("etcd clients can connect to {etcd_url}"),
         );
     }
     if hints {

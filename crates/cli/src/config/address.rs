@@ -9,6 +9,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 const HOST_LEN_MAX: usize = 255 - ":65535".len();
 pub(super) const CLIENT_PORT: u16 = 7400;
 pub(super) const RESP_PORT: u16 = 6379;
+/// The usual port of etcd's protocol.
+pub(super) const ETCD_PORT: u16 = 2379;
 pub(super) const PEER_PORT: u16 = 7410;
 
 /// A well-formed address.

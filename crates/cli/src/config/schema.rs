@@ -33,6 +33,11 @@ pub(crate) struct Raw {
     /// Address (`host:port`) for clients of the Redis protocol, such as `127.0.0.1:6379`. Without
     /// it, that listener is off. An address beyond loopback requires `http.token_file` or `insecure`.
     pub(super) resp_listen: OptionalText,
+    /// Address (`host:port`) for clients of etcd's protocol, such as `127.0.0.1:2379`. Without it,
+    /// that listener is off. An address beyond loopback requires `http.token_file` or `insecure`.
+    pub(super) etcd_listen: OptionalText,
+    /// Address (`host:port`) of this node in etcd's member list, if it differs from `etcd_listen`.
+    pub(super) etcd_advertise: OptionalText,
     /// Allows the client and peer ports to listen beyond loopback without authentication. The node
     /// logs a warning at every start.
     pub(super) insecure: bool,
@@ -414,6 +419,8 @@ impl Default for Raw {
             backup_key_file: OptionalText::default(),
             listen: "127.0.0.1:7400".into(),
             resp_listen: OptionalText::default(),
+            etcd_listen: OptionalText::default(),
+            etcd_advertise: OptionalText::default(),
             insecure: false,
             allow_from: Names::default(),
             grace: Span(10_000),

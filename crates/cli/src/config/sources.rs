@@ -56,6 +56,14 @@ pub(crate) struct Sources {
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) resp_listen: Option<String>,
 
+    /// Address (host:port) for clients of etcd's protocol, such as 127.0.0.1:2379. Off by default.
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) etcd_listen: Option<String>,
+
+    /// Address (host:port) of this node in etcd's member list, if it differs from --etcd-listen.
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) etcd_advertise: Option<String>,
+
     /// Host name that clients may use. IP addresses and localhost need no entry. Can be repeated.
     #[arg(long, value_name = "HOST")]
     pub(crate) allowed_host: Vec<String>,
@@ -308,6 +316,8 @@ impl Sources {
             ),
             ("http.token_file", path(self.token_file.as_ref())),
             ("insecure", self.insecure.then(|| Value::from(true))),
+            ("etcd_listen", text(self.etcd_listen.clone())),
+            ("etcd_advertise", text(self.etcd_advertise.clone())),
             ("listen", text(self.listen.clone())),
             ("resp_listen", text(self.resp_listen.clone())),
             (

@@ -423,3 +423,22 @@ fn reported_url_has_no_credentials_path_or_query() {
         assert_eq!(super::url_origin(url).unwrap(), "https://host:1");
     }
 }
+
+#[test]
+fn etcd_listener_needs_its_own_safe_address() {
+    let check = |settings: &[&str]| Ok::<_, ConfigError>(set(settings)?.check()?.server);
+    let listen = "etcd_listen=127.0.0.1:2379";
+    assert_eq!(check(&[]).unwrap().etcd_listen, None);
+    let server = check(&[listen, "etcd_advertise=db.example:7"]).unwrap();
+    assert_eq!(server.etcd_advertise.as_deref(), Some("db.example:7"));
+    assert_eq!(server.allowed_hosts, ["db.example"]);
+    for (settings, key) in [
+        (&["etcd_listen=0.0.0.0:2379"][..], "etcd_listen"),
+        (&["etcd_listen=127.0.0.1:7400"], "etcd_listen"),
+        (&["etcd_advertise=db.example:7"], "etcd_advertise"),
+        (&[listen, "etcd_advertise=0.0.0.0:7"], "etcd_advertise"),
+    ] {
+        let error = check(settings).unwrap_err().to_string();
+        assert!(error.contains(key), "{error}");
+    }
+}

@@ -42,8 +42,8 @@ const KEYS_LEN_MAX: usize = 512 << 10;
 const HEALTH_CHECK_LEN_MAX: usize = 1 << 10;
 
 /// The state of one call.
-pub(super) struct Call {
-    pub(super) app: Arc<App>,
+pub(crate) struct Call {
+    pub(crate) app: Arc<App>,
     /// The HTTP operation that does the same work. It decides the admission and the metric labels.
     /// `None` for an unknown method.
     action: Option<&'static Action>,
@@ -53,14 +53,14 @@ pub(super) struct Call {
     client_deadline: Option<Instant>,
     /// The deadline of a unary call, or of the current step of a stream.
     deadline: Deadline,
-    pub(super) caller: Caller,
+    pub(crate) caller: Caller,
     trace: Trace,
     request_len: usize,
     response_memory: OnceLock<Reservation>,
 }
 
 impl Call {
-    pub(super) fn new(
+    pub(crate) fn new(
         remote: &Remote,
         action: Option<&'static Action>,
         parts: &Parts,
@@ -92,7 +92,13 @@ impl Call {
             remote.identify(&mut self.caller, parts.version, &parts.uri, headers)?;
         }
         message::check_headers(&parts.headers)?;
-        if let Some(timeout) = parts.headers.get(TIMEOUT) {
+        self.read_timeout(&parts.headers)
+    }
+
+    /// Sets the deadline of the call from the client's timeout, if it has one.
+    #[inline]
+    pub(crate) fn read_timeout(&mut self, headers: &HeaderMap) -> Result<()> {
+        if let Some(timeout) = headers.get(TIMEOUT) {
             let timeout = parse_timeout(timeout.as_bytes()).ok_or_else(|| {
                 let detail = "grpc-timeout must be up to 8 digits and one of H, M, S, m, u and n";
                 ServiceError::new(Code::HeaderInvalid, detail)
@@ -152,6 +158,19 @@ impl Call {
         let items_max = (self.app.service.batch_items_max()).max(limits::OPERATIONS_MAX);
         self.request_len = received.bytes.len();
         let request = message::decode(&take(&mut received.bytes), items_max.saturating_mul(4))?;
+        self.end_upload(received)?;
+        Ok(request)
+    }
+
+    /// Measures the latency from now on, and keeps the call out of the slow log.
+    pub(crate) fn restart_clock(&mut self) {
+        self.started_at = Instant::now();
+        self.trace = Trace::NONE;
+    }
+
+    /// Restarts the request timeout if the call has waited for its request.
+    #[inline]
+    pub(crate) fn end_upload(&mut self, received: &Received) -> Result<()> {
         if received.was_awaited {
             let now = Instant::now();
             self.trace
@@ -159,7 +178,7 @@ impl Call {
                 .note(WaitKind::Client, self.started_at, now);
             self.start_step(now)?;
         }
-        Ok(request)
+        Ok(())
     }
 
     fn request_len_max(&self) -> usize {
@@ -189,11 +208,11 @@ impl Call {
         Ok(())
     }
 
-    pub(super) fn action(&self) -> &'static Action {
+    pub(crate) fn action(&self) -> &'static Action {
         self.action.expect("only a known method has a handler")
     }
 
-    pub(super) fn context(&self) -> RequestContext<'_> {
+    pub(crate) fn context(&self) -> RequestContext<'_> {
         let on_outage = self.action.map_or(OnOutage::Wait, Action::on_outage);
         RequestContext {
             caller: &self.caller,
@@ -291,7 +310,7 @@ impl Call {
     }
 
     /// Returns the response without a body, and records the call in the metrics and the log.
-    pub(super) fn head(&self, error: Option<Code>) -> FullResponse {
+    pub(crate) fn head(&self, error: Option<Code>) -> FullResponse {
         let (app, took) = (&self.app, self.started_at.elapsed());
         let http_status = error.map_or(200, Code::status);
         if let Some(action) = self.action {

@@ -14,7 +14,7 @@ use crate::http::request::body::{BodyStream, Received};
 use crate::http::transport::response_body::ResponseBody;
 
 pub(super) const CONTENT_TYPE: &str = "application/grpc";
-pub(super) const PREFIX_LEN: usize = 5;
+pub(crate) const PREFIX_LEN: usize = 5;
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
 /// Returns the namespace of the request that begins with `start`, for admission before it is decoded.
@@ -41,7 +41,7 @@ pub(super) fn format(content_type: &HeaderValue) -> Option<&[u8]> {
 }
 
 /// Rejects a call whose messages are compressed, or are not Protocol Buffers.
-pub(super) fn check_headers(headers: &HeaderMap) -> Result<()> {
+pub(crate) fn check_headers(headers: &HeaderMap) -> Result<()> {
     if headers.get(header::CONTENT_TYPE).and_then(format) != Some(b"proto") {
         let detail = "the server accepts only Protocol Buffers; send application/grpc";
         return Err(ServiceError::new(Code::EncodingUnsupported, detail));
@@ -86,7 +86,7 @@ pub(super) async fn receive<M: Message + Default>(
 }
 
 /// Decodes the prefix of a message, and returns the length of the rest.
-fn announced_len([flag, len @ ..]: [u8; PREFIX_LEN]) -> Result<usize> {
+pub(crate) fn announced_len([flag, len @ ..]: [u8; PREFIX_LEN]) -> Result<usize> {
     match flag {
         0 => Ok(u32::from_be_bytes(len) as usize),
         1 => Err(compressed()),
@@ -134,13 +134,25 @@ pub(super) fn encode(message: &impl Message) -> ResponseBody {
 }
 
 /// Like [`encode`], for a caller that builds the body itself.
-pub(super) fn to_bytes(message: &impl Message) -> Bytes {
+pub(crate) fn to_bytes(message: &impl Message) -> Bytes {
     let len = message.encoded_len();
     let mut buffer = Vec::with_capacity(PREFIX_LEN + len);
+    write(&mut buffer, message, len);
+    Bytes::from(buffer)
+}
+
+/// Adds a message to `buffer`, which may already have others.
+pub(crate) fn append(buffer: &mut Vec<u8>, message: &impl Message) {
+    let len = message.encoded_len();
+    buffer.reserve(PREFIX_LEN + len);
+    write(buffer, message, len);
+}
+
+#[inline]
+fn write(buffer: &mut Vec<u8>, message: &impl Message, len: usize) {
     buffer.put_u8(0);
     buffer.put_u32(u32::try_from(len).expect("the node limits results to far less than 4 GiB"));
-    message.encode_raw(&mut buffer);
-    Bytes::from(buffer)
+    message.encode_raw(buffer);
 }
 
 fn compressed() -> ServiceError {
@@ -148,7 +160,7 @@ fn compressed() -> ServiceError {
     ServiceError::new(Code::EncodingUnsupported, detail)
 }
 
-fn malformed(cause: impl std::fmt::Display) -> ServiceError {
+pub(crate) fn malformed(cause: impl std::fmt::Display) -> ServiceError {
     let detail = format!("the request message is malformed: {cause}");
     ServiceError::new(Code::MessageInvalid, detail)
 }

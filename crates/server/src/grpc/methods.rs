@@ -31,7 +31,7 @@ type UnaryHandler =
 type OpenStream = fn(&mut Call, Received) -> Result<stream::BoxedSource>;
 
 /// Starts a call.
-pub(super) fn dispatch(remote: &Remote, request: Request<Incoming>) -> ResponseFuture {
+pub(crate) fn dispatch(remote: &Remote, request: Request<Incoming>) -> ResponseFuture {
     let (parts, body) = request.into_parts();
     let headers = KnownHeaders::of(&parts.headers);
     let method = find(parts.uri.path());

@@ -24,7 +24,7 @@ const MESSAGE_LEN_MAX: usize = 1024;
 const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 
 /// Adds the status of a successful call to `trailers`.
-pub(super) fn add_ok(trailers: &mut HeaderMap) {
+pub(crate) fn add_ok(trailers: &mut HeaderMap) {
     trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
 }
 
@@ -85,13 +85,14 @@ fn status(error: &ServiceError, is_write: bool, request_id: &str) -> Status {
     Status::with_error_details(status_code(error.code()), message(error), details)
 }
 
-fn message(error: &ServiceError) -> &str {
+/// Returns the text of `error`, cut to a size that clients accept.
+pub(crate) fn message(error: &ServiceError) -> &str {
     let detail = error.detail();
     &detail[..detail.floor_char_boundary(MESSAGE_LEN_MAX)]
 }
 
 /// Maps an error code by its HTTP status, except where gRPC has a more specific code.
-fn status_code(code: Code) -> tonic::Code {
+pub(crate) fn status_code(code: Code) -> tonic::Code {
     use tonic::Code as Grpc;
     match code {
         Code::RouteNotFound | Code::EncodingUnsupported => Grpc::Unimplemented,

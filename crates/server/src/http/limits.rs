@@ -33,6 +33,9 @@ pub struct Limits {
     /// Memory for the buffers of HTTP/2 connections. A further connection is closed soon after it
     /// becomes idle.
     pub http2_bytes: usize,
+    /// Maximum number of concurrent requests on one HTTP/2 connection, up to 8,192. A gRPC channel has
+    /// one connection, which its watches share with all its other calls.
+    pub http2_streams: u32,
     /// Maximum number of reads that block on the disk at the same time.
     pub blocking_reads: usize,
     /// Maximum number of blocking reads that are running or queued. A further read gets a 503.
@@ -91,6 +94,7 @@ impl Default for Limits {
             body_bytes: 160 << 20,
             answer_bytes: 160 << 20,
             http2_bytes: 2 << 30,
+            http2_streams: 128,
             blocking_reads: service.blocking_reads,
             blocking_queue: service.blocking_queue,
             behind_bytes: service.behind_bytes,

@@ -1,9 +1,10 @@
-//! The Prometheus metrics of HTTP requests, errors and connections. A gRPC call counts as the
+//! The Prometheus metrics of HTTP requests, errors and connections. A gRPC or etcd call counts as the
 //! HTTP request that does the same work.
 //!
 //! Counters are striped by thread, so that recording a request is an uncontended addition. A scrape
 //! sums the stripes.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -27,6 +28,61 @@ pub(crate) struct Metrics {
     stripes: Striped<Stripe>,
     pub(crate) connections: AtomicUsize,
     pub(crate) connections_refused: AtomicU64,
+    pub(crate) etcd: EtcdMetrics,
+}
+
+/// The counters of the etcd listener.
+#[derive(Debug, Default)]
+pub(crate) struct EtcdMetrics {
+    calls: Vec<(&'static str, Striped<[AtomicU64; GRPC_CODES]>)>,
+    /// Each open stream holds a clone.
+    streams: Arc<()>,
+}
+
+impl EtcdMetrics {
+    pub(crate) fn new(methods: impl Iterator<Item = &'static str>) -> Self {
+        Self {
+            calls: methods.map(|name| (name, Striped::default())).collect(),
+            streams: Arc::default(),
+        }
+    }
+
+    /// Records a call of the method at the position `method`.
+    pub(crate) fn record(&self, method: usize, code: tonic::Code) {
+        self.calls[method].1.own()[code as usize].fetch_add(1, Relaxed);
+    }
+
+    /// Counts a stream until the result is dropped.
+    pub(crate) fn count_stream(&self) -> Arc<()> {
+        Arc::clone(&self.streams)
+    }
+
+    fn render(&self, page: &mut Page) {
+        page.family(
+            "ringwood_etcd_requests_total",
+            "counter",
+            "Calls of etcd's API, by method and gRPC status code. A stream counts at its first response. \
+             The HTTP metrics also include these calls.",
+        );
+        for (method, stripes) in &self.calls {
+            for (index, code) in (0..GRPC_CODES).zip((0..).map(tonic::Code::from_i32)) {
+                let count: u64 = stripes
+                    .all()
+                    .map(|one| one[index].load(Relaxed))
+                    .iter()
+                    .sum();
+                if count > 0 || code == tonic::Code::Ok {
+                    page.sample("", &format!("method=\"{method}\",code=\"{code:?}\""), count);
+                }
+            }
+        }
+        page.single(
+            "ringwood_etcd_streams",
+            "gauge",
+            "Open streams of etcd's API for watches, keep-alives and elections.",
+            Arc::strong_count(&self.streams) - 1,
+        );
+    }
 }
 
 #[derive(Debug, Default)]
@@ -164,6 +220,7 @@ impl Metrics {
             self.connections_refused.load(Relaxed),
         );
         self.render_grpc(page);
+        self.etcd.render(page);
     }
 
     fn render_grpc(&self, page: &mut Page) {

@@ -9,7 +9,7 @@ use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Uri, Version};
 use ringwood_api::error::Code;
 use ringwood_service::admission::{Reservation, Tenant};
-use ringwood_service::auth::{Principal, TokenCache};
+use ringwood_service::auth::{Credentials, Principal, TokenCache};
 use ringwood_service::{Caller, Protocol};
 
 use super::app::App;
@@ -97,9 +97,44 @@ Problem::new(Code::Overloaded, detail).header(CONNECTION, HeaderValue::from_stat
         uri: &Uri,
         headers: &KnownHeaders<'_>,
     ) -> Result<()> {
+        self.check_address(caller)?;
+        self.check_site(version, uri, headers)?;
+        // INVARIANT token-1
+        let credentials = tokens::credentials(headers);
+        let principal = self.authenticate(credentials);
+        caller.principal = principal.map_err(|error| match self.tokens.certificate() {
+            Some(_) => error.into(),
+            None => tokens::challenge(error, credentials),
+        })?;
+        Ok(())
+    }
+
+    /// Identifies the client by `credentials`, or else by the certificate of the connection.
+    #[inline]
+    pub(crate) fn authenticate(
+        &self,
+        credentials: Credentials<'_>,
+    ) -> ringwood_service::Result<Principal> {
+        self.app.service.authenticate(credentials, &self.tokens)
+    }
+
+    /// Checks the address that a trusted proxy has forwarded.
+    #[inline]
+    pub(crate) fn check_address(&self, caller: &Caller) -> Result<()> {
         if self.is_proxy {
             self.app.allow_from.check_forwarded(caller.address)?;
         }
+        Ok(())
+    }
+
+    /// Checks the host and the origin, which keeps out the requests of other sites' web pages.
+    #[inline]
+    pub(crate) fn check_site(
+        &self,
+        version: Version,
+        uri: &Uri,
+        headers: &KnownHeaders<'_>,
+    ) -> Result<()> {
         let host = (self.app.hosts).check_on_connection(&self.known_host, version, uri, headers)?;
         check_origin(headers, host)?;
         // A browser presents its certificate even for a script or an image, which has no `Origin`.
@@ -110,13 +145,6 @@ Problem::new(Code::Overloaded, detail).header(CONNECTION, HeaderValue::from_stat
         {
             return Err(foreign_origin());
         }
-        // INVARIANT token-1
-        let credentials = tokens::credentials(headers);
-        let principal = self.app.service.authenticate(credentials, &self.tokens);
-        caller.principal = principal.map_err(|error| match self.tokens.certificate() {
-            Some(_) => error.into(),
-            None => tokens::challenge(error, credentials),
-        })?;
         Ok(())
     }
 }

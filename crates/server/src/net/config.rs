@@ -24,13 +24,17 @@ pub struct ServerConfig {
     pub resp_listen: Option<SocketAddr>,
     /// The way in which that listener presents the cluster.
     pub resp: RespOptions,
+    /// The address for etcd's protocol, with the same rules. `None` turns that listener off.
+    pub etcd_listen: Option<SocketAddr>,
+    /// The `HOST:PORT` of that listener in the list of members, if it differs from the bound address.
+    pub etcd_advertise: Option<String>,
     /// Host names, without ports, that requests may use in addition to `localhost` and any IP
     /// address. A request for another name is rejected, unless it is a health check.
     pub allowed_hosts: Vec<String>,
     /// Every request except a health check must carry one of these tokens. `None` disables
     /// authentication.
     pub tokens: Option<Tokens>,
-    /// The certificate of both ports. `None` serves plain text. Requests may use its host names.
+    /// The certificate of all ports. `None` serves plain text. Requests may use its host names.
     pub tls: Option<ClientTls>,
     /// Allows serving other machines without authentication.
     pub insecure: bool,
@@ -67,6 +71,8 @@ impl Default for ServerConfig {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 7400)),
             resp_listen: None,
             resp: RespOptions::default(),
+            etcd_listen: None,
+            etcd_advertise: None,
             allowed_hosts: Vec::new(),
             tokens: None,
             tls: None,

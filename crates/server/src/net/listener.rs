@@ -51,6 +51,7 @@ pub enum BindError {
 /// The bound client ports, which are not listening yet.
 pub struct BoundListener {
     http: Port,
+    etcd: Option<Port>,
     resp: Option<Port>,
     resp_roles: Vec<Port>,
     pub(super) hosts: AllowedHosts,
@@ -88,6 +89,7 @@ impl BoundListener {
         }
         Ok(Self {
             http,
+            etcd: config.etcd_listen.map(Port::bind).transpose()?,
             resp: config.resp_listen.map(Port::bind).transpose()?,
             resp_roles,
             hosts,
@@ -107,11 +109,18 @@ impl BoundListener {
         self.resp.as_ref().map(|port| port.address)
     }
 
+    /// Returns the address for etcd's protocol, if that listener is on.
+    #[must_use]
+    pub fn etcd_address(&self) -> Option<SocketAddr> {
+        self.etcd.as_ref().map(|port| port.address)
+    }
+
     /// Starts listening. Returns the listeners together with the validated configuration.
     pub(super) fn listen(self) -> Result<(Listeners, AllowedHosts, ServerConfig), BindError> {
         let resp = self.resp.into_iter().chain(self.resp_roles);
         let listeners = Listeners {
             http: self.http.listen()?,
+            etcd: self.etcd.map(Port::listen).transpose()?,
             resp: resp.map(Port::listen).collect::<Result<_, _>>()?,
         };
         Ok((listeners, self.hosts, self.config))
@@ -121,6 +130,7 @@ impl BoundListener {
 /// The listening client ports.
 pub(super) struct Listeners {
     pub(super) http: TcpListener,
+    pub(super) etcd: Option<TcpListener>,
     pub(super) resp: Vec<TcpListener>,
 }
 
@@ -152,6 +162,7 @@ fn addresses(config: &ServerConfig) -> impl Iterator<Item = SocketAddr> {
     let roles = config.resp.roles.iter().map(|role| role.listen);
     [config.listen]
         .into_iter()
+        .chain(config.etcd_listen)
         .chain(config.resp_listen)
         .chain(roles)
 }

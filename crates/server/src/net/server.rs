@@ -1,7 +1,7 @@
 //! The accept loop, with its connection limit and graceful shutdown.
 //!
-//! Each connection runs in its own task and holds a semaphore permit. The HTTP port and the Redis
-//! port share the limit. A connection beyond it gets an error in its protocol and is closed. On
+//! Each connection runs in its own task and holds a semaphore permit. All client ports
+//! share the limit. A connection beyond it gets an error in its protocol and is closed. On
 //! shutdown the server stops accepting, lets requests in flight finish within the grace period, and
 //! then closes the remaining connections.
 
@@ -31,14 +31,16 @@ use tokio::time::timeout;
 
 use super::acceptor::{Acceptor, Opened, close_with};
 use super::config::ServerConfig;
+use super::dispatcher::Dispatcher;
 use super::listener::{BindError, BoundListener, Listeners, validate};
-use crate::grpc::Dispatcher;
 use crate::http::app::App;
 use crate::http::handlers::ACTIONS;
+use crate::http::limits::Limits;
+use crate::http::remote::Remote;
 use crate::http::response::problem::Problem;
 use crate::http::transport::connection;
 use crate::http::transport::response_budget::ResponseBudget;
-use crate::resp;
+use crate::{etcd, resp};
 
 /// The pause after a failed accept, which usually means that descriptors or memory ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -54,6 +56,7 @@ pub struct Server {
     stage: watch::Sender<Stage>,
     address: SocketAddr,
     resp_address: Option<SocketAddr>,
+    etcd_address: Option<SocketAddr>,
     allow_from: AllowList,
     acceptor: Acceptor,
     tls_refusals: Arc<Semaphore>,
@@ -70,6 +73,7 @@ impl BoundListener {
     /// Panics outside a Tokio runtime.
     pub fn into_server(self, node: Node) -> Result<Server, BindError> {
         let (address, resp_address) = (self.address(), self.resp_address());
+        let etcd_address = self.etcd_address();
         let (listeners, hosts, config) = self.listen()?;
         let responses = Arc::new(
             ResponseBudget::new(config.limits.answer_bytes)
@@ -94,6 +98,18 @@ impl BoundListener {
                 .redis()
                 .set_listener(address, app.limits.connections, config.resp);
         }
+        if let Some(address) = etcd_address {
+            let scheme = if config.tls.is_some() {
+                "https"
+            } else {
+                "http"
+            };
+            let address = config.etcd_advertise.unwrap_or_else(|| address.to_string());
+            app.service
+                .etcd_cluster()
+                .set_url(format!("{scheme}://{address}"));
+            app.metrics.etcd = etcd::metrics();
+        }
         if let Some(log) = config.audit {
             app.service.set_audit_log(log);
         }
@@ -106,6 +122,7 @@ impl BoundListener {
             stage,
             address,
             resp_address,
+            etcd_address,
             allow_from: config.allow_from,
             acceptor,
             tls_refusals: Arc::new(Semaphore::new(TLS_REFUSALS_MAX)),
@@ -138,6 +155,12 @@ impl Server {
     #[must_use]
     pub fn resp_address(&self) -> Option<SocketAddr> {
         self.resp_address
+    }
+
+    /// Returns the address of the etcd listener, if it is on.
+    #[must_use]
+    pub fn etcd_address(&self) -> Option<SocketAddr> {
+        self.etcd_address
     }
 
     /// Returns the address of the HTTP listener.
@@ -209,10 +232,17 @@ impl Server {
             }
             join_all(loops).await.pop()
         };
+        let accept_etcd = async {
+            Some(
+                self.accept(self.listeners.etcd.as_ref()?, Protocol::Http, permits)
+                    .await,
+            )
+        };
         Box::pin(async {
             tokio::select! {
                 never = self.accept(&self.listeners.http, Protocol::Http, permits) => match never {},
                 Some(never) = accept_resp => match never {},
+                Some(never) = accept_etcd => match never {},
                 () = when_woken(self.app.service.run_housekeeping()) => {}
                 () = when_woken(self.app.service.record_history(|| self.app.metrics.request_counts())) => {}
                 () = when_woken(self.app.admin.run_jobs()) => {}
@@ -226,6 +256,11 @@ impl Server {
         protocol: Protocol,
         permits: &Arc<Semaphore>,
     ) -> Infallible {
+        let is_etcd = self
+            .listeners
+            .etcd
+            .as_ref()
+            .is_some_and(|etcd| std::ptr::eq(etcd, listener));
         loop {
             let (stream, client) = match listener.accept().await {
                 Ok(accepted) => accepted,
@@ -239,7 +274,7 @@ impl Server {
                 continue;
             }
             match Arc::clone(permits).try_acquire_owned() {
-                Ok(permit) => self.spawn(stream, client, protocol, permit),
+                Ok(permit) => self.spawn(stream, client, protocol, is_etcd, permit),
                 Err(_) => self.refuse(stream, client, protocol),
             }
         }
@@ -250,6 +285,7 @@ impl Server {
         stream: TcpStream,
         client: SocketAddr,
         protocol: Protocol,
+        is_etcd: bool,
         permit: OwnedSemaphorePermit,
     ) {
         // With Nagle's algorithm, a pipelined response would wait for the client's delayed ACK.
@@ -285,8 +321,18 @@ impl Server {
             else {
                 return;
             };
-            let router = Dispatcher::new(Arc::clone(&app), client.ip(), certificate);
-            connection::serve(stream, router, &app.limits, &app.responses, stage).await;
+            let router = Dispatcher::new(
+                Remote::new(Arc::clone(&app), Some(client.ip())).with_certificate(certificate),
+                is_etcd,
+            );
+            let etcd_limits = is_etcd.then(|| {
+                Box::new(Limits {
+                    http2_streams: etcd::STREAMS_MAX,
+                    ..app.limits.clone()
+                })
+            });
+            let limits = etcd_limits.as_deref().unwrap_or(&app.limits);
+            connection::serve(stream, router, limits, &app.responses, stage).await;
         }));
     }
 

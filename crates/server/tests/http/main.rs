@@ -16,6 +16,7 @@ mod console;
 mod data;
 mod default_levels;
 mod disk;
+mod etcd;
 mod grpc;
 mod json_bodies;
 mod large;
@@ -81,6 +82,7 @@ pub(crate) async fn started() -> (Running, client::Client) {
 pub(crate) struct Running {
     pub(crate) address: SocketAddr,
     pub(crate) resp_address: Option<SocketAddr>,
+    pub(crate) etcd_address: Option<SocketAddr>,
     pub(crate) node: Node,
     pub(crate) ring: Arc<ReplicationDriver>,
     stop: oneshot::Sender<()>,
@@ -107,6 +109,7 @@ impl Running {
         let server = Server::bind(config, node.clone()).unwrap();
         let (address, ring) = (server.address(), Arc::clone(server.replication()));
         let resp_address = server.resp_address();
+        let etcd_address = server.etcd_address();
         let (stop, stopped) = oneshot::channel();
         let served = tokio::spawn(server.serve(async {
             let _ = stopped.await;
@@ -114,6 +117,7 @@ impl Running {
         Self {
             address,
             resp_address,
+            etcd_address,
             node,
             ring,
             stop,

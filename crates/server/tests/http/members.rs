@@ -37,6 +37,7 @@ const ANY_PORT: &str = "127.0.0.1:0";
 pub(crate) struct Whole {
     pub(crate) address: SocketAddr,
     pub(crate) resp_address: Option<SocketAddr>,
+    pub(crate) etcd_address: Option<SocketAddr>,
     pub(crate) peer_address: String,
     member: Member,
     runtime: Option<Runtime>,
@@ -129,7 +130,11 @@ impl Whole {
             let server = listener.into_server(node.clone()).unwrap();
             let member = joining.member(&node, server.replication()).await.unwrap();
             server.set_member(member.clone());
-            let addresses = (server.address(), server.resp_address());
+            let addresses = (
+                server.address(),
+                server.resp_address(),
+                server.etcd_address(),
+            );
             tokio::spawn(server.serve(std::future::pending()));
             timeout(PATIENCE, member.wait_for_topology()).await.unwrap();
             let me = node.identity().node;
@@ -137,10 +142,11 @@ impl Whole {
             let peer_address = known.await.flatten().unwrap().peer_address;
             (addresses, peer_address, member)
         });
-        let ((address, resp_address), peer_address, member) = started.await.unwrap();
+        let ((address, resp_address, etcd_address), peer_address, member) = started.await.unwrap();
         Self {
             address,
             resp_address,
+            etcd_address,
             peer_address,
             member,
             runtime: Some(runtime),

@@ -35,6 +35,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Returns the configuration of a server with a Redis listener.
 pub(crate) fn config() -> ServerConfig {
     ServerConfig {
+        etcd_listen: Some(([127, 0, 0, 1], 0).into()),
         resp_listen: Some(([127, 0, 0, 1], 0).into()),
         ..ServerConfig::default()
     }

@@ -14,7 +14,7 @@ use crate::Running;
 use crate::client::{self, Answer, Client};
 use crate::resp::{self, Redis};
 
-ringwood_testkit::transcript_tests!(ServerAdapter::new; access, bad_input, conflicts, headers, keys, past, redis, strong, tracking, transactions);
+ringwood_testkit::transcript_tests!(ServerAdapter::new; access, bad_input, conflicts, etcd, headers, keys, past, redis, strong, tracking, transactions);
 
 struct ServerAdapter {
     session: Option<Session>,
@@ -113,6 +113,21 @@ impl Session {
             }
             [connection, ..] if connection.ends_with('>') => {
                 return Ok(self.redis(std::slice::from_ref(request)).await?.remove(0));
+            }
+            ["etcd", path, ref rest @ ..] => {
+                let (method, path) = if path.starts_with('/') {
+                    ("GET", path.to_owned())
+                } else {
+                    ("POST", format!("/v3/{path}"))
+                };
+                let mut other = Client::connect(self.server.etcd_address.unwrap()).await;
+                std::mem::swap(&mut self.http, &mut other);
+                let mut answer = self.http(method, &path, rest, &request.input).await?;
+                if answer.header("transfer-encoding").is_some() {
+                    answer.body = self.http.chunk().await;
+                }
+                self.http = other;
+                answer
             }
             ["raw"] => {
                 let mut client = Client::connect(self.server.address).await;
@@ -214,6 +229,7 @@ fn config(options: &[String]) -> Result<ServerConfig> {
             ("tracking-lag-ms", time) => {
                 config.resp.tracking_lag = Duration::from_millis(time.parse()?)
             }
+            ("etcd-advertise", address) => config.etcd_advertise = Some(address.to_owned()),
             ("advertise", address) => config.allow_advertised(address),
             ("token", token) => config.tokens = Some(Tokens::parse(token.as_bytes()).unwrap()),
             ("script-bytes", len) => config.limits.script_bytes = len.parse()?,

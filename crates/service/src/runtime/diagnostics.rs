@@ -7,19 +7,21 @@
 //! ```text
 //! DiagnosticsRequest  1 stats: seconds varint | 2 events: limit varint, optional node name
 //!                     | 3 sizes (peer protocol 13): namespace names, ascending partitions
-//! DiagnosticsReport   bytes: a `NodeStats`, a list of `EventRow` or a list of `SizeSample`, as JSON
+//!                     | 4 etcd URL (peer protocol 16)
+//! DiagnosticsReport   bytes: a `NodeStats`, a list of `EventRow`, a list of `SizeSample` or an optional URL, as JSON
 //! ```
 
 mod namespace_metrics;
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use ringwood_api::json::PeerLoad;
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::{Node, SizeSample};
-use ringwood_types::PartitionId;
+use ringwood_types::{NodeId, PartitionId};
 use ringwood_wire::{Kind, RpcRequest, encoded_variants};
 use tokio::time::Instant;
 
@@ -42,6 +44,7 @@ pub struct Diagnostics {
     pub(crate) namespaces: NamespaceMetrics,
     pub(crate) history: NodeHistory,
     pub events: EventLog,
+    etcd_urls: Mutex<BTreeMap<NodeId, Option<String>>>,
 }
 
 /// A request for some of those records.
@@ -66,12 +69,15 @@ pub enum DiagnosticsRequest {
         /// The partitions to sample.
         partitions: Vec<PartitionId>,
     },
+    /// Asks for the URL of the node's etcd listener.
+    EtcdUrl,
 }
 
 encoded_variants!(DiagnosticsRequest {
     1 => Stats { seconds },
     2 => Events { limit, node },
     3 => Sizes { namespaces, partitions },
+    4 => EtcdUrl {},
 });
 
 impl RpcRequest for DiagnosticsRequest {
@@ -81,6 +87,13 @@ impl RpcRequest for DiagnosticsRequest {
 }
 
 impl Diagnostics {
+    /// Returns the latest known URL of each node's etcd listener. It is `None` for a peer without one.
+    pub(crate) fn etcd_urls(&self) -> MutexGuard<'_, BTreeMap<NodeId, Option<String>>> {
+        self.etcd_urls
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Returns the report. A standalone node has no `peers`.
     pub async fn answer(
         &self,
@@ -108,6 +121,9 @@ impl Diagnostics {
                 let work = move || sample_sizes(&node, &names, &partitions);
                 let samples = disk.run(Instant::now() + SIZES_TIMEOUT, work).await;
                 serde_json::to_vec(&samples.unwrap_or_default())
+            }
+            DiagnosticsRequest::EtcdUrl => {
+                serde_json::to_vec(&self.etcd_urls().get(&node.identity().node))
             }
             DiagnosticsRequest::Events { limit, node } => {
                 let limit = usize::try_from(*limit).unwrap_or(usize::MAX);

@@ -88,6 +88,11 @@ impl RequestBody {
         }
     }
 
+    /// Returns the unread body, for a stream whose messages may pause for any time.
+    pub(crate) fn into_incoming(self) -> Incoming {
+        self.incoming
+    }
+
     /// Reads the whole body, which may have at most `limit` bytes.
     ///
     /// # Errors

@@ -4,7 +4,7 @@
 //!
 //! # Invariants
 //! - `token-1`: if a server has tokens, no handler sees a request without one of them, except for
-//!   the health checks.
+//!   the health checks and etcd's `Authenticate`, which has its token in the body.
 
 use std::fmt;
 

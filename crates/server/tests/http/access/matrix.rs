@@ -1,9 +1,10 @@
 //! The access matrix: every operation of every protocol, with every kind of credential.
 //!
-//! The requests are generated from the OpenAPI document, the table of gRPC methods and the table of
+//! The requests are generated from the OpenAPI document, the tables of gRPC and etcd methods and the table of
 //! Redis commands, so an operation without a case fails its test. The expected results are the lists
 //! below. They restate `docs/deployment/access.md`, and use nothing of the service's permissions.
 
+mod etcd;
 mod grpc;
 mod http;
 pub(super) mod redis;

@@ -31,7 +31,12 @@ const TABLE_LEN: usize = 4096;
 const VACANT: u64 = u64::MAX;
 /// Ten minutes, in calls of [`NamespaceMetrics::sample`].
 const IDLE_SAMPLES: u32 = 300;
-const PROTOCOLS: [Protocol; 3] = [Protocol::Http, Protocol::Grpc, Protocol::Redis];
+const PROTOCOLS: [Protocol; 4] = [
+    Protocol::Http,
+    Protocol::Grpc,
+    Protocol::Redis,
+    Protocol::Etcd,
+];
 const RESULTS: [&str; 3] = ["ok", "rejected", "failed"];
 const KINDS: [&str; 2] = ["read", "write"];
 
@@ -87,6 +92,7 @@ impl NamespaceMetrics {
             Protocol::Http => 0,
             Protocol::Grpc => 1,
             Protocol::Redis => 2,
+            Protocol::Etcd => 3,
             Protocol::Internal => return,
         };
         let result = match error {

@@ -16,15 +16,12 @@ use crate::http::limits::Limits;
 use crate::http::transport::executor::EagerExecutor;
 use crate::http::transport::socket::Socket;
 
-/// The HTTP/2 limit on concurrent streams. A gRPC channel has one connection, which its watches
-/// share with all its other calls.
-const STREAMS: u32 = 128;
 /// The HTTP/2 flow control window for the unread body of one request.
-const STREAM_WINDOW: u32 = 128 << 10;
+///
 /// The window of the connection covers those of all streams. Otherwise the unread bytes of uploads
 /// that wait for memory would block all other requests, including those that hold the memory.
 /// [`Limits::requests`] bounds the waiting bodies of all connections, and [`Socket`] the suspended ones.
-const CONNECTION_WINDOW: u32 = STREAMS * STREAM_WINDOW;
+const STREAM_WINDOW: u32 = 128 << 10;
 /// The limit on cancelled requests that `hyper` has read and not yet dropped. It exceeds the number
 /// that fit in one read, and [`Socket`] lets `hyper` drop them before the next read.
 const CANCELLED_STREAMS: usize = 4096;
@@ -123,9 +120,9 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static, S: Application> Protoco
             true => Self::Http2(Box::pin(
                 http2::Builder::new(EagerExecutor)
                     .timer(TokioTimer::new())
-                    .max_concurrent_streams(STREAMS)
+                    .max_concurrent_streams(limits.http2_streams)
                     .max_pending_accept_reset_streams(CANCELLED_STREAMS)
-                    .initial_connection_window_size(CONNECTION_WINDOW)
+                    .initial_connection_window_size(limits.http2_streams * STREAM_WINDOW)
                     .initial_stream_window_size(STREAM_WINDOW)
                     .max_header_list_size(u32::try_from(limits.head_len).unwrap_or(u32::MAX))
                     .keep_alive_interval(limits.idle_timeout)
