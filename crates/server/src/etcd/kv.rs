@@ -53,13 +53,11 @@ pub(super) async fn txn(call: &Call, request: pb::TxnRequest) -> Result<pb::TxnR
         }
         done => done?,
     };
-    let inner = pb::ResponseHeader {
-        revision: convert::number(done.revision),
-        ..pb::ResponseHeader::default()
-    };
+    let last = convert::number(done.revision);
+    let mut revision = last - i64::from(done.result.has_written());
     Ok(pb::TxnResponse {
         header: call.header(done.revision),
-        ..describe_transaction(done.result, Some(inner))
+        ..describe_transaction(done.result, &mut revision, last)
     })
 }
 
@@ -111,13 +109,34 @@ fn describe(result: StepResult, header: Header) -> pb::Response {
                 prev_kvs: previous.into_iter().map(convert::item).collect(),
             })
         }
-        StepResult::Nested { result } => pb::Response::Txn(describe_transaction(result, header)),
+        StepResult::Nested { .. } => {
+            unreachable!("`describe_transaction` handles inner transactions")
+        }
     }
 }
 
-fn describe_transaction(result: NestedResult, header: Header) -> pb::TxnResponse {
-    let operation = |result| pb::ResponseOp {
-        response: Some(describe(result, header)),
+/// The header of each operation has `revision`, which becomes `last` with the first change.
+fn describe_transaction(result: NestedResult, revision: &mut i64, last: i64) -> pb::TxnResponse {
+    let operation = |result| {
+        if matches!(
+            result,
+            StepResult::Put { .. } | StepResult::Delete { keys: 1.., .. }
+        ) {
+            *revision = last;
+        }
+        let header = pb::ResponseHeader {
+            revision: *revision,
+            ..pb::ResponseHeader::default()
+        };
+        let response = match result {
+            StepResult::Nested { result } => {
+                pb::Response::Txn(describe_transaction(result, revision, last))
+            }
+            result => describe(result, Some(header)),
+        };
+        pb::ResponseOp {
+            response: Some(response),
+        }
     };
     pb::TxnResponse {
         header: Some(pb::ResponseHeader::default()),
