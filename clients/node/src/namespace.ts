@@ -98,10 +98,10 @@ export class Namespace {
   /** Returns the entry, or `null` for a missing key. Throws `SIBLINGS` for several values. */
   async get(key: Data, options: GetOptions = {}): Promise<Entry | null> {
     // `keys.map(get)` passes an index in place of the options.
-    const { maxStaleMs, at, revision } =
-      typeof options === "number" ? {} : only(options, "maxStaleMs", "at", "revision");
+    const given = typeof options === "number" ? {} : only(options, "maxStaleMs", "at", "revision");
+    const { maxStaleMs, revision } = given;
     const call = this.#requests.raw(key).accept("KEY_NOT_FOUND");
-    call.query({ at: momentText(at), revision });
+    call.query({ at: "at" in given ? momentText(given.at) : undefined, revision });
     // A call without a namespace goes to any node, which spreads the reads of a hot key.
     if (maxStaleMs !== undefined) call.query({ max_stale_ms: maxStaleMs }).namespace = "";
     const reply = await this.#executor.send(call);
@@ -176,8 +176,9 @@ export class Namespace {
   /** Iterates over entries in key order. */
   scan(options: ScanOptions = {}): Scan {
     only(options, ...KEY_RANGE, "reverse", "keysOnly", "pageSize", "limit", "at");
-    const { prefix, start, end, reverse, keysOnly, pageSize, limit, at } = options;
-    const query = { prefix, start, end, reverse, keys_only: keysOnly, at: momentText(at) };
+    const { prefix, start, end, reverse, keysOnly, pageSize, limit } = options;
+    const at = "at" in options ? momentText(options.at) : undefined;
+    const query = { prefix, start, end, reverse, keys_only: keysOnly, at };
     const page = () => this.#requests.call("kv").query(query);
     return new Scan(this.#executor, page, pageSize, whole("limit", limit));
   }

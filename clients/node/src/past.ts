@@ -64,8 +64,14 @@ type ChangeJson = EntryJson & Pick<RevertChange, "action" | "reason">;
 type RevertJson = { to: number; plan: string; cursor: string | null; changes: ChangeJson[] };
 
 /** @internal */
-export function momentText(moment: Moment | undefined): string | undefined {
-  if (moment === undefined || typeof moment === "string") return moment;
+export function momentText(moment: Moment | undefined): string {
+  if (moment === undefined) {
+    throw new TypeError(
+      "the time is undefined; for a version without a time, " +
+        "use its revision or a time just before the next version",
+    );
+  }
+  if (typeof moment === "string") return moment;
   const milliseconds = types.isDate(moment) ? moment.getTime() : moment;
   if (Number.isSafeInteger(milliseconds)) return String(milliseconds);
   throw new TypeError('expected a valid Date, Unix milliseconds, or a string such as "10m"');

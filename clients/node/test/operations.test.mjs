@@ -401,6 +401,20 @@ test("the past is read, and never looks like a missing key", async () => {
   await assert.rejects(kv.get("k", { at: new Date("yesterday") }), TypeError);
 });
 
+test("a version without a time never selects the present", async () => {
+  const kv = await client.ensureNamespace("node-undated", { mode: "strong" });
+  await kv.put("k", "good");
+  await client.alterNamespace("node-undated", { keep_versions_seconds: 3600 });
+  await momentBetweenWrites();
+  await kv.put("k", "bad");
+  const [bad, good] = await kv.versions("k");
+  await assert.rejects(kv.get("k", { at: good.time }), /without a time/);
+  await assert.rejects(kv.count({ at: good.time }), /without a time/);
+  await assert.rejects(kv.revert({ prefix: "k", to: good.time }), /without a time/);
+  await kv.revert({ prefix: "k", to: bad.time.getTime() - 1 });
+  assert.equal((await kv.get("k")).text, "good");
+});
+
 test("a revert skips a key that changed after its dry run", async () => {
   const kv = await createKept();
   await kv.batch(["p/a", "p/b", "p/d"].map((key) => Op.put(key, "good")));

@@ -403,8 +403,28 @@ def test_past_is_read_and_never_looks_like_a_missing_key(kept: Namespace, kv: Na
             action()
     with pytest.raises(ValueError, match="time zone"):
         kept.get("k", at=then.replace(tzinfo=None))
-    with pytest.raises(TypeError):
+    assert kept.get("k", at=int(then.timestamp() * 1000)).text == "old"
+    with fails("PARAMETER_INVALID"):
         kept.get("k", at=600)
+    with pytest.raises(TypeError):
+        kept.get("k", at=then.timestamp())
+
+
+def test_version_without_a_time_never_selects_the_present(client: Client) -> None:
+    name = next(NAMES)
+    kv = client.ensure_namespace(name, mode="strong")
+    kv.put("k", "good")
+    client.alter_namespace(name, keep_versions=3600)
+    moment_between_writes()
+    kv.put("k", "bad")
+    bad, good = kv.versions("k")
+    for read in (kv.get, kv.scan, kv.count):
+        with pytest.raises(TypeError, match="without a time"):
+            read("k", at=good.time)
+    with pytest.raises(TypeError, match="without a time"):
+        kv.revert("k", to=good.time)
+    kv.revert("k", to=bad.time - timedelta(milliseconds=1))
+    assert kv.get("k").text == kv.get("k", revision=good.revision).text == "good"
 
 
 def test_revert_skips_a_key_that_changed_after_its_dry_run(kept: Namespace) -> None:

@@ -86,7 +86,7 @@ impl CommandLine<'_> {
             Code::ParameterInvalid if parameter == Some("lease") => {
                 (needs_strong(&["lease"]), USE_STRONG.into())
             }
-            Code::ParameterInvalid if legacy::lacks_past(detail) => (
+            Code::ParameterInvalid | Code::JsonInvalid if legacy::lacks_past(detail) => (
                 Some("the server does not have this option, which needs release 0.18.0".into()),
                 "`ringwood version` shows the releases".into(),
             ),

@@ -43,6 +43,7 @@ from ._update import (
     IfRevision,
     IfUnchanged,
     UnguardedUpdate,
+    Unset,
     Update,
     required_revision,
 )
@@ -59,7 +60,7 @@ class AsyncNamespace:
         key: Data,
         *,
         max_stale_ms: int | timedelta | None = None,
-        at: Moment | None = None,
+        at: Moment | Unset = UNSET,
         revision: int | None = None,
     ) -> Entry | None:
         """Returns the entry, or `None` for a missing key. Raises `SIBLINGS` for several values.
@@ -70,7 +71,7 @@ class AsyncNamespace:
         duration ago. A moment that cannot be read raises an error, and never returns `None`.
         """
         call = self._requests.read(key, "KEY_NOT_FOUND")
-        if at is not None or revision is not None:
+        if at is not UNSET or revision is not None:
             call.query(at=moment_text(at), revision=revision)
         if isinstance(max_stale_ms, timedelta):
             max_stale_ms //= MILLISECOND
@@ -210,7 +211,7 @@ class AsyncNamespace:
         keys_only: bool = False,
         page_size: int | None = None,
         limit: int | None = None,
-        at: Moment | None = None,
+        at: Moment | Unset = UNSET,
     ) -> AsyncScan:
         """Iterates over entries in key order. `start` is inclusive, and `end` is exclusive.
 
@@ -230,7 +231,7 @@ class AsyncNamespace:
         *,
         start: Data | None = None,
         end: Data | None = None,
-        at: Moment | None = None,
+        at: Moment | Unset = UNSET,
     ) -> int:
         """Counts keys with a scan. The count is exact unless the range changes meanwhile."""
         return await self.scan(prefix, start=start, end=end, keys_only=True, at=at)._count()

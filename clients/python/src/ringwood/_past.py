@@ -6,9 +6,11 @@ from typing import Literal
 
 from ._model import EPOCH, MILLISECOND, Data, Json, key_of_json, present, time_of
 from ._requests import Requests
+from ._update import UNSET, Unset
 
 # A time with a zone, or a duration ago. A `str` is RFC 3339, or a duration such as `10m`.
-Moment = datetime | timedelta | str
+# An `int` is in Unix milliseconds.
+Moment = datetime | timedelta | int | str
 
 
 @dataclass(slots=True, kw_only=True)
@@ -46,13 +48,20 @@ class Revert:
     skipped: list[RevertChange]
 
 
-def moment_text(moment: Moment | None) -> str | None:
-    if moment is None or isinstance(moment, str):
-        return moment
+def moment_text(moment: Moment | Unset | None) -> str | None:
+    if moment is UNSET:
+        return None
+    if moment is None:
+        raise TypeError(
+            "the time is None; for a version without a time, "
+            "use its revision or a time just before the next version"
+        )
+    if isinstance(moment, int | str) and not isinstance(moment, bool):
+        return str(moment)
     if isinstance(moment, timedelta):
         return f"{moment // MILLISECOND}ms"
     if not isinstance(moment, datetime):
-        raise TypeError(f"expected a datetime, a timedelta or a str, not {type(moment).__name__}")
+        raise TypeError(f"expected a datetime, timedelta, int or str, not {type(moment).__name__}")
     if moment.utcoffset() is None:
         raise ValueError("the datetime needs a time zone, as in datetime.now(UTC)")
     return str((moment - EPOCH) // MILLISECOND)

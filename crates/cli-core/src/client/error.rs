@@ -88,7 +88,10 @@ fn help_for(code: Code) -> Option<&'static str> {
             "`ringwood scan KEY` shows the type of the key; read a collection with a Redis \
              client, or with `ringwood export ndjson --prefix KEY`",
         ),
-        Code::NamespaceNotFound => Some("`ringwood namespace list` lists the namespaces"),
+        Code::NamespaceNotFound => Some(
+            "`ringwood namespace list` lists the namespaces, and `ringwood namespace list \
+             --dropped` those in the trash",
+        ),
         Code::VersionsNotKept => {
             Some("`ringwood namespace set NAME --keep-versions 1h` keeps versions from now on")
         }

@@ -9,7 +9,7 @@ use ringwood_api::error::Code;
 use ringwood_api::json::{
     DeleteCause, RevertAction, RevertBody, RevertChange, SkipReason, VersionRow,
 };
-use ringwood_cli_core::client::{Client, ClientError};
+use ringwood_cli_core::client::{Client, ClientError, ErrorExt as _};
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::retry::{Retry, RetryArgs};
 use ringwood_cli_core::ui::output::{self, Format};
@@ -136,6 +136,9 @@ struct Tally {
     /// Whether a key was skipped for another reason than its expiry or its lease.
     #[serde(skip)]
     is_partial: bool,
+    /// Whether a failed request may have written keys.
+    #[serde(skip)]
+    is_in_doubt: bool,
     #[serde(skip)]
     plan: Option<String>,
 }
@@ -171,6 +174,9 @@ impl Revert {
         };
         if let Err(error) = self.pass(client, format, &mut done) {
             let time = human::exact_time(done.to);
+            if done.written() == 0 && !done.is_in_doubt {
+                return Err(error.context(format!("no key was reverted to {time}")));
+            }
             let error = error.context(format!(
                 "the revert is incomplete, so repeat it with --to {time}"
             ));
@@ -197,7 +203,10 @@ impl Revert {
         let retry = Retry::new(&self.retry);
         let mut out = BufWriter::new(io::stdout().lock());
         loop {
-            let step = retry.run(|| Data(&data).revert(&body).wait())?;
+            let step = retry.run(|| {
+                let result = Data(&data).revert(&body).wait();
+                result.inspect_err(|error| tally.is_in_doubt |= !error.had_no_effect())
+            })?;
             for change in &step.changes {
                 tally.add(change);
                 match format {
@@ -274,7 +283,9 @@ fn change_row(change: &RevertChange) -> String {
     let reason = match change.reason {
         None => "",
         Some(SkipReason::Changed) => "\tchanged meanwhile",
-        Some(SkipReason::NotKept) => "\tnot kept",
+        Some(SkipReason::NotKept) => {
+            "\tit is or was a collection or a large value, or its old value was not kept"
+        }
         Some(SkipReason::Expired) => "\tthe old value has expired",
         Some(SkipReason::Leased) => "\tattached to a lease",
     };

@@ -22,17 +22,27 @@ pub(super) fn reason(detail: &str) -> Option<&'static str> {
     found.map(|(_, reason)| reason.as_str())
 }
 
-/// Returns whether a server before 0.18.0 has refused a parameter for past versions.
+/// Returns whether a server before 0.18.0 has refused a parameter or the policy for past versions.
 pub(super) fn lacks_past(detail: &str) -> bool {
     let names = ["at", "revision", "start_revision", "previous", "progress"];
     names
         .iter()
         .any(|name| detail == format!("parameter {name:?} is not supported by this route"))
+        || detail.contains("unknown field `keep_versions_seconds`")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn release_0_17_lacks_the_policy_for_versions() {
+        let refusal = |field: &str, known: &str| {
+            format!("invalid JSON body: unknown field `{field}`, expected one of `{known}`")
+        };
+        assert!(lacks_past(&refusal("keep_versions_seconds", "evict")));
+        assert!(!lacks_past(&refusal("other", "keep_versions_seconds")));
+    }
 
     #[test]
     fn messages_of_release_0_16_are_recognised() {

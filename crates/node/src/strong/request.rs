@@ -11,7 +11,7 @@ use ringwood_strong::client::{Layout, Request};
 use ringwood_strong::driver::{ClientId, ClientRequest, OnOutage};
 use ringwood_strong::manifests::StoredCopies;
 use ringwood_strong::model::{
-    Error, LeaseId, Nested, Operation, PinnedRead, Sharding, Step, Transaction, limits,
+    Error, LeaseId, Nested, Operation, PinnedRead, Revision, Sharding, Step, Transaction, limits,
 };
 
 use crate::error::NodeError;
@@ -156,6 +156,8 @@ impl Node {
             }
             // One watch or one wait makes many polls.
             Request::Watch(_) | Request::Queue { .. } => 0,
+            // The node asks whether a shard keeps versions.
+            Request::RaiseFloor { revision, .. } if *revision == Revision::NONE => 0,
             // The node keeps and ends snapshots on its own behalf.
             Request::Snapshot {
                 read: PinnedRead::Keep { .. },

@@ -14,6 +14,7 @@ mod etcd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use ringwood_api::error::{Code, Outcome, Reason};
 use ringwood_api::json::{DropReply, NamespaceList, NamespaceReply};
 use ringwood_env::{Random, SystemRandom};
@@ -23,10 +24,13 @@ use ringwood_node::{
 };
 use ringwood_protocol::topology::{Command, Feature, Generation, Home, Settings};
 use ringwood_redis::session::Database;
+use ringwood_strong::client::Request;
+use ringwood_strong::model::Revision;
 use tokio::time::{Instant, sleep};
 
 use super::commit::{commit, wait_for_namespace, wait_for_peers};
 use super::snapshot::ClusterSnapshot;
+use crate::admission::Deadline;
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -38,8 +42,10 @@ pub use etcd::ETCD_NAMESPACE;
 /// The built-in namespace that stores Redis scripts and functions.
 pub const SCRIPTS_NAMESPACE: &str = "redis-scripts";
 
-/// How often to check whether a committed namespace has reached the local catalog.
+/// How often to check whether a committed change has reached the local catalog or the shards.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The longest wait for the shards of a namespace to start keeping versions.
+const VERSIONS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The operations on namespaces.
 #[derive(Clone, Copy)]
@@ -146,7 +152,9 @@ impl<'a> Namespaces<'a> {
         {
             wait_for_namespace(self.backend, &name).await;
         }
-        Ok(self.reply(&*created?, replicas))
+        let namespace = created?;
+        self.wait_for_versions(context, &namespace).await;
+        Ok(self.reply(&namespace, replicas))
     }
 
     /// Changes the policy of a namespace.
@@ -161,6 +169,9 @@ impl<'a> Namespaces<'a> {
         change: PolicyChange,
     ) -> Result<NamespaceReply<Policy>> {
         let guard = self.guard_update(context, name, &change)?;
+        let sets_versions = change
+            .fields()
+            .any(|field| field.name == "keep_versions_seconds");
         let (node, owned_name) = (self.backend.node.clone(), name.to_owned());
         let updated = match self.backend.member() {
             None => {
@@ -180,7 +191,41 @@ impl<'a> Namespaces<'a> {
             guard.finish_if(&updated, |_| true);
         }
         let namespace = updated?;
+        if sets_versions {
+            self.wait_for_versions(context, &namespace).await;
+        }
         Ok(self.describe(context, &namespace).await)
+    }
+
+    /// Waits until all shards keep versions, if the policy asks for that. The client can then read
+    /// every moment after the response. The policy is already committed, so a timeout is no error.
+    async fn wait_for_versions(self, context: &RequestContext<'_>, namespace: &Namespace) {
+        if namespace.policy().keep_versions_seconds.is_none() {
+            return;
+        }
+        let expiry = context.deadline.restarted().expires_at();
+        let remaining = expiry.saturating_duration_since(Instant::now());
+        let deadline = Deadline::after(VERSIONS_WAIT_MAX.min(remaining / 2));
+        while Instant::now() < deadline.expires_at() {
+            let layout = self.backend.node.strong_layout(namespace);
+            let mut probes = Vec::new();
+            for shard in layout.sharding.shards() {
+                // This request changes nothing, and succeeds once the shard's window is committed.
+                let probe = Request::RaiseFloor {
+                    shard,
+                    revision: Revision::NONE,
+                };
+                probes.push(self.backend.strong(namespace, probe, None, &deadline));
+            }
+            if join_all(probes).await.iter().all(Result::is_ok) {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        tracing::warn!(
+            namespace = namespace.name(),
+            "some shards have not confirmed that they keep versions"
+        );
     }
 
     /// Takes a change through the guard if it weakens the policy.

@@ -25,10 +25,31 @@ guarded!(Namespaces {
 });
 
 guarded!(DroppedNamespaces {
-    NamespaceUndrop: fn undrop(name: &str, body: &UndropBody) -> NamespaceReply<Policy>,
-        Target { subject: body.new_name.as_deref(), ..Target::namespace(name) };
     NamespacePurge: fn purge(name: &str, id: Option<u32>) -> PurgeReply, Target::namespace(name);
 });
+
+impl Guarded<'_, DroppedNamespaces<'_>> {
+    /// Runs [`DroppedNamespaces::undrop`]. The audit log marks a request with `replace`.
+    ///
+    /// # Errors
+    /// Those of the gate and of that method.
+    pub async fn undrop(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        body: &UndropBody,
+    ) -> Result<NamespaceReply<Policy>> {
+        let target = Target {
+            subject: body.new_name.as_deref(),
+            ..Target::namespace(name)
+        };
+        let (trash, mut pass) = self.enter(context, Operation::NamespaceUndrop, target)?;
+        if body.replace {
+            pass.note("replace", "true");
+        }
+        pass.finish(trash.undrop(context, name, body).await)
+    }
+}
 
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
 impl Guarded<'_, Namespaces<'_>> {

@@ -64,18 +64,34 @@ pub(crate) struct Purge {
 }
 
 impl DropNamespace {
+    /// Asks for confirmation, and says whether the drop can be undone.
+    fn confirm(&self, client: &Client) -> Result<bool> {
+        let name = &self.name;
+        let trash = (!self.purge).then(|| client.admin().trash().wait());
+        let (verb, undo) = match trash {
+            Some(Ok(trash)) if !trash.period.0.is_zero() => (
+                "drop",
+                "`ringwood namespace undrop` can bring the keys back from the trash",
+            ),
+            Some(Err(error)) if !error.is(Code::RouteNotFound) => {
+                ("drop", "this cannot be undone unless the trash is on")
+            }
+            Some(_) => (
+                "permanently delete",
+                "the trash is off, so this cannot be undone",
+            ),
+            None => ("permanently delete", "--purge cannot be undone"),
+        };
+        let question = format!("{undo}; {verb} namespace {name} with all its keys and tokens?");
+        let refused = format!(
+            "dropping namespace {name} removes all its keys and revokes its tokens; {undo}; nothing was dropped"
+        );
+        confirm::ask(&question, &refused)
+    }
+
     pub(super) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let name = &self.name;
-        let verb = if self.purge {
-            "permanently delete"
-        } else {
-            "drop"
-        };
-        let question = format!("{verb} namespace {name} with all its keys and tokens?");
-        let refused = format!(
-            "dropping namespace {name} deletes all its keys and revokes its tokens; nothing was dropped"
-        );
-        if !self.yes && !confirm::ask(&question, &refused)? {
+        if !self.yes && !self.confirm(client)? {
             output::info(format, "nothing was dropped");
             return Ok(Outcome::Error);
         }

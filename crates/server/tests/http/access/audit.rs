@@ -230,3 +230,21 @@ async fn access_3_line_of_a_read_of_the_past_names_its_moment() {
     assert_eq!(columns(&lines, "a", &["operation", "at"]), expected);
     assert_eq!(lines.last().unwrap()["ranges"], json!([{"prefix": "a/"}]));
 }
+
+#[tokio::test]
+async fn access_3_line_of_an_undrop_shows_a_replacement() {
+    let secured = Secured::start().await;
+    secured.create("shop", json!({})).await;
+    let mut root = secured.user(ROOT).await;
+    root.ok("DELETE", "/v1/namespaces/shop", Value::Null).await;
+    secured.create("shop", json!({})).await;
+    for body in [json!({"replace": true}), json!({"as": "spare"})] {
+        root.ok("POST", "/v1/trash/shop/undrop", body).await;
+    }
+    let lines = secured.audit_lines().await;
+    let undrops = lines
+        .iter()
+        .filter(|line| line["operation"] == "namespace_undrop");
+    let marks: Value = undrops.map(|line| line["replace"].clone()).collect();
+    assert_eq!(marks, json!(["true", null]));
+}
