@@ -45,7 +45,17 @@ impl Namespaces<'_> {
         let generation = Generation::of_index(revision.get())
             .after(0)
             .ok_or(Refused::GenerationsExhausted)?;
+        if let Ok(existing) = self.backend.node.namespace(name) {
+            self.check_generation(&existing, generation)?;
+        }
         let namespace = self.prepare_for_etcd(context, name, generation).await?;
+        // A client may have created the namespace meanwhile.
+        self.check_generation(&namespace, generation)?;
+        Ok(namespace)
+    }
+
+    fn check_generation(self, namespace: &Namespace, generation: Generation) -> Result<()> {
+        let name = namespace.name();
         let view = self.backend.node.groups().ok_or(NodeError::NoView)?;
         if namespace.policy().etcd_lift > 0
             || view
@@ -59,7 +69,7 @@ impl Namespaces<'_> {
             );
             return Err(ServiceError::new(Code::NamespaceExists, detail));
         }
-        Ok(namespace)
+        Ok(())
     }
 
     async fn prepare_for_etcd(
