@@ -194,6 +194,12 @@ pub struct NamespaceEntry {
 }
 
 impl NamespaceEntry {
+    /// Returns the size of the largest value that a node with the limit `configured` can restore, in bytes.
+    #[must_use]
+    pub fn node_value_len(&self, configured: usize) -> usize {
+        Policy::deserialize(&self.policy).map_or(configured, |one| one.node_value_len(configured))
+    }
+
     /// Returns the lowest generation in which a strong namespace may be restored, or `None` if there
     /// is none. `margin` is an upper bound on the generations that it started after the backup, apart
     /// from those of splits.

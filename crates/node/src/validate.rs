@@ -199,11 +199,7 @@ impl<'a> Validator<'a> {
         let namespace_limit = policy
             .value_len_max
             .map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        let mut node_limit = self.shared.limits.value_len_max;
-        // Kubernetes relies on etcd's limit of 1.5 MiB. It replaces the default of 1 MiB, but no lower limit.
-        if policy.serves_etcd && node_limit >= 1 << 20 {
-            node_limit = node_limit.max(3 << 19);
-        }
+        let node_limit = policy.node_value_len(self.shared.limits.value_len_max);
         let limit = namespace_limit.unwrap_or(usize::MAX).min(node_limit);
         match policy.conflicts.keeps_siblings() {
             true => limit.min(storage::SIBLINGS_LEN_MAX),

@@ -216,10 +216,16 @@ impl Worker {
                 upload_partition(target, &replicas, &session.plan, partition).await
             }
             (Phase::Verify, Some(manifest), Work::Restore(restore)) => {
-                let limit = |id| match restore.targets.iter().any(|one| one.source == id) {
-                    true => self.backend.admission.limits.value_len,
-                    false => usize::MAX,
-                };
+                let mut limits = BTreeMap::new();
+                for entry in &manifest.namespaces {
+                    if restore.targets.iter().any(|one| one.source == entry.id) {
+                        limits.insert(
+                            entry.id,
+                            entry.node_value_len(self.backend.admission.limits.value_len),
+                        );
+                    }
+                }
+                let limit = |id: u32| limits.get(&id).copied().unwrap_or(usize::MAX);
                 verify_restorable(target, &replicas, manifest, partition, limit).await
             }
             (Phase::Verify, Some(manifest), _) => {

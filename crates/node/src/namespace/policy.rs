@@ -68,6 +68,18 @@ impl Policy {
         Duration::from_secs(self.history_seconds.unwrap_or(HISTORY_SECONDS_DEFAULT))
     }
 
+    /// Returns the size of the largest value on a node with the limit `configured`, in bytes. Kubernetes
+    /// relies on etcd's 1.5 MiB, which therefore replace the default of 1 MiB, but no lower limit.
+    #[inline]
+    #[must_use]
+    pub fn node_value_len(&self, configured: usize) -> usize {
+        if self.serves_etcd && configured >= 1 << 20 {
+            configured.max(3 << 19)
+        } else {
+            configured
+        }
+    }
+
     /// Returns the size in bytes above which keys are evicted, if the namespace is a cache.
     #[must_use]
     pub fn cache_bytes(&self) -> Option<u64> {

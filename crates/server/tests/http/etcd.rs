@@ -1,5 +1,7 @@
 //! The etcd adapter: waits, streams, limits and a failover. The transcripts have the plain requests.
 
+mod watch;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
