@@ -96,7 +96,8 @@ def spoil_and_revert(cluster: Cluster, name: str, data: Namespace, prefix: str |
     """Overwrites, deletes and creates keys, and requires that a revert undoes all of that."""
 
     def contents(at: datetime | None = None) -> dict[str, str]:
-        return {entry.key: entry.text for entry in data.scan(prefix, at=at)}
+        entries = data.scan(prefix) if at is None else data.scan(prefix, at=at)
+        return {entry.key: entry.text for entry in entries}
 
     good = contents()
     require(good, f"{name} has no keys to spoil")
