@@ -370,8 +370,8 @@ impl NestedResult {
     ) {
         for pair in request.branch(self.succeeded).iter().zip(&mut self.results) {
             match pair {
-                (Step::Range { read }, StepResult::Range { page }) if page.rest.is_some() => {
-                    pages.push((&**read, page))
+                (Step::Range { read }, StepResult::Range { page }) => {
+                    pages.extend(page.rest.is_some().then_some((&**read, page)));
                 }
                 (Step::Nested { nested }, StepResult::Nested { result }) => {
                     result.find_incomplete(nested, pages)

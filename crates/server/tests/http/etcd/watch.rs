@@ -344,11 +344,7 @@ async fn revisions_rise_and_watchers_list_again_after_each_restore_and_undrop() 
         last = revision;
     }
     let split = http
-        .json(
-            "PATCH",
-            "/v1/namespaces/etcd",
-            &json!({"policy": {"auto_split": true}}),
-        )
+        .json("PUT", "/v1/namespaces/etcd", &json!({"auto_split": true}))
         .await;
     assert!(
         split.json()["detail"]
