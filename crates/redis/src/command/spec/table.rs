@@ -375,7 +375,8 @@ commands! {
         Asking "asking" 1 Connection NONE, [FAST EVENTUAL] "Has no effect, because every node serves every slot."
             / "Succeeds without cluster mode.";
         Auth "auth" -2 Connection NONE, [FAST EVENTUAL] "Authenticates the connection with a token.";
-        Client "client" -2 Connection NONE, [EVENTUAL] "Reads and sets the properties of the connection.";
+        Client "client" -2 Connection NONE, [EVENTUAL] "Reads and sets the properties of the connection."
+            / "There is no `PAUSE`. `NO-EVICT` and `NO-TOUCH` have no effect.";
         Echo "echo" 2 Connection NONE, [FAST EVENTUAL] "Returns its argument.";
         Hello "hello" -1 Connection NONE, [FAST EVENTUAL] "Chooses the protocol version and describes the server.";
         Ping "ping" -1 Connection NONE, [FAST EVENTUAL] "Returns `PONG` or its argument.";
@@ -394,7 +395,8 @@ commands! {
         AclHelp "acl|help" 2 Connection NONE, [EVENTUAL] "Lists the subcommands.";
         AclUsers "acl|users" 2 Connection NONE, [EVENTUAL] "Lists the user `default`.";
         AclWhoAmI "acl|whoami" 2 Connection NONE, [EVENTUAL] "Returns `default`.";
-        Command "command" -1 Connection NONE, [EVENTUAL] "Describes the commands.";
+        Command "command" -1 Connection NONE, [EVENTUAL] "Describes the commands."
+            / "There are no access categories, key specifications or `GETKEYSANDFLAGS`.";
         Config "config" -2 Connection NONE, [EVENTUAL] "Returns the settings that tools ask for."
             / "`SET` changes only `notify-keyspace-events`, and accepts the present value of another setting. There is no `REWRITE` or `RESETSTAT`.";
         DbSize "dbsize" 1 Database NONE, [FAST] "Returns the number of keys.";
@@ -451,7 +453,7 @@ commands! {
         Cluster "cluster" -2 Connection NONE, [CONTAINER EVENTUAL] "Describes the live nodes." / "Needs `resp.cluster_listen` or `resp.cluster_mode`. Not allowed in a transaction.";
         ClusterHelp "cluster|help" 2 Connection NONE, [EVENTUAL] "Lists the subcommands.";
         ClusterInfo "cluster|info" 2 Connection NONE, [EVENTUAL] "Summarizes the nodes and slots.";
-        ClusterKeySlot "cluster|keyslot" 3 Connection NONE, [EVENTUAL] "Returns the slot of a key." / "Slots are unrelated to shards.";
+        ClusterKeySlot "cluster|keyslot" 3 Connection NONE, [EVENTUAL] "Returns the slot of a key." / "Slots are unrelated to shards, so no command lists or counts the keys of a slot.";
         ClusterLinks "cluster|links" 2 Connection NONE, [EVENTUAL] "Returns nothing, because there is no cluster bus.";
         ClusterMyId "cluster|myid" 2 Connection NONE, [EVENTUAL] "Returns the id of this node.";
         ClusterMyShardId "cluster|myshardid" 2 Connection NONE, [EVENTUAL] "Returns the id of the primary of this node's slots.";
