@@ -82,7 +82,7 @@ def spec(project: Path, config: dict[str, Any], name: str) -> Spec:
 
 
 def add_optional_features(nodes: list[Container], binary: Path, project: Path) -> None:
-    """Adds encryption, an audit log, Redis and a backup directory, so that all metrics exist."""
+    """Adds encryption, an audit log, Redis, etcd and backups, so that all metrics exist."""
     key, backups = project / "encryption.key", project / "backups"
     run(binary, "encryption", "create-key", key)
     backups.mkdir()
@@ -92,6 +92,7 @@ def add_optional_features(nodes: list[Container], binary: Path, project: Path) -
         node.spec.environment["RINGWOOD_ENCRYPTION_KEY_FILE"] = "/run/secrets/key"
         node.spec.environment["RINGWOOD_AUDIT_LOG"] = "/var/lib/ringwood/audit.log"
         node.spec.environment["RINGWOOD_RESP_LISTEN"] = f"{node.address}:{REDIS_PORT}"
+        node.spec.environment["RINGWOOD_ETCD_LISTEN"] = f"{node.address}:2379"
 
 
 def use(nodes: list[Container]) -> None:
