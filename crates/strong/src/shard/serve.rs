@@ -34,7 +34,7 @@ use super::turn::Turn;
 use super::{evaluate, expiry, plain, staging};
 use crate::commit::{self, Committer, LockSet};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, Operation, Transaction};
+use crate::model::{Error, Operation, Revision, Transaction};
 use crate::program::Halt;
 
 /// The maximum number of entries that one request appends to delete overdue keys. Beyond them the
