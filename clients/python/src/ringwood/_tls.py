@@ -17,7 +17,7 @@ def create_context(
             raise ValueError("key_file needs cert_file")
         return ssl.create_default_context(cafile=ca_file)
     context = _RenewingContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.ca_file = os.path.abspath(ca_file) if ca_file else None
+    context.ca_file = Path(ca_file).absolute() if ca_file else None
     context.files = Path(cert_file).absolute(), Path(key_file or cert_file).absolute()
     context.load()
     return context
@@ -29,7 +29,7 @@ class _RenewingContext(ssl.SSLContext):
     OpenSSL cannot safely change the certificate of a context that other threads use.
     """
 
-    ca_file: str | None
+    ca_file: Path | None
     files: tuple[Path, Path]
     _loaded: tuple[list[bytes], ssl.SSLContext] | None = None
 
