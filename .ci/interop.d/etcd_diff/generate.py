@@ -14,6 +14,8 @@ VALUES = [b"", b"1", b"10", b"2", b"\0\xff", b"text"]
 LEASES = [1, -5, (1 << 63) - 1]
 TARGETS = ["version", "create_revision", "mod_revision", "value", "lease"]
 DEPTH_MAX = 3
+# Ringwood grants at most a year, and etcd refuses more than 9,000,000,000 s.
+TTL_MAX = 365 * 86_400
 
 
 class Generator:
@@ -23,7 +25,7 @@ class Generator:
 
     def request(self) -> tuple[str, Json]:
         lease = {"ID": self._random.choice(LEASES)}
-        ttl = self._random.choice([600, 3600, 9_000_000_000, 9_000_000_001])
+        ttl = self._random.choice([600, 3600, TTL_MAX, 9_000_000_001])
         kinds: list[tuple[int, str, Callable[[], Json]]] = [
             (20, "Range", self._range),
             (25, "Put", self._put),
@@ -65,6 +67,9 @@ class Generator:
             request |= SORTABLE | {"sort_target": self._random.randrange(5)}
         if self.chance(0.8 if "sort_target" in request else 0.3):
             request["sort_order"] = self._random.choice(["ASCEND", "DESCEND"])
+        elif request.get("sort_target"):
+            # With a target but no order, etcd 3.4 applies the limit before it sorts.
+            request.pop("limit", None)
         if self.chance(0.25):
             request["revision"] = self.revision()
         for bound in "min_mod", "max_mod", "min_create", "max_create":

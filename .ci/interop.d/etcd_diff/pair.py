@@ -1,7 +1,7 @@
 """Both servers, and the correspondence between their revisions.
 
 Callers use etcd's numbers. Ringwood's revisions have gaps, so a header may show a number between
-two changes, which stands for the earlier one. Every other revision must be exactly that of a change.
+two changes, which stands for the earlier one. Every other revision must be that of a change.
 """
 
 import bisect
@@ -125,4 +125,6 @@ def difference(expected: object, found: object, path: str = "response") -> str:
     if isinstance(expected, dict) and isinstance(found, dict) and expected.keys() == found.keys():
         name = next(name for name in expected if expected[name] != found[name])
         return difference(expected[name], found[name], f"{path}.{name}")
+    if isinstance(expected, list) and isinstance(found, list):
+        path += f", with {len(expected)} and {len(found)} items"
     return f"  {path}\n  etcd:     {expected!r:.700}\n  Ringwood: {found!r:.700}"
