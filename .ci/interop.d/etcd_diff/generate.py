@@ -49,6 +49,9 @@ class Generator:
         # etcd 3.4 loses the deletes at the revision of a compaction.
         if self.chance(0.7) and start != self._pair.compacted:
             request["start_revision"] = start
+            if start < self._pair.compacted:
+                # Only etcd keeps the id of such a watch reserved after it has ended the watch.
+                request["watch_id"] = self._random.getrandbits(62)
         return request
 
     def revision(self) -> int:

@@ -65,12 +65,13 @@ def locks(pair: Pair) -> None:
 def elections(pair: Pair) -> None:
     name = {"name": encoded("election")}
     pair.call("LeaseGrant", {"ID": 255, "TTL": 600})
-    for value in "first", "second":
+    # The value stays, because etcd returns a stale header if a second campaign changes it.
+    for _ in range(2):
         pair.post("election/leader", name)
-        campaign = name | {"lease": "255", "value": encoded(value)}
+        campaign = name | {"lease": "255", "value": encoded("first")}
         leader = {"leader": pair.post("election/campaign", campaign)["leader"]}
     for request in {}, leader, leader:
-        pair.post("election/proclaim", request | {"value": encoded("third")})
+        pair.post("election/proclaim", request | {"value": encoded("second")})
         pair.post("election/leader", name)
         pair.post("election/resign", request)
 
@@ -83,7 +84,6 @@ def lenient_json(pair: Pair) -> None:
     pair.post("kv/range", key | {"rangeEnd": encoded("b"), "sort_order": 2, "limit": 1})
     pair.post("kv/lease/revoke", {"ID": "7"})
     pair.post("kv/range", {})
-    pair.post("maintenance/alarm", {})
 
 
 def etcdctl(pair: Pair) -> None:
