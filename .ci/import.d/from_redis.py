@@ -48,8 +48,9 @@ def failover_chooses_the_real_replica(site: Site) -> None:
     # The import gets the last write long before the replica does.
     replica.process.send_signal(signal.SIGSTOP)
     await_value(site, "count", source("incr count"))
-    source("failover")
     time.sleep(1)
+    source("failover")
+    time.sleep(2)
     replica.process.send_signal(signal.SIGCONT)
     replica.await_info("role", "master", 10)
     await_value(site, "count", replica("incr count"))
@@ -195,11 +196,17 @@ def last_writes_of_a_dead_source_arrive(site: Site) -> None:
     for _ in range(5):
         source("incr count")
         time.sleep(0.1)
+    source("move key1 1")
+    # Only the source knows the keys of a command that Ringwood lacks.
+    has_arrays = not source.refuses("arset array 0 a", "unknown")
+    source("incr count")
+    time.sleep(0.1)
     source.kill()
     time.sleep(0.3)
     site.node.process.send_signal(signal.SIGCONT)
     assert process.wait(30) != 0
-    assert Client(site.port)("get count") == "5"
+    assert Client(site.port)("get count") == "6"
+    assert ("any key may differ" if has_arrays else "key1") in process.output()
 
 
 def every_kind_of_write_prevents_the_switch(site: Site) -> None:
@@ -253,7 +260,7 @@ def printed_commands_carry_the_settings_over(site: Site) -> None:
     for database in 0, 1:
         target("select", database)
         assert {name: target("config get", name)[1] for name in settings} == settings
-    assert "warning" not in ends(copy(site, source, "--replace"))
+    assert "run:" not in ends(copy(site, source, "--replace"), 0, "evicts keys")
 
 
 def full_source(site: Site) -> None:
@@ -313,6 +320,12 @@ def snapshot_file_needs_consent(site: Site) -> None:
     source = filled(site, "repl-diskless-sync no")
     ends(copy(site, source), 1, "--allow-source-file")
     assert not list(source.directory.iterdir())
+    follow(site, source, "--allow-source-file").kill()
+    source.await_info("connected_slaves", "0")
+    # The import can no longer resume from the backlog.
+    for _ in range(30):
+        source("set large", "x" * 100_000)
+    ends(copy(site, source), 1, "--allow-source-file")
     ends(copy(site, source, "--allow-source-file"))
     assert_equal(site, source)
 
@@ -322,6 +335,19 @@ def replicated_commands(site: Site) -> None:
     process = follow(site, source)
     marks = write_all(source)
     assert_copied(site, source, interrupt(process), {key for key in marks if marks[key] == "!!"})
+
+
+def entry_that_was_not_pending(site: Site) -> None:
+    """The stream exists beforehand, because the import compares every new key in any case."""
+    source = Server(site)
+    source("xadd stream 1 f v")
+    source("xadd stream 2 f v")
+    source("xgroup create stream g 0")
+    source("xreadgroup group g c count 1 streams stream >")
+    process = follow(site, source)
+    source("xackdel stream g ids 2 1 2" if source.version >= (8, 2) else "xack stream g 1 2")
+    ends(interrupt(process))
+    assert_equal(site, source)
 
 
 def swapped_databases(site: Site) -> None:
@@ -379,6 +405,7 @@ if __name__ == "__main__":
             nothing_stays_on_the_source,
             snapshot_file_needs_consent,
             replicated_commands,
+            entry_that_was_not_pending,
             swapped_databases,
             logged_commands,
         ],

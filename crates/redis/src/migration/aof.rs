@@ -215,6 +215,9 @@ impl Replay {
                 }
                 self.database(database).put(&new_key, items, expires_at)?;
             }
+            Change::Functions(command) if command.spec().id == Id::FunctionFlush => {
+                self.libraries = Libraries::default();
+            }
             Change::Functions(command) => {
                 let applied = mem::take(&mut self.libraries).apply(&command, LIBRARY_LIMITS);
                 self.libraries = applied

@@ -77,7 +77,10 @@ fn replay_has_the_result_of_the_server() {
             "hsetex h fields 1 f v fxx; hpexpireat h 5 fields 1 f nx",
             "0 h f",
         ),
-        ("sadd s m; zunionstore s 1 s aggregate count", "0 s m"),
+        (
+            "function flush; sadd s m; zunionstore s 1 s aggregate count",
+            "0 s m",
+        ),
         // The entry is not pending, so it stays beside the records of the stream and the group.
         (
             "xadd x 1 f v; xgroup create x g 0; xackdel x g ids 1 1",

@@ -5,13 +5,13 @@ use std::mem;
 use anyhow::{Context, Result, ensure};
 use base64_simd::{STANDARD, URL_SAFE_NO_PAD};
 use ringwood_api::error::Code;
-use ringwood_api::json::{EntryReply, EtcdImportBody, EtcdItem, EtcdLoadBody, LeaseBody};
-use ringwood_cli_core::client::{Client, Range};
+use ringwood_api::json::{EntryReply, EtcdImportBody, EtcdItem, EtcdLoadBody, HomeBody, LeaseBody};
+use ringwood_cli_core::client::{Client, ClientError, Range};
 use ringwood_cli_core::retry::Retry;
 use ringwood_cli_core::ui::output::{self, Format, printable};
 use ringwood_client::blocking::Wait;
 use ringwood_proto::etcd::KeyValue;
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 
 use super::connection::Connection;
 use super::source::{Snapshot, granted_ttl};
@@ -23,7 +23,8 @@ const BATCH_LEN: usize = 1 << 20;
 const ITEM_OVERHEAD: usize = 200;
 const PAGE_KEYS: usize = 1000;
 /// The settings that pass from a replaced namespace to the new one.
-const KEPT_SETTINGS: [&str; 4] = [
+const KEPT_SETTINGS: [&str; 5] = [
+    "history_seconds",
     "bytes_max",
     "requests_per_second",
     "value_len_max",
@@ -64,33 +65,39 @@ impl<'a> Target<'a> {
     ) -> Result<()> {
         let admin = self.client.admin();
         let name = self.client.namespace();
-        let mut settings = Map::new();
-        match self
+        let old = match self
             .retry
             .run(|| admin.namespace(name).decode_as::<Value>().wait())
         {
-            Err(error) if error.is(Code::NamespaceNotFound) => {}
-            described => {
-                settings = described?["policy"]
-                    .as_object()
-                    .cloned()
-                    .unwrap_or_default();
-                self.drop_namespace(source, snapshot, may_replace, format)?;
-            }
-        }
-        let body = EtcdImportBody {
-            revision: quoted(snapshot.revision),
+            Err(error) if error.is(Code::NamespaceNotFound) => return Ok(self.begin(snapshot)?),
+            described => described?,
         };
-        self.retry
-            .run(|| admin.begin_etcd_import(name, &body).wait())?;
+        let mut settings = old["policy"].as_object().cloned().unwrap_or_default();
         settings.retain(|name, value| {
             KEPT_SETTINGS.contains(&name.as_str()) && value.as_u64() > Some(0)
         });
-        if !settings.is_empty() {
-            self.retry
-                .run(|| admin.alter_namespace(name, &settings).wait())?;
-        }
-        Ok(())
+        self.drop_namespace(source, snapshot, may_replace, format)?;
+        let recreate = || {
+            self.begin(snapshot)?;
+            if !settings.is_empty() {
+                self.retry
+                    .run(|| admin.alter_namespace(name, &settings).wait())?;
+            }
+            if let Some(region) = old["home"].as_str() {
+                let body = HomeBody {
+                    region: region.to_owned(),
+                    accept_loss: false,
+                };
+                self.retry.run(|| admin.set_home(name, &body).wait())?;
+            }
+            anyhow::Ok(())
+        };
+        recreate().with_context(|| {
+            let lost = json!({ "policy": settings, "home": old["home"] });
+            format!(
+                "namespace {name} was dropped; repeat the import, and restore its settings {lost}"
+            )
+        })
     }
 
     pub(super) const fn batch(&self) -> Batch<'_> {
@@ -133,6 +140,19 @@ impl<'a> Target<'a> {
         }
     }
 
+    fn begin(&self, snapshot: &Snapshot) -> Result<(), ClientError> {
+        let body = EtcdImportBody {
+            revision: quoted(snapshot.revision),
+        };
+        let admin = self.client.admin();
+        let begin = || {
+            admin
+                .begin_etcd_import(self.client.namespace(), &body)
+                .wait()
+        };
+        self.retry.run(begin).map(drop)
+    }
+
     fn drop_namespace(
         &self,
         source: &mut Connection<'_>,
@@ -168,6 +188,11 @@ impl<'a> Target<'a> {
             "the import must create namespace {name} again, which revokes its tokens ({tokens}); pass \
              --replace, and create them again afterwards"
         );
+        // ORDER: a server that cannot import, as during an upgrade, must refuse before the drop.
+        match self.begin(snapshot) {
+            Err(error) if error.is(Code::NamespaceExists) || error.is(Code::OtherKind) => {}
+            begun => begun.context("nothing was imported")?,
+        }
         admin.drop_namespace(name).wait()?;
         if !tokens.is_empty() {
             output::warn(

@@ -217,13 +217,28 @@ impl<'j, 'a> Replica<'j, 'a> {
         Ok(())
     }
 
-    /// Applies the commands that have arrived before a failure. They may exist nowhere else.
+    /// Applies the commands that have arrived before a failure. They may exist nowhere else. Then warns
+    /// about the keys that only a comparison could settle.
     pub(super) fn drain(&mut self) {
         let end = self.link.offset() + self.link.lag();
         while self.is_between_batches && self.link.offset() < end {
             // The caller reports the first failure. A further one ends the loop.
             _ = self.apply_batch(u64::MAX);
         }
+        let keys = self.suspects.keys.values().flatten();
+        let names =
+            Vec::from_iter(keys.clone().take(10).map(|key| output::printable(key))).join(", ");
+        let warning = match keys.count() {
+            _ if self.suspects.are_all || !self.job.progress.equal => {
+                "the comparison has not ended, so any key may differ until the import resumes"
+                    .to_owned()
+            }
+            0 => return,
+            count => {
+                format!("keys that may differ until the import resumes: {count}, such as {names}")
+            }
+        };
+        output::warn(self.job.format, &warning);
     }
 
     /// Applies exactly the commands that preceded the source's latest `status`.
@@ -399,16 +414,25 @@ impl<'j, 'a> Replica<'j, 'a> {
             }
             Change::Functions(command) => self.change_functions(&command)?,
             Change::Unknown(args) => {
-                let keys = self
-                    .source(0)?
-                    .pipeline(&[[words(&["command", "getkeys"]), args].concat()])?[0]
-                    .strings();
+                let keys = self.keys_of(args);
                 self.has_seen_write = true;
                 self.suspects.are_all |= keys.is_empty();
                 self.suspect(selected, &keys);
             }
         }
         Ok(())
+    }
+
+    /// Asks the source for the keys of a command. Without an answer, the stream must still be applied.
+    fn keys_of(&mut self, args: Vec<Bytes>) -> Vec<Bytes> {
+        if self.suspects.are_all {
+            return Vec::new();
+        }
+        let request = [words(&["command", "getkeys"]), args].concat();
+        let replies = self
+            .source(0)
+            .and_then(|source| source.pipeline(&[request]));
+        replies.map_or(Vec::new(), |replies| replies[0].strings())
     }
 
     /// Libraries are outside of any transaction. A repeated change fails, or has no further effect.
@@ -551,10 +575,15 @@ fn check_start(
     let stored = target
         .position(target.home)?
         .filter(|_| target.owned.contains(&target.home) && !job.may_start_over);
-    match &stored {
-        Some(stored) => target.check_continues(stored, status)?,
-        None if job.args.allow_source_file => {}
-        None => guard::check_leaves_no_file(source, status)?,
+    if let Some(stored) = &stored {
+        target.check_continues(stored, status)?;
+    }
+    let can_resume = stored.as_ref().is_some_and(|one| {
+        one.history.is_some()
+            && status.number("repl_backlog_first_byte_offset") <= Some(one.offset + 1)
+    });
+    if !can_resume && !job.args.allow_source_file {
+        guard::check_leaves_no_file(source, status)?;
     }
     for database in databases_in(status, job).into_iter().chain([target.home]) {
         target.check_free(database)?;

@@ -28,7 +28,7 @@ impl Settings {
         })
     }
 
-    /// Returns one warning for each missing setting of each database.
+    /// Returns one warning for each missing setting of each database, and for each database that evicts.
     pub(super) fn missing(&self, target: &mut Target) -> Result<Vec<String>> {
         let mut warnings = Vec::new();
         if self.events.is_none() {
@@ -40,6 +40,14 @@ impl Settings {
         for database in target.owned.clone() {
             let name = target.name(database);
             let listener = target.in_database(database)?;
+            if listener
+                .setting("maxmemory-policy")?
+                .is_some_and(|policy| policy != "noeviction")
+            {
+                warnings.push(format!(
+                    "database {name} in Ringwood evicts keys, so it may lack some that were found equal"
+                ));
+            }
             warnings.extend(memory(&self.status, listener, &name)?);
             warnings.extend(notifications(events, listener, &name)?);
         }
@@ -60,7 +68,7 @@ fn memory(source: &Status, listener: &mut Connection, database: &str) -> Result<
     let database = Database::parse(database.as_bytes())?;
     Ok((limit > 0 && !is_set).then(|| {
         format!(
-            "the source has maxmemory {limit} with the policy {policy}; for the closest equivalent, run: \
+            "the source has maxmemory {limit} with the policy {policy}; after the import has exited, run: \
              ringwood namespace set {} --bytes-max {limit} {flags}",
             database.namespace()
         )

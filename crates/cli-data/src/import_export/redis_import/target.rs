@@ -142,8 +142,12 @@ impl Target {
                 self.origin
             ),
         };
+        let state = match stored.history {
+            Some(_) => "is unchanged, but its latest writes may not have been compared",
+            None => "is incomplete, because only a part of the snapshot was loaded",
+        };
         bail!(
-            "{reason}. The copy in Ringwood is unchanged. To keep it, delete the key {POSITION_KEY} in \
+            "{reason}. The copy in Ringwood {state}. To keep it, delete the key {POSITION_KEY} in \
              each database. To replace it with the source's data, pass --start-over"
         )
     }
