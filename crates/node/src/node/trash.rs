@@ -84,6 +84,12 @@ impl Node {
         self.shared.catalog.has_trash()
     }
 
+    /// Returns whether this node knows of any namespace that is in the trash or deleted.
+    #[must_use]
+    pub fn has_dropped_namespace(&self) -> bool {
+        self.has_trash() || self.shared.catalog.has_deleted()
+    }
+
     /// Returns the step that moves the namespace `name` of `topology` to the trash.
     ///
     /// # Errors

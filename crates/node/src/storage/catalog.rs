@@ -179,6 +179,12 @@ impl Catalog {
         names.hidden.values().any(|one| is_in_trash(&one.name))
     }
 
+    /// Returns whether some id that was issued no longer has its namespace.
+    pub(crate) fn has_deleted(&self) -> bool {
+        let next = self.lock();
+        self.names.load().all().count() < next.get() as usize
+    }
+
     pub(crate) fn last_purge(&self) -> u64 {
         self.last_purge.load(Acquire)
     }

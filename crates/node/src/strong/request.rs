@@ -145,7 +145,7 @@ impl Node {
             Request::Transact(transaction) => {
                 let cost = |operation: &Operation| match operation {
                     Operation::Run { program } => u64::from(program.commands),
-                    Operation::Nested { nested, .. } => nested.then.len() as u64,
+                    Operation::Nested { nested, .. } => nested.steps_max(),
                     _ => 1,
                 };
                 match transaction.then[..] {

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use ringwood_api::error::Code;
 use ringwood_node::Namespace;
 use ringwood_proto::etcd as pb;
 use ringwood_service::data::{EtcdWatches, WatchMessage};
@@ -45,7 +44,7 @@ pub(super) struct Watches {
     /// Maps the client's ids to those in `source`.
     ids: BTreeMap<i64, u64>,
     next_id: i64,
-    /// The revision in the headers. It never decreases within one namespace.
+    /// The revision in the headers, which never decreases.
     revision: Revision,
     output: Vec<u8>,
     ticks: Interval,
@@ -168,7 +167,7 @@ impl Watches {
                         }
                     }
                     // Clients resume their watches on a new stream, but give up on a refused watch.
-                    Err(error) if error.code().retryable() && error.code() != Code::RateLimited => {
+                    Err(error) if error.code().retryable() => {
                         return Err(Error::new(tonic::Code::Unavailable, error.to_string()));
                     }
                     Err(error) => Error::from(error).to_string(),
@@ -236,8 +235,6 @@ impl Watches {
         }
         self.source = None;
         self.owes_progress = false;
-        // A namespace that replaces a purged one starts its revisions again.
-        self.revision = Revision::NONE;
     }
 
     /// Returns the namespace that the caller has now, and ends the watches of an earlier one.

@@ -36,7 +36,10 @@ pub(crate) fn of_strong(namespace: NamespaceId, request: &client::Request) -> Wo
     use client::Request as Strong;
     let (keys, len) = match request {
         Strong::Get { .. } | Strong::GetAt { .. } | Strong::RaiseFloor { .. } => (1, 0),
-        Strong::Transact(transaction) if transaction.conditions.last().is_some_and(is_claim) => {
+        Strong::Transact(transaction)
+            if transaction.conditions.last().is_some_and(is_claim)
+                || reads_only_revision(transaction) =>
+        {
             return Work::LIVENESS;
         }
         Strong::Transact(transaction)
@@ -108,6 +111,12 @@ fn keys_of_part(part: NestedPart<'_>) -> usize {
         }
         _ => RANGE_KEYS,
     }
+}
+
+/// Returns whether `transaction` is the empty one with which a keep-alive of etcd's protocol gets its revision.
+#[inline]
+fn reads_only_revision(transaction: &Transaction) -> bool {
+    matches!(&transaction.then[..], [Operation::Nested { nested, .. }] if nested.compares.is_empty() && nested.then.is_empty())
 }
 
 const fn is_claim(condition: &Condition) -> bool {

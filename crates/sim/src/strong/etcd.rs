@@ -461,6 +461,10 @@ impl Model<'_> {
 
     fn read(&self, read: &RangeRead) -> RangePage {
         let mut items = items_in(&self.state, &read.range);
+        // Ties end up in the ascending order of their keys.
+        if read.descending && read.sort_by != SortBy::Key {
+            items.reverse();
+        }
         match read.sort_by {
             SortBy::Created => items.sort_by_key(|item| item.record.created),
             SortBy::Value => items.sort_by_key(|item| item.record.value.clone()),

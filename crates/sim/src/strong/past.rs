@@ -216,14 +216,12 @@ async fn read_range(session: &Session) -> Result<(), Broken> {
             items.push(Item { key, record });
         }
     }
-    items.sort_by_key(|item| {
-        (
-            (read.sort_by == SortBy::Version).then_some(item.record.version),
-            item.key.clone(),
-        )
-    });
-    if read.descending {
-        items.reverse();
+    items.sort_by_key(|item| item.key.clone());
+    match (read.sort_by, read.descending) {
+        (SortBy::Version, true) => items.sort_by_key(|item| std::cmp::Reverse(item.record.version)),
+        (SortBy::Version, false) => items.sort_by_key(|item| item.record.version),
+        (_, true) => items.reverse(),
+        (_, false) => {}
     }
     let count = items.len() as u64;
     items.truncate(read.limit as usize);

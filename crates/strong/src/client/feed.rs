@@ -107,8 +107,19 @@ impl Feed {
         self.watches_len
     }
 
-    /// Adds the result of a poll.
+    /// Adds the result of a poll. Its events stay until further ones arrive, even if they exceed the buffer.
     pub fn publish(&mut self, events: Vec<Event>, through: Revision) {
+        while !events.is_empty()
+            && self.len > self.len_max
+            && let Some(event) = self.events.pop_front()
+        {
+            invariant!(
+                event.revision >= self.after,
+                "feed-1: the buffer has no gap"
+            );
+            self.len -= OVERHEAD + event.size();
+            self.after = event.revision;
+        }
         for event in events {
             invariant!(
                 self.through < event.revision && event.revision <= through,
@@ -125,12 +136,6 @@ impl Feed {
             self.events.push_back(Arc::new(event));
         }
         self.through = self.through.max(through);
-        while self.len > self.len_max
-            && let Some(event) = self.events.pop_front()
-        {
-            self.len -= OVERHEAD + event.size();
-            self.after = event.revision;
-        }
     }
 
     /// Continues after `floor`, because the poll has found the log compacted. Each watch that needs the
@@ -141,6 +146,8 @@ impl Feed {
         }
         self.through = self.through.max(floor);
         self.after = self.through;
+        self.events.clear();
+        self.len = 0;
     }
 
     /// Returns the streams for which [`next`](Self::next) has work.
@@ -340,19 +347,39 @@ fn existing<T>(map: &mut BTreeMap<u64, T>, id: u64) -> &mut T {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::{Change, DeleteCause, Previous};
+
+    fn publish(feed: &mut Feed, revision: u64) {
+        let revision = Revision::new(revision);
+        let change = Change::Delete {
+            cause: DeleteCause::Requested,
+        };
+        feed.publish(
+            vec![Event {
+                revision,
+                key: "k".into(),
+                change,
+                previous: Previous::Unknown,
+            }],
+            revision,
+        );
+    }
 
     #[test]
     fn feed_1_an_idle_watch_does_not_skip_a_gap_in_the_log() {
         let start = Revision::new(5);
-        let mut feed = Feed::new(start, 1000);
+        let mut feed = Feed::new(start, 1);
         let stream = feed.add_stream();
         let watch = feed.add_watch(stream, KeyRange::ALL, start, start);
+        publish(&mut feed, 6);
+        assert!(matches!(feed.next(stream), Some(Delivery::Events { .. })));
         assert_eq!(feed.next(stream), None);
         let after = Revision::new(7);
         feed.publish(Vec::new(), after);
         assert_eq!(feed.ready_streams().count(), 0);
 
         feed.skip_to(Revision::new(20));
+        publish(&mut feed, 21);
         assert_eq!(
             feed.next(stream),
             Some(Delivery::Backlog {

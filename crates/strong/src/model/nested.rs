@@ -183,6 +183,19 @@ impl Nested {
             .all(Step::is_read_only)
     }
 
+    /// Returns the highest number of reads and writes that can run.
+    #[must_use]
+    pub fn steps_max(&self) -> u64 {
+        let steps = |step: &Step| match step {
+            Step::Nested { nested } => nested.steps_max(),
+            _ => 1,
+        };
+        u64::max(
+            self.then.iter().map(steps).sum(),
+            self.otherwise.iter().map(steps).sum(),
+        )
+    }
+
     pub(super) fn size(&self) -> usize {
         let size = |part: NestedPart<'_>| {
             let len = part.key().map_or(0, Bytes::len) + part.value().map_or(0, Bytes::len);

@@ -1,5 +1,7 @@
 //! [`RangeRead`]: the read of a range inside a transaction.
 
+use std::cmp::Reverse;
+
 use bytes::Bytes;
 use ringwood_wire::{encoded_fields, encoded_variants};
 
@@ -17,7 +19,7 @@ pub struct RangeRead {
     /// The maximum number of items. Only a [`Step`](super::Step) may exceed
     /// [`RANGE_KEYS_MAX`](super::limits::RANGE_KEYS_MAX).
     pub limit: u32,
-    /// The order of the items. The key decides between equal ones.
+    /// The order of the items. Equal ones are always in the ascending order of their keys.
     pub sort_by: SortBy,
     /// Whether the order is reversed.
     pub descending: bool,
@@ -69,8 +71,9 @@ encoded_variants!(SortBy {
     5 => Value {},
 });
 
-/// The position of an item in ascending order: a number or a value, and then the key.
-pub(crate) type Rank = (u64, Bytes, Bytes);
+/// The position of an item in ascending order: a number or a value, and then the key. The key is in the last
+/// field if it breaks the ties of a descending read.
+pub(crate) type Rank = (u64, Bytes, Bytes, Reverse<Bytes>);
 
 impl RangeRead {
     /// Returns the read of the first `limit` keys in `range`, with their present values.
@@ -97,13 +100,21 @@ impl RangeRead {
 
     pub(crate) fn rank(&self, Item { key, record }: &Item) -> Rank {
         let number = match self.sort_by {
-            SortBy::Key => 0,
+            SortBy::Key | SortBy::Value => 0,
             SortBy::Version => record.version,
             SortBy::Created => record.created.or(LAST_REVISION).get(),
             SortBy::Revision => record.revision.or(LAST_REVISION).get(),
-            SortBy::Value => return (0, record.value.clone(), key.clone()),
         };
-        (number, Bytes::new(), key.clone())
+        let value = if self.sort_by == SortBy::Value {
+            record.value.clone()
+        } else {
+            Bytes::new()
+        };
+        if self.descending && self.sort_by != SortBy::Key {
+            (number, value, Bytes::new(), Reverse(key.clone()))
+        } else {
+            (number, value, key.clone(), Reverse(Bytes::new()))
+        }
     }
 
     /// Orders `items` and applies the limit. Returns whether the limit has removed any.

@@ -235,7 +235,17 @@ async fn progress_follows_the_backlogs_of_all_watches_on_a_stream() {
 
 #[tokio::test]
 async fn stalled_watcher_catches_up_and_large_results_arrive_whole() {
-    let (server, etcd) = started().await;
+    let directory = tempfile::tempdir().unwrap();
+    let mut settings = crate::settings(&directory);
+    // The deleted values must fit into one log entry.
+    settings.engine.memory_budget = 256 << 20;
+    settings.engine.log_segment_len = 32 << 20;
+    let server = Running::over(
+        ringwood_node::Node::open(settings).unwrap(),
+        directory,
+        resp::config(),
+    );
+    let etcd = Etcd::connect(server.etcd_address).await;
     let narrow = Etcd(Http2::with_window(server.etcd_address.unwrap(), 1 << 16).await);
     let mut stalled = Stream::of(
         &narrow,
@@ -289,7 +299,9 @@ async fn revisions_rise_and_watchers_list_again_after_each_restore_and_undrop() 
     let url = format!("file://{}/backups", target.path().display());
     run_job(http, "/v1/backups", json!({"url": url})).await;
 
-    for step in ["restore", "undrop", "undrop", "restore", "drop", "undrop"] {
+    for step in [
+        "restore", "undrop", "undrop", "restore", "drop", "undrop", "purge",
+    ] {
         let mut running = Stream::of(&etcd, all_from(0)).await;
         match step {
             "restore" => {
@@ -306,6 +318,11 @@ async fn revisions_rise_and_watchers_list_again_after_each_restore_and_undrop() 
                     .status,
                 200
             ),
+            "purge" => {
+                for path in ["/v1/trash/etcd", "/v1/namespaces/etcd?purge=true"] {
+                    assert_eq!(http.delete(path).await.status, 200);
+                }
+            }
             _ => assert_eq!(http.delete("/v1/namespaces/etcd").await.status, 200),
         }
         running.expect_compacted().await;
@@ -322,7 +339,14 @@ async fn revisions_rise_and_watchers_list_again_after_each_restore_and_undrop() 
             "{step}"
         );
         let keys = etcd.all().await;
-        assert_eq!(keys.len(), if step == "drop" { 0 } else { 2 });
+        assert_eq!(
+            keys.len(),
+            if matches!(step, "drop" | "purge") {
+                0
+            } else {
+                2
+            }
+        );
         assert!(keys.iter().all(|kv| kv.create_revision > last), "{step}");
 
         let mut update = txn(pb::Request::Put(put("2")), 1);

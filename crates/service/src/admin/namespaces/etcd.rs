@@ -25,14 +25,9 @@ impl Namespaces<'_> {
         context: &RequestContext<'_>,
         name: &str,
     ) -> Result<Arc<Namespace>> {
-        match self.backend.node.namespace(name) {
-            Ok(found) if found.policy().serves_etcd => Ok(found),
-            _ => {
-                // The clients of a dropped namespace must not see its revisions again.
-                let generation = Generation::new(self.backend.node.has_trash().into());
-                Box::pin(self.prepare_for_etcd(context, name, generation)).await
-            }
-        }
+        // The clients of a dropped namespace must not see its revisions again.
+        let generation = Generation::new(self.backend.node.has_dropped_namespace().into());
+        self.prepare_for_etcd(context, name, generation).await
     }
 
     /// Like [`for_etcd`](Self::for_etcd), for a namespace whose generation must follow that of `revision`.
@@ -83,9 +78,12 @@ impl Namespaces<'_> {
             let prepared = match self.backend.node.namespace(name) {
                 Ok(found) if found.policy().serves_etcd => return Ok(found),
                 Ok(found) => {
-                    check_suitable(&found)?;
+                    Self::check_suits_etcd(&found)?;
+                    // A client expects to watch from a revision that it can read.
+                    let history = found.policy().keep_versions_seconds.min(Some(KEEP_SECONDS));
                     let change = PolicyChange {
                         serves_etcd: Some(true),
+                        history_seconds: history.max(found.policy().history_seconds),
                         ..PolicyChange::default()
                     };
                     self.update(context, name, change).await.map(drop)
@@ -117,22 +115,22 @@ impl Namespaces<'_> {
             sleep(POLL_INTERVAL).await;
         }
     }
-}
 
-fn check_suitable(namespace: &Namespace) -> Result<()> {
-    let name = namespace.name();
-    let policy = namespace.policy();
-    let detail = if !policy.is_strong() || policy.shard_count() > 1 || policy.auto_split {
-        format!(
-            "etcd's protocol needs a strong namespace with one fixed shard, which {name:?} is not; \
+    pub(crate) fn check_suits_etcd(namespace: &Namespace) -> Result<()> {
+        let name = namespace.name();
+        let policy = namespace.policy();
+        let detail = if !policy.is_strong() || policy.shard_count() > 1 || policy.auto_split {
+            format!(
+                "etcd's protocol needs a strong namespace with one fixed shard, which {name:?} is not; \
              create one with `ringwood namespace create NAME --mode strong --keep-versions 1h`"
-        )
-    } else if policy.keep_versions_seconds.is_none() {
-        format!(
-            "etcd's protocol needs past versions; run `ringwood namespace set {name} --keep-versions 1h`"
-        )
-    } else {
-        return Ok(());
-    };
-    Err(ServiceError::new(Code::OtherKind, detail))
+            )
+        } else if policy.keep_versions_seconds.is_none() {
+            format!(
+                "etcd's protocol needs past versions; run `ringwood namespace set {name} --keep-versions 1h`"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(ServiceError::new(Code::OtherKind, detail))
+    }
 }

@@ -140,7 +140,9 @@ impl EtcdStore<'_> {
         };
         let (floor, present) = self.raise_floor(context, Revision::NONE).await?;
         let after = Revision::new(first.get().saturating_sub(1));
-        let mut compacted = (first < floor).then_some(floor);
+        // The shard would never reach a revision of a later generation, which comes from another namespace.
+        let is_foreign = first.generation() > present.generation();
+        let mut compacted = (first < floor || is_foreign).then_some(floor);
         // Clients ask for all events with revision 1. The floor of a new shard can be a few empty entries later.
         if compacted.is_some() && after == Revision::NONE {
             let start = self.log().read(KeyRange::ALL, after, Duration::ZERO).await;

@@ -42,9 +42,37 @@ impl Guarded<'_, Namespaces<'_>> {
             .scope()
             .map_or(ETCD_NAMESPACE, |scope| scope.namespace);
         let namespaces = self.step(context, Operation::NamespaceGet, Target::namespace(name))?;
-        let namespace = namespaces.for_etcd(context, name).await?;
+        let namespace = match namespaces.resolve(Some(name)) {
+            Ok(found) if found.policy().serves_etcd => found,
+            found => Box::pin(self.first_use(context, name, found.ok())).await?,
+        };
         context.caller.set_namespace(namespace.id());
         Ok(namespace)
+    }
+
+    /// Creates or marks a namespace, and logs that. Only a writer of all its keys marks an existing one.
+    async fn first_use(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        existing: Option<Arc<Namespace>>,
+    ) -> Result<Arc<Namespace>> {
+        let target = Target::namespace(name);
+        let namespaces = self.prepare(context, Operation::NamespaceGet, &target)?;
+        let mut operation = Operation::NamespaceCreate;
+        if let Some(existing) = existing {
+            Namespaces::check_suits_etcd(&existing)?;
+            if context.principal().prefix_scope().is_some()
+                || self.prepare(context, Operation::Put, &target).is_err()
+            {
+                return Ok(existing);
+            }
+            operation = Operation::NamespaceSet;
+        }
+        let pass = self.gate().begin(context, operation, &target)?;
+        // The client's own operation still needs its line.
+        context.caller.set_logged(false);
+        pass.finish(namespaces.for_etcd(context, name).await)
     }
 
     pub(crate) async fn for_etcd_import(
@@ -208,9 +236,14 @@ impl<'a> Etcd<'a> {
             Err(error) if error.code() == Code::LeaseNotFound => None,
             state => Some(state?),
         };
+        let revision = match self.revision(context).await {
+            // An error would make the client give up a lease that it has just renewed.
+            Err(_) if keep_alive && result.is_some() => Revision::NONE,
+            revision => revision?,
+        };
         Ok(Committed {
             result,
-            revision: self.revision(context).await?,
+            revision,
             replayed: false,
         })
     }

@@ -557,6 +557,10 @@ fn range_read_orders_limits_and_counts_the_state_after_earlier_operations() {
         items.retain(|item| read.range.contains(&item.key));
         let count = read.count.then_some(items.len() as u64);
         items.retain(|item| item.record.created <= newest);
+        // Ties end up in the ascending order of their keys.
+        if read.descending && read.sort_by != SortBy::Key {
+            items.reverse();
+        }
         match read.sort_by {
             SortBy::Key => {}
             SortBy::Version => items.sort_by_key(|item| item.record.version),

@@ -13,7 +13,7 @@ use ringwood_node::{Namespace, NodeError};
 use ringwood_strong::client::{Delivery, Feed, Request, Response, WatchCursor, WatchRequest};
 use ringwood_strong::model::{Error, Event, KeyRange, Revision};
 use ringwood_types::NamespaceId;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use super::lift::Lift;
@@ -28,6 +28,8 @@ const BUFFER_LEN: usize = 4 << 20;
 const POLL_LEN: u32 = 256 << 10;
 /// The maximum memory of the watches of one namespace, in bytes. That is about 60,000 watches.
 const WATCHES_LEN_MAX: usize = 32 << 20;
+/// The number of backlogs that the streams of a feed read at a time. Each can be as large as a log entry.
+const BACKLOGS_MAX: usize = 4;
 /// How long a poll waits for an event.
 const POLL_WAIT: Duration = Duration::from_secs(1);
 /// The wait while a report of progress needs entries that may have no events.
@@ -94,6 +96,7 @@ struct Shared {
     state: Mutex<State>,
     /// Makes the task abandon its poll.
     interrupt: Notify,
+    backlogs: Semaphore,
 }
 
 struct State {
@@ -176,7 +179,7 @@ impl EtcdWatches {
                 watch,
                 range,
                 after,
-            } => match Box::pin(self.shared.log.read(range, after, Duration::ZERO)).await {
+            } => match Box::pin(self.shared.read_backlog(range, after)).await {
                 Ok((events, through)) => {
                     let events = self
                         .shared
@@ -235,6 +238,7 @@ impl Feeds {
             log,
             state,
             interrupt: Notify::new(),
+            backlogs: Semaphore::new(BACKLOGS_MAX),
         });
         feeds.retain(|_, feed| feed.strong_count() > 0);
         feeds.insert(key, Arc::downgrade(&shared));
@@ -280,6 +284,18 @@ impl Shared {
             }
             state.wake_streams();
         }
+    }
+
+    async fn read_backlog(
+        &self,
+        range: KeyRange,
+        after: Revision,
+    ) -> Result<(Vec<Event>, Revision), Failure> {
+        let _turn = self.backlogs.acquire().await;
+        if self.lock().has_outage {
+            return Err(Failure::Temporary);
+        }
+        self.log.read(range, after, Duration::ZERO).await
     }
 
     fn next_poll(&self) -> Option<(Revision, Duration)> {
