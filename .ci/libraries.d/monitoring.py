@@ -64,7 +64,8 @@ def check_redisboard(port: int) -> None:
     import_module("django").setup()
     display = import_module("redisboard.models").RedisServer(url=f"redis://{HOST}:{port}").display
     assert "utilization" in display.cpu()
-    [key] = display.keys(0, [b"user"])
+    # The subclass only adds HTML, for which it needs the URLs of the admin site.
+    [key] = import_module("redisboard.data").BaseDisplay.keys(display, 0, [b"user"])
     assert (key.type, key.length) == ("hash", 1), key
     assert key.idletime is not None, key
 
