@@ -177,6 +177,7 @@ export type EntryReply = {
   version?: string | null;
   version_count?: number | null;
 };
+export type EtcdLoadReply = { revision: string };
 export type EventRow = {
   at: number;
   kind: string;
