@@ -54,9 +54,9 @@ def locks(pair: Pair) -> None:
     request = {"name": encoded("lock"), "lease": "255"}
     pair.post("lock/lock", request)
     pair.call("LeaseGrant", {"ID": 255, "TTL": 600})
-    for _ in range(2):
-        key = pair.post("lock/lock", request)["key"]
-        pair.call("Range", ALL_KEYS)
+    # A repeated request would differ on purpose: Ringwood writes the key again.
+    key = pair.post("lock/lock", request)["key"]
+    pair.call("Range", ALL_KEYS)
     for _ in range(2):
         pair.post("lock/unlock", {"key": key})
         pair.call("Range", ALL_KEYS)

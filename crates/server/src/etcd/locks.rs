@@ -3,15 +3,25 @@
 //! Both are queues of keys. A contender creates the key `NAME/LEASE`, with the lease in hexadecimal.
 //! The oldest key is the holder, and every other contender waits for the key before its own. etcd's
 //! client libraries build their locks from the same keys, so both kinds exclude each other.
+//!
+//! # Invariants
+//! - `etcd-lock-1`: a call that gives up never deletes the key of a later call with the same lease, which may
+//!   hold the lock by then. Each call writes the key, and withdraws only its own revision.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_proto::etcd as pb;
+use ringwood_service::RequestContext;
+use ringwood_service::admission::Deadline;
 use ringwood_service::data::Committed;
+use ringwood_service::operations::Etcd;
 use ringwood_strong::model::{
     Change, Compare, Comparison, Event, Item, KeyRange, Nested, NestedResult, Operand, RangeRead,
     Revision, SortBy, Step, StepResult,
 };
+use tokio::time::sleep;
 
 use super::call::Call;
 use super::convert::{self, lease_id, number};
@@ -22,9 +32,12 @@ use crate::grpc::message;
 
 /// The time to live, in seconds, of the lease for a contender that names none.
 const DEFAULT_LEASE_SECONDS: i64 = 60;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The interval and the timeout of the reads by which a waiting call finds that the shard has no leader.
+const LEADER_CHECK: Duration = Duration::from_secs(4);
 
 pub(super) async fn lock(call: &Call, request: pb::LockRequest) -> Result<pb::LockResponse> {
-    let (place, revision) = acquire(call, request.name, request.lease, None)
+    let (place, revision) = acquire(call, request.name, request.lease, Bytes::new())
         .await
         .map_err(relayed)?;
     Ok(pb::LockResponse {
@@ -46,7 +59,7 @@ pub(super) async fn campaign(
     call: &Call,
     request: pb::CampaignRequest,
 ) -> Result<pb::CampaignResponse> {
-    let (place, revision) = acquire(call, request.name, request.lease, Some(request.value))
+    let (place, revision) = acquire(call, request.name, request.lease, request.value)
         .await
         .map_err(relayed)?;
     Ok(pb::CampaignResponse {
@@ -73,7 +86,10 @@ pub(super) async fn proclaim(
 
 pub(super) async fn resign(call: &Call, request: pb::ResignRequest) -> Result<pb::HeaderResponse> {
     let place = request.leader.ok_or(Error::NO_LEADER_KEY)?;
-    let revision = leave(call, &place).await.map_err(relayed)?;
+    let revision = while_queued(call, &place, delete(&place.key))
+        .await
+        .map_err(relayed)?
+        .revision;
     Ok(pb::HeaderResponse {
         header: call.header(revision),
     })
@@ -102,10 +118,11 @@ pub(super) struct Observer {
 impl Observer {
     pub(super) async fn next(&mut self, call: &Call, requests: &mut Requests) -> Result<Bytes> {
         if self.name.is_none() {
-            self.name = requests
-                .next::<pb::LeaderRequest>()
-                .await?
-                .map(|request| request.name);
+            let idle = call.context();
+            let request = call
+                .etcd()?
+                .while_valid(&idle, requests.next::<pb::LeaderRequest>());
+            self.name = request.await??.map(|request| request.name);
         }
         let queue = queue(
             self.name
@@ -162,7 +179,7 @@ async fn acquire(
     call: &Call,
     name: Bytes,
     mut lease: i64,
-    value: Option<Bytes>,
+    value: Bytes,
 ) -> Result<(pb::LeaderKey, Revision)> {
     if lease == 0 {
         lease = leases::grant(
@@ -202,7 +219,7 @@ async fn acquire(
         turn = wait_for_turn(call, &place) => turn,
     };
     if turn.is_err()
-        && let Err(error) = leave(call, &place).await
+        && let Err(error) = withdraw(call, &place.key, done.revision).await
     {
         tracing::debug!(%error, "a contender stays in its queue until its lease ends");
         // The key may still become the holder, so the outcome is unknown.
@@ -211,29 +228,19 @@ async fn acquire(
     Ok((place, turn?))
 }
 
-/// Creates the key of `place` unless it exists. The last two results are that key and the holder.
+/// Writes the key of `place`, and succeeds if it is new. The last two results are that key and the holder.
 async fn enqueue(
     call: &Call,
     place: &pb::LeaderKey,
-    value: Option<Bytes>,
+    value: Bytes,
 ) -> Result<Committed<NestedResult>> {
     let own = KeyRange::key(place.key.clone());
-    let write = put(place, value.clone().unwrap_or_default());
-    let update = value.map(|value| Step::Nested {
-        nested: Nested {
-            compares: vec![Compare {
-                range: own.clone(),
-                is: Comparison::NotEqual,
-                operand: Operand::Value { value },
-            }],
-            ..Nested::of(write.clone())
-        },
-    });
-    let reads = [oldest(own), oldest(queue(&place.name))];
+    let write = put(place, value);
+    let steps = vec![write, oldest(own), oldest(queue(&place.name))];
     let transaction = Nested {
         compares: vec![has_revision(place)],
-        then: [write].into_iter().chain(reads.clone()).collect(),
-        otherwise: update.into_iter().chain(reads).collect(),
+        then: steps.clone(),
+        otherwise: steps,
     };
     match transact(call, transaction.clone()).await {
         Err(error) if error.cause().code() == Code::WriteUnconfirmed => {
@@ -250,11 +257,14 @@ async fn wait_for_turn(call: &Call, place: &pb::LeaderKey) -> Result<Revision> {
     read.keys_only = true;
     read.created.1 = convert::revision(place.rev - 1);
     loop {
-        let mut done = while_queued(
+        let step = Step::Range {
+            read: Box::new(read.clone()),
+        };
+        let mut done = persist(
             call,
-            place,
-            Step::Range {
-                read: Box::new(read.clone()),
+            Nested {
+                compares: vec![has_revision(place)],
+                ..Nested::of(step)
             },
         )
         .await?;
@@ -266,12 +276,45 @@ async fn wait_for_turn(call: &Call, place: &pb::LeaderKey) -> Result<Revision> {
     }
 }
 
-async fn leave(call: &Call, place: &pb::LeaderKey) -> Result<Revision> {
-    let delete = Step::Delete {
-        range: KeyRange::key(place.key.clone()),
-        wants_previous: false,
+/// Deletes `key`, unless another call has written it since the revision `written`.
+async fn withdraw(call: &Call, key: &Bytes, written: Revision) -> Result<()> {
+    // INVARIANT etcd-lock-1
+    let is_unchanged = Compare {
+        range: KeyRange::key(key.clone()),
+        is: Comparison::Equal,
+        operand: Operand::Revision {
+            number: number(written),
+        },
     };
-    Ok(while_queued(call, place, delete).await?.revision)
+    persist(
+        call,
+        Nested {
+            compares: vec![is_unchanged],
+            ..Nested::of(delete(key))
+        },
+    )
+    .await?;
+    Ok(())
+}
+
+/// Repeats an idempotent transaction after temporary errors. A contender that gave up would leave its key
+/// in the queue, and block the others for as long as its lease lives.
+async fn persist(call: &Call, transaction: Nested) -> Result<Committed<NestedResult>> {
+    loop {
+        let error = match transact(call, transaction.clone()).await {
+            Err(error) if error.cause().code().retryable() => error,
+            done => return done,
+        };
+        if call.namespace().is_replaced()
+            || (call.requires_leader() && is_outage(error.cause().code()))
+        {
+            return Err(error);
+        }
+        call.app()
+            .service
+            .unless_stopping(sleep(RETRY_PAUSE))
+            .await?;
+    }
 }
 
 /// Runs `step` if the key of `place` still exists.
@@ -297,15 +340,46 @@ async fn transact(call: &Call, transaction: Nested) -> Result<Committed<NestedRe
 
 /// Waits for events. Returns none if the history has a gap, so that the caller reads the queue again.
 async fn changes(call: &Call, range: KeyRange, after: Revision) -> Result<Vec<Event>> {
-    match call
-        .etcd()?
-        .changes(&call.step_context(), range, after)
-        .await
-    {
+    let context = call.step_context();
+    let etcd = call.etcd()?;
+    let events = tokio::select! {
+        events = etcd.changes(&context, range, after) => events,
+        () = Box::pin(outage(call, etcd)), if call.requires_leader() => return Err(Error::NO_LEADER),
+    };
+    match events {
         Err(error) if error.code() == Code::HistoryCompacted && !call.namespace().is_replaced() => {
             Ok(Vec::new())
         }
         events => Ok(events?),
+    }
+}
+
+/// Completes when the shard has had no leader for several seconds.
+async fn outage(call: &Call, etcd: Etcd<'_>) {
+    loop {
+        sleep(LEADER_CHECK).await;
+        let context = RequestContext {
+            deadline: Deadline::after(LEADER_CHECK),
+            ..call.context()
+        };
+        if etcd
+            .revision(&context)
+            .await
+            .is_err_and(|error| is_outage(error.code()))
+        {
+            return;
+        }
+    }
+}
+
+fn is_outage(code: Code) -> bool {
+    matches!(code, Code::NoLeader | Code::DeadlineExceeded)
+}
+
+fn delete(key: &Bytes) -> Step {
+    Step::Delete {
+        range: KeyRange::key(key.clone()),
+        wants_previous: false,
     }
 }
 

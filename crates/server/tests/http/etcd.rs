@@ -162,6 +162,54 @@ async fn lock_goes_to_the_oldest_contender_that_still_waits() {
     assert_eq!(next_line(&mut observer).await["result"]["kv"]["lease"], "4");
 }
 
+/// Starts a call for the lock `a`, and waits until it has written its key.
+async fn contend(
+    etcd: &Etcd,
+    watcher: &mut Client,
+    id: i64,
+) -> tokio::task::JoinHandle<Result<pb::LockResponse, Status>> {
+    let contender = tokio::spawn(etcd.clone().lock(id));
+    assert_eq!(
+        next_line(watcher).await["result"]["events"][0]["kv"]["lease"],
+        id.to_string()
+    );
+    contender
+}
+
+#[tokio::test]
+async fn etcd_lock_1_abandoned_call_spares_its_successor_and_outlasts_the_request_quota() {
+    let (server, etcd) = started().await;
+    for id in 1..=3 {
+        etcd.must(path::LEASE_GRANT, pb::LeaseGrantRequest { ttl: 600, id })
+            .await;
+    }
+    etcd.clone().lock(1).await.unwrap();
+    let mut http = Client::connect(server.address).await;
+    let mut watcher = Client::connect(server.etcd_address.unwrap()).await;
+    watcher
+        .json(
+            "POST",
+            "/v3/watch",
+            &json!({"create_request": {"key": "YQ==", "range_end": "Yg=="}}),
+        )
+        .await;
+    next_line(&mut watcher).await;
+    let quota = json!({"requests_per_second": 10});
+    assert_eq!(
+        http.json("PUT", "/v1/namespaces/etcd", &quota).await.status,
+        200
+    );
+    let abandoned = [
+        contend(&etcd, &mut watcher, 2).await,
+        contend(&etcd, &mut watcher, 3).await,
+    ];
+    let successor = contend(&etcd, &mut watcher, 3).await;
+    until(async || http.get("/v1/namespaces/etcd/raw/a").await.status == 429).await;
+    abandoned.iter().for_each(tokio::task::JoinHandle::abort);
+    etcd.must(path::LEASE_REVOKE, pb::LeaseRef { id: 1 }).await;
+    assert_eq!(successor.await.unwrap().unwrap().key, "a/3");
+}
+
 #[tokio::test]
 async fn gateway_watch_streams_until_its_client_or_the_server_leaves() {
     let (server, etcd) = started().await;
@@ -324,6 +372,21 @@ async fn conditional_update_and_member_list_outlast_the_leader() {
 
     let mut probe = Client::connect(nodes[0].etcd_address.unwrap()).await;
     assert_eq!(probe.get("/health").await.status, 200);
+    etcd.clone().lock(0).await.unwrap();
+    let mut observer = Client::connect(nodes[0].etcd_address.unwrap()).await;
+    observer
+        .call(
+            "POST",
+            "/v3/election/observe",
+            &[("Grpc-Metadata-Hasleader", "true")],
+            br#"{"name":"YQ=="}"#,
+        )
+        .await;
+    next_line(&mut observer).await;
     nodes.pop();
     until(async || probe.get("/health").await.json()["health"] == "false").await;
+    assert_eq!(
+        next_line(&mut observer).await["error"]["message"],
+        "etcdserver: no leader"
+    );
 }
