@@ -22,7 +22,7 @@ IMAGE = "--set=image.repository=ringwood"
 SECURED = (
     "--set=encryption.existingSecret=encryption,encryption.backupSecret=backup",
     "--set=audit.enabled=true,audit.path=/var/lib/ringwood/audit/audit.log",
-    "--set=redis.enabled=true,service.type=LoadBalancer",
+    "--set=redis.enabled=true,redis.sentinel=true,redis.cluster=true,service.type=LoadBalancer",
     "--set=etcd.enabled=true,tls.clientCaSecret=clients",
     "--set=autoscaling.enabled=true,monitoring.dashboard.enabled=true",
     "--set=extraHosts={db.example,203.0.113.7}",

@@ -60,7 +60,7 @@ def start(binary: Path, stack: ExitStack) -> tuple[list[Node], Ports]:
     nodes: list[Node] = []
     for index, peer_port in enumerate(free_ports(NODES)):
         flags = [f"--set=resp.{role}_listen={HOST}:{ports[role][index]}" for role in ports]
-        flags += [f"--join={first.peer_address}" for first in nodes[:1]]
+        flags.append(f"--join={nodes[0].peer_address}" if nodes else "--set=cluster.partitions=8")
         member = node(binary, *flags, name=f"n{index}", redis_port=0, peer_port=peer_port)
         nodes.append(stack.enter_context(member))
     Cluster(nodes).await_healthy()

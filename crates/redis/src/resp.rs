@@ -12,5 +12,6 @@ mod request;
 
 pub use double::format_double;
 pub use output::Output;
+pub(crate) use reply::map;
 pub use reply::{ErrorReply, Protocol, Reply};
 pub use request::{ProtocolError, RequestLimit, RequestParser};

@@ -24,7 +24,7 @@ use ringwood_env::UnixMillis;
 use crate::command::{Command, Id, Scope};
 use crate::discovery::Mode;
 use crate::pubsub::EventFilter;
-use crate::resp::{ErrorReply, Protocol, Reply};
+use crate::resp::{ErrorReply, Protocol, Reply, map};
 
 pub use client::{ClientInfo, Interrupt, Tracking};
 pub use database::Database;
@@ -301,9 +301,4 @@ fn subcommand_error(container: &str, subcommand: &[u8], known: &[&str]) -> Error
 fn help(container: &str, known: &[&str]) -> Reply {
     let line = |name| Reply::bulk(format!("{container} {name}").to_uppercase());
     known.iter().map(line).collect()
-}
-
-/// Returns a map whose keys are constant.
-pub(crate) fn map<const N: usize>(entries: [(&'static str, Reply); N]) -> Reply {
-    Reply::Map(entries.map(|(key, value)| (Reply::bulk(key), value)).into())
 }

@@ -52,6 +52,10 @@ join: []
 redis:
   # Opens port 6379 for clients of the Redis protocol.
   enabled: false
+  # With `enabled`, these open port 26379 for clients in Sentinel mode, and 7000 for cluster mode.
+  # Such clients must be able to reach the pods.
+  sentinel: false
+  cluster: false
 
 etcd:
   # Opens port 2379 for clients of etcd's protocol.

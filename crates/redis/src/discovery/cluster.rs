@@ -6,8 +6,7 @@ use crc_fast::CrcAlgorithm::Crc16Xmodem;
 
 use super::{Directory, Listener, long_id};
 use crate::command::{Command, Id, quoted};
-use crate::resp::Reply;
-use crate::session::map;
+use crate::resp::{Reply, map};
 
 const SLOTS: usize = 16_384;
 

@@ -134,6 +134,11 @@ impl Reply {
     }
 }
 
+/// Returns a map whose keys are constant.
+pub(crate) fn map<const N: usize>(entries: [(&'static str, Reply); N]) -> Reply {
+    Reply::Map(entries.map(|(key, value)| (Reply::bulk(key), value)).into())
+}
+
 impl From<ErrorReply> for Reply {
     fn from(error: ErrorReply) -> Self {
         Self::Error(error)

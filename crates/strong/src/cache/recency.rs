@@ -18,6 +18,8 @@ use crate::model::Revision;
 /// The bounds on the keys in one generation. The largest one takes 4.5 MiB.
 const GENERATION_MIN: usize = 1000;
 const GENERATION_MAX: usize = 450_000;
+/// The upper bound outside a cache, where any reader can activate the table. It takes 288 KiB.
+const INSPECTION_GENERATION_MAX: usize = 28_000;
 /// The table is dropped after this many milliseconds without a census.
 const IDLE_MS_MAX: u64 = 60_000;
 /// A question about an idle time keeps the table for this many milliseconds, which covers a daily job.
@@ -34,8 +36,10 @@ pub(crate) struct Recency {
     table: Mutex<Table>,
     timeline: Mutex<Timeline>,
     marked_at: AtomicU64,
-    /// An upper bound on the time of every read that the inactive table has missed.
+    /// The latest known time of a use that the inactive table has missed.
     missed_at: AtomicU64,
+    /// Whether it has missed a use of unknown time since the latest mark.
+    has_missed: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -65,15 +69,17 @@ impl Recency {
     /// Starts or continues to note the uses of a shard with this many `keys`. Returns whether the table
     /// has warmed up.
     pub(crate) fn renew(&self, now: UnixMillis, keys: u64) -> bool {
-        let started_at = self.activate(now, keys, IDLE_MS_MAX).started_at;
-        now.abs_diff(started_at) >= WARM_UP_MS
+        let mut table = self.activate(now, IDLE_MS_MAX);
+        let keys = usize::try_from(keys).unwrap_or(usize::MAX);
+        table.capacity = keys.clamp(GENERATION_MIN, GENERATION_MAX);
+        now.abs_diff(table.started_at) >= WARM_UP_MS
     }
 
-    /// Returns a lower bound on the milliseconds since the latest use of `key`, in a shard with this many
-    /// `keys`. Programs delete idle keys, so an unknown use counts as recent.
-    pub(crate) fn idle_ms(&self, key: &[u8], now: UnixMillis, keys: u64) -> u64 {
+    /// Returns a lower bound on the milliseconds since the latest use of `key`. Programs delete idle keys,
+    /// so an unknown use counts as recent.
+    pub(crate) fn idle_ms(&self, key: &[u8], now: UnixMillis) -> u64 {
         let used_at = self.used_at(key);
-        let complete_from = self.activate(now, keys, INSPECTION_MS).complete_from;
+        let complete_from = self.activate(now, INSPECTION_MS).complete_from;
         now.saturating_sub(used_at.max(complete_from))
     }
 
@@ -81,7 +87,7 @@ impl Recency {
     pub(crate) fn stop(&self) {
         let mut table = self.lock();
         self.is_active.store(false, Relaxed);
-        self.miss(UnixMillis::MAX);
+        self.has_missed.store(true, Relaxed);
         *table = Table::default();
     }
 
@@ -90,8 +96,8 @@ impl Recency {
     pub(crate) fn touch(&self, key: &[u8], now: impl FnOnce() -> UnixMillis) {
         if self.is_active() {
             self.touch_at(key, now());
-        } else {
-            self.miss(UnixMillis::MAX);
+        } else if !self.has_missed.load(Relaxed) {
+            self.has_missed.store(true, Relaxed);
         }
     }
 
@@ -99,7 +105,10 @@ impl Recency {
     #[inline]
     pub(crate) fn touch_at(&self, key: &[u8], now: UnixMillis) {
         if !self.is_active() {
-            self.miss(now);
+            // Most calls only read, so that the threads can share the cache line.
+            if self.missed_at.load(Relaxed) < now {
+                self.missed_at.fetch_max(now, Relaxed);
+            }
         } else if !self.insert(key, now) {
             self.stop();
         }
@@ -117,6 +126,7 @@ impl Recency {
     pub(crate) fn mark(&self, last: Revision, now: UnixMillis) {
         if now.abs_diff(self.marked_at.load(Relaxed)) >= MARK_INTERVAL_MS {
             self.marked_at.store(now, Relaxed);
+            self.has_missed.store(false, Relaxed);
             self.timeline().mark(last, now);
         }
     }
@@ -125,29 +135,21 @@ impl Recency {
         self.timeline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    #[inline]
-    fn miss(&self, time: UnixMillis) {
-        // Most calls only read, so that the threads can share the cache line.
-        if self.missed_at.load(Relaxed) != time {
-            self.missed_at.store(time, Relaxed);
-        }
-    }
-
     /// Keeps the table active for at least `span_ms`.
-    fn activate(&self, now: UnixMillis, keys: u64, span_ms: u64) -> MutexGuard<'_, Table> {
+    fn activate(&self, now: UnixMillis, span_ms: u64) -> MutexGuard<'_, Table> {
         let mut table = self.lock();
         if !self.is_active.swap(true, Relaxed) {
+            table.capacity = INSPECTION_GENERATION_MAX;
             table.started_at = now;
             table.young.started_at = now;
             // The latest mark bounds the writes. It also bounds the reads of earlier leaders, because a
             // term starts with an entry.
             table.complete_from = match self.marked_at.load(Relaxed) {
                 0 => now,
+                _ if self.has_missed.load(Relaxed) => now,
                 marked_at => marked_at.max(self.missed_at.load(Relaxed)).min(now),
             };
         }
-        let keys = usize::try_from(keys).unwrap_or(usize::MAX);
-        table.capacity = keys.clamp(GENERATION_MIN, GENERATION_MAX);
         table.needed_until = table.needed_until.max(now.saturating_add(span_ms));
         table
     }
@@ -192,22 +194,24 @@ mod tests {
         let recency = Recency::default();
         recency.mark(Revision::default(), 1000);
         recency.touch_at(b"other", 2000);
-        assert_eq!(recency.idle_ms(b"key", 5000, 2), 3000);
+        assert_eq!(recency.idle_ms(b"key", 5000), 3000);
 
         // The question has activated the table, which tells the keys apart.
         recency.touch_at(b"other", 6000);
-        assert_eq!(recency.idle_ms(b"key", 7000, 2), 5000);
-        assert_eq!(recency.idle_ms(b"other", 7000, 2), 1000);
+        assert_eq!(recency.idle_ms(b"key", 7000), 5000);
+        assert_eq!(recency.idle_ms(b"other", 7000), 1000);
 
         // Later uses push that use out of the table.
-        for number in 0..3 * GENERATION_MIN {
+        for number in 0..3 * INSPECTION_GENERATION_MAX {
             recency.touch_at(&number.to_le_bytes(), 8000);
         }
-        assert_eq!(recency.idle_ms(b"other", 9000, 2), 1000);
+        assert_eq!(recency.idle_ms(b"other", 9000), 1000);
 
+        // A long program must not hide a later read of unknown time.
         recency.stop();
-        recency.touch_at(b"other", 9000);
+        recency.mark(Revision::default(), 9000);
         recency.touch(b"key", || unreachable!("the table is inactive"));
-        assert_eq!(recency.idle_ms(b"key", 20_000, 2), 0);
+        recency.touch_at(b"other", 9000);
+        assert_eq!(recency.idle_ms(b"key", 20_000), 0);
     }
 }

@@ -91,6 +91,12 @@ second one, and a cluster of three or more grows without restarts.
 {{- end }}
 {{- if .Values.redis.enabled }}
 - --resp-listen=0.0.0.0:6379
+{{- if .Values.redis.sentinel }}
+- --set=resp.sentinel_listen=0.0.0.0:26379
+{{- end }}
+{{- if .Values.redis.cluster }}
+- --set=resp.cluster_listen=0.0.0.0:7000
+{{- end }}
 {{- end }}
 {{- range include "ringwood.hosts" . | splitList " " }}
 - {{ print "--allowed-host=" . | quote }}

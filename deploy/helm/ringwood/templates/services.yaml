@@ -18,6 +18,12 @@ spec:
     {{- end }}
     {{- if .Values.redis.enabled }}
     - {name: redis, port: 6379, targetPort: redis}
+    {{- if .Values.redis.sentinel }}
+    - {name: redis-sentinel, port: 26379, targetPort: redis-sentinel}
+    {{- end }}
+    {{- if .Values.redis.cluster }}
+    - {name: redis-cluster, port: 7000, targetPort: redis-cluster}
+    {{- end }}
     {{- end }}
 ---
 # Gives each pod a DNS name.

@@ -89,6 +89,12 @@ spec:
             {{- end }}
             {{- if .Values.redis.enabled }}
             - {name: redis, containerPort: 6379}
+            {{- if .Values.redis.sentinel }}
+            - {name: redis-sentinel, containerPort: 26379}
+            {{- end }}
+            {{- if .Values.redis.cluster }}
+            - {name: redis-cluster, containerPort: 7000}
+            {{- end }}
             {{- end }}
           # /livez succeeds while the node recovers or waits for its peers, so no startup probe is needed.
           livenessProbe:

@@ -27,8 +27,7 @@ impl Draft<'_> {
         if self.writes.keys.contains_key(key) {
             return 0;
         }
-        let keys = self.view.usage.keys.try_into().unwrap_or(0);
-        (self.environment.recency).idle_ms(key, self.environment.ttl_start, keys)
+        (self.environment.recency).idle_ms(key, self.environment.ttl_start)
     }
 
     /// Returns the size of the shard, and the details that `query` asks for.
