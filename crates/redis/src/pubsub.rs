@@ -25,7 +25,8 @@ pub use emission::Emission;
 pub use events::{EventFilter, revealed_prefix};
 pub(crate) use outbox::Outbox;
 pub use push::{
-    encode_broken_redirect, encode_confirmation, encode_delivery, encode_invalidation, push_marker,
+    INVALIDATION_CHANNEL, encode_broken_redirect, encode_confirmation, encode_delivery,
+    encode_invalidation, push_marker,
 };
 pub use query::Query;
 pub use topic::{Family, Message, Realm, Topic, check_message};

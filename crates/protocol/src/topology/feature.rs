@@ -153,6 +153,8 @@ features! {
     93 => PastVersions, protocol 16, "keeping past versions";
     /// The verdict of a writing program has a revision only if the program has written that log entry.
     116 => ProgramRevisions, protocol 16, "recognising a client's own writes";
+    /// A watch can ask for events without their records.
+    117 => KeysOnlyWatches, protocol 16, "a watch of keys only";
     /// A transaction reads a range of keys.
     94 => RangeReads, protocol 16, "a range read in a transaction";
     /// A shard runs nested transactions, and a policy marks a namespace that serves etcd's clients.

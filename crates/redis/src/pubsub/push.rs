@@ -6,6 +6,9 @@ use super::topic::{Family, Message, Topic};
 use crate::command::Spec;
 use crate::resp::{Protocol, Reply};
 
+/// The channel on which a RESP2 client receives invalidations.
+pub const INVALIDATION_CHANNEL: &str = "__redis__:invalidate";
+
 /// Returns the first byte of a push frame. The rest of a message is the same in both versions.
 #[must_use]
 pub const fn push_marker(protocol: Protocol) -> Bytes {

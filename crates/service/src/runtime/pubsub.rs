@@ -7,6 +7,7 @@ mod audience;
 mod mailbox;
 mod subscribers;
 
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub(crate) struct Hub {
     started: Instant,
     state: Mutex<State>,
     tracking: Mutex<tracking::Table>,
+    /// The number of running feeds of that table. Without one, nothing needs its lock.
+    pub(crate) feeds: AtomicUsize,
     /// Notified after each input from a peer.
     progress: Notify,
 }
@@ -65,6 +68,7 @@ impl Hub {
                 listed: None,
             }),
             tracking: Mutex::new(tracking::Table::new(capacity)),
+            feeds: AtomicUsize::new(0),
             progress: Notify::new(),
         }
     }

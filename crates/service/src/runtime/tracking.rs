@@ -47,9 +47,10 @@ pub(crate) struct Table {
     readers_max: usize,
     /// The clients of each prefix, grouped by the length of the prefix.
     prefixes: BTreeMap<usize, BTreeMap<Bytes, BTreeSet<u64>>>,
-    /// The memory of the invalidations that wait, and that of the feeds.
+    /// The memory of the invalidations that wait, of the expected changes, and of the timers.
     backlog_pool: Arc<Pool>,
-    feed_pool: Arc<Pool>,
+    author_pool: Arc<Pool>,
+    timer_pool: Arc<Pool>,
     hasher: RandomState,
 }
 
@@ -84,7 +85,8 @@ impl Table {
             readers_max: capacity / 8 * 5 / REGISTRATION_LEN,
             prefixes: BTreeMap::new(),
             backlog_pool: Pool::new(capacity / 4),
-            feed_pool: Pool::new(capacity / 8),
+            author_pool: Pool::new(capacity / 32),
+            timer_pool: Pool::new(capacity / 32 * 3),
             hasher: RandomState::new(),
         }
     }
@@ -204,7 +206,7 @@ impl Table {
                 }
             }
             if let Some(entry) = entry {
-                feed.expect(now, id, entry, &written, &self.feed_pool);
+                feed.expect(now, id, entry, &written, &self.author_pool);
             }
         }
         while let Some(change) = held.pop() {
@@ -317,18 +319,34 @@ impl Table {
         tracker.options.send(Some(change), &self.backlog_pool);
     }
 
-    /// Frees an eighth of the table. The clients with the most keys lose them, so that one tenant cannot
-    /// displace the keys of a modest one.
+    /// Frees an eighth of the table. It takes the largest clients of the namespace with the most keys, so
+    /// that one tenant cannot displace the keys of a modest one.
     fn reset_largest(&mut self) {
-        let sizes = self
-            .trackers
-            .iter()
-            .map(|(&id, tracker)| (Reverse(tracker.keys.len()), id));
-        for (_, id) in sizes.collect::<BTreeSet<_>>() {
-            if self.readers.len() <= self.readers_max / 8 * 7 {
-                break;
+        let target = self.readers_max / 8 * 7;
+        while self.readers.len() > target {
+            let size = |id: &u64| {
+                self.trackers
+                    .get(id)
+                    .map_or(0, |tracker| tracker.keys.len())
+            };
+            let largest = self
+                .feeds
+                .values()
+                .max_by_key(|feed| feed.members.iter().map(size).sum::<usize>());
+            let members = largest
+                .into_iter()
+                .flat_map(|feed| &feed.members)
+                .filter(|id| size(id) > 0);
+            let clients: BTreeSet<_> = members.map(|id| (Reverse(size(id)), *id)).collect();
+            assert!(
+                !clients.is_empty(),
+                "tracking-1: each registration has a feed"
+            );
+            for (_, id) in clients {
+                if self.readers.len() > target {
+                    self.reset(id);
+                }
             }
-            self.reset(id);
         }
     }
 

@@ -189,6 +189,7 @@ pub struct WatchRequest {
     /// has the present position and no events.
     pub cursor: Option<WatchCursor>,
     /// The approximate maximum size of the events, in bytes. The events of a revision stay together.
+    /// See also [`Event::KEYS_ONLY`].
     pub len_max: u32,
     /// How long to wait for the first event.
     pub wait: Duration,

@@ -152,7 +152,11 @@ impl Watch {
     /// Adds the events of one shard, unless the response is full. The next step then reads them
     /// again.
     fn accept(&mut self, shard: ShardId, events: Vec<Event>, through: Revision) {
-        let is_full = !self.events.is_empty() && self.events_len >= self.len_max as usize;
+        let len_max = match self.len_max {
+            Event::KEYS_ONLY => 8 * Event::KEYS_LEN_MAX,
+            len => len as usize,
+        };
+        let is_full = !self.events.is_empty() && self.events_len >= len_max;
         if !is_full {
             self.events_len += events.iter().map(Event::size).sum::<usize>();
             self.events.extend(events);

@@ -57,6 +57,7 @@ struct Poll {
 pub(super) struct Collector {
     range: KeyRange,
     len_max: usize,
+    is_keys_only: bool,
     events: Vec<Event>,
     len: usize,
     /// The last revision that has been examined.
@@ -71,9 +72,15 @@ pub(super) struct Backlog(Collector);
 
 impl Collector {
     pub(super) const fn new(range: KeyRange, after: Revision, len_max: usize) -> Self {
+        let is_keys_only = len_max == Event::KEYS_ONLY as usize;
         Self {
             range,
-            len_max,
+            len_max: if is_keys_only {
+                Event::KEYS_LEN_MAX
+            } else {
+                len_max
+            },
+            is_keys_only,
             events: Vec::new(),
             len: 0,
             through: after,
@@ -118,7 +125,9 @@ impl Collector {
                 let events = events_of(entry)?.ok_or(Error::HistoryCompacted { floor })?;
                 for mut event in events {
                     if self.range.contains(&event.key) {
-                        source.restore(&mut event)?;
+                        if !self.is_keys_only {
+                            source.restore(&mut event)?;
+                        }
                         self.add(&event);
                     }
                 }
@@ -143,7 +152,7 @@ impl Collector {
 
     /// Takes no events from the entry of `event` on, if that event matches.
     fn stop_before(&mut self, event: &Event) {
-        if event.revision > self.through && self.range.contains(&event.key) {
+        if !self.is_keys_only && event.revision > self.through && self.range.contains(&event.key) {
             self.pass(log::revision(log::index(event.revision).previous()));
             self.needs_job = true;
         }
@@ -158,8 +167,13 @@ impl Collector {
         let starts_entry = !self.is_full() && event.revision > self.through;
         if (continues_entry || starts_entry) && self.range.contains(&event.key) {
             self.through = event.revision;
+            let event = if self.is_keys_only {
+                event.without_records()
+            } else {
+                event.clone()
+            };
             self.len += EVENT_OVERHEAD + event.size();
-            self.events.push(event.clone());
+            self.events.push(event);
         }
     }
 

@@ -36,6 +36,27 @@ const WAS_ABSENT: u8 = 3;
 const HAD_RECORD: u8 = 4;
 
 impl Event {
+    /// In place of the size limit of a watch, this asks for events whose records are empty. Before peer
+    /// protocol 16, a replica sends the whole events of one entry instead.
+    pub const KEYS_ONLY: u32 = 0;
+    /// The size limit of such a watch, in bytes.
+    pub(crate) const KEYS_LEN_MAX: usize = 128 << 10;
+
+    /// Returns the event for a watch with [`KEYS_ONLY`](Self::KEYS_ONLY).
+    pub(crate) fn without_records(&self) -> Self {
+        Self {
+            revision: self.revision,
+            key: self.key.clone(),
+            change: match self.change {
+                Change::Put { .. } => Change::Put {
+                    record: Record::default(),
+                },
+                Change::Delete { cause } => Change::Delete { cause },
+            },
+            previous: Previous::Unknown,
+        }
+    }
+
     /// Returns the size of the key and the values, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {

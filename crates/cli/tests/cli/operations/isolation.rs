@@ -95,23 +95,19 @@ fn namespace_gets_a_share_of_the_redis_connections() {
 fn check_blocked_clients(count: usize, setting: &str, wait: &str, wake: &str) {
     let redis = free_address();
     let (_directory, node) = start(&["--resp-listen", &redis, "--set", setting]);
-    let mut clients = Vec::new();
-    while clients.len() < count {
-        // A first attempt counts as a request in flight.
-        clients.extend((0..50).map(|_| send(&redis, wait)));
-        wait_until("the clients are blocked", || {
-            let page = http::call("GET", &node.url, "/metrics", "").unwrap();
-            assert!(
-                !page.contains("ringwood_resp_errors_total{"),
-                "one of {} clients was refused",
-                clients.len()
-            );
-            page.contains(&format!(
-                "\nringwood_resp_connections_blocked {}\n",
-                clients.len()
-            ))
-        });
+    assert!(hold(&redis, "GET k\r\n", "$-1").is_some());
+    let mut clients: Vec<_> = (0..count).map(|_| send(&redis, "")).collect();
+    for client in &mut clients {
+        client.get_mut().write_all(wait.as_bytes()).unwrap();
     }
+    wait_until("the clients are blocked", || {
+        let page = http::call("GET", &node.url, "/metrics", "").unwrap();
+        assert!(
+            !page.contains("ringwood_resp_errors_total{"),
+            "a client was refused"
+        );
+        page.contains(&format!("\nringwood_resp_connections_blocked {count}\n"))
+    });
     assert!(hold(&node.url, &head("GET", "redis", "watch?key=k", ""), " 200 ").is_some());
     let _producer = send(&redis, wake);
     for client in &mut clients {

@@ -11,7 +11,7 @@ use ringwood_env::UnixMillis;
 use ringwood_node::Durability;
 use ringwood_redis::command::{Command, Group, Id, Scope, Spec};
 use ringwood_redis::discovery::{Mode, sentinel};
-use ringwood_redis::pubsub::revealed_prefix;
+use ringwood_redis::pubsub::{INVALIDATION_CHANNEL, revealed_prefix};
 use ringwood_redis::resp::Reply;
 use ringwood_redis::session::{ClientInfo, Database, Host, Interrupt, ProcessFacts, ServerFacts};
 
@@ -150,7 +150,7 @@ pub(super) fn target<'a>(
 }
 
 /// Returns the common prefix of the channels that `command` uses. A token's prefix limits channels as
-/// it limits keys. `PUBSUB` narrows its reply instead.
+/// it limits keys. `PUBSUB` narrows its reply instead. Any reader may subscribe to its own invalidations.
 fn channels(command: &Command) -> Option<Extent<'_>> {
     let id = command.spec().id;
     let names = match id {
@@ -160,6 +160,7 @@ fn channels(command: &Command) -> Option<Extent<'_>> {
     };
     let prefixes = names
         .iter()
+        .filter(|&name| id != Id::Subscribe || name != INVALIDATION_CHANNEL)
         .map(|name| revealed_prefix(name, id == Id::PSubscribe));
     let common = prefixes
         .reduce(|one, other| &one[..one.iter().zip(other).take_while(|(a, b)| a == b).count()]);

@@ -33,6 +33,8 @@ const KEYS_MAX: usize = 1024;
 /// The estimated memory of one key's place in a queue and of its request, in bytes.
 const KEY_OVERHEAD: usize = 2 << 10;
 
+/// The pause before a first attempt asks for a permit again.
+const PERMIT_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after a temporary failure of the shard.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -238,10 +240,14 @@ impl<'a> Blocked<'a> {
         }
         let redis = self.database.redis;
         let tenant = self.caller.tenant();
-        let _permit = redis
-            .backend
-            .admission
-            .admit(RequestKind::Data, || tenant)?;
+        // All workers of a queue may start together, for example after a failover.
+        let until = context.deadline.expires_at() - context.deadline.timeout() / 2;
+        let _permit = loop {
+            match redis.backend.admission.admit(RequestKind::Data, || tenant) {
+                Err(_) if Instant::now() < until => sleep(PERMIT_PAUSE).await,
+                permit => break permit?,
+            }
+        };
         let streams = StreamWait::prepare(&self.database, context, &self.command).await?;
         let reply = self.pop(context, memory).await?;
         self.streams = streams;

@@ -7,6 +7,8 @@
 pub(super) mod expiry;
 pub(super) mod feeds;
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use bytes::Bytes;
 use ringwood_node::Namespace;
 use ringwood_redis::program::report_events;
@@ -48,7 +50,9 @@ pub(super) fn emit(strong: Strong<'_>, principal: &Principal, emissions: Vec<Emi
     let mut messages = Vec::new();
     for emission in emissions {
         if let Some((key, delay)) = emission.as_field_expiry() {
-            if let Some(time) = Instant::now().checked_add(delay) {
+            if strong.hub().feeds.load(Relaxed) > 0
+                && let Some(time) = Instant::now().checked_add(delay)
+            {
                 strong
                     .hub()
                     .tracking()

@@ -14,8 +14,8 @@ use ringwood_node::NodeError;
 use ringwood_protocol::topology::Feature;
 use ringwood_strong::client::{Request, Response, WatchCursor, WatchPage, WatchRequest};
 use ringwood_strong::model::{
-    Check, Condition, Error, KeyRange, OpResult, Operation, Program, ReadMode, Record, Revision,
-    Sharding, Transaction, Verdict,
+    Check, Condition, Error, Event, KeyRange, OpResult, Operation, Program, ReadMode, Record,
+    Revision, Sharding, Transaction, Verdict,
 };
 
 use super::Strong;
@@ -27,7 +27,7 @@ use crate::error::{Result, ServiceError};
 /// the following rate.
 const LARGE_LEN: usize = 15 << 20;
 const BYTES_PER_SECOND: usize = 2 << 20;
-/// The size of the keys and values, in bytes, after which a page of changed keys ends.
+/// The size of a page of changed keys, in bytes, while replicas cannot omit the values.
 const CHANGES_LEN: u32 = 1 << 20;
 
 /// The state of a key at one moment. Programs that are guarded by it run only if the key has not been
@@ -180,7 +180,11 @@ impl Strong<'_> {
         let request = Request::Watch(WatchRequest {
             range: KeyRange::ALL,
             cursor,
-            len_max: CHANGES_LEN,
+            len_max: if self.node().supports(Feature::KeysOnlyWatches) {
+                Event::KEYS_ONLY
+            } else {
+                CHANGES_LEN
+            },
             wait,
         });
         match self.call(request, deadline).await? {

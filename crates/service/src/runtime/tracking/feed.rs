@@ -31,6 +31,8 @@ pub(super) struct Feed {
     /// The keys in which a hash field will expire, by time and by hash. No log entry reports that.
     timers: BTreeMap<(Instant, u64), (Bytes, Charge)>,
     due: BTreeMap<u64, Instant>,
+    /// The memory of the timers, in bytes.
+    timers_len: usize,
     /// The earliest timer for which there was no memory.
     reset_at: Option<Instant>,
 }
@@ -128,14 +130,17 @@ impl Table {
         if feed.due.get(&hash).is_some_and(|&due| due <= time) {
             return;
         }
-        if self.feed_pool.is_full() {
+        // Timers can last for days, so a namespace leaves as much free as it holds.
+        if feed.timers_len >= self.timer_pool.free() {
             feed.reset_at = Some(feed.reset_at.map_or(time, |other| other.min(time)));
             return;
         }
         if let Some(later) = feed.due.insert(hash, time) {
             feed.timers.remove(&(later, hash));
+        } else {
+            feed.timers_len += ITEM_LEN + key.len();
         }
-        let charge = self.feed_pool.charge(ITEM_LEN + key.len());
+        let charge = self.timer_pool.charge(ITEM_LEN + key.len());
         feed.timers
             .insert((time, hash), (Bytes::copy_from_slice(key), charge));
     }
@@ -162,7 +167,9 @@ impl Table {
             .filter(|timer| timer.key().0 <= now)
         {
             feed.due.remove(&timer.key().1);
-            keys.push(timer.remove().0);
+            let (key, _) = timer.remove();
+            feed.timers_len -= ITEM_LEN + key.len();
+            keys.push(key);
         }
         for key in keys {
             self.invalidate(namespace, &key, None);

@@ -93,7 +93,11 @@ impl Pool {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.used.load(Relaxed) >= self.capacity
+        self.free() == 0
+    }
+
+    pub(super) fn free(&self) -> usize {
+        self.capacity.saturating_sub(self.used.load(Relaxed))
     }
 
     pub(super) fn charge(self: &Arc<Self>, len: usize) -> Charge {

@@ -202,6 +202,22 @@ fn lack_of_memory_resets_only_the_client_that_uses_it() {
 }
 
 #[test]
+fn many_small_clients_do_not_displace_another_namespace() {
+    let mut table = Table::new(16 << 10);
+    let modest = add(&mut table, 0, false, false);
+    (0..20).for_each(|number| read(&mut table, 0, number));
+    for id in 1..1000 {
+        table.configure(id, Options::default());
+        if table.join(id, "crowd", false) {
+            table.restart_feed("crowd");
+        }
+        table.begin(id, "crowd", &[&key(id)]);
+    }
+    assert!(table.readers.len() <= table.readers_max);
+    assert!(received(&modest).is_empty());
+}
+
+#[test]
 fn timers_beyond_their_memory_become_a_reset_and_an_unused_feed_ends() {
     let start = Instant::now();
     let at = |second| start + Duration::from_secs(second);

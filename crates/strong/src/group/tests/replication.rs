@@ -238,6 +238,20 @@ fn group_6_a_poll_waits_for_events_and_pages_through_a_backlog() {
         (Vec::new(), cursor)
     );
 
+    let keys_only = ShardRequest::Events {
+        range: KeyRange::ALL,
+        after: Some(start),
+        len_max: crate::model::Event::KEYS_ONLY,
+        wait_ms: 0,
+    };
+    let (events, through) = events_of(cluster.call(2, keys_only));
+    assert_eq!((events.len(), through), (4, cursor));
+    assert!(
+        events
+            .iter()
+            .all(|event| event.key == "a" && event.size() == 1)
+    );
+
     let poll = cluster.send(2, events_after(cursor, 9000));
     cluster.network.isolated.insert(2);
     assert_eq!(cluster.wait_for(poll), Err(Error::NotLeader));

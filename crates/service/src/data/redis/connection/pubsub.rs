@@ -11,7 +11,8 @@ use ringwood_protocol::topology::Feature;
 use ringwood_redis::command::{Command, Group, Id};
 use ringwood_redis::discovery::sentinel;
 use ringwood_redis::pubsub::{
-    EventFilter, Family, Message, Query, Realm, Topic, check_message, encode_confirmation,
+    EventFilter, Family, INVALIDATION_CHANNEL, Message, Query, Realm, Topic, check_message,
+    encode_confirmation,
 };
 use ringwood_redis::resp::{ErrorReply, Output, Reply};
 
@@ -256,11 +257,16 @@ impl Connection<'_> {
         let (mut added, mut seen, mut replies) = (Vec::new(), BTreeSet::new(), Vec::new());
         for name in names {
             if !own.topics[family as usize].contains_key(name) && seen.insert(name) {
+                let mut realm = realm.clone();
+                if name == INVALIDATION_CHANNEL && principal.prefix_scope().is_some() {
+                    // The token may not read what others publish there. No namespace has a space in its name.
+                    realm.namespace = [&realm.namespace[..], b" invalidations"].concat().into();
+                }
                 // The name is a slice of the connection's input buffer, and would keep all of it.
                 added.push(Topic {
                     family,
                     name: Bytes::copy_from_slice(name),
-                    realm: realm.clone(),
+                    realm,
                 });
                 counts[family as usize] += 1;
             }

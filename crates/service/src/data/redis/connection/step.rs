@@ -324,11 +324,13 @@ impl<'a> Connection<'a> {
             || spec.id == Id::Role
             || spec.is_subcommand_of("sentinel");
         let is_probe = is_discovery || matches!(spec.id, Id::Info | Id::Monitor | Id::Select);
-        let _permit = self.admit(if is_probe {
+        let kind = if is_probe {
             RequestKind::Administration
         } else {
             RequestKind::Data
-        })?;
+        };
+        // A blocking command waits for a permit in its first attempt.
+        let _permit = (!spec.blocks()).then(|| self.admit(kind)).transpose()?;
         let (redis, args) = (self.redis, &command.args()[1..]);
         let selected = self.session.database().clone();
         let database = Database::open(redis, context, &selected);

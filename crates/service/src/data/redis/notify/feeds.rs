@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::mem;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -30,8 +31,9 @@ use crate::error::ServiceError;
 
 /// The duration of a round.
 const ROUND: Duration = Duration::from_millis(200);
-/// The pauses after a read, so that many writes share the next one, and after a failure.
-const READ_PAUSE: Duration = Duration::from_millis(1);
+/// A read calls every shard. The pause after it lets many writes share the next one.
+const PAUSE_PER_SHARD: Duration = Duration::from_micros(250);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 
 /// The state that connections share with the task of the feeds.
@@ -140,6 +142,7 @@ fn add_member(redis: Redis<'_>, new: &mut Vec<String>, id: u64, name: &str, is_l
 
 /// Runs one feed until it is unused.
 async fn follow(redis: Redis<'_>, name: String) {
+    redis.hub().feeds.fetch_add(1, Relaxed);
     let mut feed = Feed {
         redis,
         name,
@@ -158,6 +161,7 @@ async fn follow(redis: Redis<'_>, name: String) {
             sleep(FAILURE_PAUSE).await;
         }
     }
+    redis.hub().feeds.fetch_sub(1, Relaxed);
 }
 
 struct Feed<'a> {
@@ -233,6 +237,11 @@ impl Feed<'_> {
     ) -> Result<WatchCursor, Failure> {
         let page = self.read(strong, Some(cursor), wait).await?;
         for event in page.events {
+            // An event can have thousands of receivers, and all feeds share one task.
+            tokio::task::coop::consume_budget().await;
+            if Instant::now() >= self.due() {
+                return Err(Failure::Gap);
+            }
             let entry = (page.cursor.namespace(), event.revision);
             self.redis
                 .hub()
@@ -240,7 +249,7 @@ impl Feed<'_> {
                 .invalidate(&self.name, &event.key, Some(entry));
         }
         self.position = Position::After(page.cursor.clone());
-        sleep(READ_PAUSE).await;
+        sleep(PAUSE_MAX.min(PAUSE_PER_SHARD * strong.sharding().count())).await;
         Ok(page.cursor)
     }
 
