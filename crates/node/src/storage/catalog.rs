@@ -182,7 +182,7 @@ impl Catalog {
     /// Returns whether some id that was issued no longer has its namespace.
     pub(crate) fn has_deleted(&self) -> bool {
         let next = self.lock();
-        self.names.load().all().count() < next.get() as usize
+        self.names.load().all().count() < next.get().saturating_sub(DEFAULT_ID.get()) as usize
     }
 
     pub(crate) fn last_purge(&self) -> u64 {
