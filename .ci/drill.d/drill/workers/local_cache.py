@@ -11,13 +11,15 @@ from cashews.backends.memory import Memory
 from cashews.backends.redis.client_side import BcastClientSide
 from cashews.exceptions import CacheBackendInteractionError
 
+# The library's default prefix.
 PREFIX = "cashews:"
 PAUSE = 0.05
+TIMEOUT = 30
 
 
 async def main(url: str, keys: list[str]) -> None:
     local = Memory()
-    cache = BcastClientSide(url, local_cache=local, client_side_prefix=PREFIX, suppress=False)
+    cache = BcastClientSide(url, local_cache=local, socket_timeout=TIMEOUT, suppress=False)
     await cache.init()
     hits = 0
 
