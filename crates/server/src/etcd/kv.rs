@@ -20,7 +20,17 @@ pub(super) async fn range(call: &Call, request: pb::RangeRequest) -> Result<pb::
 }
 
 pub(super) async fn put(call: &Call, request: pb::PutRequest) -> Result<pb::PutResponse> {
-    match run(call, steps::put(&request)?).await? {
+    let done = run(call, steps::put(&request)?).await;
+    // Outside a transaction, etcd reports a missing lease before a missing key.
+    if request.lease != 0
+        && done
+            .as_ref()
+            .is_err_and(|error| error.message() == Error::KEY_NOT_FOUND.message())
+    {
+        let strong = call.app().service.strong(call.namespace())?;
+        Box::pin(strong.lease(&call.context(), convert::lease_id(request.lease), false)).await?;
+    }
+    match done? {
         pb::Response::Put(response) => Ok(response),
         _ => Err(unexpected()),
     }

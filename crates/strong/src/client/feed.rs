@@ -5,8 +5,8 @@
 //! behind the buffer reads its backlog from the shard's log.
 //!
 //! # Invariants
-//! - `feed-1`: a watch gets each event of its range once and in order, and the events of a revision together.
-//! - `feed-2`: when a stream reports progress to a revision, its watches have received all events up to that
+//! - `fan-out-1`: a watch gets each event of its range once and in order, and the events of a revision together.
+//! - `fan-out-2`: when a stream reports progress to a revision, its watches have received all events up to that
 //!   revision, and no later one. A client can therefore resume all of them from there.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -115,7 +115,7 @@ impl Feed {
         {
             invariant!(
                 event.revision >= self.after,
-                "feed-1: the buffer has no gap"
+                "fan-out-1: the buffer has no gap"
             );
             self.len -= OVERHEAD + event.size();
             self.after = event.revision;
@@ -123,7 +123,7 @@ impl Feed {
         for event in events {
             invariant!(
                 self.through < event.revision && event.revision <= through,
-                "feed-1: a poll continues the previous one"
+                "fan-out-1: a poll continues the previous one"
             );
             let is_affected = |id: &u64| {
                 let watch = &self.watches[id];
@@ -255,7 +255,7 @@ impl Feed {
                 }
             }
         }
-        // INVARIANT feed-2
+        // INVARIANT fan-out-2
         (stream.owes_progress && stream.revision <= self.through).then(|| {
             stream.owes_progress = false;
             stream.ready.extend(stream.held.drain(..));
@@ -273,7 +273,7 @@ impl Feed {
         let watch = existing(&mut self.watches, watch);
         invariant!(
             events.iter().all(|event| event.revision > watch.after),
-            "feed-1: a backlog starts at the position of its watch"
+            "fan-out-1: a backlog starts at the position of its watch"
         );
         let last = existing(&mut self.streams, watch.stream).admit(through);
         watch.after = watch.after.max(last);
@@ -302,7 +302,7 @@ impl Stream {
         self.ready.extend(self.held.drain(..));
     }
 
-    /// INVARIANT feed-2: returns the last of the revisions up to `available` that the stream may deliver now.
+    /// INVARIANT fan-out-2: returns the last of the revisions up to `available` that the stream may deliver now.
     fn admit(&mut self, available: Revision) -> Revision {
         if !self.owes_progress {
             self.advance(available);
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn feed_1_an_idle_watch_does_not_skip_a_gap_in_the_log() {
+    fn fan_out_1_an_idle_watch_does_not_skip_a_gap_in_the_log() {
         let start = Revision::new(5);
         let mut feed = Feed::new(start, 1);
         let stream = feed.add_stream();
