@@ -21,7 +21,7 @@ async function follow(key) {
     const began = Date.now() / 1000;
     try {
       const value = await client.get(key);
-      console.log(`read ${began} ${key} ${value} ${cache.stats().hitCount}`);
+      console.log(`got ${began} ${key} ${value} ${cache.stats().hitCount}`);
     } catch (error) {
       console.error(String(error));
     }

@@ -1,6 +1,6 @@
 """The local caches of node-redis and cashews stay fresh through kills, a cut and a split.
 
-Each library reads counters through each node, and prints `read TIME KEY VALUE HITS`. TIME is the
+Each library reads counters through each node, and prints `got TIME KEY VALUE HITS`. TIME is the
 start of the read, and HITS counts the reads from the local cache. A value is stale from the moment
 at which a higher one is acknowledged. A counter rests for longer than the limit between its
 increments, so the next invalidation cannot hide a lost one.
@@ -126,7 +126,7 @@ def await_hits(cluster: Cluster, readers: list[Process]) -> None:
 
 def parse(lines: list[str]) -> list[Read]:
     """Skips the last line, which may be incomplete."""
-    rows = [line.split()[1:] for line in lines[:-1] if line.startswith("read ")]
+    rows = [line.split()[1:] for line in lines[:-1] if line.startswith("got ")]
     return [Read(float(began), key, int(value), int(hits)) for began, key, value, hits in rows]
 
 

@@ -30,7 +30,7 @@ async def main(url: str, keys: list[str]) -> None:
             began = time.time()
             hits += await local.exists(name)
             try:
-                print("read", began, key, await cache.get(name), hits, flush=True)
+                print("got", began, key, await cache.get(name), hits, flush=True)
             except CacheBackendInteractionError as error:
                 print(repr(error), flush=True)
             await asyncio.sleep(PAUSE)
