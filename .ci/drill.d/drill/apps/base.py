@@ -28,6 +28,8 @@ class Application(ABC):
     has_scoped_token = False
     # Whether it presents a client certificate. `token` is then the name of that certificate.
     has_certificate = False
+    # Whether the operator stops it before a drop of its namespace, which revokes its token.
+    stops_for_drop = False
     # The seconds between two steps.
     interval = 1.0
     # The errors after which the application tries again. Any other error fails it.

@@ -84,6 +84,8 @@ def recreate(stage: Stage) -> None:
             replace(app)
             app.connect()
 
+        if app.stops_for_drop:
+            stage.perform(app, app.disconnect)
         # A drop fails the blocked commands, so that they cannot take the data of the next tenant.
         # These workers exit on any error.
         if isinstance(app, Celery | Rq):

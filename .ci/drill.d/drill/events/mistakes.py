@@ -33,6 +33,8 @@ def undrop(stage: Stage) -> None:
             drop_and_undrop(stage, app, "--replace --yes")
             app.reconnect()
 
+        if app.stops_for_drop:
+            stage.perform(app, app.disconnect)
         if isinstance(app, Celery | Rq):
             # A drop fails the blocked commands, and these workers exit on any error.
             stage.perform(app, with_new_worker)

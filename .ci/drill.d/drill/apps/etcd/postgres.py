@@ -17,7 +17,7 @@ import psycopg
 import urllib3
 
 from drill.apps.etcd.base import OUTAGES, EtcdApplication
-from drill.checks import eventually, require
+from drill.checks import eventually, require, retry
 from drill.site.cluster import Cluster
 from drill.site.process import Process
 from launcher import HOST, free_ports
@@ -50,6 +50,8 @@ class Member:
 class Patroni(EtcdApplication):
     name, title = "patroni", "Patroni"
     has_certificate = False
+    # With a revoked password, Patroni retries forever and reloads no new one.
+    stops_for_drop = True
     errors = (
         psycopg.OperationalError,
         psycopg.errors.ReadOnlySqlTransaction,
@@ -69,19 +71,23 @@ class Patroni(EtcdApplication):
         self.connect()
 
     def connect(self) -> None:
+        """Starts the last primary first, so that a replica that lacks rows cannot take over."""
+        limit = self.cluster.options.limit
         for member in self._members:
             config = self._configure(member)
             if member.process:
-                member.process.send_signal(signal.SIGHUP)
+                reload(member.process, limit)
             else:
                 member.process = self.spawn(*AS_NOBODY, "patroni", config, log=member.data.name)
                 self.resources.callback(member.kill)
+                retry(self._primary, limit)
 
     def on_exit(self, worker: Process) -> None:
         require(all(one.process is not worker for one in self._members), worker.describe_exit())
 
     def step(self) -> None:
         primary = self._primary()
+        self._members.sort(key=lambda member: member is not primary)
         [since] = primary.query("SELECT pg_postmaster_start_time()")
         if self._primary_since and self.event not in (*OUTAGES, "postgres-failover"):
             require(since == self._primary_since, "Patroni has demoted a healthy primary")
@@ -160,3 +166,12 @@ class Patroni(EtcdApplication):
         file = member.data.with_suffix(".yml")
         file.write_text(json.dumps(config))
         return file
+
+
+def reload(patroni: Process, seconds: float) -> None:
+    def reloads() -> int:
+        return patroni.output().count("Reloading PostgreSQL configuration")
+
+    before = reloads()
+    patroni.send_signal(signal.SIGHUP)
+    retry(lambda: eventually(reloads() > before, f"{patroni.name} has not reloaded"), seconds)

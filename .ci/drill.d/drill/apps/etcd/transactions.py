@@ -27,7 +27,7 @@ WATCH_LIFETIME = 7
 # etcd returns these errors only for a request that it has not proposed.
 REFUSALS = ("etcdserver: no leader", "etcdserver: too many requests")
 # These events replace the namespace, so that watchers must list again and a new history starts.
-REPLACEMENTS = ("restore", "recreate", "undrop")
+REPLACEMENTS = ("restore", "undrop")
 
 log = logging.getLogger(__name__)
 
@@ -49,7 +49,10 @@ class Transactions(EtcdApplication):
     def connect(self) -> None:
         enter = self.resources.enter_context
         self._clients = [enter(closing(Client(to, self.identity))) for to in self.endpoints]
-        if not self._logs:
+        # The revisions of a new namespace start again.
+        if not self._logs or self.event == "recreate":
+            self._transactions = []
+            self._highest = self._written = 0
             start = self._clients[0].call("Range", ALL_KEYS, TIMEOUT)
             self._logs = [Log(start) for _ in range(WATCHERS)]
         self._is_over = threading.Event()
