@@ -19,6 +19,8 @@ TIMEOUT = 30
 
 async def main(url: str, keys: list[str]) -> None:
     local = Memory()
+    # cashews misses the invalidations of RESP3, which is the default of redis-py 8.
+    url += "&protocol=2"
     cache = BcastClientSide(url, local_cache=local, socket_timeout=TIMEOUT, suppress=False)
     await cache.init()
     hits = 0
