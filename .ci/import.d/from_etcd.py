@@ -187,7 +187,7 @@ def cluster_that_loses_a_node(site: Site) -> None:
     source.fill(50)
     source.call("lease/grant", ID=-1, TTL=600)
     source.put(b"held", lease=-1)
-    members = site.stack.enter_context(cluster(site.binary))
+    members = site.stack.enter_context(cluster(site.binary, "--partitions", "8"))
     site.node = members.nodes[1]
     process = copy_until_paused(site, source, None)
     leader = members.await_leader("etcd")
