@@ -317,7 +317,7 @@ def nothing_stays_on_the_source(site: Site) -> None:
 
 
 def snapshot_file_needs_consent(site: Site) -> None:
-    source = filled(site, "repl-diskless-sync no")
+    source = filled(site, "repl-diskless-sync no", "repl-backlog-size 1mb")
     ends(copy(site, source), 1, "--allow-source-file")
     assert not list(source.directory.iterdir())
     follow(site, source, "--allow-source-file").kill()
