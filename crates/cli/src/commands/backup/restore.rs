@@ -12,6 +12,9 @@ use ringwood_cli_core::ui::output::{self, Format};
 use super::describe;
 use super::job::{self, Detach, Throttle};
 
+const REVOKES_TOKENS: &str =
+    "without --keep-tokens revokes any token that is limited to a replaced namespace";
+
 /// Restore a backup into the running cluster.
 ///
 /// The cluster may have any size. By default, all namespaces and the cluster settings are restored.
@@ -119,6 +122,9 @@ impl Restore {
             for line in job::settings(&planned).filter(|_| format == Format::Table) {
                 output::text(format_args!("{line}\n"))?;
             }
+            if self.overwrite && !self.keep_tokens && format == Format::Table {
+                output::text(format_args!("the restore {REVOKES_TOKENS}\n"))?;
+            }
         } else {
             job::run(&client, call, self.detach, format)?;
         }
@@ -135,7 +141,7 @@ impl Restore {
             cost += " before it restores any";
         }
         if !self.keep_tokens {
-            cost += ", and without --keep-tokens revokes any token that is limited to a replaced namespace";
+            cost = format!("{cost}, and {REVOKES_TOKENS}");
         }
         confirm::ask(
             &format!("{cost}. Continue?"),

@@ -290,6 +290,9 @@ fn tokens_and_their_functions_survive_only_with_keep_tokens() {
     let library = r"#!lua name=lib\nredis.register_function('f', function() return 7 end)";
     assert_eq!(call(&format!("FUNCTION LOAD \"{library}\"")), "+OK +OK lib");
     admin(&node, "backup create URL");
+    let dry_run = format!("--token-file {file} {OVERWRITE} --dry-run");
+    let planned = site.run(&node, &dry_run).out;
+    assert!(planned.contains("revokes any token"), "{planned}");
 
     for options in ["--keep-tokens", "--keep-tokens --in-place -n shop"] {
         admin(&node, &format!("{OVERWRITE} {options}"));
