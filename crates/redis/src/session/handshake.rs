@@ -6,6 +6,7 @@ use super::server::REDIS_VERSION;
 use super::{Host, Session, client, map};
 use crate::command::args::{self, Keyword, SYNTAX};
 use crate::command::quoted;
+use crate::discovery::Mode;
 use crate::resp::{ErrorReply, Protocol, Reply};
 
 const WRONG_TOKEN: ErrorReply =
@@ -60,7 +61,7 @@ impl Session {
             self.client.name = name;
         }
         self.client.protocol = protocol;
-        Ok(map([
+        let mut reply = map([
             ("server", Reply::bulk("redis")),
             ("version", Reply::bulk(REDIS_VERSION)),
             ("proto", self.client.protocol_version().into()),
@@ -68,7 +69,12 @@ impl Session {
             ("mode", Reply::bulk(self.client.mode().name())),
             ("role", Reply::bulk("master")),
             ("modules", Reply::Array(Vec::new())),
-        ]))
+        ]);
+        // A sentinel is neither a primary nor a replica.
+        if let (Mode::Sentinel, Reply::Map(fields)) = (self.client.mode(), &mut reply) {
+            fields.retain(|(name, _)| *name != Reply::bulk("role"));
+        }
+        Ok(reply)
     }
 
     /// Keeps `token` for the later commands. A wrong token leaves the previous one in place.
