@@ -87,7 +87,8 @@ impl Recency {
     pub(crate) fn stop(&self) {
         let mut table = self.lock();
         self.is_active.store(false, Relaxed);
-        self.has_missed.store(true, Relaxed);
+        // Only the next mark bounds the uses in the dropped table.
+        self.marked_at.store(0, Relaxed);
         *table = Table::default();
     }
 
