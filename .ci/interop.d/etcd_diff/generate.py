@@ -22,8 +22,12 @@ class Generator:
     def __init__(self, random: Random, pair: Pair) -> None:
         self._random = random
         self._pair = pair
+        # etcd 3.4 reports a failed put before an earlier failed read, and Ringwood the first error.
+        # In one transaction, therefore, either the reads or the puts may fail.
+        self._may_reads_fail = False
 
     def request(self) -> tuple[str, Json]:
+        self._may_reads_fail = self.chance(0.3)
         lease = {"ID": self._random.choice(LEASES)}
         ttl = self._random.choice([600, 3600, TTL_MAX, 9_000_000_001])
         kinds: list[tuple[int, str, Callable[[], Json]]] = [
@@ -105,11 +109,21 @@ class Generator:
             return {}
         if depth < DEPTH_MAX and self.chance(0.12):
             return {"request_txn": self._txn(depth + 1)}
+        # The check for duplicate keys overlooks open ranges and some nested deletes. For a key that
+        # is written twice, etcd has two events and Ringwood the net change, so avoid those cases.
         if self.chance(0.15):
-            return {"request_delete_range": self._delete()}
-        if self.chance(0.5):
-            return {"request_put": self._put()}
-        return {"request_range": self._range()}
+            delete = self._delete()
+            is_overlooked = depth > 1 or delete.get("range_end") == b"\0"
+            return {"request_delete_range": delete | SORTABLE if is_overlooked else delete}
+        put = {"key": self._key()} if self._may_reads_fail else self._put()
+        if self.chance(0.5) and not (depth > 1 and put["key"].startswith(SORTABLE["key"])):
+            return {"request_put": put}
+        read = self._range()
+        # Only inside a transaction, etcd takes a negative revision for a compacted one.
+        revision = max(0, read.pop("revision", 0))
+        if self._may_reads_fail or self._pair.compacted <= revision < FUTURE:
+            read["revision"] = revision
+        return {"request_range": read}
 
     def _compare(self) -> Json:
         choice = self._random.choice

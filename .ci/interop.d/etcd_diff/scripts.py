@@ -1,11 +1,12 @@
 """Fixed cases: limits, large messages, locks, elections, lenient JSON and etcd's own client."""
 
 import base64
+import itertools
 import os
 import subprocess
 
 from etcd_client import ALL_KEYS, Client
-from etcd_diff.pair import Pair
+from etcd_diff.pair import FUTURE, Pair
 from etcd_diff.watches import watching
 from launcher import PATIENCE, Json
 
@@ -50,6 +51,31 @@ def many_keys(pair: Pair) -> None:
         pair.call("Range", ALL_KEYS | {"limit": 5, "sort_order": "DESCEND"})
 
 
+def overlapping_writes(pair: Pair) -> None:
+    """The check for duplicate keys overlooks a range without an end."""
+    put: Json = {"request_put": {"key": b"a", "prev_kv": True}}
+    delete: Json = {"request_delete_range": ALL_KEYS | {"prev_kv": True}}
+    for operations in [put, delete], [delete, put], [delete, put], [put, delete]:
+        pair.call("Put", {"key": b"b"})
+        pair.call("Txn", {"success": operations})
+        pair.call("Range", ALL_KEYS)
+
+
+def competing_errors(pair: Pair) -> None:
+    invalid: list[Json] = [
+        {"request_put": {"key": b"a", "lease": 1}},
+        {"request_put": {"key": b"b", "ignore_value": True}},
+        {"request_put": {"key": b"c", "ignore_value": True, "lease": 1}},
+        {"request_put": {"key": b"d", "ignore_lease": True, "lease": 1}},
+        {"request_range": {"key": b"a", "revision": FUTURE}},
+        {"request_range": {"key": b"b", "range_end": b"a", "revision": FUTURE}},
+        {"request_range": {}},
+        {},
+    ]
+    for operations in itertools.combinations_with_replacement(invalid, 2):
+        pair.call("Txn", {"success": operations})
+
+
 def locks(pair: Pair) -> None:
     request = {"name": encoded("lock"), "lease": "255"}
     pair.post("lock/lock", request)
@@ -65,11 +91,9 @@ def locks(pair: Pair) -> None:
 def elections(pair: Pair) -> None:
     name = {"name": encoded("election")}
     pair.call("LeaseGrant", {"ID": 255, "TTL": 600})
-    # The value stays, because etcd returns a stale header if a second campaign changes it.
-    for _ in range(2):
-        pair.post("election/leader", name)
-        campaign = name | {"lease": "255", "value": encoded("first")}
-        leader = {"leader": pair.post("election/campaign", campaign)["leader"]}
+    pair.post("election/leader", name)
+    campaign = name | {"lease": "255", "value": encoded("first")}
+    leader = {"leader": pair.post("election/campaign", campaign)["leader"]}
     for request in {}, leader, leader:
         pair.post("election/proclaim", request | {"value": encoded("second")})
         pair.post("election/leader", name)
@@ -103,7 +127,8 @@ def etcdctl(pair: Pair) -> None:
 
     for command in "put a 1", "txn", "lock mutex echo held", "del a --from-key --prev-kv":
         pair.require_equal(command, run(pair.etcd, command), run(next(pair.nodes), command))
-    for command in "member list", "endpoint status --cluster":
+    # For `endpoint status --cluster`, etcdctl 3.4 sends an authority that HTTP/2 does not allow.
+    for command in "member list", "endpoint status":
         node = next(pair.nodes)
         assert node.address in run(node, command), f"`{command}` does not show {node.address}"
     run(next(pair.nodes), "endpoint health --cluster")
@@ -114,6 +139,6 @@ def encoded(text: str) -> str:
 
 
 SCRIPTS = [
-    *(operation_limits, size_limit, large_responses, many_keys),
-    *(locks, elections, lenient_json, etcdctl),
+    *(operation_limits, size_limit, large_responses, many_keys, overlapping_writes),
+    *(competing_errors, locks, elections, lenient_json, etcdctl),
 ]

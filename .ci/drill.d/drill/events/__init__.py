@@ -87,6 +87,7 @@ EXTRAS = [
     Event(etcd.move_from_etcd),
     Event(etcd.postgres_failover),
     Event(etcd.each_node_dies),
+    Event(etcd.each_node_hangs),
     Event(etcd.rapid_faults),
 ]
 EVENTS = {event.name: event for event in [*UPGRADES, *SHUFFLED, LAST, *EXTRAS]}

@@ -11,7 +11,7 @@ from drill.apps.etcd.control_plane import COMPACTION_INTERVAL
 from drill.apps.etcd.kubernetes import OBJECTS, Kubernetes
 from drill.apps.etcd.postgres import Patroni
 from drill.checks import NotYet, eventually, require, retry
-from drill.events.faults import endure_absence
+from drill.events.faults import endure_absence, victim
 from drill.stage import Stage
 from etcd_client import ALL_KEYS, COMPACTED, Client, EtcdError, real_etcd, revision_of
 from launcher import HOST
@@ -105,6 +105,18 @@ def each_node_dies(stage: Stage) -> None:
         endure_absence(stage, node)
         stage.cluster.start(node)
         stage.cluster.await_settled()
+
+
+def each_node_hangs(stage: Stage) -> None:
+    """Like `each_node_dies`, but the connections of clients stay open."""
+    cluster = stage.cluster
+    for node in cluster.nodes:
+        others = [other.machine for other in cluster.others(node)]
+        with node.machine.cut_off_from(others):
+            time.sleep(PATRONI_REACTION)
+        cluster.await_settled()
+    with victim(stage).frozen():
+        time.sleep(PATRONI_REACTION)
 
 
 def rapid_faults(stage: Stage) -> None:

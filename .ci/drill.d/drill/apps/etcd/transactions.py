@@ -49,7 +49,7 @@ class Transactions(EtcdApplication):
     def connect(self) -> None:
         enter = self.resources.enter_context
         self._clients = [enter(closing(Client(to, self.identity))) for to in self.endpoints]
-        # The revisions of a new namespace start again.
+        # The revisions of a new namespace need not follow those of the dropped one.
         if not self._logs or self.event == "recreate":
             self._transactions = []
             self._highest = self._written = 0
