@@ -74,6 +74,18 @@ async fn every_method_admits_exactly_its_credentials() {
     let mut root = matrix.secured.user(ROOT).await;
     root.ok("PUT", STRONG_PATH, json!({"keep_versions_seconds": 600}))
         .await;
+    // The first use of each namespace has an audit line of its own.
+    for credential in [File, OwnAdmin] {
+        let token = [("authorization", &*matrix.tokens[&(STRONG, credential)])];
+        let mut client = Client::connect(matrix.secured.server.etcd_address.unwrap()).await;
+        assert_eq!(
+            client
+                .call("POST", "/v3/lease/leases", &token, b"")
+                .await
+                .status,
+            200
+        );
+    }
     let (_, table) = METHODS.split_once("\nmethods! {").unwrap();
     let methods = Vec::from_iter(
         table
