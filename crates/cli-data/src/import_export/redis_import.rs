@@ -260,12 +260,12 @@ fn follow(mut replica: Replica<'_, '_>) -> Result<()> {
 }
 
 fn apply_and_compare(replica: &mut Replica<'_, '_>) -> Result<()> {
+    replica.job.importer.summary.hide_progress();
     if replica.job.interrupts.is_none() {
         replica.job.interrupts = Some(Interrupts::listen()?);
-    }
-    replica.job.importer.summary.hide_progress();
-    if replica.job.args.follow {
-        replica.report_settings()?;
+        if replica.job.args.follow {
+            replica.report_settings()?;
+        }
     }
     let (mut comparison, mut shown, mut shown_at) = (Comparison::default(), None, Instant::now());
     loop {

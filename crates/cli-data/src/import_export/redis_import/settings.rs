@@ -68,7 +68,8 @@ fn memory(source: &Status, listener: &mut Connection, database: &str) -> Result<
     let database = Database::parse(database.as_bytes())?;
     Ok((limit > 0 && !is_set).then(|| {
         format!(
-            "the source has maxmemory {limit} with the policy {policy}; after the import has exited, run: \
+            "the source has maxmemory {limit} for all databases together, with the policy {policy}; \
+             after the import has exited, run: \
              ringwood namespace set {} --bytes-max {limit} {flags}",
             database.namespace()
         )

@@ -147,7 +147,8 @@ impl Target {
             None => "is incomplete, because only a part of the snapshot was loaded",
         };
         bail!(
-            "{reason}. The copy in Ringwood {state}. To keep it, delete the key {POSITION_KEY} in \
+            "{reason}. The copy in Ringwood {state}. If another server has taken over, run the import \
+             with its URL. To keep the copy as it is, delete the key {POSITION_KEY} in \
              each database. To replace it with the source's data, pass --start-over"
         )
     }

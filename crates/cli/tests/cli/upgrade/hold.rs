@@ -79,6 +79,7 @@ fn assert_held_and_finish(node: &Server, protocol: u64) {
         "--keep-versions=1h",
     ])
     .assert_stderr(REMEDY);
+    assert_etcd_import_is_refused(node);
     // On a loaded machine, a member may respond too late.
     wait_until("the upgrade is finished", || {
         node.run(&["cluster", "upgrade", "finish"]).code == 0
@@ -87,6 +88,19 @@ fn assert_held_and_finish(node: &Server, protocol: u64) {
     assert!(!is_held && raised > protocol);
     node.run(&PROTECT).assert_ok();
     assert_eq!(held_gauge(node), "0");
+}
+
+/// With `NAMESPACE_EXISTS` instead, `import etcd` would drop a namespace that it cannot replace.
+fn assert_etcd_import_is_refused(node: &Server) {
+    node.run(&["namespace", "create", "moved", "--mode=strong"])
+        .assert_ok();
+    let request = ureq::put(format!("{}/v1/namespaces/moved/etcd-import", node.url));
+    let request = request.config().http_status_as_error(false).build();
+    let response = request
+        .content_type("application/json")
+        .send(r#"{"revision":"1"}"#);
+    let problem = response.unwrap().body_mut().read_to_string().unwrap();
+    assert!(problem.contains("UPGRADE_REQUIRED"), "{problem}");
 }
 
 fn held_gauge(node: &Server) -> String {

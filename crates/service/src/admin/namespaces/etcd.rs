@@ -37,6 +37,8 @@ impl Namespaces<'_> {
         name: &str,
         revision: Revision,
     ) -> Result<Arc<Namespace>> {
+        // ORDER: `import etcd` drops the namespace after `NAMESPACE_EXISTS`, so other refusals come first.
+        self.backend.node.require(Feature::Etcd)?;
         let generation = Generation::of_index(revision.get())
             .after(0)
             .ok_or(Refused::GenerationsExhausted)?;
