@@ -21,6 +21,7 @@ from launcher import PATIENCE, Node, node
 from metrics import check_metrics
 from replies import expect, expect_problem
 from strong import use_strong
+from undo import use_undo
 
 
 def main(binary: Path) -> None:
@@ -30,6 +31,7 @@ def main(binary: Path) -> None:
             use_any_node(client)
             use_backups(client)
             use_strong(client, contract)
+            use_undo(client)
             check_metrics(scrape(client))
     print("standalone node: ok")
 
@@ -40,6 +42,7 @@ def main(binary: Path) -> None:
             use_any_node(client)
             admin.use_cluster_changes(client)
             use_strong(client, contract)
+            use_undo(client)
             too_many = get_get_v_1_kv_key.sync("batch", client=client, r=3)
             expect_problem("INSUFFICIENT_REPLICAS", too_many)
             check_metrics(
