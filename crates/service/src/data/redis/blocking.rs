@@ -13,6 +13,7 @@
 use std::future::pending;
 use std::time::Duration;
 
+use ringwood_api::error::Code;
 use ringwood_redis::command::{Command, Id};
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_strong::model::Want;
@@ -33,8 +34,6 @@ const KEYS_MAX: usize = 1024;
 /// The estimated memory of one key's place in a queue and of its request, in bytes.
 const KEY_OVERHEAD: usize = 2 << 10;
 
-/// The pause before a first attempt asks for a permit again.
-const PERMIT_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after a temporary failure of the shard.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -135,6 +134,9 @@ impl<'a> Blocked<'a> {
     /// caller can check that the client is still connected right before the attempt.
     pub async fn ready(&mut self) {
         if !self.is_waiting() {
+            if self.failure.is_some() {
+                sleep(FAILURE_PAUSE).await;
+            }
             self.failure = self
                 .place
                 .confirm_leaders(&self.deadline.restarted())
@@ -187,10 +189,21 @@ impl<'a> Blocked<'a> {
         if self.database.namespace.is_replaced() {
             self.follow_restore()?;
         }
-        if !self.is_waiting() {
-            return self.first_attempt(context, memory).await;
-        }
         let has_expired = self.until.is_some_and(|until| until <= Instant::now());
+        if !self.is_waiting() {
+            return match self.first_attempt(context, memory).await {
+                // All workers of a queue may start together, for example after a failover.
+                Err(error)
+                    if error.code() == Code::Overloaded
+                        && errors::is_temporary(&error)
+                        && !has_expired =>
+                {
+                    self.failure = Some(error);
+                    Ok(None)
+                }
+                result => result,
+            };
+        }
         if !has_expired && self.failure.is_none() {
             match self.pop(context, memory).await {
                 Ok(reply) => return Ok(reply),
@@ -240,14 +253,10 @@ impl<'a> Blocked<'a> {
         }
         let redis = self.database.redis;
         let tenant = self.caller.tenant();
-        // All workers of a queue may start together, for example after a failover.
-        let until = context.deadline.expires_at() - context.deadline.timeout() / 2;
-        let _permit = loop {
-            match redis.backend.admission.admit(RequestKind::Data, || tenant) {
-                Err(_) if Instant::now() < until => sleep(PERMIT_PAUSE).await,
-                permit => break permit?,
-            }
-        };
+        let _permit = redis
+            .backend
+            .admission
+            .admit(RequestKind::Data, || tenant)?;
         let streams = StreamWait::prepare(&self.database, context, &self.command).await?;
         let reply = self.pop(context, memory).await?;
         self.streams = streams;

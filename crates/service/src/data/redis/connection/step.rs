@@ -329,7 +329,7 @@ impl<'a> Connection<'a> {
         } else {
             RequestKind::Data
         };
-        // A blocking command waits for a permit in its first attempt.
+        // A blocking command takes its permit in its first attempt.
         let _permit = (!spec.blocks()).then(|| self.admit(kind)).transpose()?;
         let (redis, args) = (self.redis, &command.args()[1..]);
         let selected = self.session.database().clone();
