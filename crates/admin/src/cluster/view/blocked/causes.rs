@@ -21,12 +21,14 @@ pub(super) struct Cause {
 }
 
 impl Cause {
-fn doubtful_keys() -> Self { Self {
+    fn doubtful_keys() -> Self {
+        Self {
             reason: "doubtful keys have no intact copy".to_owned(),
             action: "The work continues after `ringwood cluster accept-loss`. See \"Doubtful keys\" in \
                      docs/operations/damage.md.",
         }
-}}
+    }
+}
 
 /// Everything that is known about the health of the nodes.
 #[derive(Clone, Copy)]
@@ -103,8 +105,11 @@ impl Causes<'_> {
             .filter(|one| one.replica(node).is_some());
         let peers = BTreeSet::from_iter(shared.flat_map(|one| one.members()).map(|one| one.node));
         let peers = Vec::from_iter(peers);
-let has_doubtful_shard = shards.iter().any(|one| one.group.hosts.contains(&node) && one.doubtful_rows().is_some());
-        self.of_change(&peers, &[node]).or_else(|| has_doubtful_shard.then(Cause::doubtful_keys))
+        let has_doubtful_shard = shards
+            .iter()
+            .any(|one| one.group.hosts.contains(&node) && one.doubtful_rows().is_some());
+        self.of_change(&peers, &[node])
+            .or_else(|| has_doubtful_shard.then(Cause::doubtful_keys))
             .or_else(|| self.of_doubts(&[node]))
             .or_else(|| self.of_stall(&peers, &peers))
     }
@@ -121,8 +126,8 @@ let has_doubtful_shard = shards.iter().any(|one| one.group.hosts.contains(&node)
             in_sync.clone().any(|one| nodes.contains(&one.node))
                 && in_sync.all(|one| self.is_damaged(one.node))
         });
-waits.then(Cause::doubtful_keys)
-}
+        waits.then(Cause::doubtful_keys)
+    }
 
     /// Returns the members that can receive replicas.
     pub(super) fn data_nodes(self) -> Vec<NodeId> {
