@@ -5,9 +5,7 @@ or its namespace was unavailable.
 """
 
 import json
-import os
 import shutil
-import signal
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,7 +21,9 @@ from drill.site.process import Process
 from launcher import HOST, free_ports
 
 # PostgreSQL needs an ordinary user, and the sandbox has only root.
-AS_NOBODY = ("unshare", "--map-user=65534", "--map-group=65534")
+AS_NOBODY = ("--map-user=65534", "--map-group=65534")
+# As the first process of a container, Patroni reaps its stopped server. The drill would not.
+CONTAINER = ("unshare", *AS_NOBODY, "--pid", "--kill-child", "--mount-proc")
 
 
 @dataclass
@@ -43,14 +43,21 @@ class Member:
         if self.process:
             self.process.kill()
             self.process = None
-            with suppress(FileNotFoundError, ProcessLookupError):
-                os.kill(int((self.data / "postmaster.pid").read_text().split()[0]), signal.SIGQUIT)
+
+    def reload(self, seconds: float) -> None:
+        def reloads() -> int:
+            assert self.process
+            return self.process.output().count("Reloading PostgreSQL configuration")
+
+        before = reloads()
+        urllib3.request("POST", f"http://{HOST}:{self.api_port}/reload", retries=False)
+        retry(lambda: eventually(reloads() > before, "Patroni has not reloaded"), seconds)
 
 
 class Patroni(EtcdApplication):
     name, title = "patroni", "Patroni"
     has_certificate = False
-    # With a revoked password, Patroni retries forever and reloads no new one.
+    # In an empty namespace, the replica could take the leader's key beside a running primary.
     stops_for_drop = True
     errors = (
         psycopg.OperationalError,
@@ -76,9 +83,9 @@ class Patroni(EtcdApplication):
         for member in self._members:
             config = self._configure(member)
             if member.process:
-                reload(member.process, limit)
+                member.reload(limit)
             else:
-                member.process = self.spawn(*AS_NOBODY, "patroni", config, log=member.data.name)
+                member.process = self.spawn(*CONTAINER, "patroni", config, log=member.data.name)
                 self.resources.callback(member.kill)
                 retry(self._primary, limit)
 
@@ -166,12 +173,3 @@ class Patroni(EtcdApplication):
         file = member.data.with_suffix(".yml")
         file.write_text(json.dumps(config))
         return file
-
-
-def reload(patroni: Process, seconds: float) -> None:
-    def reloads() -> int:
-        return patroni.output().count("Reloading PostgreSQL configuration")
-
-    before = reloads()
-    patroni.send_signal(signal.SIGHUP)
-    retry(lambda: eventually(reloads() > before, f"{patroni.name} has not reloaded"), seconds)
