@@ -1,4 +1,4 @@
-//! The rows of [`Table::Past`](super::Table::Past), which hold the records that writes have replaced.
+//! The rows of [`Table::Past`], which hold the records that writes have replaced.
 //!
 //! ```text
 //! window  empty                                                  ->  format (1) | Window
