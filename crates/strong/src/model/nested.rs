@@ -529,9 +529,22 @@ encoded_variants!(StepResult {
     4 => Nested { result },
 });
 
-encoded_fields!(RangePage {
-    items,
-    count,
-    more,
-    rest
-});
+impl Encoded for RangePage {
+    fn write(&self, to: &mut Writer) {
+        // A page can have megabytes, which a growing buffer would copy several times.
+        to.reserve(self.size());
+        self.items.write(to);
+        self.count.write(to);
+        self.more.write(to);
+        self.rest.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            items: Encoded::read(from)?,
+            count: Encoded::read(from)?,
+            more: Encoded::read(from)?,
+            rest: Encoded::read(from)?,
+        })
+    }
+}

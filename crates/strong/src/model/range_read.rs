@@ -72,8 +72,9 @@ encoded_variants!(SortBy {
 });
 
 /// The position of an item in ascending order: a number or a value, and then the key. The key is in the last
-/// field if it breaks the ties of a descending read.
-pub(crate) type Rank = (u64, Bytes, Bytes, Reverse<Bytes>);
+/// field if it breaks the ties of a descending read. Unused fields are `None`, because `memcmp` is slow for the
+/// dangling pointer of an empty slice.
+pub(crate) type Rank = (u64, Option<Bytes>, Option<Bytes>, Option<Reverse<Bytes>>);
 
 impl RangeRead {
     /// Returns the read of the first `limit` keys in `range`, with their present values.
@@ -105,15 +106,11 @@ impl RangeRead {
             SortBy::Created => record.created.or(LAST_REVISION).get(),
             SortBy::Revision => record.revision.or(LAST_REVISION).get(),
         };
-        let value = if self.sort_by == SortBy::Value {
-            record.value.clone()
-        } else {
-            Bytes::new()
-        };
+        let value = (self.sort_by == SortBy::Value).then(|| record.value.clone());
         if self.descending && self.sort_by != SortBy::Key {
-            (number, value, Bytes::new(), Reverse(key.clone()))
+            (number, value, None, Some(Reverse(key.clone())))
         } else {
-            (number, value, key.clone(), Reverse(Bytes::new()))
+            (number, value, Some(key.clone()), None)
         }
     }
 
