@@ -112,6 +112,11 @@ fn nextest(root: &Path, selection: &Selection) -> Result<()> {
     let mut command = cargo::command(root);
     command.args(["nextest", "run", "--color=never"]);
     command.args(["--cargo-profile", selection.profile]);
+    // Many tests wait for timers or syncs, so one test for each core would leave CPU time unused.
+    if std::env::var_os("NEXTEST_TEST_THREADS").is_none() {
+        let threads = std::thread::available_parallelism()?.get() + 1;
+        command.arg(format!("--test-threads={threads}"));
+    }
     command.arg("--all-features").args(selection.targets);
     command.arg("--").args(selection.filters);
     let mut runner = command.stderr(Stdio::piped()).spawn()?;
