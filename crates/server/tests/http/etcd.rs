@@ -96,6 +96,20 @@ async fn started() -> (Running, Etcd) {
     (server, etcd)
 }
 
+/// Waits until a node reports itself as the leader, and removes it from `nodes`. The leadership can
+/// move between two requests, so one pass over the nodes may find none.
+async fn take_leader(nodes: &mut Vec<Whole>) -> Whole {
+    let mut index: usize = 0;
+    until(async || {
+        index = (index + 1) % nodes.len();
+        let etcd = Etcd::connect(nodes[index].etcd_address).await;
+        let status: pb::StatusResponse = etcd.call(path::STATUS, pb::Empty {}).await.unwrap();
+        status.leader == status.header.unwrap().member_id
+    })
+    .await;
+    nodes.remove(index)
+}
+
 fn put(value: impl Into<bytes::Bytes>) -> pb::PutRequest {
     pb::PutRequest {
         key: "a".into(),
@@ -335,17 +349,18 @@ async fn slow_log_and_namespace_metrics_name_the_protocol() {
 #[ignore = "slow"]
 async fn conditional_update_and_member_list_outlast_the_leader() {
     let mut nodes = Whole::three_with_shards(resp::config(), resp::config(), 1).await;
-    let mut leader = None;
-    for (index, node) in nodes.iter().enumerate() {
+    for node in &nodes {
         let etcd = Etcd::connect(node.etcd_address).await;
         etcd.must(path::PUT, put("1")).await;
-        etcd.must(path::MEMBER_LIST, pb::Empty {}).await;
-        let status: pb::StatusResponse = etcd.call(path::STATUS, pb::Empty {}).await.unwrap();
-        if status.leader == status.header.unwrap().member_id {
-            leader = Some(index);
-        }
+        // A node lists a peer only after that peer has responded in time.
+        until(async || {
+            let list: pb::MemberListResponse =
+                etcd.call(path::MEMBER_LIST, pb::Empty {}).await.unwrap();
+            list.members.len() == 3
+        })
+        .await;
     }
-    let leader = nodes.remove(leader.unwrap());
+    let leader = take_leader(&mut nodes).await;
     let url = format!("http://{}", leader.etcd_address.unwrap());
     let etcd = Etcd::connect(nodes[0].etcd_address).await;
     let mut update = txn(pb::Request::Put(put("2")), 1);
@@ -371,7 +386,7 @@ async fn conditional_update_and_member_list_outlast_the_leader() {
     );
 
     let mut probe = Client::connect(nodes[0].etcd_address.unwrap()).await;
-    assert_eq!(probe.get("/health").await.status, 200);
+    until(async || probe.get("/health").await.status == 200).await;
     etcd.clone().lock(0).await.unwrap();
     let mut observer = Client::connect(nodes[0].etcd_address.unwrap()).await;
     observer

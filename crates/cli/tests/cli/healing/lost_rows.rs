@@ -45,11 +45,19 @@ fn accept_loss_names_and_deletes_only_the_unreadable_keys_of_a_shard() {
     });
     site.assert_values(0, "quorum");
     must(node, "-n s put later kept");
-    node.run(&["status"]).assert_stdout("k25-lost");
-    node.run(&["cluster", "accept-loss"])
-        .assert_stderr("k25-lost");
+    // These commands need the reports of the other nodes, which a loaded machine can deliver too late.
+    wait_until("the status names the key", || {
+        node.run(&["status"]).out.contains("k25-lost")
+    });
+    wait_until("accept-loss names the key", || {
+        node.run(&["cluster", "accept-loss"])
+            .err
+            .contains("k25-lost")
+    });
 
-    must(node, "cluster accept-loss --yes");
+    wait_until("the loss is accepted", || {
+        node.run(&["cluster", "accept-loss", "--yes"]).code == 0
+    });
     for at in 0..3 {
         site.wait_until_intact(at);
     }

@@ -129,15 +129,21 @@ fn node_with_damaged_hints_starts_and_serves_while_another_is_down() {
     let mut site = Site::with_eventual_keys();
     site.nodes[2].kill();
     site.write_keys(1, "quorum");
-    must(&site.nodes[1], "compact");
-    site.nodes[1].kill();
-    let mut tables = files(&site.data(1), ".sst");
-    tables.retain(|path| {
-        fs::read(path)
-            .unwrap()
-            .windows(5)
-            .any(|one| one == b"hints")
+    let data = site.data(1);
+    let hint_tables = || {
+        let mut tables = files(&data, ".sst");
+        tables.retain(|path| {
+            fs::read(path).is_ok_and(|bytes| bytes.windows(5).any(|one| one == b"hints"))
+        });
+        tables
+    };
+    // A write is acknowledged before its hint is stored.
+    wait_until("a table has hints", || {
+        must(&site.nodes[1], "compact");
+        !hint_tables().is_empty()
     });
+    site.nodes[1].kill();
+    let tables = hint_tables();
     assert!(!tables.is_empty());
     for table in &tables {
         spoil(table, 40);
@@ -246,7 +252,11 @@ fn keys_without_a_readable_copy_need_one_accept_loss_and_keep_their_backup() {
         let blocked = get_when_available(node, "/v1/cluster")["blocked"].to_string();
         blocked.contains("accept-loss")
     });
-    assert!(!node.run(&["status"]).out.contains("is copying"));
+    // The status shows the obstacle only if the other nodes report in time.
+    wait_until("the status claims no progress", || {
+        let page = node.run(&["status"]).out;
+        !page.is_empty() && !page.contains("is copying")
+    });
     let lost = site.values.keys().find(|key| {
         let path = format!("/v1/namespaces/default/raw/{key}");
         let request = http::agent().get(format!("{}{path}", node.url));

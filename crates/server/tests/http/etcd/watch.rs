@@ -384,7 +384,6 @@ async fn revisions_rise_and_watchers_list_again_after_each_restore_and_undrop() 
 #[ignore = "slow"]
 async fn watches_outlast_the_leader_and_report_a_lost_quorum() {
     let mut nodes = Whole::three_with_shards(resp::config(), resp::config(), 1).await;
-    let mut leader = None;
     for (index, node) in nodes.iter().enumerate() {
         let etcd = Etcd::connect(node.etcd_address).await;
         let revision = write(&etcd, "a", 1).await;
@@ -394,10 +393,8 @@ async fn watches_outlast_the_leader_and_report_a_lost_quorum() {
                 .expect(&[revision])
                 .await;
         }
-        let status: pb::StatusResponse = etcd.call(path::STATUS, pb::Empty {}).await.unwrap();
-        leader = leader.or((status.leader == status.header.unwrap().member_id).then_some(index));
     }
-    let leader = nodes.remove(leader.unwrap());
+    let leader = take_leader(&mut nodes).await;
     let etcd = Etcd::connect(nodes[0].etcd_address).await;
     let mut streams = join_all((0..100).map(|_| Stream::of(&etcd, all_from(0)))).await;
     let mut idle = Stream::of(

@@ -134,6 +134,30 @@ async fn info_counts_expired_keys_and_a_monitor_sees_no_token() {
 }
 
 #[tokio::test]
+async fn blocked_client_gets_its_invalidations() {
+    let mut patient = patient_config();
+    patient.resp.tracking_lag = PATIENCE;
+    let (server, mut blocked) = start(patient).await;
+    let mut other = Redis::connect(server.resp_address).await;
+    blocked.call("HELLO 3").await;
+    blocked
+        .expect(&[("CLIENT TRACKING ON", "OK"), ("GET k", "nil")])
+        .await;
+    blocked.write(encode("BLPOP list 0")).await;
+    // A change during a slow first attempt to pop would be reported twice.
+    until_metric(
+        server.address,
+        "ringwood_resp_connections_blocked",
+        |count| count == 1,
+    )
+    .await;
+    other.expect(&[("SET k 1", "OK")]).await;
+    assert_eq!(blocked.reply().await, "[invalidate [k]]");
+    other.expect(&[("RPUSH list e", "1")]).await;
+    assert_eq!(blocked.reply().await, "[list e]");
+}
+
+#[tokio::test]
 async fn idle_time_grows_under_inspection_and_ends_with_a_use() {
     let (_server, mut redis) = start(config()).await;
     redis
