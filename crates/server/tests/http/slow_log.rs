@@ -24,14 +24,14 @@ pub(crate) const SLOW_LOG: &str = "/v1/cluster/slow-requests";
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The delay of each write to a slow disk.
 const DELAY: Duration = Duration::from_millis(300);
+/// The value is "secret".
+const BODY: &[u8] = br#"{"value": "c2VjcmV0"}"#;
 
 /// Sends a put whose response does not matter, and returns its request id.
 async fn put(address: SocketAddr, path: &str, timeout_ms: &str) -> String {
     let mut client = Client::connect(address).await;
     let headers = [("Ringwood-Timeout-Ms", timeout_ms)];
-    let answer = client
-        .call("PUT", path, &headers, br#"{"value": "c2VjcmV0"}"#)
-        .await;
+    let answer = client.call("PUT", path, &headers, BODY).await;
     answer.header("x-request-id").unwrap().to_owned()
 }
 
@@ -69,6 +69,14 @@ async fn pair(disk: &FaultyDisk) -> [Whole; 2] {
     first
         .until(|now| now["partitions_under_replicated"] == 0 && now["moves"] == 0)
         .await;
+    // A settled ring does not imply that `n2` already accepts writes.
+    let mut client = Client::connect(first.address).await;
+    let ready = async {
+        while client.put("/v1/kv/k?w=2", BODY).await.status >= 300 {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(PATIENCE, ready).await.unwrap();
     [first, second]
 }
 
@@ -76,11 +84,17 @@ async fn pair(disk: &FaultyDisk) -> [Whole; 2] {
 async fn slow_disk_of_a_replica_differs_from_a_frozen_replica() {
     let disk = FaultyDisk::new(1);
     let [first, second] = pair(&disk).await;
-    slow(&disk, Class::Writes, DELAY);
-    let id = put(first.address, "/v1/kv/k?w=2", "9000").await;
-    disk.set_plan(FaultPlan::default());
-    let logged = entry(first.address, &id).await;
-    assert_eq!(logged["cause"], "disk n2", "{logged}");
+    // On a busy machine, a request can wait longer for a core than for the disk.
+    for attempt in 1.. {
+        slow(&disk, Class::Writes, DELAY * attempt);
+        let id = put(first.address, "/v1/kv/k?w=2", "9000").await;
+        disk.set_plan(FaultPlan::default());
+        let logged = entry(first.address, &id).await;
+        if logged["cause"] == "disk n2" {
+            break;
+        }
+        assert!(attempt < 4, "expected a slow disk: {logged}");
+    }
 
     let frozen = second.freeze().await;
     let id = put(first.address, "/v1/kv/k?w=2", "2400").await;

@@ -161,13 +161,16 @@ fn program_of_a_stopped_job_ends_before_the_next_holder_starts() {
 #[test]
 fn lock_is_held_for_a_background_process_but_not_for_a_daemon() {
     let strong = Strong::start("1");
-    let script = "echo $$ > program; setsid sleep 30 & echo $! > daemon; sh step.sh & exit 7";
+    let script = "echo $$ > program; setsid sh daemon.sh & sh step.sh & exit 7";
+    // The process is a daemon only after `setsid`, so it reports its id then.
+    strong.file("daemon.sh", "echo $$ > daemon; exec sleep 30");
     let mut holder = strong.hold("l", "15m", script);
+    let daemon = strong.process("daemon");
     wait_for_end(strong.process("program"));
     kill_process(holder.id(), Signal::TERM).unwrap();
     assert_eq!(holder.code(), Some(7));
     assert_eq!(strong.written("l.seen"), "held");
-    kill_process(strong.process("daemon"), Signal::KILL).unwrap();
+    kill_process(daemon, Signal::KILL).unwrap();
 }
 
 #[test]
