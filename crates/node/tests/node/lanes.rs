@@ -234,6 +234,20 @@ fn lane_1_puts_and_batches_leave_after_one_sync_in_one_frame_per_peer() {
 }
 
 #[test]
+fn put_that_awaits_replicas_keeps_one_copy_of_its_value() {
+    let mut fixture = Fixture::new();
+    let put = put("a", [7; 1000]);
+    let body = put.value.clone();
+    let namespace = fixture.cluster.nodes[0].namespace(DEFAULT_NAMESPACE);
+    fixture.start(put_request(namespace, put));
+    fixture.turn();
+    assert!(!body.is_unique());
+    fixture.sync();
+    assert_eq!(fixture.batch_sizes(), [1, 1]);
+    assert!(body.is_unique());
+}
+
+#[test]
 fn lone_requests_wait_for_no_timer() {
     let mut fixture = Fixture::new();
     for _ in 0..3 {

@@ -205,30 +205,25 @@ impl QuorumWrite {
     }
 
     fn store(&mut self, epoch: Epoch, version: Version) -> PeerRequest {
-        match &self.writes {
-            Writes::Key(key, payload) => {
+        let (key, record, deadline) = match self.writes {
+            Writes::Key(ref key, ref mut payload) => {
                 self.record.take_if(|(encoded, _)| *encoded != version);
                 let (_, record) =
-                    (self.record).get_or_insert_with(|| (version, payload.record(version)));
-                let request = ReplicaRequest::Store {
-                    record: record.clone(),
-                    deadline: payload.deadline(),
-                };
-                self.key_request(epoch, key, request)
+                    (self.record).get_or_insert_with(|| (version, payload.shared_record(version)));
+                (key, record.clone(), payload.deadline())
             }
-            Writes::Group(writes) => {
-                self.group_request(epoch, writes, WriteGroup::Store { last: version })
+            Writes::Group(ref writes) => {
+                return self.group_request(epoch, writes, WriteGroup::Store { last: version });
             }
             // A replica that has a version must also have everything that the origin replica knew
             // of the key (`docs/internals/causality.md`, rule 2).
-            Writes::MultiValue { key, object, .. } => {
-                let request = ReplicaRequest::Store {
-                    record: object.clone(),
-                    deadline: None,
-                };
-                self.key_request(epoch, key, request)
-            }
-        }
+            Writes::MultiValue {
+                ref key,
+                ref object,
+                ..
+            } => (key, object.clone(), None),
+        };
+        self.key_request(epoch, key, ReplicaRequest::Store { record, deadline })
     }
 
     /// Returns whether the replica `to` gets the value from the origin's shipment.

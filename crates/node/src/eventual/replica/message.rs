@@ -52,6 +52,18 @@ impl Payload {
         }
     }
 
+    /// Like [`Self::record`]. The payload then refers to the value within the record, so keeping
+    /// both takes the memory of one.
+    pub(crate) fn shared_record(&mut self, version: Version) -> Bytes {
+        let record = self.record(version);
+        if let Self::Put { value, .. } = self {
+            let copy = record.slice(record.len() - value.len()..);
+            debug_assert!(copy == *value, "a record must end with its value");
+            *value = copy;
+        }
+        record
+    }
+
     /// Describes the completed write with this version.
     pub(crate) fn written(&self, version: Version) -> Written {
         match self {
