@@ -67,6 +67,13 @@ pub fn configure(memory_budget: usize) {
     }
 }
 
+/// Returns the part of `memory_budget` that a node's block cache leaves to the rest of the process:
+/// its code, the requests in flight and fragmentation. See decision 46.
+#[must_use]
+pub fn headroom(memory_budget: usize) -> usize {
+    (memory_budget / 6).min(512 << 20)
+}
+
 /// Releases free memory. Takes a few milliseconds, during which allocations may block.
 pub fn release() {
     ringwood_lsm::release_memory();

@@ -9,6 +9,7 @@ mod healing;
 mod ingestion;
 mod keys;
 mod latency;
+mod memory;
 mod pacing;
 mod space;
 
@@ -427,12 +428,6 @@ impl Db {
     #[must_use]
     pub fn failure(&self) -> Option<Error> {
         self.inner.store.check_writable().err()
-    }
-
-    /// Counts `bytes` of the application's own caches towards [`Options::memory_budget`], in place of the
-    /// previous figure. The block cache shrinks by that much, up to a quarter of the budget.
-    pub fn set_application_memory(&self, bytes: usize) {
-        self.inner.store.limits.budget.set_application(bytes);
     }
 
     /// Checks that the store's directory has not been removed or replaced.

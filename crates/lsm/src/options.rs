@@ -58,7 +58,7 @@ pub struct Options {
     /// Default: `false`.
     pub read_only: bool,
     /// Total memory for the engine, in bytes: memtables, block cache, open tables, log buffers and
-    /// compaction buffers. The block cache gets whatever the others leave.
+    /// compaction buffers. The block cache gets the rest, less [any headroom](crate::Db::set_memory_headroom).
     ///
     /// The process needs a few MiB in addition. Two cases exceed the budget: values of many MiB,
     /// which are copied several times on their way to disk, and recovery of a store that crashed

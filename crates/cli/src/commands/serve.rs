@@ -384,9 +384,11 @@ async fn open(
     config.on_idle = memory::release;
     config.joins = joining.as_ref().and_then(Joining::cluster_params);
     let data_dir = config.engine.path.clone();
+    let headroom = memory::headroom(config.engine.memory_budget);
     let node = spawn_blocking(move || Node::open(config)).await?;
     let node =
         node.with_context(|| format!("cannot open the data directory {}", data_dir.display()))?;
+    node.engine().set_memory_headroom(headroom);
     wait_for_clock(&node).await;
     if let Some(joining) = &mut joining {
         joining.record_start(&node).await?;

@@ -171,6 +171,7 @@ pub(crate) struct RawTls {
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RawStorage {
     /// Total memory of the storage engine: memtables, block cache, open tables and compactions.
+    /// The cache leaves a sixth of it, up to 512 MiB, to the rest of the process.
     /// The default is at most 3/8 of the cgroup memory limit.
     pub(super) memory_budget: Bytes,
     /// Size at which a memtable is flushed, at most half of `storage.memory_budget`. The

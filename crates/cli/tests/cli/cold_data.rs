@@ -10,7 +10,7 @@ use ringwood_testkit::ports::free_address;
 use serde_json::{Value, json};
 
 use crate::cluster::{is_replicated, start_nodes, wait_until};
-use crate::support::{Server, must, ringwood, run};
+use crate::support::{Server, dev, must, ringwood, run};
 
 /// The keys of one kind of request. Each kind has its own, so that none finds them in the block cache.
 const KEYS: u64 = 40;
@@ -166,4 +166,31 @@ fn replicas_read_the_disk() {
         wait_until("all nodes are replicas", || is_replicated(&nodes[0]));
         check_http(&nodes, directory, uses_ring);
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn full_cache_leaves_a_sixth_of_the_budget() {
+    const BUDGET: usize = 6 << 20;
+    let directory = tempfile::tempdir().unwrap();
+    let mut launch = dev(&directory.path().join("data"));
+    launch.add_flags(&["--memory-budget", "6MiB"]);
+    let node = Server::launch(launch);
+    let agent = http::agent();
+    let url = |key| format!("{}/kv/{key}", node.url);
+    for (key, value) in (0..2000).map(entry) {
+        http::put(&agent, &url(key), value.as_bytes()).unwrap();
+    }
+    must(&node, "compact");
+    for (key, value) in (0..2000).map(entry) {
+        assert_eq!(http::get(&agent, &url(key)).unwrap(), value.as_bytes());
+    }
+    let page = http::call("GET", &node.url, "/metrics", "").unwrap();
+    let used: usize = page
+        .lines()
+        .filter(|line| line.starts_with("ringwood_memory_bytes{"))
+        .map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap())
+        .sum();
+    // The gauges are read one after another, so allow a little more than five sixths.
+    assert!((BUDGET / 2..=BUDGET * 7 / 8).contains(&used), "{used}");
 }

@@ -11,7 +11,8 @@
 //! is at most 256 KiB per level and 4 MiB for value logs.
 //!
 //! # Invariants
-//! - `budget-1`: the cache's capacity is the unreserved memory, or the floor if that is larger.
+//! - `budget-1`: the cache's capacity is the unreserved memory minus the headroom, or the floor if
+//!   that is larger.
 //! - `budget-2`: when a reservation has grown, the cache has already shrunk.
 
 use std::fmt;
@@ -69,9 +70,17 @@ pub(crate) trait Resizable: Send + Sync {
 pub(crate) struct MemoryBudget {
     total: usize,
     cache: Arc<dyn Resizable>,
-    /// Reserved bytes by consumer. Locked while the cache is resized, so that resizes apply in
-    /// order.
-    reserved: Mutex<[usize; Consumer::ALL.len()]>,
+    /// Locked while the cache is resized, so that resizes apply in order.
+    claims: Mutex<Claims>,
+}
+
+/// The memory that the cache does not get.
+#[derive(Default)]
+struct Claims {
+    /// Reserved bytes by consumer.
+    reserved: [usize; Consumer::ALL.len()],
+    /// Bytes that the cache leaves unused. The other consumers may still reserve them.
+    headroom: usize,
 }
 
 impl MemoryBudget {
@@ -81,7 +90,7 @@ impl MemoryBudget {
         Arc::new(Self {
             total,
             cache,
-            reserved: Mutex::default(),
+            claims: Mutex::default(),
         })
     }
 
@@ -101,6 +110,12 @@ impl MemoryBudget {
         self.change(Consumer::Application, |_| bytes.min(self.total / 4));
     }
 
+    pub(crate) fn set_headroom(&self, bytes: usize) {
+        let mut claims = self.claims.lock().expect("adapting does not panic");
+        claims.headroom = bytes;
+        self.resize_cache(&claims);
+    }
+
     pub(crate) const fn total(&self) -> usize {
         self.total
     }
@@ -114,8 +129,8 @@ impl MemoryBudget {
 
     /// The reserved bytes of each consumer.
     pub(crate) fn usage(&self) -> [(Consumer, usize); Consumer::ALL.len()] {
-        let reserved = *self.reserved.lock().expect("adapting does not panic");
-        Consumer::ALL.map(|consumer| (consumer, reserved[consumer as usize]))
+        let claims = self.claims.lock().expect("adapting does not panic");
+        Consumer::ALL.map(|consumer| (consumer, claims.reserved[consumer as usize]))
     }
 
     const fn floor(&self) -> usize {
@@ -123,10 +138,15 @@ impl MemoryBudget {
     }
 
     fn change(&self, consumer: Consumer, new: impl FnOnce(usize) -> usize) {
-        let mut reserved = self.reserved.lock().expect("adapting does not panic");
-        let of_consumer = &mut reserved[consumer as usize];
+        let mut claims = self.claims.lock().expect("adapting does not panic");
+        let of_consumer = &mut claims.reserved[consumer as usize];
         *of_consumer = new(*of_consumer);
-        let rest = self.total.saturating_sub(reserved.iter().sum());
+        self.resize_cache(&claims);
+    }
+
+    fn resize_cache(&self, claims: &Claims) {
+        let unreserved = self.total.saturating_sub(claims.reserved.iter().sum());
+        let rest = unreserved.saturating_sub(claims.headroom);
         self.cache.set_capacity(rest.max(self.floor()));
     }
 }
@@ -219,6 +239,21 @@ mod tests {
             budget.set_application(bytes);
             assert_eq!(cache.0.load(Relaxed), capacity);
         }
+    }
+
+    #[test]
+    fn headroom_shrinks_only_the_cache() {
+        let cache = Arc::new(Capacity::default());
+        let budget = MemoryBudget::new(1600, Arc::clone(&cache) as Arc<dyn Resizable>);
+        for (bytes, capacity) in [(200, 1400), (usize::MAX, 100), (0, 1600), (300, 1300)] {
+            budget.set_headroom(bytes);
+            assert_eq!(
+                (cache.0.load(Relaxed), budget.available()),
+                (capacity, 1500)
+            );
+        }
+        let _memtable = budget.reserve(Consumer::Memtables, 400);
+        assert_eq!(cache.0.load(Relaxed), 900);
     }
 
     #[test]
