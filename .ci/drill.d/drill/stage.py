@@ -22,6 +22,8 @@ from drill.site.status import await_status
 
 # The seconds for which a check waits in a cell that is expected to fail.
 EXPECTED_FAILURE_LIMIT = 10
+CLEAN = "nothing needs attention"
+CLEAN_EXCEPT_HOLD = r"^ready .*\n! Upgrades are held[^!\n]*\nready "
 
 
 class Stage:
@@ -29,6 +31,8 @@ class Stage:
         self.options, self.cluster, self.random = options, cluster, random
         self.runners: dict[str, Runner] = {}
         self.status_failure: str | None = None
+        # A hold outlasts a rollback, so `status` must still report it.
+        self.is_upgrade_held = False
         self._event = ""
         self._serials = itertools.count(1)
         self._token_names: dict[str, str] = {}
@@ -122,7 +126,7 @@ class Stage:
         self._await_status(node, pattern, limit)
 
     def expect_clean_status(self) -> None:
-        clean, limit = "nothing needs attention", self.options.limit
+        clean, limit = CLEAN_EXCEPT_HOLD if self.is_upgrade_held else CLEAN, self.options.limit
         in_parallel(lambda node: self._await_status(node, clean, limit), self.cluster.nodes)
 
     def _await_status(self, node: Node, pattern: str, seconds: float) -> None:

@@ -1,6 +1,7 @@
 """Operations on data, as in docs/operations/backup.md and docs/operations/import-export.md."""
 
 import json
+import logging
 import math
 import threading
 import time
@@ -10,6 +11,7 @@ from pathlib import Path
 
 from redis import Redis, RedisError
 
+from drill.apps import ON_ETCD
 from drill.apps.base import Application, RedisApplication
 from drill.apps.queues import Celery, Rq
 from drill.apps.storage import Bystander
@@ -20,6 +22,8 @@ from launcher import Json
 
 # The size of a compacted store. A whole drill writes several times as much in large values.
 STORE_BYTES_MAX = 16 << 20
+
+log = logging.getLogger(__name__)
 
 
 def backup(stage: Stage) -> None:
@@ -107,8 +111,12 @@ def compact(stage: Stage) -> None:
     def check() -> None:
         lines = stage.cluster.cli("compact --all-nodes -o json").splitlines()
         sizes = [json.loads(line)["bytes_after"] for line in lines]
+        log.info("the compacted stores have %s bytes", sizes)
         eventually(max(sizes) < STORE_BYTES_MAX, f"the compacted stores have {sizes} bytes")
 
+    # The recent changes of Kubernetes exceed the limit, so their space must return too.
+    for app in stage.apps(*ON_ETCD):
+        stage.cluster.cli(f"namespace set {app.name} --history 20s --keep-versions 40s --yes")
     if "purge" in stage.cluster.cli("namespace --help"):
         stage.cluster.cli("namespace purge --all --yes")
     retry(check, stage.options.limit, pause=10)

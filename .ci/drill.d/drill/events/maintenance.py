@@ -22,16 +22,17 @@ def rollback(stage: Stage) -> None:
     cluster, previous = stage.cluster, stage.cluster.release
     last = stage.random.choice(cluster.nodes)
     roll(stage, cluster.others(last), stage.options.binary)
-    if has_new_protocol(cluster):
+    stage.is_upgrade_held = has_new_protocol(cluster)
+    if stage.is_upgrade_held:
         stage.expect_status(cluster.others(last)[0], f"earlier release.*{last.name}")
     roll(stage, cluster.others(last), previous)
 
 
 def held_upgrade(stage: Stage) -> None:
     cluster, previous = stage.cluster, stage.cluster.release
-    needs_hold = has_new_protocol(cluster)
+    stage.is_upgrade_held = has_new_protocol(cluster)
     roll(stage, cluster.nodes, stage.options.binary)
-    if needs_hold:
+    if stage.is_upgrade_held:
         stage.expect_status(stage.random.choice(cluster.nodes), "Upgrades are held")
     stage.await_progress()
     roll(stage, cluster.nodes, previous)
@@ -40,6 +41,7 @@ def held_upgrade(stage: Stage) -> None:
 def upgrade(stage: Stage) -> None:
     roll(stage, stage.cluster.nodes, stage.options.binary)
     stage.cluster.cli("cluster upgrade finish")
+    stage.is_upgrade_held = False
 
 
 def certificates(stage: Stage) -> None:

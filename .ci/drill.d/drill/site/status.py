@@ -17,7 +17,10 @@ log = logging.getLogger(__name__)
 
 
 def await_status(cluster: Cluster, node: Node, pattern: str, seconds: float) -> None:
-    """Waits until the headline or a warning on the node's page matches `pattern`."""
+    """Waits until the headline or a warning on the node's page matches `pattern`.
+
+    Each of them is one line. A pattern may span three lines, and may continue on the next page.
+    """
     command = cluster.command("status --watch", node)
     seen: list[str] = []
     with Process(command, Path("status.log"), is_piped=True) as status:
@@ -32,7 +35,7 @@ def await_status(cluster: Cluster, node: Node, pattern: str, seconds: float) -> 
             if not FIGURES.match(paragraph):
                 log.info("%s: %s", node.name, paragraph)
                 seen.append(paragraph)
-                if re.search(pattern, paragraph):
+                if re.search(pattern, "\n".join(seen[-3:]), re.MULTILINE):
                     watchdog.cancel()
                     return
     raise Violation(f"for {seconds:.0f} s, {node.name} has not shown {pattern!r}, but {seen[-3:]}")
