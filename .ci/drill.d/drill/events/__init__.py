@@ -84,6 +84,7 @@ EXTRAS = [
     Event(faults.growth_with_kills),
     Event(etcd.many_objects),
     Event(etcd.kubernetes_compaction),
+    Event(etcd.kubernetes_partition),
     Event(etcd.move_from_etcd),
     Event(etcd.postgres_failover),
     Event(etcd.each_node_dies),

@@ -114,7 +114,7 @@ def compact(stage: Stage) -> None:
         log.info("the compacted stores have %s bytes", sizes)
         eventually(max(sizes) < STORE_BYTES_MAX, f"the compacted stores have {sizes} bytes")
 
-    # The recent changes of Kubernetes exceed the limit, so their space must return too.
+    # The history of these applications alone exceeds the limit, so shorten its retention.
     for app in stage.apps(*ON_ETCD):
         stage.cluster.cli(f"namespace set {app.name} --history 20s --keep-versions 40s --yes")
     if "purge" in stage.cluster.cli("namespace --help"):

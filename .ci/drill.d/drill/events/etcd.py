@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from drill.apps.base import Application
 from drill.apps.etcd.control_plane import COMPACTION_INTERVAL
-from drill.apps.etcd.kubernetes import OBJECTS, Kubernetes
+from drill.apps.etcd.kubernetes import CORE, OBJECTS, Kubernetes
 from drill.apps.etcd.postgres import Patroni
 from drill.checks import NotYet, eventually, require, retry
 from drill.events.faults import endure_absence, victim
@@ -50,6 +50,22 @@ def kubernetes_compaction(stage: Stage) -> None:
         with closing(Client(app.endpoints[0], app.identity)) as client:
             revision = revision_of(client.call("Range", {"key": b"none"}))
             retry(partial(check, client, revision), 3 * COMPACTION_INTERVAL + stage.options.limit)
+
+
+def kubernetes_partition(stage: Stage) -> None:
+    """Requires an unbroken series of writes while the API server can reach a cut-off node."""
+
+    def write_series(app: Kubernetes) -> None:
+        for _ in range(4 * len(stage.cluster.nodes)):
+            secret = {"kind": "Secret", "stringData": {"time": str(time.time())}}
+            app.api.apply(f"{CORE}/secrets", "probe", secret)
+
+    node = victim(stage)
+    node.outages += 1
+    with node.machine.cut_off_from([other.machine for other in stage.cluster.others(node)]):
+        endure_absence(stage, node)
+        for app in running(stage, Kubernetes):
+            retry(partial(write_series, app), stage.options.progress_limit)
 
 
 def move_from_etcd(stage: Stage) -> None:

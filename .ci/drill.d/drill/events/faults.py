@@ -176,7 +176,9 @@ def victim(stage: Stage) -> Node:
 
 
 def endure_absence(stage: Stage, node: Node) -> None:
-    stage.expect_status(stage.cluster.others(node)[0], f"(Not responding|Down): [^.]*{node.name}")
+    stage.expect_status(
+        stage.cluster.others(node)[0], rf"(Not responding|Down): [^.\n]*{node.name}"
+    )
     stage.await_progress()
 
 

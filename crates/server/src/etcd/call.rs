@@ -30,6 +30,8 @@ use crate::http::transport::response_body::ResponseBody;
 
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+/// Identifies etcd's Go client.
+const CLIENT_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 const GATEWAY_TOKEN: HeaderName = HeaderName::from_static("grpc-metadata-token");
 const GATEWAY_HAS_LEADER: HeaderName = HeaderName::from_static("grpc-metadata-hasleader");
 /// Carries Ringwood's error code, which is often more specific than etcd's fixed text.
@@ -76,6 +78,7 @@ pub(super) struct Call {
     namespace: Option<Arc<Namespace>>,
     header: pb::ResponseHeader,
     requires_leader: bool,
+    is_go_write: bool,
 }
 
 impl Call {
@@ -94,6 +97,10 @@ impl Call {
         } else {
             HAS_LEADER
         };
+        // A waiting call, such as `Lock`, can lose the leader after it has written.
+        let is_go_write = !is_json
+            && action.is_some_and(|action| action.is_write() && !action.is_waiting())
+            && parts.headers.contains_key(CLIENT_VERSION);
         Self {
             base,
             is_json,
@@ -102,7 +109,8 @@ impl Call {
             method,
             namespace: None,
             header: connection.header,
-            requires_leader: action.is_some_and(Action::is_waiting)
+            is_go_write,
+            requires_leader: (is_go_write || action.is_some_and(Action::is_waiting))
                 && parts
                     .headers
                     .get(has_leader)
@@ -199,9 +207,20 @@ impl Call {
         })
     }
 
-    /// Returns whether the client of a wait wants an error when the shard has no leader.
+    /// Returns whether the client wants an error when the shard has no leader.
     pub(super) fn requires_leader(&self) -> bool {
         self.requires_leader
+    }
+
+    /// Makes etcd's Go client repeat a write that found no leader, which it does on its next node.
+    /// It keeps using a node that is cut off, and would pass etcd's usual text to its program.
+    pub(super) fn retryable_for_go_client(&self, error: Error) -> Error {
+        // INVARIANT etcd-error-1: only a write without effect fails with `NO_LEADER`.
+        let found_no_leader = error.message() == Error::NO_LEADER.message();
+        if found_no_leader && self.is_go_write && !self.requires_leader {
+            return Error::NO_CONNECTION.caused_by(error.cause());
+        }
+        error
     }
 
     /// Returns the response without a body, and records the call in the metrics and the slow log.

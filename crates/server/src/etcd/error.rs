@@ -57,6 +57,7 @@ impl Error {
         AUTH_DISABLED FailedPrecondition "etcdserver: authentication is not enabled";
         PERMISSION_DENIED PermissionDenied "etcdserver: permission denied";
         NO_LEADER Unavailable "etcdserver: no leader";
+        NO_CONNECTION Unavailable "there is no connection available";
         STOPPED Unavailable "etcdserver: server stopped";
         TIMED_OUT Unavailable "etcdserver: request timed out";
         LEADER_FAILED Unavailable "etcdserver: request timed out, possibly due to previous leader failure";

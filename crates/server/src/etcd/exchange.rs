@@ -138,7 +138,7 @@ fn unary(
             Ok(message) => call.head(None).map(|_| call.succeed(message)),
             Err(error) => {
                 body.discard();
-                call.fail(&error)
+                call.fail(&call.retryable_for_go_client(error))
             }
         }
     })

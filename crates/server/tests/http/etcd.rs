@@ -404,4 +404,24 @@ async fn conditional_update_and_member_list_outlast_the_leader() {
         next_line(&mut observer).await["error"]["message"],
         "etcdserver: no leader"
     );
+
+    let mut connection = Http2::connect(nodes[0].etcd_address.unwrap()).await;
+    let headers = [
+        ("content-type", "application/grpc"),
+        ("client-api-version", "3.6"),
+        ("hasleader", "true"),
+    ];
+    let mut refusal = async |headers| {
+        let uri = format!("http://first.example{}", path::PUT);
+        // The message has only the key `k`.
+        let response = connection
+            .call("POST", &uri, headers, b"\0\0\0\0\x03\n\x01k")
+            .await;
+        let status = Status::from_header_map(response.headers()).unwrap();
+        assert_eq!(status.code(), Code::Unavailable);
+        status.message().to_owned()
+    };
+    until(async || refusal(&headers[..1]).await == "etcdserver: no leader").await;
+    until(async || refusal(&headers[..2]).await == "there is no connection available").await;
+    until(async || refusal(&headers[..3]).await == "etcdserver: no leader").await;
 }

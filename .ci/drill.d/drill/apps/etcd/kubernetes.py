@@ -25,7 +25,7 @@ REPLICAS = 3
 PAGES = 20
 PAGES_PER_STEP = 4
 # etcd's Go client keeps sending a share of its requests to a node that does not answer them.
-LEASE_BREAKERS = (*OUTAGES, "frozen-node", "cut-off-node")
+LEASE_BREAKERS = (*OUTAGES, "frozen-node", "cut-off-node", "kubernetes-partition")
 
 
 @dataclass
