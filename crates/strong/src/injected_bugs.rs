@@ -81,6 +81,8 @@ pub enum Plant {
     LeaderAwaitsOwnSync,
     /// A leader whose disk is much slower than those of its followers does not hand over.
     SlowLeaderStays,
+    /// A leader whose disk is full refuses writes although it is about to hand over.
+    FullLeaderRefusesAtOnce,
     /// The election timeout does not grow, so it can always end before the votes are synced.
     ElectionOutrunsDisks,
     /// A read fails because one replica lacks the data, although another one has it.

@@ -1,6 +1,7 @@
 //! Tests of the driver of strong namespaces: batching, routing, resting, failover and leader balance.
 //! All times are simulated.
 
+mod full_disks;
 mod lanes;
 mod load;
 mod sick;

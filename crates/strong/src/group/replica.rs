@@ -2,10 +2,10 @@
 //!
 //! `storage` holds the log and the shard, and decides what each batch contains. `serve` routes
 //! requests, `peers` handles the messages of other members, `leadership` has the duties of a leader,
-//! `bulk_link` chooses the link for its appends, `split` connects a split to the view, and `inspect`
-//! describes the copy. `load` takes keys past the log. `healing` replaces a damaged copy, and
-//! `comparison` finds one that differs from the others. `assembly` builds a snapshot from the rows that
-//! several damaged copies supply through `lending`.
+//! `space` its rules for full disks, and `bulk_link` chooses the link for its appends. `split` connects
+//! a split to the view, and `inspect` describes the copy. `load` takes keys past the log. `healing`
+//! replaces a damaged copy, and `comparison` finds one that differs from the others. `assembly` builds
+//! a snapshot from the rows that several damaged copies supply through `lending`.
 
 mod assembly;
 mod bulk_link;
@@ -17,6 +17,7 @@ mod lending;
 mod load;
 mod peers;
 mod serve;
+mod space;
 mod split;
 mod storage;
 

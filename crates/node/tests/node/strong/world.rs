@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringwood_env::{Random, SeededRandom};
 use ringwood_lsm::{Batch, Durability, Ticket};
 use ringwood_node::{ClusterInput, Mode, Node, Policy, Strong};
 use ringwood_protocol::Time;
@@ -207,19 +206,12 @@ impl StrongWorld {
         self.hosts.insert(at, Host::new(self.node(at), lanes));
     }
 
-    /// Writes to a small disk until the engine reports that it is full.
-    pub(super) fn fill_disk(&mut self, at: usize) {
+    /// Leaves less free space than the engine keeps for compactions, so that it reports a full disk.
+    pub(super) fn fill_disk(&self, at: usize) {
         self.cluster.machines[at].disk.set_capacity(Some(8 << 20));
-        let system = self.node(at).engine().keyspace("system").unwrap();
-        let random = SeededRandom::new(1);
-        self.run_until(|world| {
-            let value: Vec<_> = (0..4096)
-                .flat_map(|_| random.next_u64().to_le_bytes())
-                .collect();
-            let key = [&b"filler"[..], &value[..8]].concat();
-            drop(system.put(&key, &value, Durability::Synced));
-            world.node(at).engine().is_disk_full()
-        });
+        let engine = self.node(at).engine();
+        engine.check_space();
+        assert!(engine.is_disk_full());
     }
 
     pub(super) fn input(&mut self, at: usize, input: Input) {

@@ -66,6 +66,8 @@ pub(super) struct Leadership {
     pub(super) bulk_link: BulkLink,
     /// The followers whose disk is full, with Raft's time at which that knowledge expires.
     pub(super) full: BTreeMap<Member, Time>,
+    /// The time since which the leader has deferred its refusals for lack of space.
+    pub(super) deferring_since: Option<Time>,
     /// The members whose copies cannot be opened.
     pub(super) damaged: BTreeSet<Member>,
     /// The followers whose running copies are damaged.
@@ -252,21 +254,6 @@ impl Replica {
                 && leadership.drains_until <= now
                 && !self.storage.shard.delays_writes(now)
         })
-    }
-
-    /// Returns whether every quorum includes a follower whose disk is full.
-    pub(super) fn is_quorum_full(&self) -> bool {
-        let Some(leadership) = self.leadership.as_ref().filter(|one| !one.full.is_empty()) else {
-            return false;
-        };
-        let lacks_space = |voters: &[Member]| {
-            let active = self.raft.followers().filter(|one| one.is_active);
-            let with_space = (active.map(|one| one.id).chain([self.record().member]))
-                .filter(|member| voters.contains(member) && !leadership.full.contains_key(member));
-            !voters.is_empty() && 2 * with_space.count() <= voters.len()
-        };
-        let members = self.raft.members();
-        lacks_space(members.voters()) || lacks_space(members.outgoing())
     }
 
     /// Appends an encoded command to the log.

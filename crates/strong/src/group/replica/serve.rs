@@ -282,11 +282,12 @@ impl Replica {
         buffered: Option<RequestId>,
         call: impl FnOnce(&mut Shard, Context, &mut Vec<shard::Output>) -> T,
     ) -> T {
+        let is_disk_full = self.host.store.db.is_disk_full() || self.is_quorum_full();
         let context = Context {
             now: turn.now,
             last_index: log::revision(self.raft.last()),
             commit_index: log::revision(self.hard_state().commit),
-            is_disk_full: self.host.store.db.is_disk_full() || self.is_quorum_full(),
+            is_disk_full,
             is_quota_reached: turn.is_quota_reached,
             keep_versions_ms: turn.config.keep_versions_ms,
             epoch: turn.epoch,
@@ -298,6 +299,11 @@ impl Replica {
         };
         let mut outputs = mem::take(&mut self.outputs);
         let result = call(&mut self.storage.shard, context, &mut outputs);
+        if is_disk_full {
+            self.defer_refusals(&mut outputs, turn);
+        } else if let Some(leadership) = &mut self.leadership {
+            leadership.deferring_since = None;
+        }
         // The call may also have resumed other requests, whose entries do need a sync.
         let is_own = |output: &shard::Output| match output {
             shard::Output::Respond { id, .. } => Some(*id) == buffered,
