@@ -52,13 +52,18 @@ def many_keys(pair: Pair) -> None:
 
 
 def overlapping_writes(pair: Pair) -> None:
-    """The check for duplicate keys overlooks a range without an end."""
+    """The check for duplicate keys overlooks a range that is empty or has no end."""
     put: Json = {"request_put": {"key": b"a", "prev_kv": True}}
     delete: Json = {"request_delete_range": ALL_KEYS | {"prev_kv": True}}
     for operations in [put, delete], [delete, put], [delete, put], [put, delete]:
         pair.call("Put", {"key": b"b"})
         pair.call("Txn", {"success": operations})
         pair.call("Range", ALL_KEYS)
+    for end in b"", b"\0", b"0", b"a", b"b":
+        from_key: Json = {"request_delete_range": {"key": b"a", "range_end": end}}
+        for operations in [put, from_key], [from_key, put]:
+            pair.call("Txn", {"success": operations})
+            pair.call("Range", ALL_KEYS)
 
 
 def competing_errors(pair: Pair) -> None:

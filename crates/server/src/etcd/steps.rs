@@ -233,10 +233,13 @@ impl<'a> Writes<'a> {
     }
 
     fn put(&mut self, key: &'a [u8]) -> Result<()> {
-        let is_deleted = self
-            .deletes
-            .iter()
-            .any(|delete| delete.key == key || (delete.key < key && delete.range_end > key));
+        let is_deleted = self.deletes.iter().any(|delete| {
+            if delete.range_end.is_empty() {
+                delete.key == key
+            } else {
+                delete.key <= key && delete.range_end > key
+            }
+        });
         if is_deleted || !self.puts.insert(key) {
             return Err(Error::DUPLICATE_KEY);
         }
