@@ -74,8 +74,10 @@ pub enum Error {
     /// The write would enlarge a namespace that has reached its quota.
     #[error("the namespace has reached its storage quota; delete keys or raise bytes_max")]
     QuotaExceeded,
-    /// The write would enlarge a shard whose leader has no disk space.
-    #[error("the disk of the shard's leader is full; delete keys or add space")]
+    /// The write would enlarge a shard, and its leader or every quorum has a full disk.
+    #[error(
+        "the shard's leader or too many of its replicas have a full disk; delete keys or add space"
+    )]
     DiskFull,
     /// The shard has no leader that this node can reach.
     #[error("the shard has no reachable leader; retry, and check that most of its replicas are up")]
