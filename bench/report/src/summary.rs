@@ -105,7 +105,7 @@ impl Recorded {
         let worst = worst.context("the paired run has no rows")?;
         writeln!(
             text,
-            "\nThe worst Redis result is {}, at **{:.2}** times the rate of {}.\n",
+            "\nThe worst Redis result on one node is {}, at **{:.2}** times the rate of {}.\n",
             worst.load, worst.rate.estimate, paired.peer
         )?;
 
