@@ -60,11 +60,14 @@ class Queue(RedisApplication):
         eventually(self._latest_finished > previous, "the worker has run no further job")
 
     def verify(self) -> None:
-        # The latest job is younger than the event, and is left to the next verification.
-        self._verifying_from = self._verifying_from or max(self._submitted, default=0)
+        has_outage = self.cluster.outages > self._outages
+        # The latest job is normally left to the next verification. After an outage it is due now: a
+        # thawed node runs the fetches of closed connections, and only this verification recovers.
+        latest = max(self._submitted, default=0)
+        self._verifying_from = self._verifying_from or (latest + 1 if has_outage else latest)
         due = [job for job in self._submitted if job < self._verifying_from]
         missing = self._missing(due)
-        if missing and self.cluster.outages > self._outages and self._is_overtaken(missing[-1]):
+        if missing and has_outage and self._is_overtaken(missing[-1]):
             self.recover(missing)
             missing = self._missing(due)
         eventually(not missing, f"jobs {missing} have not run")
