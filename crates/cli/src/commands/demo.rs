@@ -3,12 +3,13 @@
 //!
 //! The foreground command owns a [`Cluster`], which runs one `serve` process per node (`process`)
 //! and puts a fault-injecting proxy in front of each peer port. Subcommands run in another terminal
-//! and reach it through a Unix socket (`control`). `groups` parses partitions, and `table` lays out
-//! the display.
+//! and reach it through a Unix socket (`control`). `admin` runs commands against the nodes, `groups`
+//! parses partitions, and `table` lays out the display.
 //!
 //! Node `nK` serves clients on port `BASE + K` and peers on `BASE + 200 + K`. Its peers connect
 //! through the proxy on `BASE + 100 + K`. With `--resp`, it serves Redis clients on `BASE + 300 + K`.
 
+mod admin;
 mod cluster;
 mod control;
 mod groups;

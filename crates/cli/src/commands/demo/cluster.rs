@@ -5,7 +5,6 @@ pub(super) mod regions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
@@ -19,7 +18,7 @@ use tokio::task::JoinHandle;
 
 use self::regions::Shipping;
 use super::process::{Node, Process};
-use super::{Action, Demo, NODES_MAX, groups};
+use super::{Action, Demo, NODES_MAX, admin, groups};
 use crate::config::DefaultMode;
 
 /// Offsets of the proxy port and the peer port from a node's client port.
@@ -164,10 +163,11 @@ impl Cluster {
         self.launch(numbers).await?;
         let first = self.members.values().next().map(|member| member.node.url());
         let first = first.context("the cluster has no nodes")?;
-        // Shorten the failure detector's timeouts, so that injected faults show up quickly.
-        ringwood(&first, FAST_FAILURE_DETECTION).await?;
-        ringwood(&first, &["cluster", "rebalance", "--wait"]).await?;
-        self.replicate_to_regions().await
+        admin::configure(&first, &["cluster", "rebalance", "--wait"]).await?;
+        self.replicate_to_regions().await?;
+        // Shorten the failure detector's timeouts, so that injected faults show up quickly. This comes
+        // last, because on a slow machine the moves delay the responses of healthy nodes for longer.
+        admin::configure(&first, FAST_FAILURE_DETECTION).await
     }
 
     /// Executes an action and returns a confirmation message.
@@ -407,7 +407,7 @@ impl Cluster {
     async fn decommission(&mut self, number: u16, command: &[&str]) -> Result<String> {
         let other = self.any_running(Some(number)).ok_or_else(no_other_node)?;
         let other = self.members.get(&other).context("unknown node")?.node.url();
-        ringwood(&other, command).await?;
+        admin::run(&other, command).await?;
         let mut member = self.members.remove(&number).context("unknown node")?;
         end(member.process.as_mut_slice()).await;
         delete_dir(&member.node.dir)?;
@@ -520,19 +520,4 @@ async fn end(processes: &mut [Process]) {
 /// Deletes a node's directory.
 fn delete_dir(dir: &Path) -> Result<()> {
     std::fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))
-}
-
-/// Runs a `ringwood` command against the server at `url`.
-async fn ringwood(url: &str, arguments: &[&str]) -> Result<()> {
-    let mut command = std::process::Command::new(std::env::current_exe()?);
-    command
-        .args(["--url", url])
-        .args(arguments)
-        .stdin(Stdio::null());
-    let output = tokio::task::spawn_blocking(move || command.output()).await??;
-    if output.status.success() {
-        return Ok(());
-    }
-    let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(anyhow!(message).context(format!("`ringwood {}` failed", arguments.join(" "))))
 }

@@ -14,7 +14,8 @@ use ringwood_client::blocking::Wait;
 use ringwood_service::peer::Route;
 use serde::{Deserialize, Serialize};
 
-use super::{Cluster, ProcessState, no_other_node, process_state, ringwood};
+use super::{Cluster, ProcessState, no_other_node, process_state};
+use crate::commands::demo::admin;
 use crate::config::check_region;
 
 /// The regions that `--regions` creates.
@@ -126,7 +127,7 @@ impl Cluster {
         let replicas = nodes.count().min(NODES_PER_REGION.into()).to_string();
         // `region add` would refuse to change the number of replicas of the first region.
         let setting = format!("--region-replicas={region}={replicas}");
-        ringwood(&url, &["cluster", "settings", &setting]).await?;
+        admin::configure(&url, &["cluster", "settings", &setting]).await?;
         let command = [
             "cluster",
             "region",
@@ -136,7 +137,7 @@ impl Cluster {
             "--replicas",
             &replicas,
         ];
-        ringwood(&url, &command).await
+        admin::configure(&url, &command).await
     }
 
     /// Returns the regions in the order in which they were added.
