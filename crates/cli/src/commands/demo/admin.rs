@@ -1,70 +1,76 @@
 //! Runs `ringwood` commands against a node of the demo cluster.
 
-use std::io;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 use ringwood_cli_core::outcome::Outcome;
 
-/// How often [`configure`] runs a command. All nodes share one machine, and while they move partitions
-/// on a slow one, a change of the metadata can take longer than a request may.
-const CONFIGURE_ATTEMPTS: u32 = 5;
+/// The pauses between the attempts of [`configure`]. All nodes share one machine. While they move
+/// partitions on a slow one, a change of the metadata can exceed the request timeout.
+const RETRY_PAUSES: [Duration; 4] = [Duration::from_secs(1); 4];
 
 /// Runs a command once against the server at `url`.
 pub(super) async fn run(url: &str, arguments: &[&str]) -> Result<()> {
-    execute(url, arguments, 1).await
+    execute(url, arguments, &[]).await
 }
 
-/// Runs an idempotent command, and repeats it if the cluster is unavailable.
+/// Runs an idempotent command, and repeats it after a temporary failure.
 pub(super) async fn configure(url: &str, arguments: &[&str]) -> Result<()> {
-    execute(url, arguments, CONFIGURE_ATTEMPTS).await
+    execute(url, arguments, &RETRY_PAUSES).await
 }
 
-async fn execute(url: &str, arguments: &[&str], attempts: u32) -> Result<()> {
+async fn execute(url: &str, arguments: &[&str], pauses: &[Duration]) -> Result<()> {
     let mut command = Command::new(std::env::current_exe()?);
     command
         .args(["--url", url])
         .args(arguments)
         .stdin(Stdio::null());
-    let output = tokio::task::spawn_blocking(move || last_output(&mut command, attempts)).await??;
-    if output.status.success() {
-        return Ok(());
-    }
-    let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(anyhow!(message).context(format!("`ringwood {}` failed", arguments.join(" "))))
+    let result = run_with_retries(command, pauses).await;
+    result.with_context(|| format!("`ringwood {}` failed", arguments.join(" ")))
 }
 
-/// Runs `command` until it no longer exits with [`Outcome::Unavailable`], at most `attempts` times.
-fn last_output(command: &mut Command, attempts: u32) -> io::Result<Output> {
-    for _ in 1..attempts {
-        let output = command.output()?;
-        if output.status.code().map(Outcome::of_code) != Some(Outcome::Unavailable) {
-            return Ok(output);
+/// Runs `command`, and again after each of `pauses` while its exit code reports a temporary failure.
+async fn run_with_retries(mut command: Command, pauses: &[Duration]) -> Result<()> {
+    let mut pauses = pauses.iter();
+    loop {
+        let output;
+        (output, command) =
+            tokio::task::spawn_blocking(move || (command.output(), command)).await?;
+        let output = output?;
+        match (output.status.code().map(Outcome::of_code), pauses.next()) {
+            (Some(Outcome::Done), _) => return Ok(()),
+            // A precondition fails if an earlier attempt is committed in the middle of this one.
+            (Some(Outcome::Unavailable | Outcome::Precondition), Some(&pause)) => {
+                tokio::time::sleep(pause).await;
+            }
+            _ => {
+                let message = String::from_utf8_lossy(&output.stderr);
+                return Err(anyhow!("{}", message.trim()));
+            }
         }
     }
-    command.output()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Runs a program that exits with each of `codes` in turn. Returns the last exit code and the
-    /// number of runs.
-    fn outcome(codes: &[&str], attempts: u32) -> (i32, u64) {
+    /// Runs a program that exits with each of `codes` in turn, and prints the code as its error.
+    async fn error_of(codes: &[&str], retries: usize) -> Option<String> {
         let runs = tempfile::NamedTempFile::new().unwrap();
-        let script = r#"shift $(wc -c <"$0"); echo >>"$0"; exit "$1""#;
+        let script = r#"shift $(wc -c <"$0"); echo >>"$0"; echo "$1" >&2; exit "$1""#;
         let mut command = Command::new("sh");
         command.args(["-c", script]).arg(runs.path()).args(codes);
-        let code = last_output(&mut command, attempts).unwrap().status.code();
-        (code.unwrap(), runs.as_file().metadata().unwrap().len())
+        let result = run_with_retries(command, &vec![Duration::ZERO; retries]).await;
+        result.err().map(|error| error.to_string())
     }
 
-    #[test]
-    fn command_is_repeated_only_while_the_cluster_is_unavailable() {
-        assert_eq!(outcome(&["5", "5", "0", "1"], 5), (0, 3));
-        assert_eq!(outcome(&["5", "2", "0"], 5), (2, 2));
-        assert_eq!(outcome(&["5", "5", "0"], 2), (5, 2));
-        assert_eq!(outcome(&["5", "0"], 1), (5, 1));
+    #[tokio::test]
+    async fn command_is_repeated_only_after_a_temporary_failure() {
+        assert_eq!(error_of(&["5", "4", "0", "1"], 4).await, None);
+        assert_eq!(error_of(&["5", "2", "0"], 4).await.unwrap(), "2");
+        assert_eq!(error_of(&["4", "5", "0"], 1).await.unwrap(), "5");
+        assert_eq!(error_of(&["5", "0"], 0).await.unwrap(), "5");
     }
 }

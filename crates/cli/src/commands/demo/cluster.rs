@@ -165,8 +165,8 @@ impl Cluster {
         let first = first.context("the cluster has no nodes")?;
         admin::configure(&first, &["cluster", "rebalance", "--wait"]).await?;
         self.replicate_to_regions().await?;
-        // Shorten the failure detector's timeouts, so that injected faults show up quickly. This comes
-        // last, because on a slow machine the moves delay the responses of healthy nodes for longer.
+        // Shorten the failure detector's timeouts, so that injected faults show up quickly. Do that
+        // last: on a slow machine, moving partitions can delay healthy nodes beyond these timeouts.
         admin::configure(&first, FAST_FAILURE_DETECTION).await
     }
 
