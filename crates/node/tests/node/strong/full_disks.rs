@@ -118,9 +118,14 @@ fn full_leader_without_a_successor_delays_only_its_first_refusals() {
         world.input(follower, Input::Drain);
     }
     world.run_millis(1000);
-    world.fill_disk(leader);
-    let early = world.start(leader, put("a", "refused"));
-    world.run_millis(7100);
-    assert_ne!(world.finish(early).unwrap_err(), Error::DiskFull);
-    assert_refused_within(&mut world, leader, 50);
+    // The delay starts again each time that the disk fills up.
+    for _ in 0..2 {
+        world.fill_disk(leader);
+        let early = world.start(leader, put("a", "refused"));
+        world.run_millis(7100);
+        assert_ne!(world.finish(early).unwrap_err(), Error::DiskFull);
+        assert_refused_within(&mut world, leader, 50);
+        world.free_disk(leader);
+        world.call(leader, put("a", "stored")).unwrap();
+    }
 }

@@ -214,6 +214,13 @@ impl StrongWorld {
         assert!(engine.is_disk_full());
     }
 
+    pub(super) fn free_disk(&self, at: usize) {
+        self.cluster.machines[at].disk.set_capacity(None);
+        let engine = self.node(at).engine();
+        engine.check_space();
+        assert!(!engine.is_disk_full());
+    }
+
     pub(super) fn input(&mut self, at: usize, input: Input) {
         let lanes = &mut self.hosts[at].lanes;
         let count = lanes.len().try_into().unwrap();
