@@ -107,8 +107,9 @@ fn work(cluster: &ClusterReply, nodes: usize) -> Option<String> {
         .repair_age_seconds
         .filter(|_| nodes > 1)
         .map(|age| format!("oldest repair {} ago", span(age)));
-    let pending =
-        (cluster.rebalance_pending).then(|| "a rebalance will start automatically".to_owned());
+    let is_blocked = cluster.blocked.iter().any(|row| row.work == "rebalance");
+    let pending = (cluster.rebalance_pending && !is_blocked)
+        .then(|| "a rebalance will start automatically".to_owned());
     let all: Vec<_> = counts.chain(pending).chain(repaired).collect();
     (!all.is_empty()).then(|| all.join(", "))
 }

@@ -200,6 +200,24 @@ fn rebalance_is_advised_only_for_a_data_node_that_gets_no_share_by_itself() {
 }
 
 #[test]
+fn blocked_rebalance_is_not_announced_as_starting() {
+    let mut now = grown(1, "data", 0);
+    now.cluster.summary.rebalance_pending = true;
+    now.cluster
+        .summary
+        .blocked
+        .push(ringwood_api::json::BlockedRow {
+            work: "rebalance".to_owned(),
+            namespace: None,
+            message: "The automatic rebalance cannot start: n1 is down.".to_owned(),
+            action: "Start n1.".to_owned(),
+        });
+    let page = text(&now, None, 200);
+    assert!(page.contains("cannot start"), "{page}");
+    assert!(!page.contains("will start automatically"), "{page}");
+}
+
+#[test]
 fn coordinator_is_shown_and_never_counts_as_a_replica() {
     let mut now = grown(1, "coordinator", 0);
     assert!(text(&now, None, 200).contains("coordinator"));
