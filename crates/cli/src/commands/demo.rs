@@ -3,8 +3,8 @@
 //!
 //! The foreground command owns a [`Cluster`], which runs one `serve` process per node (`process`)
 //! and puts a fault-injecting proxy in front of each peer port. Subcommands run in another terminal
-//! and reach it through a Unix socket (`control`). `admin` runs commands against the nodes, `groups`
-//! parses partitions, and `table` lays out the display.
+//! and reach it through a Unix socket (`control`). `admin` runs commands against the nodes,
+//! `directory` holds their files, `groups` parses partitions, and `table` lays out the display.
 //!
 //! Node `nK` serves clients on port `BASE + K` and peers on `BASE + 200 + K`. Its peers connect
 //! through the proxy on `BASE + 100 + K`. With `--resp`, it serves Redis clients on `BASE + 300 + K`.
@@ -12,6 +12,7 @@
 mod admin;
 mod cluster;
 mod control;
+mod directory;
 mod groups;
 mod process;
 mod table;
@@ -75,7 +76,8 @@ pub(crate) struct Demo {
     /// Keep the nodes' data in this directory. By default it is deleted on exit.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Node nK serves clients on this port plus K. The port also identifies the demo cluster.
+    /// Node nK serves clients on this port plus K, and uses the ports 100 and 200 above that for its
+    /// peers. The port also identifies the demo cluster.
     #[arg(long, global = true, default_value_t = 7500, value_parser = clap::value_parser!(u16).range(1024..=65000))]
     base_port: u16,
     /// Also serve the Redis protocol. Node nK listens on the base port plus 300 plus K.
@@ -213,12 +215,9 @@ impl Demo {
         let watched = match started {
             None => Ok(None),
             Some(Err(error)) => Err(error),
-            Some(Ok(())) => {
+            Some(Ok(count)) => {
                 let took = begun.elapsed();
-                output::info(
-                    format,
-                    format_args!("started {} nodes in {took:.1?}", nodes.len()),
-                );
+                output::info(format, format_args!("started {count} nodes in {took:.1?}"));
                 watch(&mut cluster, &control, stop, format).await
             }
         };

@@ -17,6 +17,7 @@ mod config;
 mod csv;
 mod damage;
 mod data_dir;
+mod demo;
 mod deployment;
 mod encryption;
 mod findings;

@@ -1,15 +1,11 @@
-//! The convenience commands: deleting by prefix, and `demo status` and `demo stop`.
+//! The convenience commands, such as deleting by prefix.
 
 mod everyday;
 
-use std::process::Stdio;
-
-use ringwood_testkit::{Process, ports};
 use serde_json::json;
 
 use crate::client::proxy::{JSON, Proxy, response};
-use crate::cluster::wait_until;
-use crate::support::{Server, at_terminal, ringwood, run};
+use crate::support::{Server, at_terminal, run};
 
 /// Limits that make a few keys span several pages and batches.
 const SMALL_PAGES: &[&str] = &[
@@ -94,40 +90,4 @@ fn delete_by_prefix_retries_deletes_that_a_busy_server_did_not_apply() {
     let ran = server.run(&["delete", "--all", "--yes", "--url", &proxy.url]);
     assert_eq!(ran.out, "deleted 2 keys in namespace default\n", "{ran:?}");
     assert_eq!(server.run(&["count"]).out, "0\n");
-}
-
-#[test]
-fn demo_reports_its_status_and_its_nodes_stop_with_it() {
-    let directory = tempfile::tempdir().unwrap();
-    // The first node listens 1, 101 and 201 ports above the base.
-    let port = ports::free_ports(202).unwrap().to_string();
-    let demo = |arguments: &[&str]| {
-        let mut command = ringwood(&["demo", "--base-port", &port]);
-        command.args(arguments).env("TMPDIR", directory.path());
-        command
-    };
-    let mut start = demo(&["--nodes", "1"]);
-    let start = start.stdout(Stdio::null()).stderr(Stdio::null());
-    let mut foreground = Process::spawn(start).unwrap().terminate_on_drop();
-    wait_until("the demo shows its node", || {
-        run(&mut demo(&["status"])).out.contains("n1 ")
-    });
-    let status = run(&mut demo(&["status", "-o", "json"])).json();
-    assert_eq!(status["nodes"][0]["process"], "running", "{status}");
-    assert_eq!(run(&mut demo(&["heal"])).code, 0);
-
-    run(&mut demo(&["stop"])).assert_ok();
-    let data = std::path::Path::new(status["dir"].as_str().unwrap());
-    assert!(!data.exists(), "the reply follows the cleanup");
-    assert_eq!(run(&mut demo(&["status"])).code, 2);
-    assert!(foreground.child.wait().unwrap().success());
-
-    if cfg!(target_os = "linux") {
-        let mut killed = Process::spawn(start).unwrap().terminate_on_drop();
-        let node = ("127.0.0.1", port.parse::<u16>().unwrap() + 1);
-        let is_listening = || std::net::TcpStream::connect(node).is_ok();
-        wait_until("the node listens", is_listening);
-        killed.kill().unwrap();
-        wait_until("the node has ended", || !is_listening());
-    }
 }

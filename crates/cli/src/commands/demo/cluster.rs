@@ -3,8 +3,7 @@
 pub(super) mod regions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
@@ -17,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
 use self::regions::Shipping;
+use super::directory::{self, Directory};
 use super::process::{Node, Process};
 use super::{Action, Demo, NODES_MAX, admin, groups};
 use crate::config::DefaultMode;
@@ -63,9 +63,7 @@ pub(super) struct Cluster {
     /// The number of partitions of the ring, if the user has chosen one.
     partitions: Option<u32>,
     default_mode: DefaultMode,
-    dir: PathBuf,
-    /// Whether the directory is deleted at shutdown, because `--dir` was not given.
-    is_temporary: bool,
+    dir: Directory,
     members: BTreeMap<u16, Member>,
     cuts: BlockedRoutes,
     wan: Wan,
@@ -119,25 +117,14 @@ impl Cluster {
     /// Creates an empty cluster and its directory.
     ///
     /// # Errors
-    /// If the directory cannot be created.
+    /// If the directory cannot be created, or is in use.
     pub(super) fn new(options: &Demo) -> Result<Self> {
-        let (base_port, dir) = (options.base_port, options.dir.clone());
-        let is_temporary = dir.is_none();
-        let dir = dir.unwrap_or_else(|| {
-            let name = format!("ringwood-demo-{base_port}-{}", std::process::id());
-            std::env::temp_dir().join(name)
-        });
-        std::fs::create_dir_all(&dir)
-            .with_context(|| format!("cannot create {}", dir.display()))?;
-        // Make the path independent of the working directory.
-        let dir = std::path::absolute(dir)?;
         Ok(Self {
-            base_port,
+            base_port: options.base_port,
             has_resp: options.resp,
             partitions: options.partitions,
             default_mode: options.default_mode,
-            dir,
-            is_temporary,
+            dir: Directory::open(options.dir.as_deref(), options.base_port)?,
             members: BTreeMap::new(),
             cuts: BlockedRoutes::default(),
             wan: Wan::new(options.round_trip.into()),
@@ -145,16 +132,15 @@ impl Cluster {
         })
     }
 
-    /// Starts one node for each item of `regions`, and any others that an earlier run left in the
-    /// directory. Those keep their regions.
+    /// Starts one node for each item of `regions`, and returns the number of nodes. Nodes that an
+    /// earlier run added start too and keep their regions. Nodes that it removed stay removed.
     ///
     /// # Errors
     /// If a node fails to start.
-    pub(super) async fn start(&mut self, regions: &[Option<&str>]) -> Result<()> {
-        let earlier = (1..=NODES_MAX).filter(|&number| self.dir_of(number).is_dir());
-        let numbers: BTreeSet<u16> = (1..=NODES_MAX).take(regions.len()).chain(earlier).collect();
+    pub(super) async fn start(&mut self, regions: &[Option<&str>]) -> Result<usize> {
+        let numbers = self.dir.nodes_to_start(regions.len());
         for &number in &numbers {
-            let stored = Node::stored_region(&self.dir_of(number));
+            let stored = Node::stored_region(&self.dir.node(number));
             let given = regions.get(usize::from(number - 1)).copied().flatten();
             self.add(number, stored.or(given.map(str::to_owned)))
                 .await?;
@@ -167,7 +153,8 @@ impl Cluster {
         self.replicate_to_regions().await?;
         // Shorten the failure detector's timeouts, so that injected faults show up quickly. Do that
         // last: on a slow machine, moving partitions can delay healthy nodes beyond these timeouts.
-        admin::configure(&first, FAST_FAILURE_DETECTION).await
+        admin::configure(&first, FAST_FAILURE_DETECTION).await?;
+        Ok(self.members.len())
     }
 
     /// Executes an action and returns a confirmation message.
@@ -236,7 +223,7 @@ impl Cluster {
         });
         Report {
             rows: rows.collect(),
-            dir: self.dir.display().to_string(),
+            dir: self.dir.path().display().to_string(),
             partition: self.partition.clone(),
             reported_by,
             shipping,
@@ -255,15 +242,7 @@ impl Cluster {
             .filter_map(|member| member.process.take())
             .collect();
         end(&mut processes).await;
-        if self.is_temporary {
-            std::fs::remove_dir_all(&self.dir)
-                .with_context(|| format!("cannot remove {}", self.dir.display()))?;
-        }
-        Ok(())
-    }
-
-    fn dir_of(&self, number: u16) -> PathBuf {
-        self.dir.join(format!("n{number}"))
+        self.dir.close()
     }
 
     /// Registers a node and starts its proxy, but not its process.
@@ -272,7 +251,7 @@ impl Cluster {
         let port = self.base_port + number;
         let node = Node {
             name: format!("n{number}"),
-            dir: self.dir_of(number),
+            dir: self.dir.node(number),
             listen: at(port),
             resp_listen: self.has_resp.then(|| at(port + RESP_OFFSET)),
             peer_listen: at(port + PEER_OFFSET),
@@ -283,6 +262,11 @@ impl Cluster {
             default_mode: self.default_mode,
             region,
         };
+        // The node would report a busy port only in its log, and suggest an option of `serve`.
+        let addresses = [Some(node.listen), node.resp_listen, Some(node.peer_listen)];
+        for address in addresses.into_iter().flatten() {
+            TcpListener::bind(address).map_err(|error| cannot_listen(address, &error))?;
+        }
         if let Some(region) = &node.region {
             self.wan.place(&node.name, region);
         }
@@ -292,10 +276,9 @@ impl Cluster {
             node.peer_listen,
             self.cuts.clone(),
         );
-        let proxy = bound.await.map_err(|error| {
-            UsageError::new(format!("cannot listen on {}: {error}", node.proxy_address))
-                .with_help("choose other ports with --base-port")
-        })?;
+        let proxy = bound
+            .await
+            .map_err(|error| cannot_listen(node.proxy_address, &error))?;
         let member = Member {
             node,
             process: None,
@@ -376,7 +359,7 @@ impl Cluster {
         if let Some(mut process) = member.process.take() {
             process.kill();
         }
-        delete_dir(&member.node.data())?;
+        directory::delete(&member.node.data())?;
         self.launch([number].into()).await
     }
 
@@ -410,7 +393,7 @@ impl Cluster {
         admin::run(&other, command).await?;
         let mut member = self.members.remove(&number).context("unknown node")?;
         end(member.process.as_mut_slice()).await;
-        delete_dir(&member.node.dir)?;
+        self.dir.remove_node(number)?;
         Ok(format!("{} was removed", member.node.name))
     }
 
@@ -505,6 +488,11 @@ fn process_state(process: &mut Option<Process>) -> ProcessState {
     }
 }
 
+fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> UsageError {
+    UsageError::new(format!("cannot listen on {address}: {error}"))
+        .with_help("free the port, or start the demo on other ports with --base-port")
+}
+
 fn no_other_node() -> UsageError {
     UsageError::new("no other node is running")
 }
@@ -515,9 +503,4 @@ async fn end(processes: &mut [Process]) {
     for process in processes {
         process.stopped().await;
     }
-}
-
-/// Deletes a node's directory.
-fn delete_dir(dir: &Path) -> Result<()> {
-    std::fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))
 }

@@ -68,6 +68,14 @@ impl Node {
         self.dir.join("log")
     }
 
+    /// Returns an error that says `what` happened to the node, followed by the end of its log.
+    fn failure(&self, what: &str) -> anyhow::Error {
+        let text = std::fs::read_to_string(self.log()).unwrap_or_default();
+        let lines: Vec<&str> = text.lines().collect();
+        let tail = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
+        anyhow!("{} {what}. Its log ends with:\n{tail}", self.name)
+    }
+
     fn command(&self) -> Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);
         let log = File::options()
@@ -165,19 +173,15 @@ impl Process {
         let begun = Instant::now();
         loop {
             if let Some(status) = self.ended() {
-                return Err(anyhow!("{}", last_lines(&node.log()))
-                    .context(format!("{} exited with {status}", node.name)));
+                return Err(node.failure(&format!("failed ({status})")));
             }
             let client = Client::for_server(node.url(), PROBE_TIMEOUT)?;
             if client.admin().probe(Probe::Ready).await.is_ok() {
                 return Ok(());
             }
             if begun.elapsed() > READY_TIMEOUT {
-                return Err(anyhow!("{}", last_lines(&node.log())).context(format!(
-                    "{} is not ready after {} s",
-                    node.name,
-                    READY_TIMEOUT.as_secs()
-                )));
+                let seconds = READY_TIMEOUT.as_secs();
+                return Err(node.failure(&format!("is not ready after {seconds} s")));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -232,10 +236,4 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-fn last_lines(log: &Path) -> String {
-    let text = std::fs::read_to_string(log).unwrap_or_default();
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
 }

@@ -65,7 +65,11 @@ impl Cluster {
         }
         let mut numbers = BTreeSet::new();
         for _ in 0..NODES_PER_REGION {
-            numbers.insert(self.add_next(Some(region.to_owned())).await?);
+            let added = self.add_next(Some(region.to_owned())).await;
+            if added.is_err() {
+                self.members.retain(|number, _| !numbers.contains(number));
+            }
+            numbers.insert(added?);
         }
         let started = self.launch(numbers).await?;
         self.replicate_to(region).await?;
