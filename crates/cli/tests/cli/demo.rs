@@ -1,10 +1,10 @@
 //! `ringwood demo`: starting, stopping and restarting a local cluster.
 
 use std::net::{TcpListener, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ringwood_testkit::{Process, ports};
+use ringwood_testkit::{Process, log_tail, ports};
 use tempfile::TempDir;
 
 use crate::cluster::wait_until;
@@ -39,10 +39,18 @@ impl Demo {
     fn start(&self, arguments: &[&str]) -> Process {
         let mut command = self.command(arguments);
         command.args(["--partitions", "16"]);
-        let process = Process::logged(&mut command, &self.directory.path().join("log"));
-        let process = process.unwrap().terminate_on_drop();
-        wait_until("the demo answers", || self.run(&["status"]).code == 0);
+        let process = Process::logged(&mut command, &self.log()).unwrap();
+        let mut process = process.terminate_on_drop();
+        wait_until("the demo answers", || {
+            let exit = process.child.try_wait().unwrap();
+            assert!(exit.is_none(), "{}", log_tail(&self.log()));
+            self.run(&["status"]).code == 0
+        });
         process
+    }
+
+    fn log(&self) -> PathBuf {
+        self.directory.path().join("log")
     }
 
     fn names(&self) -> Vec<String> {
@@ -94,20 +102,27 @@ fn busy_port_is_refused_with_the_option_that_changes_it() {
 }
 
 #[test]
-fn nodes_that_cannot_get_their_ports_are_not_added() {
+fn node_with_a_busy_port_is_neither_added_nor_restarted() {
     let demo = Demo::new();
     let _foreground = demo.start(&["--nodes", "1", "--regions", "1"]);
-    for (offset, action) in [(2, &["add"][..]), (3, &["add-region", "us"])] {
+    for (offset, action) in [(3, &["add-region", "us"][..]), (2, &["add"])] {
         let _busy = demo.occupy_port(offset);
         let refused = demo.run(action);
         assert_eq!(demo.names(), ["n1"]);
-        refused.assert_exit(2, "cannot listen");
+        refused.assert_exit(2, &format!("127.0.0.1:{}", demo.base_port + offset));
     }
+
+    demo.run(&["kill", "n1"]).assert_ok();
+    let _busy = demo.occupy_port(1);
+    let failed = demo.run(&["restart", "n1"]);
+    failed.assert_exit(1, "cannot listen on");
+    assert!(!failed.err.contains("--listen"), "{failed:?}");
 }
 
 #[test]
 fn directory_of_a_running_demo_is_refused() {
-    let (first, second) = (Demo::new(), Demo::new());
+    let first = Demo::new();
+    let second = Demo::new();
     let _foreground = first.start(&["--nodes", "1", "--dir", "data"]);
     let data = first.directory.path().join("data");
     let refused = second.run(&["--nodes", "1", "--dir", data.to_str().unwrap()]);
@@ -120,11 +135,15 @@ fn restart_keeps_added_nodes_and_omits_removed_ones() {
     let demo = Demo::new();
     let options = ["--nodes", "3", "--dir", "data"];
     let _first = demo.start(&options);
+    // On a busy machine, moving partitions can exceed the demo's short timeouts.
+    let url = format!("http://127.0.0.1:{}", demo.base_port + 1);
+    let mut settings = ringwood(&["--url", &url, "cluster", "settings"]);
+    run(settings.args(["--suspicion-threshold=15s", "--down-threshold=30s"])).assert_ok();
     for action in [&["add"][..], &["replace", "n2"], &["stop"]] {
         demo.run(action).assert_ok();
     }
     let _second = demo.start(&options);
     assert_eq!(demo.names(), ["n1", "n3", "n4", "n5"]);
-    let log = std::fs::read_to_string(demo.directory.path().join("log")).unwrap();
+    let log = std::fs::read_to_string(demo.log()).unwrap();
     assert!(log.contains("started 4 nodes"), "{log}");
 }

@@ -3,7 +3,7 @@
 pub(super) mod regions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 
 use self::regions::Shipping;
 use super::directory::{self, Directory};
-use super::process::{Node, Process};
+use super::process::{Node, Process, cannot_listen};
 use super::{Action, Demo, NODES_MAX, admin, groups};
 use crate::config::DefaultMode;
 
@@ -262,11 +262,7 @@ impl Cluster {
             default_mode: self.default_mode,
             region,
         };
-        // The node would report a busy port only in its log, and suggest an option of `serve`.
-        let addresses = [Some(node.listen), node.resp_listen, Some(node.peer_listen)];
-        for address in addresses.into_iter().flatten() {
-            TcpListener::bind(address).map_err(|error| cannot_listen(address, &error))?;
-        }
+        node.check_ports()?;
         if let Some(region) = &node.region {
             self.wan.place(&node.name, region);
         }
@@ -348,6 +344,13 @@ impl Cluster {
             .filter_map(|(_, member)| member.process.take())
             .collect();
         end(&mut ended).await;
+        for member in numbers.iter().filter_map(|number| self.members.get(number)) {
+            // Other nodes may have stopped, so this error must not claim that nothing happened.
+            member
+                .node
+                .check_ports()
+                .map_err(|error| anyhow!("{error}"))?;
+        }
         self.launch(numbers).await
     }
 
@@ -359,6 +362,7 @@ impl Cluster {
         if let Some(mut process) = member.process.take() {
             process.kill();
         }
+        member.node.check_ports()?;
         directory::delete(&member.node.data())?;
         self.launch([number].into()).await
     }
@@ -486,11 +490,6 @@ fn process_state(process: &mut Option<Process>) -> ProcessState {
         (None, true) => ProcessState::Paused(process.id()),
         (None, false) => ProcessState::Running(process.id()),
     }
-}
-
-fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> UsageError {
-    UsageError::new(format!("cannot listen on {address}: {error}"))
-        .with_help("free the port, or start the demo on other ports with --base-port")
 }
 
 fn no_other_node() -> UsageError {

@@ -22,7 +22,7 @@ impl Directory {
     /// Creates and locks the given directory, or else a temporary one.
     ///
     /// # Errors
-    /// [`UsageError`] if another demo cluster is using it.
+    /// [`UsageError`] if another demo cluster is using it, or an I/O error if it cannot be opened.
     pub(super) fn open(given: Option<&Path>, base_port: u16) -> Result<Self> {
         let temporary = || {
             let name = format!("ringwood-demo-{base_port}-{}", std::process::id());
@@ -30,7 +30,7 @@ impl Directory {
         };
         let path = given.map_or_else(temporary, Path::to_owned);
         let lock = std::fs::create_dir_all(&path).and_then(|()| File::open(&path));
-        let lock = lock.with_context(|| format!("cannot create {}", path.display()))?;
+        let lock = lock.with_context(|| format!("cannot create or open {}", path.display()))?;
         // Some file systems cannot lock a directory. Each node's own lock still protects its data.
         if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
             let what = format!("another demo cluster is using {}", path.display());
@@ -72,10 +72,10 @@ impl Directory {
 
     /// Releases the directory, and deletes it if it is temporary.
     pub(super) fn close(self) -> Result<()> {
-        match self.is_temporary {
-            true => delete(&self.path),
-            false => Ok(()),
+        if self.is_temporary {
+            delete(&self.path)?;
         }
+        Ok(())
     }
 
     fn removal(&self, number: u16) -> PathBuf {

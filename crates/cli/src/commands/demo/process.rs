@@ -1,7 +1,7 @@
 //! Starts, pauses and stops the `ringwood serve` process of one demo node.
 
 use std::fs::File;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use ringwood_cli_core::client::{Client, Probe};
+use ringwood_cli_core::outcome::UsageError;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::config::DefaultMode;
@@ -62,6 +63,16 @@ impl Node {
     /// Returns the node's data directory.
     pub(super) fn data(&self) -> PathBuf {
         self.dir.join("data")
+    }
+
+    /// Checks that the node's ports are free. The node itself would report a busy port only in its
+    /// log, and would suggest an option that the demo does not have.
+    pub(super) fn check_ports(&self) -> Result<(), UsageError> {
+        let addresses = [Some(self.listen), self.resp_listen, Some(self.peer_listen)];
+        for address in addresses.into_iter().flatten() {
+            TcpListener::bind(address).map_err(|error| cannot_listen(address, &error))?;
+        }
+        Ok(())
     }
 
     fn log(&self) -> PathBuf {
@@ -142,6 +153,11 @@ impl Node {
             paused: false,
         })
     }
+}
+
+pub(super) fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> UsageError {
+    UsageError::new(format!("cannot listen on {address}: {error}"))
+        .with_help("free the port, or start the demo on other ports with --base-port")
 }
 
 /// A node's process, which is killed on drop.
