@@ -131,6 +131,19 @@ fn directory_of_a_running_demo_is_refused() {
 
 #[test]
 #[ignore = "slow"]
+fn wipe_keeps_the_data_of_a_node_whose_port_is_busy() {
+    let demo = Demo::new();
+    let _foreground = demo.start(&["--nodes", "2", "--dir", "data"]);
+    demo.run(&["kill", "n2"]).assert_ok();
+    let file = demo.directory.path().join("data/n2/data/marker");
+    std::fs::write(&file, "").unwrap();
+    let _busy = demo.occupy_port(2);
+    demo.run(&["wipe", "n2"]).assert_exit(2, "cannot listen on");
+    assert!(file.exists());
+}
+
+#[test]
+#[ignore = "slow"]
 fn restart_keeps_added_nodes_and_omits_removed_ones() {
     let demo = Demo::new();
     let options = ["--nodes", "3", "--dir", "data"];
