@@ -121,6 +121,11 @@ fn lock_excludes_other_holders_and_passes_on_the_exit_code() {
     assert_eq!((waiter.code, &*waiter.out), (0, "ran\n"), "{waiter:?}");
     let missing = strong.run(&["lock", "l", "--ttl", "15m", "--", "/no/such/program"]);
     assert_eq!(missing.code, 2, "{missing:?}");
+    let message = r#"cannot run "/no/such/program": No such file"#;
+    assert!(missing.err.contains(message), "{missing:?}");
+    // The message for this name is larger than the buffer of a socket.
+    let long = strong.run(&["lock", "l", "--", &"\x7f".repeat(100_000)]);
+    assert_eq!(long.code, 2);
     assert_eq!(strong.run(&["get", "l"]).code, 3, "the lock is released");
 }
 

@@ -17,18 +17,24 @@ const CLOCK_OFFSET_FILE: &str = "clock-offset";
 const CLOCK_OFFSET_VARIABLE: &str = "FAULTY_CLOCK_OFFSET_MS";
 
 /// Returns the program under test. `RINGWOOD_TEST_BINARY` selects another build, such as one before a fix.
-fn binary() -> PathBuf {
+pub(crate) fn binary() -> PathBuf {
     let other = std::env::var_os("RINGWOOD_TEST_BINARY");
     other.map_or_else(|| env!("CARGO_BIN_EXE_ringwood").into(), PathBuf::from)
 }
 
 /// Builds a `ringwood` command without the `RINGWOOD_*` and `OTEL_*` variables of this process.
 pub(crate) fn ringwood(arguments: &[&str]) -> Command {
-    let mut command = Command::new(binary());
+    let mut command = without_settings(binary());
+    command.args(arguments);
+    command
+}
+
+/// Returns a command for `program` that does not inherit the user's settings for Ringwood.
+pub(crate) fn without_settings(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(name)) {
         command.env_remove(name);
     }
-    command.args(arguments);
     command
 }
 

@@ -3,9 +3,13 @@
 //! `lock` cannot act while it is stopped, or after SIGKILL. It therefore starts this binary again
 //! under another name, and sends it new deadlines after each keep-alive. The guard starts the program
 //! in the process group of `lock`, so the terminal and job control work as they do without a lock.
-//! It then moves into a session of its own, where signals to that group do not reach it.
+//!
+//! The guard itself moves into a session of its own, where signals to that group do not reach it. It
+//! must create its child before that move, but the program must not run until after it. The child is
+//! therefore a starter: another copy of this binary, which waits and then becomes the program.
 
 use std::ffi::OsString;
+use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
@@ -13,7 +17,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
-use std::{env, fs, io, thread};
+use std::{env, fs, thread};
 
 use anyhow::{Context, Result, bail};
 use ringwood_cli_core::os::Caught;
@@ -28,6 +32,7 @@ use super::tree::Tree;
 
 /// The name of the process. `killall ringwood` does not match it.
 const NAME: &str = "lock-guard";
+const STARTER_NAME: &str = "lock-starter";
 
 /// The handle that `lock` has for its guard.
 pub(super) struct Guard {
@@ -39,16 +44,9 @@ impl Guard {
     /// Starts a guard for the command line `program`, with additional environment `variables`.
     pub(super) fn spawn(program: &[OsString], variables: [(&str, &str); 2]) -> io::Result<Self> {
         let (ours, theirs) = UnixStream::pair()?;
-        fcntl_setfd(&theirs, FdFlags::empty())?;
-        // This link also works if an upgrade has replaced the binary during the wait for the lock.
-        let mut command = match Path::new("/proc/self/exe") {
-            link if link.exists() => Command::new(link),
-            _ => Command::new(env::current_exe()?),
-        };
-        command.arg0(NAME).arg(theirs.as_raw_fd().to_string());
         Ok(Self {
             channel: Channel::new(ours)?,
-            tree: Tree::spawn(command.args(program).envs(variables))?,
+            tree: Tree::spawn(own_binary(NAME, &theirs, program)?.envs(variables))?,
         })
     }
 
@@ -84,38 +82,86 @@ impl Guard {
     }
 }
 
-/// Acts as a guard if this process was started as one.
+/// Describes a copy of this binary that is called `name`. It gets the number of `socket`, which it
+/// inherits, and the command line `program`.
+fn own_binary(name: &str, socket: &UnixStream, program: &[OsString]) -> io::Result<Command> {
+    fcntl_setfd(socket, FdFlags::empty())?;
+    // This link also works if an upgrade has replaced the binary during the wait for the lock.
+    let mut command = match Path::new("/proc/self/exe") {
+        link if link.exists() => Command::new(link),
+        _ => Command::new(env::current_exe()?),
+    };
+    let descriptor = socket.as_raw_fd().to_string();
+    command.arg0(name).arg(descriptor).args(program);
+    Ok(command)
+}
+
+/// Acts as a guard or a starter if [`own_binary`] has started this process as one.
 pub(crate) fn run_if_requested() -> Option<Outcome> {
     let mut arguments = env::args_os();
-    arguments.next().filter(|name| name == NAME)?;
-    let result = run(arguments).inspect_err(|error| output::error(Format::Table, error));
+    let role = match arguments.next()?.to_str()? {
+        NAME => run_guard,
+        STARTER_NAME => run_starter,
+        _ => return None,
+    };
+    let descriptor = (arguments.next()).and_then(|number| number.to_str()?.parse().ok());
+    let result = (descriptor.context("no socket was given"))
+        .and_then(|number| role(os::inherited_socket(number)?, &Vec::from_iter(arguments)))
+        .inspect_err(|error| output::error(Format::Table, error));
     Some(result.map_or(Outcome::Error, |()| Outcome::Done))
 }
 
-fn run(mut arguments: env::ArgsOs) -> Result<()> {
+fn run_guard(socket: UnixStream, program: &[OsString]) -> Result<()> {
     os::catch(interrupt::shutdown_signals())?;
     // Only Linux has this file.
     let _ = fs::write("/proc/self/comm", NAME);
-    let descriptor = (arguments.next()).and_then(|number| number.to_str()?.parse().ok());
-    let channel = Channel::new(os::inherited_socket(
-        descriptor.context("no socket was given")?,
-    )?)?;
-    let program = arguments.next().context("no program was given")?;
+    let channel = Channel::new(socket)?;
     let Ok(Order::RunUntil(deadlines)) = channel.receive(Duration::MAX) else {
         return Ok(());
     };
-    let mut command = Command::new(&program);
-    os::signal_on_parent_death(command.args(arguments), Signal::KILL);
-    let report = match (now() < deadlines.terminate).then(|| Tree::spawn(&mut command)) {
-        None => Report::Overdue,
-        Some(Err(error)) => Report::NotStarted(format!("cannot run {program:?}: {error}")),
-        Some(Ok(tree)) => {
-            setsid()?;
-            watch(tree, &channel, deadlines)
-        }
-    };
+    let name = program.first().context("no program was given")?;
+    let report = run_program(program, &channel, deadlines)
+        .unwrap_or_else(|error| Report::NotStarted(format!("cannot run {name:?}: {error}")));
     channel.send(&report);
     Ok(())
+}
+
+/// Runs the program until no process is left. An error means that it has not started.
+fn run_program(
+    program: &[OsString],
+    channel: &Channel<Order>,
+    deadlines: Deadlines,
+) -> io::Result<Report> {
+    let (mut starter, theirs) = UnixStream::pair()?;
+    let mut command = own_binary(STARTER_NAME, &theirs, program)?;
+    os::signal_on_parent_death(&mut command, Signal::KILL);
+    let mut tree = Tree::spawn(&mut command)?;
+    drop(theirs);
+    // ORDER: until this call, the guard can be stopped with the job for any length of time.
+    setsid()?;
+    if now() >= deadlines.terminate {
+        kill_all(&mut tree);
+        return Ok(Report::Overdue);
+    }
+    // The socket fails only if a signal has ended the starter, which `watch` reports.
+    let _ = starter.write_all(&[0]);
+    let report = watch(tree, channel, deadlines);
+    match io::read_to_string(starter) {
+        Ok(why) if !why.is_empty() => Err(io::Error::other(why)),
+        _ => Ok(report),
+    }
+}
+
+/// Waits for a byte from the guard, and then becomes the program, or sends the reason why it cannot.
+fn run_starter(mut guard: UnixStream, program: &[OsString]) -> Result<()> {
+    let (program, arguments) = program.split_first().context("no program was given")?;
+    // Linux has cleared the guard's request for this signal if our binary has file capabilities.
+    #[cfg(target_os = "linux")]
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    guard.read_exact(&mut [0]).context("the guard has died")?;
+    let error = Command::new(program).args(arguments).exec();
+    // The guard reads this only after our exit, so it must fit in the socket's buffer.
+    Ok(guard.write_all(error.to_string().as_bytes())?)
 }
 
 /// Follows the orders and the deadlines until no process is left.

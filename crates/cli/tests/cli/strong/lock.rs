@@ -2,22 +2,26 @@
 #![cfg(target_os = "linux")]
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{self, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use ringwood_client::blocking::Wait;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use serde_json::json;
 
 use super::Strong;
 use crate::client::proxy::Proxy;
-use crate::support::{Terminal, wait_for};
+use crate::support::{Terminal, binary, wait_for, without_settings};
 
 /// A step that records its id. After SIGTERM it takes a moment, and then records the lock's value.
+/// It forks before it sets the trap, because a new child would discard a trapped signal.
 const STEP: &str = r#"
-trap 'sleep 0.1; "$RINGWOOD" get "$KEY" > "$KEY.seen"; exit' TERM
 sleep 30 &
+trap 'sleep 0.1; "$RINGWOOD" get "$KEY" > "$KEY.seen"; exit' TERM
 echo $$ > "$KEY.step"
 wait
 "#;
@@ -34,8 +38,8 @@ struct Holder {
 impl Strong {
     fn in_directory(&self, mut command: Command, key: &str) -> Command {
         self.file("step.sh", STEP);
+        command.env("RINGWOOD", binary());
         command.current_dir(self.directory.path()).envs([
-            ("RINGWOOD", env!("CARGO_BIN_EXE_ringwood")),
             ("RINGWOOD_URL", self.server.url.as_str()),
             ("RINGWOOD_NAMESPACE", "s"),
             ("KEY", key),
@@ -159,6 +163,43 @@ fn program_of_a_stopped_job_ends_before_the_next_holder_starts() {
 }
 
 #[test]
+fn program_starts_after_its_guard_has_left_the_session() {
+    let strong = Strong::start("1");
+    strong.file(
+        "sessions.sh",
+        "for id in $PPID $$; do read stat < /proc/$id/stat; set -- $stat; echo $6; done",
+    );
+    // On one core with batch scheduling, the guard does not preempt the program that it has started.
+    // A guard that moved after the start would therefore still be in the program's session.
+    let script = "chrt --batch --pid 0 $$ >&2; taskset -pc $(cut -d' ' -f39 /proc/$$/stat) $$ >&2; \
+        exec \"$RINGWOOD\" lock l --ttl 15m -- sh sessions.sh";
+    for _ in 0..3 {
+        let mut shell = strong.in_directory(without_settings("sh"), "l");
+        let output = shell.args(["-c", script]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let sessions = String::from_utf8(output.stdout).unwrap();
+        let (guard, program) = sessions.trim().split_once('\n').unwrap();
+        assert_ne!(guard, program);
+    }
+}
+
+#[test]
+fn guard_does_not_start_the_program_after_its_deadline() {
+    let (mut ours, theirs) = UnixStream::pair().unwrap();
+    let past = json!({"secs": 0, "nanos": 0});
+    let order = json!({"RunUntil": {"terminate": past, "kill": past}});
+    writeln!(ours, "{order}").unwrap();
+    // An attempt to run this program would be reported as `NotStarted`.
+    let status = Command::new(binary())
+        .arg0("lock-guard")
+        .args(["0", "/missing/program"])
+        .stdin(OwnedFd::from(theirs))
+        .status();
+    assert!(status.unwrap().success());
+    assert_eq!(io::read_to_string(ours).unwrap(), "\"Overdue\"\n");
+}
+
+#[test]
 fn lock_is_held_for_a_background_process_but_not_for_a_daemon() {
     let strong = Strong::start("1");
     let script = "echo $$ > program; setsid sh daemon.sh & sh step.sh & exit 7";
@@ -183,7 +224,7 @@ fn interactive_program_reads_the_terminal_and_handles_ctrl_c_and_ctrl_z() {
         "job.sh",
         "set -m; $RINGWOOD lock l --ttl 15m -- sh ask.sh; echo $? > stopped; fg",
     );
-    let mut shell = strong.in_directory(Command::new("setsid"), "l");
+    let mut shell = strong.in_directory(without_settings("setsid"), "l");
     shell.args(["--ctty", "bash", "job.sh"]);
     let terminal = Terminal::open();
     let mut shell = terminal.spawn(shell);
