@@ -12,20 +12,20 @@ use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, parent_id};
 use std::path::Path;
-use std::process::Command;
+use std::process::{self, Command};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 use std::{env, fs, thread};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use ringwood_cli_core::os::Caught;
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_cli_core::{interrupt, os};
 use rustix::io::{FdFlags, fcntl_setfd};
-use rustix::process::{Signal, setsid};
+use rustix::process::setsid;
 
 use super::channel::{Channel, Deadlines, Order, POLL_INTERVAL, Report, now};
 use super::tree::Tree;
@@ -133,9 +133,9 @@ fn run_program(
     deadlines: Deadlines,
 ) -> io::Result<Report> {
     let (mut starter, theirs) = UnixStream::pair()?;
-    let mut command = own_binary(STARTER_NAME, &theirs, program)?;
-    os::signal_on_parent_death(&mut command, Signal::KILL);
-    let mut tree = Tree::spawn(&mut command)?;
+    // A `pre_exec` hook would replace `posix_spawn` with `fork`. If SIGSTOP and SIGCONT both arrive
+    // during a `fork`, the child can stay stopped, and the spawn never returns.
+    let mut tree = Tree::spawn(&mut own_binary(STARTER_NAME, &theirs, program)?)?;
     drop(theirs);
     // ORDER: until this call, the guard can be stopped with the job for any length of time.
     setsid()?;
@@ -144,7 +144,7 @@ fn run_program(
         return Ok(Report::Overdue);
     }
     // The socket fails only if a signal has ended the starter, which `watch` reports.
-    let _ = starter.write_all(&[0]);
+    let _ = starter.write_all(&process::id().to_ne_bytes());
     let report = watch(tree, channel, deadlines);
     match io::read_to_string(starter) {
         Ok(why) if !why.is_empty() => Err(io::Error::other(why)),
@@ -152,13 +152,15 @@ fn run_program(
     }
 }
 
-/// Waits for a byte from the guard, and then becomes the program, or sends the reason why it cannot.
+/// Waits for the guard to send its id, and then becomes the program, or sends the reason why it cannot.
 fn run_starter(mut guard: UnixStream, program: &[OsString]) -> Result<()> {
     let (program, arguments) = program.split_first().context("no program was given")?;
-    // Linux has cleared the guard's request for this signal if our binary has file capabilities.
+    let mut id = [0; 4];
+    guard.read_exact(&mut id).context("the guard has died")?;
     #[cfg(target_os = "linux")]
-    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    guard.read_exact(&mut [0]).context("the guard has died")?;
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    // ORDER: the kernel sends no signal for a parent that died before the request.
+    ensure!(parent_id() == u32::from_ne_bytes(id), "the guard has died");
     let error = Command::new(program).args(arguments).exec();
     // The guard reads this only after our exit, so it must fit in the socket's buffer.
     Ok(guard.write_all(error.to_string().as_bytes())?)
