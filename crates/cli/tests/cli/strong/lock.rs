@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::Strong;
 use crate::client::proxy::Proxy;
-use crate::support::{Terminal, binary, wait_for, without_settings};
+use crate::support::{Ran, Terminal, binary, wait_for, without_settings};
 
 /// A step that records its id. After SIGTERM it takes a moment, and then records the lock's value.
 /// It forks before it sets the trap, because a new child would discard a trapped signal.
@@ -137,6 +137,36 @@ fn sigkill_of_the_command_its_group_or_its_guard_ends_all_processes() {
     wait_for_end(alone.step);
     wait_for_end(group.step);
     assert_eq!(guarded.code(), Some(1));
+}
+
+#[test]
+fn program_dies_with_its_guard_while_the_command_is_stopped() {
+    let strong = Strong::start("1");
+    let script = "echo $PPID > l.parent; echo $$ > l.step; exec sleep 30";
+    let mut holder = strong.hold("l", "15m", script);
+    kill_process(holder.id(), Signal::STOP).unwrap();
+    kill_process(strong.process("l.parent"), Signal::KILL).unwrap();
+    // The stopped command cannot reap the program, which therefore stays a zombie.
+    let stat = format!("/proc/{}/stat", holder.step.as_raw_nonzero());
+    let is_running = || fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z "));
+    wait_for(|| (!is_running()).then_some(()));
+    kill_process(holder.id(), Signal::CONT).unwrap();
+    assert_eq!(holder.code(), Some(1));
+}
+
+#[test]
+fn signal_during_the_wait_ends_the_command_without_its_program() {
+    let strong = Strong::start("1");
+    let _holder = strong.hold("l", "15m", TWO_STEPS);
+    let url = strong.server.url.clone();
+    let proxy = Proxy::start(move |request| request.forward(&url));
+    let waiter = strong.spawn(&["--url", &proxy.url, "lock", "l", "--", "echo", "ran"]);
+    // The command installs its signal handlers before it sends a request.
+    wait_for(|| proxy.take_requests().pop());
+    kill_process(Pid::from_child(&waiter), Signal::TERM).unwrap();
+    let ran = Ran::from(waiter.wait_with_output().unwrap());
+    ran.assert_exit(1, "interrupted; the program was not run");
+    assert_eq!(ran.out, "");
 }
 
 #[test]
