@@ -127,12 +127,45 @@ impl Db {
     /// - [`Error::Corruption`] or [`Error::Io`] if the manifest or the log cannot be read.
     ///
     /// A failed open does not change the stored data.
-    pub fn open(mut options: Options) -> Result<Self> {
+    pub fn open(options: Options) -> Result<Self> {
+        Self::open_with(options, &[])
+    }
+
+    /// Like [`Db::open`], but gives the named keyspaces other options than those of their creation.
+    ///
+    /// The options apply to all new tables and value logs. Existing files stay readable, and change
+    /// when a compaction rewrites them. The options are not stored, so pass them at every open. The name
+    /// of a keyspace that does not exist is ignored.
+    ///
+    /// ```
+    /// use ringwood_lsm::{Compression, Db, KeyspaceOptions, Options};
+    ///
+    /// # fn main() -> ringwood_lsm::Result<()> {
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// let smaller = KeyspaceOptions {
+    ///     bottom_compression: Compression::Zstd(3),
+    ///     ..KeyspaceOptions::default()
+    /// };
+    /// let db = Db::open_with(Options::new(directory.path()), &[("events", smaller)])?;
+    /// # db.close()
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`Db::open`], and [`Error::InvalidOption`] if [`KeyspaceOptions::validate`] fails.
+    pub fn open_with(mut options: Options, keyspaces: &[(&str, KeyspaceOptions)]) -> Result<Self> {
+        for (name, keyspace) in keyspaces {
+            keyspace.validate()?;
+            if let Some(filter) = &keyspace.expiry_filter {
+                (options.expiry_filters).insert((*name).to_owned(), Arc::clone(filter));
+            }
+        }
         if options.read_only {
             options.threads = 0;
         }
         let threads = options.threads;
-        let (store, lock, report) = recovery::open(&options, threads > 0, TimeSource::Store)?;
+        let (store, lock, report) =
+            recovery::open(&options, keyspaces, threads > 0, TimeSource::Store)?;
         let pool = Pool::start(&store, threads)?;
         let running = Mutex::new(Some(Running { pool, lock }));
         let inner = Inner {

@@ -291,7 +291,7 @@ impl Default for ValueLogOptions {
 }
 
 /// Options for a keyspace. They are stored in the manifest when the keyspace is created, except for
-/// `expiry_filter`. All sizes are in bytes.
+/// `expiry_filter`. [`Db::open_with`](crate::Db::open_with) overrides them. All sizes are in bytes.
 #[derive(Clone, Debug)]
 pub struct KeyspaceOptions {
     /// Uncompressed size of a data block, in bytes. Smaller blocks make point lookups read less.

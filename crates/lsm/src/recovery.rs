@@ -39,7 +39,7 @@ use crate::manifest::{
     Edit, LogPart, Manifest, ObsoleteFiles, State, Table, ValueLog, ValueLogs, Version,
 };
 use crate::memory::budget::MemoryBudget;
-use crate::options::Options;
+use crate::options::{KeyspaceOptions, Options};
 use crate::range_tombstone::Readers;
 use crate::space::DiskAllowance;
 use crate::space::reserve::Reserve;
@@ -131,9 +131,10 @@ pub(crate) const SEQ_GAP: u64 = 1 << 32;
 const SET_BACK: u64 = u64::MAX;
 
 /// Opens the store that `options` describe. The directory stays locked until the returned lock is
-/// dropped.
+/// dropped. `overrides` replace the stored options of the keyspaces that they name.
 pub(crate) fn open(
     options: &Options,
+    overrides: &[(&str, KeyspaceOptions)],
     has_log_thread: bool,
     time: TimeSource,
 ) -> Result<(Arc<Store>, Arc<dyn DiskLock>, OpenReport)> {
@@ -143,7 +144,7 @@ pub(crate) fn open(
     loop {
         // Recovery rewrites the ends of the manifest and the log. On a copy-on-write file system,
         // that needs space.
-        match open_locked(options, &lock, has_log_thread, time) {
+        match open_locked(options, overrides, &lock, has_log_thread, time) {
             Err(
                 error @ Error::Io {
                     operation: "write", ..
@@ -157,6 +158,7 @@ pub(crate) fn open(
 
 fn open_locked(
     options: &Options,
+    overrides: &[(&str, KeyspaceOptions)],
     lock: &Arc<dyn DiskLock>,
     has_log_thread: bool,
     time: TimeSource,
@@ -179,7 +181,7 @@ fn open_locked(
     );
     let budget = MemoryBudget::new(options.memory_budget, Arc::clone(&cache) as _);
     let obsolete = Arc::new(ObsoleteFiles::default());
-    let keyspaces = open_keyspaces(&options, &allowance, &state, &budget, &obsolete)?;
+    let keyspaces = open_keyspaces(&options, overrides, &allowance, &state, &budget, &obsolete)?;
 
     let mut report = OpenReport {
         created,
@@ -534,6 +536,7 @@ fn open_manifest(
 
 fn open_keyspaces(
     options: &Options,
+    overrides: &[(&str, KeyspaceOptions)],
     allowance: &DiskAllowance,
     state: &State,
     budget: &Arc<MemoryBudget>,
@@ -553,7 +556,8 @@ fn open_keyspaces(
         let version = Version::load(tables).map_err(|_| {
             Corruption::new(&options.file(files::CURRENT), 0, CorruptionKind::Order)
         })?;
-        let mut keyspace_options = keyspace.options.clone();
+        let given = overrides.iter().rfind(|(name, _)| *name == keyspace.name);
+        let mut keyspace_options = given.map_or(&keyspace.options, |(_, given)| given).clone();
         keyspace_options.table_len = allowance.table_len(keyspace_options.table_len);
         keyspace_options.expiry_filter = options.expiry_filters.get(&keyspace.name).cloned();
         keyspaces.add(&OpenKeyspace::new(

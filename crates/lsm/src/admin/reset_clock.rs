@@ -57,7 +57,7 @@ pub fn reset_clock(options: &Options) -> Result<ClockReset> {
         threads: 0,
         ..options.clone()
     };
-    let (store, _lock, report) = recovery::open(&options, false, TimeSource::Machine)?;
+    let (store, _lock, report) = recovery::open(&options, &[], false, TimeSource::Machine)?;
     let pool = Pool::start(&store, 0)?;
     let (before, now) = (report.known_time, store.clock.wall());
     let is_ahead = Duration::from_millis(before.saturating_sub(now)) > CLOCK_LEAD_TOLERANCE;

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{Disk, FaultPlan, FaultyDisk, ManualClock, RealDisk};
-use ringwood_lsm::{CorruptionKind, Db, Durability, Error, KeyspaceOptions, Options, SeqNo};
+use ringwood_lsm::{
+    Compression, CorruptionKind, Db, Durability, Error, KeyspaceOptions, Options, SeqNo,
+};
 
 use crate::store_kit::{after_a_crash, as_read_only, key, options, options_at, options_by};
 
@@ -275,4 +277,42 @@ fn a_reserve_that_was_copied_as_a_hole_holds_room_again() {
     let _db = open();
     let reserve = fs::metadata(&path).unwrap();
     assert!(reserve.blocks() * 512 >= reserve.len());
+}
+
+#[test]
+fn overridden_options_apply_to_new_files_and_are_not_stored() {
+    let disk = closed_with_a_key();
+    let plain = KeyspaceOptions {
+        block_len: 1 << 10,
+        compression: Compression::None,
+        bottom_compression: Compression::None,
+        filter_bits_per_key: 0,
+        value_log: None,
+        ..KeyspaceOptions::default()
+    };
+    // Each round writes one value, and reads those that earlier rounds wrote with other options.
+    let round = |number: u32, overrides: &[(&str, KeyspaceOptions)]| {
+        let db = Db::open_with(options(&disk), overrides).unwrap();
+        let (data, value) = (db.keyspace("data").unwrap(), [7; 8000]);
+        data.put(&key(number), &value, Durability::Synced).unwrap();
+        let logs = data.statistics().value_logs;
+        db.flush().unwrap();
+        let is_separated = data.statistics().value_logs > logs;
+        let is_compressed = db.statistics().flush_bytes < 8000;
+        data.compact().unwrap();
+        for earlier in 0..=number {
+            assert_eq!(data.get(&key(earlier)).unwrap().unwrap()[..], value);
+        }
+        assert!(db.verify().unwrap().is_clean());
+        (is_compressed, is_separated)
+    };
+    assert_eq!(round(0, &[("other", plain.clone())]), (true, true));
+    assert_eq!(round(1, &[("data", plain.clone())]), (false, false));
+    assert_eq!(round(2, &[]), (true, true));
+    let invalid = KeyspaceOptions {
+        block_len: 1,
+        ..plain
+    };
+    let refused = Db::open_with(options(&disk), &[("data", invalid)]);
+    assert!(matches!(refused, Err(Error::InvalidOption { .. })));
 }
