@@ -137,6 +137,13 @@ impl TableCache {
         })
     }
 
+    /// Opens a table and loads its filter. A failure is left to the first read, which reports it.
+    pub(crate) fn preload(&self, table: &Arc<Table>) {
+        if let Ok(reader) = self.reader(table, ReadTier::Disk) {
+            let _ = reader.may_contain(0, ReadTier::Disk);
+        }
+    }
+
     /// Like [`TableCache::reader`], for a value log.
     #[inline]
     pub(crate) fn value_reader(

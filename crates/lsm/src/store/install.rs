@@ -133,6 +133,7 @@ impl Store {
             .filter_map(|memtable| memtable.table.last_seq())
             .max();
         let mut added = self.added_at(0, made);
+        self.preload(&added);
         // INVARIANT direct-2: these files are not new, so a failure leaves them to the memtables.
         // After a success, those to which the table does not point become obsolete.
         for memtable in memtables {
@@ -186,6 +187,7 @@ impl Store {
         made: Compacted,
     ) -> Result<()> {
         let added = self.added_at(level, made);
+        self.preload(&added);
         self.replace_tables(keyspace, inputs, &added)?;
         if is_planted(Plant::PointerSurvivesLog) {
             let logs = inputs.iter().flat_map(|(_, table)| table.references.logs());
@@ -332,6 +334,17 @@ impl Store {
                 .into_iter()
                 .map(|meta| self.contents.live(meta))
                 .collect(),
+        }
+    }
+
+    /// Opens new tables before readers see them. Otherwise all gets that meet such a table would need
+    /// a blocking thread at once, and each would read the whole filter. A store that has served no get
+    /// from its tables saves the memory, and one without threads does no more I/O than its caller asks for.
+    fn preload(&self, added: &Added) {
+        if self.jobs.has_threads && self.counters.gets_from_tables.get() > 0 {
+            for (_, table) in &added.tables {
+                self.tables.preload(table);
+            }
         }
     }
 

@@ -117,3 +117,17 @@ fn fetch_2_bad_block_fails_only_its_own_lookup_and_is_reported() {
         assert!(db.may_have_damage());
     }
 }
+
+#[test]
+fn new_tables_of_a_store_in_use_need_no_blocking_read() {
+    let (db, data) = store(Options {
+        threads: 1,
+        ..plain_options(&FaultyDisk::new(0))
+    });
+    let is_fetched = || matches!(fetch(&data, [0])[..], [Ok(Some(_))]);
+    data.put(&key(0), b"new", Durability::Buffered).unwrap();
+    db.flush().unwrap();
+    assert!(is_fetched(), "after a flush");
+    data.compact().unwrap();
+    assert!(is_fetched(), "after a compaction");
+}
