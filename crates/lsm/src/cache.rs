@@ -312,13 +312,18 @@ impl<V: Send + Sync> BlockCache<V> {
     /// This runs after a capacity change and after a charge, which may have used the old capacity.
     /// Both operations are sequentially consistent, so whichever comes second sees both.
     fn fit(&self) {
-        if self.used() <= self.capacity() {
+        self.evict_to(|| self.capacity());
+    }
+
+    /// Evicts until the memory used is within `limit`, which may change meanwhile.
+    fn evict_to(&self, limit: impl Fn() -> usize) {
+        if self.used() <= limit() {
             return;
         }
         let mut hand = self.hand.lock().expect("sweeping does not panic");
         let first_lap = hand.lap;
         loop {
-            let excess = self.used().saturating_sub(self.capacity());
+            let excess = self.used().saturating_sub(limit());
             let laps = hand.lap - first_lap;
             // Once all entries are gone, only the slot tables remain.
             if excess == 0 || laps > LAPS_UNTIL_ALL + 1 {
@@ -372,5 +377,9 @@ impl<V: Send + Sync> Resizable for BlockCache<V> {
         self.capacity
             .store(bytes.min(self.capacity_max), Ordering::SeqCst);
         self.fit();
+    }
+
+    fn prepare_for(&self, capacity: usize) {
+        self.evict_to(|| capacity);
     }
 }

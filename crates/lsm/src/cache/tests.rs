@@ -411,3 +411,44 @@ mod shuttle_schedules {
         shuttle::check_pct(split_while_shrinking, 500, 4);
     }
 }
+
+#[cfg(not(any(miri, shuttle)))]
+#[test]
+fn large_reservation_evicts_without_locking_the_budget() {
+    use std::sync::Barrier;
+    use std::sync::mpsc::{Sender, channel};
+    use std::time::Duration;
+
+    use crate::memory::budget::{Consumer, MemoryBudget};
+
+    /// A block whose eviction lasts until the test lets it end.
+    struct Slow(Option<Arc<(Sender<()>, Barrier)>>);
+
+    impl Drop for Slow {
+        fn drop(&mut self) {
+            if let Some((began, end)) = self.0.as_deref() {
+                began.send(()).unwrap();
+                end.wait();
+            }
+        }
+    }
+
+    let ((began, has_begun), (done, is_done)) = (channel(), channel());
+    let (cache, gate) = (
+        BlockCache::<Slow>::new(0),
+        Arc::new((began, Barrier::new(2))),
+    );
+    let budget = MemoryBudget::new(32 << 20, Arc::clone(&cache) as _);
+    for offset in 0..4 {
+        let block = Arc::new(Slow((offset == 0).then(|| Arc::clone(&gate))));
+        cache.insert(key(1, offset), block, 4 << 20, Priority::Data);
+    }
+    std::thread::scope(|scope| {
+        scope.spawn(|| budget.reserve(Consumer::Compactions, 30 << 20));
+        has_begun.recv().unwrap();
+        scope.spawn(|| done.send(budget.reserve(Consumer::LogBuffers, 4096).bytes()));
+        let reserved = is_done.recv_timeout(Duration::from_secs(10));
+        gate.1.wait();
+        assert_eq!(reserved, Ok(4096), "a writer has waited for the eviction");
+    });
+}

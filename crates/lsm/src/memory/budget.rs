@@ -23,6 +23,8 @@ use crate::util::sync::Mutex;
 /// The cache keeps at least a sixteenth of the budget. Without cached index blocks, every lookup
 /// would take several disk reads.
 const FLOOR_SHARE: usize = 16;
+/// A reservation that grows by more bytes than this evicts before it locks the budget.
+const LOCKED_EVICTION_MAX: usize = 1 << 20;
 
 /// The purpose of a reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +66,9 @@ impl Consumer {
 pub(crate) trait Resizable: Send + Sync {
     /// Sets the capacity, and evicts down to it before returning.
     fn set_capacity(&self, bytes: usize);
+
+    /// Evicts down to a capacity that will be set soon. Inserts find free space meanwhile, and do not wait.
+    fn prepare_for(&self, _capacity: usize) {}
 }
 
 /// Tracks the engine's memory by consumer.
@@ -144,10 +149,20 @@ impl MemoryBudget {
         self.resize_cache(&claims);
     }
 
+    /// Frees `bytes` in the cache without holding the lock, which writers need for their own
+    /// reservations. The buffers of one compaction can displace tens of thousands of blocks.
+    fn prepare_growth(&self, bytes: usize) {
+        let capacity = self.cache_capacity(&self.claims.lock().expect("adapting does not panic"));
+        (self.cache).prepare_for(capacity.saturating_sub(bytes).max(self.floor()));
+    }
+
     fn resize_cache(&self, claims: &Claims) {
+        self.cache.set_capacity(self.cache_capacity(claims));
+    }
+
+    fn cache_capacity(&self, claims: &Claims) -> usize {
         let unreserved = self.total.saturating_sub(claims.reserved.iter().sum());
-        let rest = unreserved.saturating_sub(claims.headroom);
-        self.cache.set_capacity(rest.max(self.floor()));
+        unreserved.saturating_sub(claims.headroom).max(self.floor())
     }
 }
 
@@ -174,6 +189,10 @@ impl Reservation {
 
     pub(crate) fn set(&mut self, bytes: usize) {
         if bytes != self.bytes {
+            let growth = bytes.saturating_sub(self.bytes);
+            if growth > LOCKED_EVICTION_MAX {
+                self.budget.prepare_growth(growth);
+            }
             self.budget
                 .change(self.consumer, |sum| sum - self.bytes + bytes);
             self.bytes = bytes;
