@@ -4,6 +4,7 @@
 //! background threads and of the directory lock.
 
 mod backfill;
+mod changes;
 mod direct_values;
 mod healing;
 mod ingestion;

@@ -261,12 +261,12 @@ pub enum Error {
     #[error("the store is open for reading only")]
     ReadOnly,
 
-    /// A change feed cannot continue: the log after its position was released or is corrupt, or the
-    /// position is not part of this store's history. Read a snapshot and start a new feed at the
-    /// snapshot's sequence number.
-    #[error("the changes after sequence number {} are not in the log; restart the feed from a snapshot, and consider a larger log_len_kept", after.get())]
+    /// The changes after a position are unknown. The position is not part of this store's history, or
+    /// the log that a change feed needs was released or is corrupt. Read a snapshot and continue from
+    /// there. [`Keyspace::changes_since`](crate::Keyspace::changes_since) lists further causes.
+    #[error("the changes after sequence number {} are no longer known; start again from a snapshot, and for a change feed consider a larger log_len_kept", after.get())]
     ChangesGone {
-        /// The last change that the feed returned.
+        /// The sequence number of the position.
         after: SeqNo,
     },
 

@@ -71,6 +71,30 @@ impl IngestionPlant {
     }
 }
 
+/// A bug in the iterator of changes or in a hold on deletes.
+#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[repr(u8)]
+pub enum ChangesPlant {
+    /// The iterator skips a table that has both older and newer entries.
+    SkippedTable = 96,
+    /// A compaction drops a delete that a hold needs.
+    DroppedDelete,
+}
+
+impl ChangesPlant {
+    /// Injects this bug instead of any other. [`plant`] removes it.
+    #[cfg(feature = "plant")]
+    pub fn plant(self) {
+        PLANTED.store(self as u8, std::sync::atomic::Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_planted(self) -> bool {
+        is_code_planted(self as u8)
+    }
+}
+
 #[cfg(feature = "plant")]
 std::thread_local! {
     static SKIPS_MISSING_BLOCKS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };

@@ -26,7 +26,8 @@
 //! | Load sorted rows in bulk | [`Keyspace::ingest`], [`Ingestion`], [`Backfill`] |
 //! | Scan a range, read a consistent state | [`Iter`], [`Snapshot`] |
 //! | Expire keys (TTL) | [`Keyspace::put_expiring`] |
-//! | Follow changes | [`ChangeFeed`] |
+//! | Follow each write | [`ChangeFeed`] |
+//! | Read only the keys that have changed | [`Keyspace::changes_since`], [`Keyspace::hold_deletes`] |
 //! | Encrypt at rest, rotate keys | [`Encryption`], [`Db::rotate_master_key`], [`Db::rotate_data_key`] |
 //! | Back up, check, salvage | [`Db::checkpoint`], [`verify()`], [`repair()`] |
 //! | Find and remove damage while in use | [`Db::check_next`], [`Db::examine_damage`], [`Db::remove_damage`] |
@@ -56,6 +57,7 @@
 //! | `write` | Group commit, tickets, backpressure |
 //! | `ingest` | Tables that are written outside the log, and their place in the tree |
 //! | `read`, `iter`, `cursor`, `snapshot`, `feed` | Lookups, scans, snapshots, the change feed |
+//! | `changes` | The changes since a position, and the holds on deletes |
 //! | `wal`, `memtable`, `sstable`, `manifest` | The WAL, write buffers, tables and their catalog |
 //! | `range_tombstone` | Range deletes |
 //! | `cache`, `tables` | The block cache and the cache of open files |
@@ -71,6 +73,7 @@ mod admin;
 mod background;
 mod batch;
 mod cache;
+mod changes;
 mod compaction;
 mod compat;
 mod cursor;
@@ -111,6 +114,7 @@ pub use admin::repair::{DataLoss, KeyRange, RepairReport, repair};
 pub use admin::reset_clock::{CLOCK_LEAD_TOLERANCE, ClockReset, reset_clock};
 pub use admin::verify::{VerifyReport, verify};
 pub use batch::{Batch, KeyspaceId};
+pub use changes::{ChangePosition, Changes, DeleteHold};
 pub use compat::Kind;
 #[allow(deprecated)]
 pub use compat::{USUALLY_AHEAD, give_back_memory};
@@ -149,6 +153,7 @@ pub use read::ValueEntry as Found;
 #[cfg(feature = "plant")]
 pub mod plant {
     pub use crate::injected_bugs::{
-        IngestionPlant, Pause, Plant, at_next, plant, skip_direct_value_syncs, skip_missing_blocks,
+        ChangesPlant, IngestionPlant, Pause, Plant, at_next, plant, skip_direct_value_syncs,
+        skip_missing_blocks,
     };
 }

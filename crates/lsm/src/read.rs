@@ -23,11 +23,13 @@ use std::sync::Arc;
 use arc_swap::Guard;
 use ringwood_env::{Clock, UnixMillis};
 
+use crate::changes::Selection;
 use crate::cursor::{BlockRead, Cursor, ReadTier};
 use crate::error::{Error, Result};
 use crate::injected_bugs::{Pause, Plant, is_planted, pause, skips_missing_blocks};
 use crate::iter::{self, Iter, LevelCursor, MergeCursor, SkippingCursor};
 use crate::key::{Kind, SeqNo, split_deadline};
+use crate::manifest::SortedRun;
 use crate::memory::slice::Slice;
 use crate::memtable::Ranges;
 use crate::range_tombstone::RangeTombstones;
@@ -101,6 +103,21 @@ struct ReadPoint {
     at: SeqNo,
     /// The active memtable's range tombstones, valid for `at`.
     ranges: Option<Guard<Arc<Ranges>>>,
+}
+
+/// The state and the key range that an iterator is about to read.
+pub(crate) struct Scan<'a> {
+    pub(crate) view: Arc<View>,
+    read_point: ReadPoint,
+    lower: Bound<&'a [u8]>,
+    upper: Bound<&'a [u8]>,
+}
+
+impl Scan<'_> {
+    /// No key of the range is before this one.
+    pub(crate) fn first(&self) -> &[u8] {
+        bound_key(self.lower).unwrap_or_default()
+    }
 }
 
 /// Abstracts over a briefly borrowed view and an owned view.
@@ -190,56 +207,85 @@ impl Store {
     pub(crate) fn iter(
         self: &Arc<Self>,
         keyspace: &OpenKeyspace,
-        (lower, upper): (Bound<&[u8]>, Bound<&[u8]>),
+        range: (Bound<&[u8]>, Bound<&[u8]>),
         options: &ReadOptions<'_>,
     ) -> Result<Iter> {
+        let scan = self.begin_scan(keyspace, range, options)?;
+        let (sources, seen) = self.open_sources(&scan, None, options)?;
+        Ok(self.finish_scan(&scan, sources, seen, options))
+    }
+
+    /// Checks the arguments of a scan, and fixes the state that it reads.
+    pub(crate) fn begin_scan<'a>(
+        &self,
+        keyspace: &OpenKeyspace,
+        (lower, upper): (Bound<&'a [u8]>, Bound<&'a [u8]>),
+        options: &ReadOptions<'_>,
+    ) -> Result<Scan<'a>> {
         keyspace.check_alive()?;
         check_order(lower, upper)?;
         let (view, read_point) = self.view_for_several_keys(keyspace, options)?;
-        let block_read = options.block_read();
+        let scan = Scan {
+            view,
+            read_point,
+            lower,
+            upper,
+        };
+        self.check_snapshot(keyspace, (scan.first(), bound_key(upper)), options)?;
+        Ok(scan)
+    }
+
+    /// Merges the memtables and tables of a scan, or only those in `selection`.
+    pub(crate) fn open_sources(
+        self: &Arc<Self>,
+        scan: &Scan<'_>,
+        selection: Option<&Selection>,
+        options: &ReadOptions<'_>,
+    ) -> Result<(MergeCursor, iter::View)> {
+        let (view, first) = (&scan.view, scan.first());
         let mut sources: Vec<Box<dyn Cursor>> = Vec::new();
-        let mut tombstones: Vec<Arc<RangeTombstones>> = Vec::new();
         for memtable in view.memtables() {
-            sources.push(Box::new(memtable.table.cursor()));
+            if selection.is_none_or(|selection| selection.has_memtable(&memtable.table)) {
+                sources.push(Box::new(memtable.table.cursor()));
+            }
         }
-        tombstones.extend(
-            read_point
-                .ranges
-                .iter()
-                .map(|ranges| Arc::clone(&ranges.set)),
-        );
-        let sealed = view
-            .sealed
-            .iter()
-            .filter_map(|sealed| sealed.table.ranges());
-        tombstones.extend(sealed.map(|ranges| Arc::clone(&ranges.set)));
-        let first = bound_key(lower).unwrap_or_default();
-        self.check_snapshot(keyspace, (first, bound_key(upper)), options)?;
         for run in view.version.runs() {
-            let positions = run.positions(first, upper);
+            let (mut run, mut positions) = (Arc::clone(run), run.positions(first, scan.upper));
+            if let Some(selection) = selection {
+                let tables = run.tables()[positions].iter();
+                let tables = tables.filter(|table| selection.has_table(table)).cloned();
+                run = Arc::new(SortedRun::new(tables.collect()).expect("they are of one run"));
+                positions = 0..run.tables().len();
+            }
             if positions.is_empty() {
                 continue;
             }
             let run = TableRun {
-                run: Arc::clone(run),
+                run,
                 positions,
                 cache: Arc::clone(&self.tables),
-                read: block_read,
+                read: options.block_read(),
             };
             sources.push(match options.unseen() {
                 [] => Box::new(LevelCursor::new(run)),
                 unseen => Box::new(SkippingCursor::new(LevelCursor::new(run), unseen)),
             });
         }
-        for table in view.version.range_delete_tables(first, upper) {
-            tombstones.push(Arc::clone(
-                self.tables.reader(table, options.tier)?.range_tombstones(),
-            ));
+        let mut tombstones: Vec<Arc<RangeTombstones>> = Vec::new();
+        let active = scan.read_point.ranges.iter();
+        tombstones.extend(active.map(|ranges| Arc::clone(&ranges.set)));
+        let sealed = view.sealed.iter().filter_map(|one| one.table.ranges());
+        tombstones.extend(sealed.map(|ranges| Arc::clone(&ranges.set)));
+        for table in view.version.range_delete_tables(first, scan.upper) {
+            if selection.is_none_or(|selection| selection.has_table(table)) {
+                let reader = self.tables.reader(table, options.tier)?;
+                tombstones.push(Arc::clone(reader.range_tombstones()));
+            }
         }
         let seen = iter::View {
-            at: read_point.at,
-            lower: lower.map(<[u8]>::to_vec),
-            upper: upper.map(<[u8]>::to_vec),
+            at: scan.read_point.at,
+            lower: scan.lower.map(<[u8]>::to_vec),
+            upper: scan.upper.map(<[u8]>::to_vec),
             tombstones,
             deadlines: match options.show_expired {
                 true => Arc::new(NeverExpires) as Arc<dyn Deadlines>,
@@ -247,13 +293,23 @@ impl Store {
             },
             tier: options.tier,
         };
+        Ok((MergeCursor::new(sources), seen))
+    }
+
+    pub(crate) fn finish_scan(
+        &self,
+        scan: &Scan<'_>,
+        sources: MergeCursor,
+        seen: iter::View,
+        options: &ReadOptions<'_>,
+    ) -> Iter {
         // The cursors keep their memtables alive, and the value scan keeps the files alive.
         let values = ValueScan::new(
             Arc::clone(&self.tables),
-            Arc::clone(&view.version),
-            block_read,
+            Arc::clone(&scan.view.version),
+            options.block_read(),
         );
-        Ok(Iter::new(MergeCursor::new(sources), seen, Box::new(values)))
+        Iter::new(sources, seen, Box::new(values))
     }
 
     /// INVARIANT heal-3: fails if the read's snapshot needs changes to `keys` that were removed as damaged.

@@ -30,13 +30,14 @@ pub use self::unlock::master_key_id;
 pub(crate) use self::unlock::{Purpose, Unlocked, unlock};
 use crate::batch::{BatchReader, StoreTag};
 use crate::cache::BlockCache;
+use crate::changes::OpenHistory;
 use crate::damage::KnownDamage;
 use crate::encryption::data_len;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::{self, DataFile, FileKind, FileNumber};
 use crate::key::SeqNo;
 use crate::manifest::{
-    Edit, LogPart, Manifest, ObsoleteFiles, State, Table, ValueLog, ValueLogs, Version,
+    Edit, History, LogPart, Manifest, ObsoleteFiles, State, Table, ValueLog, ValueLogs, Version,
 };
 use crate::memory::budget::MemoryBudget;
 use crate::options::{KeyspaceOptions, Options};
@@ -263,6 +264,12 @@ fn open_locked(
         Edit::LastSeq(SeqNo::new(next_seq.get() - 1)),
         Edit::ClockHigh(expired_until),
     ]);
+    edits.extend(resume_histories(
+        &state,
+        &keyspaces,
+        &report,
+        (number, next_seq),
+    ));
     // Release flushed segments now, so that a store that is opened often does not accumulate them.
     let needed = first_needed_log(&keyspaces).unwrap_or(number);
     let releasing = state.releasing_logs(needed, options.log_len_kept, |log| segments.end_of(log));
@@ -330,6 +337,34 @@ fn open_locked(
     store.flush_replayed();
     store.update_pressure();
     Ok((store, report))
+}
+
+/// Gives each keyspace its stored history. Begins a new one where that is missing or untrue
+/// (`changes-5`), and returns the edits that store those.
+fn resume_histories(
+    state: &State,
+    keyspaces: &Keyspaces,
+    report: &OpenReport,
+    (log, next_seq): (FileNumber, SeqNo),
+) -> Vec<Edit> {
+    let published = SeqNo::new(next_seq.get() - 1);
+    let mut edits = Vec::new();
+    for (&id, keyspace) in keyspaces.all().iter() {
+        let stored = state.keyspaces[&id].history.as_ref();
+        let history = stored.filter(|_| !report.is_set_back).cloned();
+        let history = history.unwrap_or_else(|| {
+            let former = stored.map_or(0, |history| history.id);
+            let origin = [id.0.into(), former, log.get(), published.get()];
+            let history = History::begin(state.identity, origin, published);
+            edits.push(Edit::History {
+                keyspace: id,
+                history: history.clone(),
+            });
+            history
+        });
+        *lock(&keyspace.history) = OpenHistory::new(history, report.last_change.plus(1)..published);
+    }
+    edits
 }
 
 /// The manifest edits that start a new log after replay.
@@ -567,6 +602,8 @@ fn open_keyspaces(
             keyspace.flushed,
             LoggedMemtable::new(budget),
             Arc::new(version.pointing_into(value_logs)),
+            // `resume_histories` replaces this one.
+            History::begin(state.identity, [0; 4], SeqNo::ZERO),
         ));
     }
     Ok(keyspaces)

@@ -68,6 +68,13 @@ impl SnapshotList {
         open.ingestions.remove(&seq);
     }
 
+    /// Returns the number before the oldest open ingestion, or the result of `published` if that is lower.
+    pub(crate) fn before_ingestions(&self, published: impl FnOnce() -> SeqNo) -> SeqNo {
+        let open = self.lock();
+        let before = open.ingestions.first().map(|seq| SeqNo::new(seq.get() - 1));
+        published().min(before.unwrap_or(SeqNo::MAX))
+    }
+
     /// Whether `snapshot` belongs to this list.
     pub(crate) fn holds(self: &Arc<Self>, snapshot: &Snapshot) -> bool {
         Arc::ptr_eq(self, &snapshot.held.list)

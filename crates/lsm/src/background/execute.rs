@@ -104,6 +104,9 @@ impl Store {
     ) -> Picker<'a> {
         let oldest = self.snapshots.seqs().first().copied();
         let oldest = oldest.unwrap_or_else(|| self.commit.published());
+        // A rewrite would keep the held deletes, so they must not trigger one.
+        let oldest =
+            oldest.min(self.review_holds(keyspace, version, |history| history.held_after()));
         Picker::new(
             version,
             &keyspace.options,
@@ -125,7 +128,7 @@ impl Store {
             return self.install_move(keyspace, &inputs, plan.output_level);
         }
         match self.merge(keyspace, plan)? {
-            Some(made) => self.install_compaction(keyspace, &inputs, plan.output_level, made),
+            Some(made) => self.install_compaction(keyspace, &inputs, plan.output_level, made, None),
             None => Ok(()),
         }
     }
@@ -144,13 +147,14 @@ impl Store {
         if keyspace.is_dropped() {
             return Ok(None);
         }
+        let held_after = self.permit_drops(keyspace, &version, plan, read_points[0]);
         let parts = plan.parts(self.options.subcompactions());
         // Each input has a read-ahead buffer, and each output has its own write buffers.
         let buffers = parts.len()
             * (self.options.compaction_read_ahead() * plan.tables().count() + OUTPUT_BUFFERS);
         let _buffers = self.limits.budget.reserve(Consumer::Compactions, buffers);
         let mut outcomes = self.in_parallel(&parts, |part| {
-            self.compact_part(keyspace, plan, &version, &read_points, part)
+            self.compact_part(keyspace, plan, &version, (&read_points, held_after), part)
         });
         let mut made = Compacted::default();
         for part in outcomes.iter_mut().flatten().flatten() {
@@ -197,7 +201,7 @@ impl Store {
         keyspace: &OpenKeyspace,
         plan: &CompactionPlan,
         version: &Arc<Version>,
-        read_points: &[SeqNo],
+        (read_points, held_after): (&[SeqNo], SeqNo),
         part: &Part,
     ) -> Result<Option<Compacted>> {
         let older_below = |first: &[u8], last: &[u8]| {
@@ -209,6 +213,7 @@ impl Store {
         };
         let mut retention = Retention {
             snapshots: read_points.to_vec(),
+            held_after,
             older_below: &older_below,
             expiry_filter: keyspace.options.expiry_filter.clone(),
             now: self.clock.wall(),

@@ -51,6 +51,7 @@ impl<T: NewTables> Flush<'_, T> {
             tombstones: RangeTombstones::merged(&ranges, Readers::At(&self.snapshots)),
             retention: Retention {
                 snapshots: self.snapshots,
+                held_after: SeqNo::MAX,
                 older_below: &|_, _| true,
                 expiry_filter: self.expiry_filter,
                 now: self.now,

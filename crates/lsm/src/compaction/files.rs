@@ -155,6 +155,7 @@ mod tests {
             tombstones: memtable.range_tombstones(),
             retention: Retention {
                 snapshots: vec![SeqNo::new(102)],
+                held_after: SeqNo::MAX,
                 older_below: &|_, _| true,
                 expiry_filter: None,
                 now: 0,

@@ -11,7 +11,7 @@
 //! - `retain-2`: only the newest change to a key in each stripe is kept. A change that is hidden
 //!   within its stripe, by a newer change or by a range tombstone, is dropped.
 //! - `retain-3`: a tombstone or range tombstone is dropped if it is in stripe 0, so that all inputs
-//!   it hides are dropped too, and no older data lies below.
+//!   it hides are dropped too, no older data lies below, and no [hold](crate::DeleteHold) needs it.
 //! - `retain-4`: an expired value becomes a tombstone with the same sequence number. It thus
 //!   reveals no older value, and setting the clock back does not revive it. If there is an
 //!   [`ExpiryFilter`], the tombstone carries the expiry time and is dropped only when the filter
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use ringwood_env::UnixMillis;
 
 use crate::error::{Corruption, CorruptionKind, Result};
-use crate::injected_bugs::{Plant, is_planted};
+use crate::injected_bugs::{ChangesPlant, Plant, is_planted};
 use crate::key::{InternalKey, Kind, SeqNo, split_deadline};
 use crate::options::ExpiryFilter;
 use crate::range_tombstone::{RangeTombstone, RangeTombstoneCursor, RangeTombstones, Readers};
@@ -36,6 +36,8 @@ pub(crate) struct Retention<'a> {
     /// In ascending order: every open snapshot, and the last published change when the list was
     /// made, because a new reader may read at exactly that number.
     pub(crate) snapshots: Vec<SeqNo>,
+    /// The tombstones above this number are kept even if they hide nothing.
+    pub(crate) held_after: SeqNo,
     /// Whether an older table that is not an input may hold a key in the given inclusive range.
     pub(crate) older_below: &'a dyn Fn(&[u8], &[u8]) -> bool,
     pub(crate) expiry_filter: Option<Arc<dyn ExpiryFilter>>,
@@ -76,10 +78,12 @@ impl Retention<'_> {
     pub(crate) fn kept_ranges(&self, tombstones: &RangeTombstones) -> RangeTombstones {
         let mut kept = Vec::new();
         for fragment in tombstones.iter() {
-            let hides_something = |one: &RangeTombstone| {
-                self.stripe(one.seq) > 0 || (self.older_below)(fragment.start, fragment.end)
+            let is_needed = |one: &RangeTombstone| {
+                self.stripe(one.seq) > 0
+                    || one.seq > self.held_after
+                    || (self.older_below)(fragment.start, fragment.end)
             };
-            kept.extend(fragment.tombstones().filter(hides_something));
+            kept.extend(fragment.tombstones().filter(is_needed));
         }
         // This keeps only the newest tombstone of each stripe.
         RangeTombstones::from_tombstones(kept, Readers::At(&self.snapshots))
@@ -253,7 +257,13 @@ impl<'a> RetentionFilter<'a> {
             _ => true,
         };
         let nobody_looks_below = self.stripe == 0 || is_planted(Plant::TombstoneForgotten);
-        if nobody_looks_below && !(self.retention.older_below)(user, user) && may_forget() {
+        let is_held =
+            self.seq > self.retention.held_after && !ChangesPlant::DroppedDelete.is_planted();
+        if nobody_looks_below
+            && !is_held
+            && !(self.retention.older_below)(user, user)
+            && may_forget()
+        {
             return Fate::Drop(reason);
         }
         Fate::KeepAsDelete(deadline.filter(|_| filter.is_some()))

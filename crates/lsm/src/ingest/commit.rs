@@ -74,8 +74,12 @@ impl Commit<'_> {
                         || IngestionPlant::IgnoresCompaction.is_planted(),
                     "ingest-3: no compaction of the key range runs during the commit"
                 );
-                self.store
-                    .install_ingestion(self.keyspace, &[], (staged, &levels), self.seq)
+                self.store.install_ingestion(
+                    self.keyspace,
+                    &[],
+                    (staged, &levels),
+                    (self.seq, &self.keys),
+                )
             }
             None => self.merge(staged),
         }
@@ -161,7 +165,7 @@ impl Commit<'_> {
                 .map(|table| (BOTTOM, Arc::clone(table))),
         );
         let levels = vec![BOTTOM; merged.tables.len()];
-        store.install_ingestion(keyspace, &old, (merged, &levels), self.seq)
+        store.install_ingestion(keyspace, &old, (merged, &levels), (self.seq, keys))
     }
 
     /// INVARIANT ingest-3: lets no compaction of the key range start, and waits for the running ones.

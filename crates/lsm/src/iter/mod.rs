@@ -19,8 +19,10 @@ pub(crate) use merge::MergeCursor;
 pub(crate) use skipping::SkippingCursor;
 pub(crate) use visible::{View, VisibleCursor};
 
+use crate::changes::ChangeFilter;
 use crate::cursor::Values;
 use crate::error::Result;
+use crate::key::SeqNo;
 use crate::memory::slice::Slice;
 use crate::sstable::Pointer;
 
@@ -92,6 +94,30 @@ impl Iter {
     #[must_use]
     pub fn is_hidden(&self) -> bool {
         self.cursor.is_hidden()
+    }
+
+    /// Makes later moves pass the keys that `filter` does not accept.
+    pub(crate) fn with_filter(mut self, filter: Option<ChangeFilter>) -> Self {
+        self.cursor.set_filter(filter);
+        self
+    }
+
+    /// Makes an iterator of [changes](crate::Changes) also stop at an unchanged key, whenever it has
+    /// passed `len` bytes of unchanged keys and values.
+    ///
+    /// By default, a move passes any number of them, so its duration has no bound. At such a stop,
+    /// [`Iter::is_pause`] returns `true` and the value is empty. Other iterators ignore this option.
+    #[must_use]
+    pub fn with_pauses(mut self, len: u64) -> Self {
+        self.cursor.pause_after(len);
+        self
+    }
+
+    /// Returns whether the current key is unchanged, and only the place of a [pause](Iter::with_pauses).
+    #[inline]
+    #[must_use]
+    pub fn is_pause(&self) -> bool {
+        self.cursor.is_pause()
     }
 
     /// Makes later moves omit the values that take more than `len` bytes in a value log.
@@ -225,6 +251,13 @@ impl Iter {
         self.cursor.deadline()
     }
 
+    /// Returns the sequence number of the change that wrote the current value, or `None` if the
+    /// iterator is not at a value.
+    #[must_use]
+    pub fn seq(&self) -> Option<SeqNo> {
+        self.cursor.seq()
+    }
+
     /// Converts to an [`Iterator`] from the current key to the end of the range. If the iterator is
     /// not positioned, it starts at the first key.
     #[must_use]
@@ -336,7 +369,7 @@ mod tests {
 
     use super::testing::{Entry, VecCursor};
     use super::*;
-    use crate::key::{Kind, SeqNo};
+    use crate::key::Kind;
 
     fn iter(fail_at: Option<u32>) -> Iter {
         let entry = |n: u64| Entry {

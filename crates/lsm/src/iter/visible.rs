@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use ringwood_env::UnixMillis;
 
+use crate::changes::ChangeFilter;
 use crate::cursor::{Cursor, ReadTier};
 use crate::error::{Corruption, CorruptionKind, Result};
 use crate::key::{InternalKey, Kind, SeqNo, split_deadline};
@@ -57,7 +58,35 @@ pub(crate) struct VisibleCursor<C> {
     deadline: Option<UnixMillis>,
     /// The kind of the current entry. [`Kind::Delete`] at a hidden key.
     kind: Kind,
+    /// The sequence number of the current entry, unless it is hidden.
+    seq: SeqNo,
     stops_at_hidden: bool,
+    unchanged: Option<Unchanged>,
+}
+
+/// The keys that a cursor of changes passes.
+struct Unchanged {
+    filter: ChangeFilter,
+    /// The bytes that were passed since the last pause, and the limit that causes the next.
+    len: u64,
+    len_max: u64,
+    /// Whether the last entry was the place of a pause.
+    is_pause: bool,
+}
+
+impl Unchanged {
+    /// Returns `None` if the entry counts as changed, and otherwise whether to pause at it.
+    fn pass(&mut self, key: InternalKey<'_>, stored: &[u8]) -> Option<bool> {
+        self.is_pause = false;
+        if self.filter.accepts(key, stored) {
+            return None;
+        }
+        self.len += (key.user.len() + stored.len()) as u64;
+        if self.len >= self.len_max {
+            (self.len, self.is_pause) = (0, true);
+        }
+        Some(self.is_pause)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +111,9 @@ impl<C: Cursor> VisibleCursor<C> {
             value: Slice::empty(),
             deadline: None,
             kind: Kind::Put,
+            seq: SeqNo::ZERO,
             stops_at_hidden: false,
+            unchanged: None,
         }
     }
 
@@ -94,7 +125,31 @@ impl<C: Cursor> VisibleCursor<C> {
     /// Whether the cursor is positioned at a deleted or expired key.
     #[inline]
     pub(crate) fn is_hidden(&self) -> bool {
-        self.kind == Kind::Delete && self.valid()
+        self.kind == Kind::Delete && self.valid() && !self.is_pause()
+    }
+
+    pub(crate) fn set_filter(&mut self, filter: Option<ChangeFilter>) {
+        self.unchanged = filter.map(|filter| Unchanged {
+            filter,
+            len: 0,
+            len_max: u64::MAX,
+            is_pause: false,
+        });
+    }
+
+    pub(crate) fn pause_after(&mut self, len: u64) {
+        if let Some(unchanged) = &mut self.unchanged {
+            unchanged.len_max = len;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_pause(&self) -> bool {
+        self.unchanged.as_ref().is_some_and(|one| one.is_pause) && self.valid()
+    }
+
+    pub(crate) fn seq(&self) -> Option<SeqNo> {
+        (self.kind != Kind::Delete && self.valid()).then_some(self.seq)
     }
 
     /// Whether the cursor is positioned at a key.
@@ -228,7 +283,7 @@ impl<C: Cursor> VisibleCursor<C> {
         self.deadline.map_or(0, |_| DEADLINE_LEN)
     }
 
-    /// Positions the cursor at `self.key`, which is deleted or expired.
+    /// Positions the cursor at `self.key`, which is deleted, expired or the place of a pause.
     fn stop_hidden(&mut self, place: Place) {
         (self.place, self.kind) = (place, Kind::Delete);
         (self.value, self.deadline) = (Slice::empty(), None);
@@ -254,10 +309,17 @@ impl<C: Cursor> VisibleCursor<C> {
                 self.pass_changes(passed)?;
                 continue;
             }
-            match self.visibility.verdict(key, || self.entries.value())? {
+            let unchanged = self.unchanged.as_mut();
+            let pauses = unchanged.and_then(|one| one.pass(key, self.entries.value()));
+            let verdict = match pauses {
+                Some(_) => Verdict::Gone,
+                None => self.visibility.verdict(key, || self.entries.value())?,
+            };
+            match verdict {
                 Verdict::Shown { deadline } => {
                     self.deadline = deadline;
                     self.kind = key.kind();
+                    self.seq = key.seq();
                     self.place = Place::Forward;
                     break;
                 }
@@ -265,7 +327,7 @@ impl<C: Cursor> VisibleCursor<C> {
                     (passing, passed) = (true, 0);
                     self.key.clear();
                     self.key.extend_from_slice(key.user);
-                    if self.stops_at_hidden {
+                    if pauses.unwrap_or(self.stops_at_hidden) {
                         self.stop_hidden(Place::ForwardHidden);
                         break;
                     }
@@ -334,11 +396,20 @@ impl<C: Cursor> VisibleCursor<C> {
                 continue;
             };
             let key = InternalKey::new(&self.key, change.seq, change.kind);
+            match (self.unchanged.as_mut()).and_then(|one| one.pass(key, &change.value)) {
+                Some(true) => {
+                    self.stop_hidden(Place::Backward);
+                    break;
+                }
+                Some(false) => continue,
+                None => {}
+            }
             match self.visibility.verdict(key, || &change.value)? {
                 Verdict::Shown { deadline } => {
                     self.deadline = deadline;
                     self.value = change.value;
                     self.kind = change.kind;
+                    self.seq = change.seq;
                     self.place = Place::Backward;
                     break;
                 }

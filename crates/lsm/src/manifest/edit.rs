@@ -8,13 +8,18 @@
 //! Integers in a body are LEB128 varints, and byte strings have a varint length prefix. An unknown
 //! tag is an error, because the format version determines the set of tags.
 //! `docs/internals/file-formats.md` lists the bodies.
+//!
+//! A [`History`] has no tag, so that releases before 0.19.0 still open the store. Its keyspace and each
+//! of its numbers are stored as the end of the kept log segment 0, which never exists. A last edit
+//! releases that segment again. Those releases therefore read the history without effect.
 
+use std::iter::once;
 use std::sync::Arc;
 
 use crate::batch::KeyspaceNumber;
 use crate::files::FileNumber;
 use crate::key::{InternalKey, SeqNo};
-use crate::manifest::LEVELS;
+use crate::manifest::{History, LEVELS};
 use crate::options::{Compression, KeyspaceOptions, ValueLogOptions};
 use crate::sstable::{ExpiryBucket, ExpiryHistogram, References, TableMeta};
 use crate::util::varint::{self, put};
@@ -71,6 +76,11 @@ pub(crate) enum Edit {
         keyspace: KeyspaceNumber,
         upto: SeqNo,
     },
+    /// Sets the history of a keyspace. Adding or removing a table clears it.
+    History {
+        keyspace: KeyspaceNumber,
+        history: History,
+    },
 }
 
 /// The bytes are not valid edits. The caller, which knows the file, converts this to a
@@ -95,9 +105,19 @@ const KEEP_LOG: u8 = 14;
 const MIN_KEPT_LOG: u8 = 15;
 const ADD_TABLE_WITH_FINGERPRINT: u8 = 16;
 
+/// The log segment whose edits store a [`History`].
+const HISTORY_LOG: FileNumber = FileNumber::new(0);
+const AFTER_HISTORY_LOG: FileNumber = FileNumber::new(1);
+
 impl Edit {
     /// Appends the encoded form.
     pub(crate) fn encode_to(&self, out: &mut Vec<u8>) {
+        if let Self::History { keyspace, history } = self {
+            for end in once(keyspace.0.into()).chain(history.to_numbers()) {
+                let number = HISTORY_LOG;
+                Self::KeepLog { number, end }.encode_to(out);
+            }
+        }
         let mut body = Vec::new();
         let tag = self.encode_body(&mut body);
         out.push(tag);
@@ -186,6 +206,10 @@ impl Edit {
                 put(body, upto.get());
                 FLUSHED
             }
+            Self::History { .. } => {
+                put(body, AFTER_HISTORY_LOG.get());
+                MIN_KEPT_LOG
+            }
         }
     }
 
@@ -193,15 +217,29 @@ impl Edit {
     pub(crate) fn decode_all(encoded: &[u8]) -> Result<Vec<Self>, MalformedEdit> {
         let mut reader = Reader(encoded);
         let mut edits = Vec::new();
+        let mut numbers = Vec::new();
         while !reader.0.is_empty() {
             let tag = reader.byte()?;
             let mut body = Reader(reader.bytes()?);
-            edits.push(Self::decode(tag, &mut body)?);
+            match (Self::decode(tag, &mut body)?, &numbers[..]) {
+                (Self::KeepLog { number, end }, _) if number == HISTORY_LOG => numbers.push(end),
+                (edit, []) => edits.push(edit),
+                (Self::MinKeptLog { number }, [keyspace, rest @ ..])
+                    if number == AFTER_HISTORY_LOG =>
+                {
+                    edits.push(Self::History {
+                        keyspace: KeyspaceNumber(u32::try_from(*keyspace).or(Err(MalformedEdit))?),
+                        history: History::from_numbers(rest).ok_or(MalformedEdit)?,
+                    });
+                    numbers.clear();
+                }
+                _ => return Err(MalformedEdit),
+            }
             if !body.0.is_empty() {
                 return Err(MalformedEdit);
             }
         }
-        Ok(edits)
+        numbers.is_empty().then_some(edits).ok_or(MalformedEdit)
     }
 
     fn decode(tag: u8, body: &mut Reader<'_>) -> Result<Self, MalformedEdit> {
@@ -552,6 +590,13 @@ mod tests {
             keyspace().prop_map(|id| Edit::DropKeyspace { id }),
             (keyspace(), seq()).prop_map(|(keyspace, upto)| Edit::Flushed { keyspace, upto }),
             keyspace().prop_map(Edit::NextKeyspace),
+            (keyspace(), any::<[u64; 3]>(), seq(), any::<u8>()).prop_map(
+                |(keyspace, [a, b, c], seq, id)| {
+                    let numbers = [a, b, c, seq.get(), id.into(), seq.get(), b, a];
+                    let history = History::from_numbers(&numbers).unwrap();
+                    Edit::History { keyspace, history }
+                }
+            ),
             (keyspace(), level(), any_meta()).prop_map(|(keyspace, level, meta)| {
                 let meta = Arc::new(meta);
                 Edit::AddTable {

@@ -8,6 +8,7 @@ mod cipher;
 mod current;
 mod edit;
 mod frame;
+mod history;
 mod log;
 mod run;
 mod state;
@@ -18,6 +19,7 @@ mod value_logs;
 mod version;
 
 pub(crate) use edit::Edit;
+pub(crate) use history::History;
 #[cfg(fuzzing)]
 pub(crate) use log::fuzz;
 pub(crate) use log::{Manifest, Reading, next_unused_number};

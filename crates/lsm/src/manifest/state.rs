@@ -10,6 +10,7 @@ use crate::batch::KeyspaceNumber;
 use crate::files::{DataFile, FileNumber};
 use crate::key::SeqNo;
 use crate::manifest::edit::Edit;
+use crate::manifest::history::History;
 use crate::options::KeyspaceOptions;
 use crate::sstable::TableMeta;
 
@@ -50,6 +51,8 @@ pub(crate) struct KeyspaceState {
     pub(crate) flushed: SeqNo,
     /// Every table with its level.
     pub(crate) tables: BTreeMap<FileNumber, (u8, Arc<TableMeta>)>,
+    /// `None` if the tables were changed without a record of the history (`changes-5`).
+    pub(crate) history: Option<History>,
 }
 
 /// See [`Edit::SealLogs`].
@@ -139,6 +142,9 @@ impl State {
                 let keyspace = Arc::make_mut(keyspace.ok_or(InvalidEdit::UnknownKeyspace)?);
                 keyspace.flushed = keyspace.flushed.max(*upto);
             }
+            Edit::History { keyspace, history } => {
+                self.keyspace_mut(*keyspace)?.history = Some(history.clone());
+            }
         }
         Ok(())
     }
@@ -166,6 +172,10 @@ impl State {
                         meta: Arc::clone(meta),
                     }),
             );
+            edits.extend(keyspace.history.clone().map(|history| Edit::History {
+                keyspace: *id,
+                history,
+            }));
         }
         edits.push(Edit::NextKeyspace(self.next_keyspace));
         edits.push(Edit::MinLog {
@@ -250,6 +260,9 @@ impl State {
         self.identity = self
             .identity
             .wrapping_add(u128::from(random.next_u64()) + 1);
+        for keyspace in self.keyspaces.values_mut() {
+            Arc::make_mut(keyspace).history = None;
+        }
     }
 
     /// This state without any log, for use after everything has been flushed.
@@ -298,6 +311,7 @@ impl State {
             },
             flushed: SeqNo::ZERO,
             tables: BTreeMap::new(),
+            history: None,
         };
         self.keyspaces.insert(id, Arc::new(keyspace));
         Ok(())
@@ -316,11 +330,14 @@ impl State {
         level: u8,
         meta: &Arc<TableMeta>,
     ) -> Result<(), InvalidEdit> {
-        let tables = &mut self.keyspace_mut(keyspace)?.tables;
+        let KeyspaceState {
+            tables, history, ..
+        } = self.keyspace_mut(keyspace)?;
         if tables.contains_key(&meta.number) {
             return Err(InvalidEdit::TableTwice);
         }
         tables.insert(meta.number, (level, Arc::clone(meta)));
+        *history = None;
         self.issued(meta.number);
         self.last_seq = self.last_seq.max(meta.last_seq);
         Ok(())
@@ -332,10 +349,13 @@ impl State {
         level: u8,
         number: FileNumber,
     ) -> Result<(), InvalidEdit> {
-        let tables = &mut self.keyspace_mut(keyspace)?.tables;
+        let KeyspaceState {
+            tables, history, ..
+        } = self.keyspace_mut(keyspace)?;
         match tables.get(&number) {
             Some((at, _)) if *at == level => {
                 tables.remove(&number);
+                *history = None;
                 Ok(())
             }
             _ => Err(InvalidEdit::UnknownTable),
@@ -460,6 +480,21 @@ mod tests {
         assert_eq!(state.next_keyspace, B);
         let mut copy = self::state(&state.to_edits());
         assert_eq!(copy.apply(&create(A, "a")), Err(InvalidEdit::KeyspaceTwice));
+    }
+
+    /// An older release changes tables like this.
+    #[test]
+    fn changes_5_table_change_without_a_history_clears_it() {
+        let history = Edit::History {
+            keyspace: A,
+            history: History::begin(1, [0; 4], SeqNo::ZERO),
+        };
+        let stored = state(&[create(A, "a"), add(A, 0, 7), history]).to_edits();
+        assert!(state(&stored).keyspaces[&A].history.is_some());
+        for edit in [add(A, 0, 8), remove(A, 0, 7)] {
+            let changed = state(&[&stored[..], &[edit]].concat());
+            assert_eq!(changed.keyspaces[&A].history, None);
+        }
     }
 
     #[test]

@@ -17,17 +17,19 @@
 //!   expiring values. Compactions remove these without a trace, and a repair without a manifest
 //!   would then find only the deleted data in the log.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ringwood_env::{Clock, Disk};
 
 use crate::batch::KeyspaceNumber;
+use crate::changes::{Event, history_edit};
 use crate::compaction::job::Compacted;
 use crate::error::{Error, Result};
 use crate::files::DataFile;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::key::SeqNo;
-use crate::manifest::{Edit, Manifest, Table, ValueLog, Version};
+use crate::manifest::{Edit, History, Manifest, Table, ValueLog, Version};
 use crate::options::KeyspaceOptions;
 use crate::sstable::ValueLogMeta;
 use crate::store::Store;
@@ -45,6 +47,8 @@ struct Added {
     new: Vec<DataFile>,
     /// The sequence number of the ingestion that the change commits.
     ingestion: Option<SeqNo>,
+    /// The effect of the change that no sequence number shows, if any.
+    event: Option<Event>,
 }
 
 impl Store {
@@ -62,11 +66,19 @@ impl Store {
             });
         }
         let id = manifest.state().next_keyspace;
-        manifest.append(&[Edit::CreateKeyspace {
-            id,
-            name: name.to_owned(),
-            options: options.clone(),
-        }])?;
+        let origin = [id.0.into(), 0, 0, 0];
+        let history = History::begin(manifest.state().identity, origin, SeqNo::ZERO);
+        manifest.append(&[
+            Edit::CreateKeyspace {
+                id,
+                name: name.to_owned(),
+                options: options.clone(),
+            },
+            Edit::History {
+                keyspace: id,
+                history: history.clone(),
+            },
+        ])?;
         let version = Arc::new(Version::default());
         let keyspace = OpenKeyspace::new(
             id,
@@ -78,6 +90,7 @@ impl Store {
             SeqNo::ZERO,
             self.new_memtable(),
             version,
+            history,
         );
         self.contents.keyspaces.add(&keyspace);
         Ok(keyspace)
@@ -157,6 +170,7 @@ impl Store {
                 },
             ]);
         }
+        edits.push(history_edit(keyspace, None));
         edits.push(Edit::ClockHigh(self.clock.wall()));
         edits.extend(self.releasing_logs(&manifest, self.first_needed_log(memtables)));
         let logs_before = manifest.state().all_logs();
@@ -178,15 +192,19 @@ impl Store {
         Ok(())
     }
 
-    /// Replaces a compaction's inputs with its outputs at `level`.
+    /// Replaces a compaction's inputs with its outputs at `level`. A removal of damage has an `event`.
     pub(crate) fn install_compaction(
         &self,
         keyspace: &OpenKeyspace,
         inputs: &[(usize, Arc<Table>)],
         level: usize,
         made: Compacted,
+        event: Option<Event>,
     ) -> Result<()> {
-        let added = self.added_at(level, made);
+        let added = Added {
+            event,
+            ..self.added_at(level, made)
+        };
         self.preload(&added);
         self.replace_tables(keyspace, inputs, &added)?;
         if is_planted(Plant::PointerSurvivesLog) {
@@ -200,15 +218,20 @@ impl Store {
     }
 
     /// Adds the tables of the ingestion `seq`, each at its level, in place of the tables `merged`.
+    /// Its rows lie within `keys`.
     pub(crate) fn install_ingestion(
         &self,
         keyspace: &OpenKeyspace,
         merged: &[(usize, Arc<Table>)],
         (made, levels): (Compacted, &[usize]),
-        seq: SeqNo,
+        (seq, keys): (SeqNo, &RangeInclusive<Vec<u8>>),
     ) -> Result<()> {
         let mut added = Added {
             ingestion: Some(seq),
+            event: (seq == SeqNo::ZERO).then(|| Event {
+                keys: keys.clone(),
+                is_loss: false,
+            }),
             ..self.added_at(0, made)
         };
         for ((level, _), chosen) in added.tables.iter_mut().zip(levels) {
@@ -274,6 +297,7 @@ impl Store {
             })
             .collect();
         edits.extend(add_edits(keyspace.id, &added.tables));
+        edits.push(history_edit(keyspace, added.event.as_ref()));
         edits.push(Edit::ClockHigh(self.clock.wall()));
         self.append_or_remove(&mut manifest, &edits, &added.new)?;
         let version = next_version(&keyspace.view().version, added, removed);
@@ -285,17 +309,23 @@ impl Store {
                 version: Arc::clone(&version),
             });
         };
+        // INVARIANT changes-3. A position that counts the event must also see its effect.
+        let mut history = lock(&keyspace.history);
+        if let Some(event) = &added.event {
+            history.record(event.clone());
+        }
         match added.ingestion {
             Some(seq) => self.snapshots.end_ingestion(seq, publish),
             None => publish(),
         }
+        drop(history);
         drop(manifest);
         self.update_pressure();
         Ok(())
     }
 
     /// INVARIANT install-1, install-4.
-    fn append_or_remove(
+    pub(crate) fn append_or_remove(
         &self,
         manifest: &mut Manifest,
         edits: &[Edit],
@@ -324,6 +354,7 @@ impl Store {
         Added {
             new: made.files(),
             ingestion: None,
+            event: None,
             tables: made
                 .tables
                 .into_iter()

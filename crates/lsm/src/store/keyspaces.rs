@@ -8,10 +8,11 @@ use arc_swap::{ArcSwap, Guard};
 use ringwood_env::UnixMillis;
 
 use crate::batch::KeyspaceNumber;
+use crate::changes::OpenHistory;
 use crate::error::{Error, Result};
 use crate::files::DataFile;
 use crate::key::SeqNo;
-use crate::manifest::Version;
+use crate::manifest::{History, Version};
 use crate::options::KeyspaceOptions;
 use crate::store::view::{LoggedMemtable, View};
 use crate::util::locks::lock;
@@ -38,6 +39,8 @@ pub(crate) struct OpenKeyspace {
     pub(crate) backfills: Mutex<Vec<Vec<u8>>>,
     /// Selects the keys whose large values are direct values.
     pub(crate) direct_keys: OnceLock<fn(&[u8]) -> bool>,
+    /// Locked after the manifest and the jobs, and before the snapshots.
+    pub(crate) history: Mutex<OpenHistory>,
 }
 
 impl OpenKeyspace {
@@ -48,6 +51,7 @@ impl OpenKeyspace {
         flushed: SeqNo,
         active: Arc<LoggedMemtable>,
         version: Arc<Version>,
+        history: History,
     ) -> Arc<Self> {
         let view = View {
             active,
@@ -66,6 +70,7 @@ impl OpenKeyspace {
             stagings: AtomicUsize::new(0),
             backfills: Mutex::default(),
             direct_keys: OnceLock::new(),
+            history: Mutex::new(OpenHistory::new(history, SeqNo::ZERO..SeqNo::ZERO)),
         })
     }
 

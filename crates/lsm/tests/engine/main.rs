@@ -13,6 +13,7 @@ mod store_kit;
 mod backfill;
 mod budget;
 mod calls;
+mod changes;
 mod collecting;
 mod compat;
 mod crash;

@@ -25,12 +25,15 @@ fn a_store_shows_what_a_sorted_map_does() {
     }
     println!("{steps} steps:\n{coverage}");
     for reached in [
+        "changes without all deletes",
         "compactions",
+        "held deletes reported",
         "ingestions added as they are",
         "ingestions merged",
         "logs replayed in a store with direct values",
         "restarts with three levels or more",
         "opened after a clean close",
+        "range deletes reported",
         "resumed gets",
         "rewrites completed",
     ] {

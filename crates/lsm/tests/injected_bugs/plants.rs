@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringwood_env::FaultPlan;
 use ringwood_lsm::plant::{
-    IngestionPlant, Plant, plant, skip_direct_value_syncs, skip_missing_blocks,
+    ChangesPlant, IngestionPlant, Plant, plant, skip_direct_value_syncs, skip_missing_blocks,
 };
 use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options, ReadOptions};
 
@@ -111,6 +111,22 @@ fn every_planted_defect_of_ingestion_is_found() {
     ] {
         defect.plant();
         must_find(&format!("{defect:?}"), &FaultPlan::default(), 3000);
+    }
+    plant(None);
+}
+
+#[test]
+#[ignore = "slow"]
+fn skipped_table_and_dropped_delete_are_found_by_both_kinds_of_run() {
+    let _exclusive = crate::exclusive();
+    for defect in [ChangesPlant::SkippedTable, ChangesPlant::DroppedDelete] {
+        defect.plant();
+        must_find(&format!("{defect:?}"), &FaultPlan::default(), 3000);
+        let mut violations = (0..200).filter_map(|seed| without_faults(seed, 30, 600).violation);
+        assert!(
+            violations.any(|report| report.contains("E11: a ")),
+            "{defect:?}"
+        );
     }
     plant(None);
 }

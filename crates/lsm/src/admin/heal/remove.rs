@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use super::examine::{damage_of_value, lost_keys};
 use crate::admin::verify::UncachedValues;
+use crate::changes::Event;
 use crate::compaction::job::Compacted;
 use crate::compaction::output::{NewTable, NewTables};
 use crate::damage::Damage;
@@ -98,7 +99,12 @@ impl Store {
                 (self.copy_intact(table, damage, &mut files)).inspect_err(|_| files.abandon())?
             }
         };
-        self.install_compaction(keyspace, &[(level, Arc::clone(table))], level, made)
+        let lost = damage.keys.first().zip(damage.keys.last());
+        let event = lost.map(|(first, last)| Event {
+            keys: first.start().clone()..=last.end().clone(),
+            is_loss: true,
+        });
+        self.install_compaction(keyspace, &[(level, Arc::clone(table))], level, made, event)
     }
 
     /// INVARIANT heal-2: fails if a change outside the reported keys is unreadable.

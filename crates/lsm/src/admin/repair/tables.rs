@@ -477,6 +477,7 @@ static NEVER: AtomicBool = AtomicBool::new(false);
 pub(super) fn keep_newest<'a>() -> Retention<'a> {
     Retention {
         snapshots: vec![SeqNo::MAX],
+        held_after: SeqNo::MAX,
         older_below: &|_, _| true,
         expiry_filter: None,
         now: 0,

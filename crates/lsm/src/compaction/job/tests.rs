@@ -184,6 +184,7 @@ impl Store {
             },
             retention: Retention {
                 snapshots,
+                held_after: SeqNo::MAX,
                 older_below: &older_below,
                 expiry_filter: None,
                 now: self.now()
@@ -423,6 +424,7 @@ impl Simple<'_> {
             ranges,
             retention: Retention {
                 snapshots: Vec::new(),
+                held_after: SeqNo::MAX,
                 older_below: &|_, _| false,
                 expiry_filter: None,
                 now: 100,

@@ -16,10 +16,13 @@
 //! - E9: a keyspace keeps a prefix of its unlogged batches. The prefix includes all flushed batches, and
 //!   none whose logged changes are lost. `unlogged` checks this with schedules of its own.
 //! - E10: the rows of an ingestion appear together at its commit, and hide no change since its start.
+//! - E11: the changes since a position turn a copy of that time into the current state, also after a
+//!   power failure. They include all deletes while a hold lasts.
 
 pub mod coverage;
 pub mod draw;
 pub mod fetches;
+pub mod followers;
 pub mod habits;
 pub mod ingestions;
 pub mod interlude;

@@ -57,6 +57,7 @@ impl World {
         ALPHABET[letter].1(self)?;
         self.poll()?;
         self.ingestion_step()?;
+        self.follower_step()?;
         self.key_step()
     }
 

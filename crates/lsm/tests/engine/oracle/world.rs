@@ -14,6 +14,7 @@ use ringwood_lsm::{
 
 use super::coverage::Coverage;
 use super::draw::{self, Data};
+use super::followers::Followers;
 use super::habits::Habits;
 use super::ingestions::Ingestions;
 use super::interlude::{self, Interlude};
@@ -59,6 +60,7 @@ pub struct World {
     pub options: Options,
     pub keys: Keys,
     pub ingestions: Ingestions,
+    pub followers: Followers,
     /// Whether most keys get direct values.
     pub has_direct_values: bool,
     pub data: Data,
@@ -125,6 +127,7 @@ impl World {
             options,
             keys: Keys::new(seed),
             ingestions: Ingestions::new(seed),
+            followers: Followers::new(seed),
             has_direct_values: seed % 5 < 2,
             habits,
             interlude,
@@ -278,6 +281,7 @@ impl World {
         self.jobs.clear();
         self.queued.clear();
         self.ingestions.open.clear();
+        self.followers.reading = None;
         self.iters.clear();
         self.snapshots.clear();
         // If the store is still open, this closes it on a failing disk.

@@ -1,0 +1,110 @@
+//! [`OpenHistory`]: decides whether a position is still valid, and what its sequence number misses.
+//!
+//! The manifest stores only the count of the last backfill and of the last removal of damage. An open
+//! store also has the key ranges of the recent ones, so that they do not affect other ranges.
+
+use std::collections::VecDeque;
+use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
+
+use super::ChangePosition;
+use crate::error::{Error, Result};
+use crate::key::SeqNo;
+use crate::manifest::History;
+
+/// The number of events whose key ranges are kept.
+const RECENT_MAX: usize = 4096;
+
+/// A change to a key range that has no sequence number.
+#[derive(Clone, Debug)]
+pub(crate) struct Event {
+    pub(crate) keys: RangeInclusive<Vec<u8>>,
+    /// Whether damage was removed. Otherwise, a backfill was committed.
+    pub(crate) is_loss: bool,
+}
+
+impl Event {
+    /// Adds the event to `history`, and returns its count.
+    pub(super) fn count(&self, history: &mut History) -> u64 {
+        let count = history.events() + 1;
+        history.last_events[usize::from(self.is_loss)] = count;
+        count
+    }
+}
+
+/// The history of one keyspace of an open store.
+#[derive(Debug)]
+pub(crate) struct OpenHistory {
+    /// The part that the next manifest record stores.
+    pub(crate) stored: History,
+    /// The recent events with their counts, oldest first.
+    recent: VecDeque<(u64, Event)>,
+    /// Like [`History::last_events`], for the events that `recent` lacks.
+    last_without_keys: [u64; 2],
+    /// The sequence numbers that the last crash may have lost.
+    lost: Range<SeqNo>,
+}
+
+impl OpenHistory {
+    pub(crate) fn new(stored: History, lost: Range<SeqNo>) -> Self {
+        Self {
+            last_without_keys: stored.last_events,
+            stored,
+            recent: VecDeque::new(),
+            lost,
+        }
+    }
+
+    pub(crate) fn record(&mut self, event: Event) {
+        self.recent
+            .push_back((event.count(&mut self.stored), event));
+        if self.recent.len() > RECENT_MAX
+            && let Some((count, oldest)) = self.recent.pop_front()
+        {
+            self.last_without_keys[usize::from(oldest.is_loss)] = count;
+        }
+    }
+
+    pub(super) fn position(&self, seq: SeqNo) -> ChangePosition {
+        ChangePosition {
+            history: self.stored.id,
+            events: self.stored.events(),
+            seq,
+        }
+    }
+
+    /// Fails unless `since` is a point in this history.
+    pub(super) fn check(&self, since: ChangePosition, published: SeqNo) -> Result<()> {
+        let is_known = since.history == self.stored.id
+            && since.events <= self.stored.events()
+            && since.seq <= published
+            && !self.lost.contains(&since.seq);
+        is_known
+            .then_some(())
+            .ok_or(Error::ChangesGone { after: since.seq })
+    }
+
+    pub(super) fn has_deletes_after(&self, seq: SeqNo) -> bool {
+        self.stored.dropped <= seq
+    }
+
+    /// Returns whether a backfill may have added keys from `first` up to `end`. Fails if a removal of
+    /// damage may have lost some.
+    pub(super) fn is_backfilled(
+        &self,
+        since: ChangePosition,
+        first: &[u8],
+        end: Bound<&[u8]>,
+    ) -> Result<bool> {
+        let mut has_happened = self.last_without_keys.map(|count| count > since.events);
+        let newest_first = self.recent.iter().rev();
+        for (_, event) in newest_first.take_while(|(count, _)| *count > since.events) {
+            let begins_in_time = (Bound::Unbounded, end).contains(&&event.keys.start()[..]);
+            has_happened[usize::from(event.is_loss)] |=
+                begins_in_time && first <= &event.keys.end()[..];
+        }
+        match has_happened {
+            [_, true] => Err(Error::ChangesGone { after: since.seq }),
+            [is_backfilled, false] => Ok(is_backfilled),
+        }
+    }
+}

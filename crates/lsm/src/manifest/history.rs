@@ -1,0 +1,91 @@
+//! [`History`]: what the manifest stores for the [iterator of changes](crate::changes).
+//!
+//! # Format
+//! A history is a list of numbers. `edit` stores them in edits that older releases read without effect.
+//! ```text
+//! id | last backfill | last removal of damage | dropped | for each hold: id | after | until | size limit
+//! ```
+
+use std::collections::BTreeMap;
+
+use crate::changes::DeleteHold;
+use crate::key::SeqNo;
+
+/// The facts about one keyspace that the sequence numbers in its tables do not show.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct History {
+    /// Distinguishes this history from those of other keyspaces, and from earlier ones of this keyspace.
+    pub(crate) id: u64,
+    /// Backfills and removals of damage share one counter. These are the counts of the last backfill
+    /// and of the last removal, or 0.
+    pub(crate) last_events: [u64; 2],
+    /// Compactions may have dropped the deletes up to this one.
+    pub(crate) dropped: SeqNo,
+    pub(crate) holds: BTreeMap<u8, DeleteHold>,
+}
+
+impl History {
+    /// Begins a history after the change `last`. The numbers in `origin` must be unique to it.
+    pub(crate) fn begin(identity: u128, origin: [u64; 4], last: SeqNo) -> Self {
+        let origin = origin.map(u64::to_le_bytes);
+        let bytes = [&identity.to_le_bytes()[..], origin.as_flattened()].concat();
+        Self {
+            id: xxhash_rust::xxh3::xxh3_64(&bytes),
+            last_events: [0; 2],
+            dropped: last,
+            holds: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn events(&self) -> u64 {
+        self.last_events[0].max(self.last_events[1])
+    }
+
+    /// Returns the number above which the holds keep all deletes.
+    pub(crate) fn held_after(&self) -> SeqNo {
+        let each = self.holds.values().map(|hold| hold.after);
+        each.min().unwrap_or(SeqNo::MAX)
+    }
+
+    /// Records that a compaction may drop deletes up to `newest`, unless they are held. Returns
+    /// [`History::held_after`].
+    pub(crate) fn permit_drops(&mut self, newest: SeqNo) -> SeqNo {
+        let held_after = self.held_after();
+        debug_assert!(
+            self.dropped <= held_after,
+            "changes-4: a hold has all of its deletes"
+        );
+        self.dropped = self.dropped.max(newest.min(held_after));
+        held_after
+    }
+
+    pub(super) fn to_numbers(&self) -> impl Iterator<Item = u64> {
+        let [backfill, loss] = self.last_events;
+        let holds = (self.holds.iter())
+            .flat_map(|(&id, hold)| [id.into(), hold.after.get(), hold.until, hold.len_max]);
+        [self.id, backfill, loss, self.dropped.get()]
+            .into_iter()
+            .chain(holds)
+    }
+
+    pub(super) fn from_numbers(numbers: &[u64]) -> Option<Self> {
+        let ([[id, backfill, loss, dropped], holds @ ..], []) = numbers.as_chunks::<4>() else {
+            return None;
+        };
+        let seq = |number: u64| (number <= SeqNo::MAX.get()).then(|| SeqNo::new(number));
+        let hold = |&[id, after, until, len_max]: &[u64; 4]| {
+            let hold = DeleteHold {
+                after: seq(after).filter(|_| after >= *dropped)?,
+                until,
+                len_max,
+            };
+            Some((u8::try_from(id).ok()?, hold))
+        };
+        Some(Self {
+            id: *id,
+            last_events: [*backfill, *loss],
+            dropped: seq(*dropped)?,
+            holds: holds.iter().map(hold).collect::<Option<_>>()?,
+        })
+    }
+}
