@@ -72,7 +72,7 @@ pub struct NodeConfig {
     /// Options of the storage engine: directory, memory budget, threads, disk and clock. The node
     /// also draws its ids and secrets from the engine's random source.
     pub engine: Options,
-    /// Options of the data keyspace, applied when the store is created.
+    /// Options of the keyspaces with eventual and strong data. In an existing store, they apply to new files.
     pub data: KeyspaceOptions,
     /// The mode of the namespace `default` in a new store or cluster. An existing store, and a node that
     /// joins a cluster, ignore it. Default: eventual.

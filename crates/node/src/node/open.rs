@@ -88,7 +88,8 @@ impl Node {
             key_index::KEYSPACE,
             Arc::new(FixedExpiry { may_forget: true }),
         );
-        let db = Db::open(engine)?;
+        let configured = [DATA, STATE_KEYSPACE].map(|name| (name, config.data.clone()));
+        let db = Db::open_with(engine, &configured)?;
         log_open_report(db.open_report());
         let expiry = Expiry {
             elsewhere,

@@ -299,3 +299,29 @@ fn peers_accept_timestamps_assigned_after_a_power_cut() {
     let ahead = version.time.millis() - world.node().now();
     assert!(u128::from(ahead) <= world.config.clock_skew_max.as_millis());
 }
+
+#[test]
+fn changed_storage_options_apply_to_the_new_tables_of_an_existing_store() {
+    let mut world = World::new();
+    let flushed_len = |world: &World, name: &str| {
+        let db = world.node().engine();
+        let create = |_| db.create_keyspace(name, KeyspaceOptions::default());
+        let keyspace = db.keyspace(name).or_else(create).unwrap();
+        db.flush().unwrap();
+        let before = db.statistics().flush_bytes;
+        keyspace
+            .put(&[0xff; 9], &[7; 100_000], Durability::Synced)
+            .unwrap();
+        db.flush().unwrap();
+        db.statistics().flush_bytes - before
+    };
+    let keyspaces = ["data", ringwood_strong::format::STATE_KEYSPACE];
+    for name in keyspaces {
+        assert!(flushed_len(&world, name) < 10_000);
+    }
+    world.config.data.compression = ringwood_lsm::Compression::None;
+    world.restart();
+    for name in keyspaces {
+        assert!(flushed_len(&world, name) > 100_000, "{name}");
+    }
+}
