@@ -285,6 +285,8 @@ impl Cluster {
         self.schedule(now, scheduler::Input::Unhealthy(&unhealthy));
         self.schedule(now, scheduler::Input::GarbageDue(&due));
         self.report_shipping(now);
+        let compared = std::mem::take(&mut self.cx.node.shared.arrivals.lock().compared);
+        self.schedule(now, scheduler::Input::Compared(compared));
         self.schedule(now, scheduler::Input::Tick);
         self.offer_hints(now);
     }

@@ -4,7 +4,7 @@
 //! other job belongs to a small role type that borrows the shared state. The roles for placement,
 //! namespace administration and maintenance are child modules of this one.
 
-mod arrivals;
+pub(crate) mod arrivals;
 mod features;
 pub(crate) mod healing_state;
 pub(crate) mod hot_cache;

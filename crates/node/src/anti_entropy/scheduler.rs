@@ -78,7 +78,7 @@ enum TransferKind {
 }
 
 impl Scheduler {
-    /// Creates an idle scheduler. `seed` determines the order in which partitions are purged.
+    /// Creates an idle scheduler. `seed` determines the order in which partitions are scrubbed and purged.
     pub(crate) fn new(now: Time, me: NodeId, throughput: u64, seed: u64) -> Self {
         Self {
             me,
@@ -87,7 +87,7 @@ impl Scheduler {
             preferred: TransferKind::Repair,
             inbound: InboundStreams::default(),
             repairs: Repairs::default(),
-            scrubs: Scrubs::default(),
+            scrubs: Scrubs::new(seed),
             tombstone_gc: TombstoneGc::new(seed),
             handoff: Handoff::new(now, throughput),
             outbox: Outbox::default(),
@@ -174,6 +174,13 @@ impl Scheduler {
                 gaps,
                 unhealthy,
             } => self.repairs.on_shipping(cx, lag, gaps, unhealthy),
+            Input::Compared(spans) => {
+                for span in spans {
+                    if let Some(record) = self.scrubs.on_compared(now, span) {
+                        self.outbox.push(record);
+                    }
+                }
+            }
             Input::Scrubbed(result) => {
                 if let Some(record) = self.scrubs.on_span(now, result, self.throughput) {
                     self.outbox.push(record);
@@ -263,8 +270,8 @@ impl Scheduler {
         self.repairs
             .tick(cx, &mut self.outbox, &self.shared, is_streaming);
         self.route_repair_events(cx.now);
-        if let Some((partition, after)) = self.scrubs.next(cx.now) {
-            self.outbox.push(Effect::Scrub { partition, after });
+        if let Some(span) = self.scrubs.next(cx.now) {
+            self.outbox.push(span);
         }
     }
 

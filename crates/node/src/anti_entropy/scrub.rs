@@ -2,21 +2,26 @@
 //! (`docs/internals/causality.md`, rule 23).
 //!
 //! Anti-entropy repair trusts the seen-clocks, so it cannot find a version that a replica has seen
-//! and then lost without an error. To find such losses, each replica compares its stored data with
-//! the next replica of the partition, one span of keys at a time:
+//! and then lost without an error. To find such losses, a replica compares its stored data with
+//! other replicas of the partition, one span of keys at a time:
 //!
 //! 1. It compares the roots of the two Merkle trees, then the leaves, then the keys of the leaves
 //!    that differ.
 //! 2. For each key that differs, it requests a digest of the versions from all other replicas.
 //! 3. It fetches the versions that it has lost itself. It never writes to another replica.
 //!
-//! `initiator` drives the comparison ([`Scrub::begin`]), and the stateless `responder` answers it
+//! A *shared* scrub compares each span with all other replicas, and counts as their scrub too. Each
+//! replica then reads the partition once. Any other scrub compares only with the next replica.
+//!
+//! `initiator` drives the comparison ([`Scrub::begin`]), and `responder` answers it
 //! ([`Scrub::respond`]). The anti-entropy scheduler decides when and how fast to scrub.
 //!
 //! # Invariants
 //! - `scrub-1` (22): every tree is built from the data that the engine returns, with a new salt.
 //! - `scrub-2` (10): a replica reads its own versions of a key before it requests those of the
 //!   other replicas. All of them had seen the deletion of any version that it had purged by then.
+//! - `scrub-3` (22): a replica leaves a span out of its own scrub only if a shared scrub has just
+//!   found the span equal to the initiator's.
 
 pub(crate) mod history;
 mod initiator;

@@ -128,7 +128,15 @@ impl Context {
                 scheduler::Effect::DeliverHints { number, queue } => {
                     Effect::DeliverHints { number, queue }
                 }
-                scheduler::Effect::Scrub { partition, after } => Effect::Scrub { partition, after },
+                scheduler::Effect::Scrub {
+                    partition,
+                    after,
+                    is_shared,
+                } => Effect::Scrub {
+                    partition,
+                    after,
+                    is_shared,
+                },
                 scheduler::Effect::RecordScrub {
                     partition,
                     is_clean,

@@ -248,6 +248,8 @@ pub enum Effect {
         partition: PartitionId,
         /// The key after which the span starts, or `None` for the start of the partition.
         after: Option<PartitionKey>,
+        /// Whether to compare the span with all other replicas, so that they need not scrub it.
+        is_shared: bool,
     },
     /// Delete the data of a partition that has moved away, with
     /// [`Streaming::clean_up`](crate::Streaming::clean_up). Answered by [`Input::CleanedUp`].

@@ -108,7 +108,11 @@ pub fn run_effect(host: &mut impl Host, effect: Effect) {
         Effect::DeliverHints { number, queue } => {
             host.spawn_transfer(task::deliver_hints(number, queue));
         }
-        Effect::Scrub { partition, after } => host.spawn_transfer(task::scrub(partition, after)),
+        Effect::Scrub {
+            partition,
+            after,
+            is_shared,
+        } => host.spawn_transfer(task::scrub(partition, after, is_shared)),
         Effect::ReplyToPropose { call_id, answer } => host.reply_to_propose(call_id, answer),
         Effect::ReplyToJoin { call_id, answer } => host.reply_to_join(call_id, answer),
         Effect::ProposalEnded { tag, outcome } => host.end_proposal(tag, outcome),

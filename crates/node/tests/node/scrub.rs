@@ -1,11 +1,14 @@
 //! Scrub: finding and restoring versions that a replica has seen but does not store.
 
-use ringwood_lsm::{Batch, Durability};
+use std::ops::Bound::Unbounded;
+
+use ringwood_lsm::{Batch, Durability, ReadOptions};
 use ringwood_node::{Payload, ScrubRequest, ScrubResponse, ScrubStep};
 use ringwood_protocol::causality::Path;
 use ringwood_wire::Encoded;
 
 use crate::builders::put_payload;
+use crate::cluster_world::{Stepped, World};
 use crate::replicated::{Cluster, store};
 
 fn value(len: usize) -> Payload {
@@ -238,4 +241,29 @@ fn corrupted_scrub_request_is_refused_or_answered() {
         }
     });
     assert_eq!(found.mended, 1);
+}
+
+/// A restarted node scrubs its small partitions again, while no scrub is due on the other nodes.
+#[test]
+fn scrub_3_shared_scrub_of_one_replica_restores_a_loss_on_any_other() {
+    let mut world = World::with_partitions(40, 2);
+    world.run_within(1000, |world| world.node_count(0) == 1);
+    world.grow(3);
+    world.run_within(8000, World::at_rest);
+    world.write(0, "key", value(10));
+    for at in [1, 2] {
+        world.restart(at);
+        world.run_seconds(10);
+    }
+    for at in [1, 2] {
+        assert!(world.found(at, "key").is_some());
+        let data = world.node(at).engine().keyspace("data").unwrap();
+        let all = data.range((Unbounded, Unbounded), &ReadOptions::default());
+        let (key, _) = all.unwrap().entries().next().unwrap().unwrap();
+        data.delete(&key, Durability::Synced).unwrap();
+        assert!(world.found(at, "key").is_none());
+        world.restart(0);
+        world.run_seconds(10);
+        assert!(world.found(at, "key").is_some(), "replica {at}");
+    }
 }

@@ -11,6 +11,7 @@ use ringwood_types::{NodeId, PartitionId};
 
 use crate::anti_entropy::scrub::ScrubOutcome;
 use crate::anti_entropy::streaming::ReplicaStatus;
+use crate::node::arrivals::ComparedSpan;
 use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
 
 /// An event for the scheduler.
@@ -70,6 +71,8 @@ pub(crate) enum Input<'a> {
         /// The peers that do not respond.
         unhealthy: &'a [NodeId],
     },
+    /// This node has answered these spans of the shared scrubs of other replicas.
+    Compared(Vec<ComparedSpan>),
     /// The result of [`Effect::Scrub`].
     Scrubbed(Result<ScrubOutcome, Failure>),
     /// The result of [`Effect::Purge`].
@@ -99,6 +102,7 @@ pub(crate) enum Effect {
     Scrub {
         partition: PartitionId,
         after: Option<PartitionKey>,
+        is_shared: bool,
     },
     /// Store whether a partition's scrub was clean, for [`Scheduler::resume_scrubs`](super::Scheduler::resume_scrubs).
     RecordScrub {

@@ -52,8 +52,10 @@ pub struct ScrubOutcome {
 pub struct ScrubSession {
     partition: PartitionId,
     epoch: Epoch,
-    /// The other replicas, starting with the next one, with which the trees are compared.
+    /// The other replicas, starting with the next one.
     others: Vec<NodeId>,
+    /// The index in `others` of the replica with which the tree is being compared.
+    partner: usize,
     span: Span,
     tree: MerkleTree,
     /// Keys that differ and have not been examined yet.
@@ -123,7 +125,8 @@ impl Case {
 }
 
 impl Scrub<'_> {
-    /// Begins to scrub the span of a partition that follows the key `after`. Blocks on disk I/O.
+    /// Begins to scrub the span of a partition that follows the key `after`, by comparing it with the
+    /// next replica. Blocks on disk I/O.
     ///
     /// # Errors
     /// [`Failure::NoReplica`] unless the partition has several replicas, all in sync, and one is on
@@ -133,6 +136,17 @@ impl Scrub<'_> {
         now: UnixMillis,
         partition: PartitionId,
         after: Option<PartitionKey>,
+    ) -> Result<ScrubStep, Failure> {
+        self.begin_span(now, partition, after, false)
+    }
+
+    /// Like [`Scrub::begin`]. A shared span is compared with all other replicas.
+    pub(crate) fn begin_span(
+        &self,
+        now: UnixMillis,
+        partition: PartitionId,
+        after: Option<PartitionKey>,
+        is_shared: bool,
     ) -> Result<ScrubStep, Failure> {
         let view = self.node.view().ok_or(Failure::NoReplica)?;
         let replicas = view.replicas(partition);
@@ -148,12 +162,16 @@ impl Scrub<'_> {
             salt: self.node.shared.random.next_u64(),
             now,
         };
+        if is_shared {
+            span.share();
+        }
         let tree = MerkleTree::read(&self.node.shared, partition, &span).map_err(local_failure)?;
         span.up_to.clone_from(&tree.cut);
         let session = Box::new(ScrubSession {
             partition,
             epoch: replicas.epoch(),
             others: [&all[me + 1..], &all[..me]].concat(),
+            partner: 0,
             span,
             outcome: ScrubOutcome {
                 len: tree.len,
@@ -183,10 +201,13 @@ impl ScrubSession {
     ) -> Result<ScrubStep, Failure> {
         let node = &*node.shared;
         match (self.awaiting, response.reply) {
+            // A further replica that cannot read the span must not stop the scrub of the others.
+            (Awaiting::Leaves, Reply::Failed { .. }) if self.partner > 0 => {}
             (_, Reply::Failed { failure }) => return Err(failure),
             (Awaiting::Leaves, Reply::Same {}) => {}
             (Awaiting::Leaves, Reply::Shorter { up_to }) if self.is_inside(&up_to) => {
                 self.tree.end_at(&up_to);
+                self.suspects.retain(|place| *place <= up_to);
                 self.span.up_to = Some(up_to);
                 return Ok(self.ask_root());
             }
@@ -198,7 +219,7 @@ impl ScrubSession {
                     .keys()
                     .iter()
                     .filter(|key| unknown.contains(&key.hash));
-                self.suspects = own.map(|key| key.place.clone()).chain(keys).collect();
+                (self.suspects).extend(own.map(|key| key.place.clone()).chain(keys));
             }
             (Awaiting::Digests(of), Reply::Objects { objects })
                 if objects.len() == self.cases.len() =>
@@ -226,8 +247,12 @@ impl ScrubSession {
         after.as_ref() < Some(place) && up_to.as_ref().is_none_or(|end| place < end)
     }
 
-    /// Fetches lost versions, examines more keys, or finishes the span.
+    /// Compares with another replica, fetches lost versions, examines more keys, or finishes the span.
     fn advance(mut self: Box<Self>, node: &NodeInner) -> Result<ScrubStep, Failure> {
+        if self.span.is_shared() && self.partner + 1 < self.others.len() {
+            self.partner += 1;
+            return Ok(self.ask_root());
+        }
         if let Some(source) = self.cases.first().and_then(Case::source) {
             let its = self
                 .cases
@@ -349,7 +374,7 @@ impl ScrubSession {
     fn ask(mut self: Box<Self>, awaiting: Awaiting, query: Query) -> ScrubStep {
         self.awaiting = awaiting;
         let to = match awaiting {
-            Awaiting::Leaves | Awaiting::Differences => self.others[0],
+            Awaiting::Leaves | Awaiting::Differences => self.others[self.partner],
             Awaiting::Digests(of) | Awaiting::Objects(of) => self.others[of],
         };
         let request = ScrubRequest {

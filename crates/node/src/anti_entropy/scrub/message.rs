@@ -10,6 +10,8 @@
 //!                | 5 list of object bytes | 6 failure u8
 //! Span           after flag, [KeyAt] | up to flag, [KeyAt] | salt varint | time varint
 //! ```
+//!
+//! The upper half of the salt marks a shared scrub. Releases before 0.19.0 answer it like any other.
 
 use ringwood_env::UnixMillis;
 use ringwood_protocol::streaming::Failure;
@@ -17,6 +19,9 @@ use ringwood_types::{Epoch, PartitionId};
 use ringwood_wire::{Kind, RpcRequest, encoded_fields, encoded_variants};
 
 use crate::storage::PartitionKey;
+
+/// The upper half of the salts of shared scrubs.
+const SHARED: u64 = u32::from_be_bytes(*b"shrd") as u64;
 
 /// A request from the initiator of a scrub to another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +47,17 @@ pub(super) struct Span {
     pub(super) salt: u64,
     /// Versions that have expired by this time are left out.
     pub(super) now: UnixMillis,
+}
+
+impl Span {
+    /// Marks the span as part of a shared scrub. The lower half of the salt stays random.
+    pub(super) fn share(&mut self) {
+        self.salt = SHARED << 32 | self.salt & u64::from(u32::MAX);
+    }
+
+    pub(super) const fn is_shared(&self) -> bool {
+        self.salt >> 32 == SHARED
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,5 +1,5 @@
 //! The responding side of a scrub. It answers each request from the stored data, and keeps no state
-//! between requests.
+//! between requests. It reports the spans of shared scrubs to the scheduler.
 
 use std::collections::BTreeSet;
 
@@ -11,15 +11,18 @@ use super::merkle_tree::{HashedKey, MerkleTree, digest};
 use super::message::{Query, Reply, ScrubRequest, ScrubResponse};
 use crate::error::NodeError;
 use crate::node::NodeInner;
+use crate::node::arrivals::ComparedSpan;
 use crate::storage::PartitionKey;
 
 /// The maximum number of keys whose versions one request asks for.
 pub(super) const KEYS_PER_REQUEST: usize = 64;
 /// The size in bytes at which a response with values ends. The last value may exceed it.
 const RESPONSE_LEN_MAX: usize = 1 << 20;
+/// The number of spans that may wait for the scheduler. A dropped span only causes another scrub.
+const COMPARED_MAX: usize = 1024;
 
 impl Scrub<'_> {
-    /// Answers a scrub request from another replica. Changes nothing. Blocks on disk I/O.
+    /// Answers a scrub request from another replica. Changes no data. Blocks on disk I/O.
     #[must_use]
     pub fn respond(&self, request: &ScrubRequest) -> ScrubResponse {
         let ScrubRequest {
@@ -56,9 +59,21 @@ fn look_up(node: &NodeInner, partition: PartitionId, query: &Query) -> Result<Re
     Ok(match query {
         Query::Root { span, root, width } if *width > 0 => {
             let tree = MerkleTree::read(node, partition, span)?;
+            let is_same = tree.root() == *root;
+            if span.is_shared() && tree.cut.is_none() {
+                let compared = &mut node.arrivals.lock().compared;
+                compared.push(ComparedSpan {
+                    partition,
+                    after: span.after.clone(),
+                    up_to: span.up_to.clone(),
+                    len: tree.len,
+                    is_same,
+                });
+                compared.truncate(COMPARED_MAX);
+            }
             match tree.cut {
                 Some(up_to) => Reply::Shorter { up_to },
-                None if tree.root() == *root => Reply::Same {},
+                None if is_same => Reply::Same {},
                 None => Reply::Leaves {
                     hashes: tree.leaves(*width),
                 },

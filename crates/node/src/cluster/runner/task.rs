@@ -218,9 +218,10 @@ pub(super) fn deliver_hints(number: u64, queue: HintQueue) -> Step {
 
 /// Scrubs one span of a partition: compares Merkle trees with the other replicas, one request at a
 /// time.
-pub(super) fn scrub(partition: PartitionId, after: Option<PartitionKey>) -> Step {
+pub(super) fn scrub(partition: PartitionId, after: Option<PartitionKey>, is_shared: bool) -> Step {
     work(Some(Input::Scrubbed(Err(Failure::Void))), move |cx| {
-        continue_scrub(cx.node.scrub().begin(cx.node.now(), partition, after))
+        let (scrub, now) = (cx.node.scrub(), cx.node.now());
+        continue_scrub(scrub.begin_span(now, partition, after, is_shared))
     })
 }
 
