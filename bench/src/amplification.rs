@@ -15,6 +15,11 @@ pub fn read_by_process() -> Result<u64> {
     counted("read_bytes: ")
 }
 
+/// Bytes that this process has read from files so far, from the disk or from the page cache.
+pub fn read_from_files() -> Result<u64> {
+    counted("rchar: ")
+}
+
 fn counted(name: &str) -> Result<u64> {
     let io = std::fs::read_to_string("/proc/self/io")?;
     let line = io.lines().find_map(|line| line.strip_prefix(name));

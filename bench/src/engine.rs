@@ -108,9 +108,9 @@ fn look(value: &[u8]) -> bool {
     true
 }
 
-struct Ringwood {
-    db: ringwood_lsm::Db,
-    keyspace: ringwood_lsm::Keyspace,
+pub struct Ringwood {
+    pub db: ringwood_lsm::Db,
+    pub keyspace: ringwood_lsm::Keyspace,
 }
 
 impl Ringwood {
@@ -202,13 +202,21 @@ impl Engine for Ringwood {
     }
 }
 
-struct Rocks {
-    db: rocksdb::DB,
-    options: rocksdb::Options,
+pub struct Rocks {
+    pub db: rocksdb::DB,
+    pub options: rocksdb::Options,
 }
 
 impl Rocks {
     fn open(directory: &Path, cache_len: usize, has_blobs: bool) -> Result<Self> {
+        let options = Self::options(cache_len, has_blobs);
+        Ok(Self {
+            db: rocksdb::DB::open(&options, directory)?,
+            options,
+        })
+    }
+
+    pub fn options(cache_len: usize, has_blobs: bool) -> rocksdb::Options {
         use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DataBlockIndexType, Options};
         let mut table = BlockBasedOptions::default();
         // Estimated charge 0: the cache sizes its table as it fills.
@@ -238,10 +246,7 @@ impl Rocks {
             options.set_enable_blob_gc(true);
             options.set_blob_cache(&cache);
         }
-        Ok(Self {
-            db: rocksdb::DB::open(&options, directory)?,
-            options,
-        })
+        options
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod amplification;
 mod cliffs;
+mod deep;
 mod engine;
 mod memory;
 mod rows;
@@ -42,6 +43,8 @@ enum Action {
         #[arg(long, default_value = "target")]
         scratch: PathBuf,
     },
+    /// Measures the writes, space and reads of a tree as deep as a terabyte's, in a scale model.
+    Deep(deep::Arguments),
     /// One part on one engine, in this process: what `engines` starts, and what to profile.
     Part {
         part: Part,
@@ -103,6 +106,7 @@ fn main() -> Result<()> {
             .try_for_each(|setup| comparison.measure(*setup)),
         Action::Memory(trial) => trial.run(),
         Action::Cliffs { scratch } => cliffs::run(&scratch),
+        Action::Deep(arguments) => deep::run(&arguments),
         Action::Part { part, trial } => trial.trial().run(part),
         Action::WriteUntilKilled(trial) => trial.trial().write_until_killed(),
     }
