@@ -180,6 +180,9 @@ impl Cluster {
             Input::HintsReceived { partition, is_gap } => {
                 self.schedule(now, scheduler::Input::HintsReceived { partition, is_gap });
             }
+            Input::ScrubRequested(partition) => {
+                self.schedule(now, scheduler::Input::ScrubRequested(partition));
+            }
             Input::Scrubbed(result) => self.schedule(now, scheduler::Input::Scrubbed(result)),
             Input::Refilled(doubts) => self.refills.on_end(cx, now, doubts),
             Input::Purged(span) => self.schedule(now, scheduler::Input::Purged(span)),

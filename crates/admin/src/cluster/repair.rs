@@ -1,7 +1,7 @@
 //! Starts an anti-entropy repair of all replicas at an operator's request.
 //!
 //! Repair normally runs by itself, one partition after another. An empty hinted handoff message
-//! means that hints were lost, and makes its receiver repair the partition as soon as it can. This
+//! with the current epoch makes its receiver repair and scrub the partition as soon as it can. This
 //! module sends that message to every replica of every partition.
 
 use std::collections::BTreeMap;
@@ -67,12 +67,12 @@ async fn request(
             let member = member.clone();
             requests.spawn(async move {
                 for partition in partitions {
-                    let hints_lost = HintDelivery {
+                    let scrub = HintDelivery {
                         epoch,
                         partition,
                         hints: Vec::new(),
                     };
-                    if !member.deliver_hints(node, hints_lost, until).await {
+                    if !member.deliver_hints(node, scrub, until).await {
                         return Some(node);
                     }
                 }

@@ -6,7 +6,7 @@
 //! | Work | Module | Starts |
 //! |---|---|---|
 //! | Streaming to a joining or rebuilding replica | `inbound` | when the control plane asks |
-//! | Anti-entropy repair | `repairs` | periodically, after an outage, and after many deletes |
+//! | Anti-entropy repair | `repairs` | periodically, after a crash or an outage, and after many deletes |
 //! | Scrub | `scrubs` | daily, after a repair |
 //! | Tombstone GC | `tombstone_gc` | after a repair |
 //! | Hinted handoff | `ringwood_protocol::handoff` | when the target of a hint is reachable |
@@ -126,7 +126,7 @@ impl Scheduler {
             }
             Input::Unhealthy(nodes) => {
                 self.inbound.avoid(now, nodes);
-                self.repairs.avoid(nodes);
+                self.repairs.on_unhealthy(cx, nodes);
             }
             Input::PeerRecovered(node) => self.repairs.expedite(cx, Some(node)),
             Input::GarbageDue(partitions) => self.repairs.on_garbage(now, partitions),
@@ -165,9 +165,10 @@ impl Scheduler {
             }
             Input::HintsReceived { partition, is_gap } => {
                 self.repairs.on_hints(now, partition, is_gap);
-                if is_gap {
-                    self.scrubs.request(partition);
-                }
+            }
+            Input::ScrubRequested(partition) => {
+                self.repairs.on_hints(now, partition, true);
+                self.scrubs.request(partition);
             }
             Input::Shipping {
                 lag,

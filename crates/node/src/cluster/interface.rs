@@ -142,6 +142,8 @@ pub enum Input {
         /// rejected some.
         is_gap: bool,
     },
+    /// An operator has requested a repair and a scrub of this partition.
+    ScrubRequested(PartitionId),
     /// The result of an [`Effect::Scrub`].
     Scrubbed(Result<ScrubOutcome, Failure>),
     /// The result of an [`Effect::Refill`]: the doubts that the topology must record.
@@ -166,7 +168,10 @@ impl Input {
     pub fn after_hints(delivery: &HintDelivery, response: &HintDeliveryResponse) -> Option<Self> {
         let is_gap = response.needs_repair(delivery)?;
         let partition = delivery.partition;
-        Some(Self::HintsReceived { partition, is_gap })
+        Some(match delivery.requests_scrub() {
+            true => Self::ScrubRequested(partition),
+            false => Self::HintsReceived { partition, is_gap },
+        })
     }
 }
 

@@ -5,7 +5,8 @@
 //! [`HintedHandoff::receive`], and the holder deletes the delivered hints in
 //! [`HintedHandoff::acknowledge`]. Either side may stop at any time, because storing a hint twice
 //! has no effect. An empty page reports that hints were dropped, so that the replica fetches the
-//! missing writes through anti-entropy.
+//! missing writes through anti-entropy. That page has the epoch 0. With any other epoch, it is an
+//! operator's request for a repair and a scrub. Releases up to 0.18.0 scrub in both cases.
 //!
 //! # Invariants
 //! - `handoff-node-1` (14, 15): hints go to the current replicas. If their target is not a replica
@@ -40,12 +41,12 @@ pub(super) use submit::{Submitted, is_refusal_final, submit_runs};
 /// A request that delivers hints to their replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HintDelivery {
-    /// The topology epoch that the holder has applied.
+    /// The topology epoch that the holder has applied, or 0 in a report of dropped hints.
     pub epoch: Epoch,
     /// The partition of the hints' keys.
     pub partition: PartitionId,
-    /// The hints as encoded [`PeerRequest`](crate::PeerRequest)s, oldest first. An empty list reports
-    /// dropped hints.
+    /// The hints as encoded [`PeerRequest`](crate::PeerRequest)s, oldest first. An empty list requests
+    /// a repair.
     pub hints: Vec<Box<[u8]>>,
 }
 
@@ -65,6 +66,14 @@ encoded_fields!(HintDelivery {
     hints
 });
 encoded_fields!(HintDeliveryResponse { taken, mark });
+
+impl HintDelivery {
+    /// Returns whether this is an operator's request for a scrub. Dropped hints need only a repair,
+    /// because the seen-clock shows which writes are missing.
+    pub(crate) fn requests_scrub(&self) -> bool {
+        self.hints.is_empty() && self.epoch != Epoch::default()
+    }
+}
 
 impl HintDeliveryResponse {
     /// Returns whether the replica is missing writes that only anti-entropy can supply, because the
@@ -103,7 +112,10 @@ impl HintPage {
     #[must_use]
     pub fn request(&self) -> HintDelivery {
         HintDelivery {
-            epoch: self.epoch,
+            epoch: match self.hints.is_empty() {
+                true => Epoch::default(),
+                false => self.epoch,
+            },
             partition: self.queue.partition,
             hints: self.hints.iter().map(|hint| hint.request.clone()).collect(),
         }

@@ -126,6 +126,32 @@ fn peers_repair_from_a_node_that_returns() {
     world.run_within(15 * SECOND, |world| world.found(0, "key").is_some());
 }
 
+/// The coordinator is no replica of the key, and dies when only the origin has its write.
+#[test]
+#[ignore = "slow"]
+fn write_on_one_replica_spreads_within_seconds_after_its_coordinator_has_crashed() {
+    for restarts in [true, false] {
+        let (mut world, partition) = quiet(4);
+        let [origin, second, third, coordinator] = machines(&world, partition);
+        world.run_steps(10 * SECOND);
+        write(&world, origin);
+        world.run_steps(10 * SECOND);
+        let has_key = |world: &World, at| world.found(at, "key").is_some();
+        assert!(!has_key(&world, second) && !has_key(&world, third));
+        world.machines[coordinator].up = None;
+        // Repairs that wait for the crashed node must not delay the others.
+        let others = (0..64).map(PartitionId::new).filter(|&id| id != partition);
+        others.for_each(|id| repair_now(&mut world, second, id));
+        if restarts {
+            world.restart(coordinator);
+        }
+        let seconds = if restarts { 8 } else { 15 };
+        world.run_within(seconds * SECOND, |world| {
+            has_key(world, second) && has_key(world, third)
+        });
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn precheck_skips_a_write_that_arrives_and_fetches_one_that_does_not() {

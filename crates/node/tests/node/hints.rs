@@ -4,8 +4,8 @@ mod sole_replica;
 
 use ringwood_env::faulty::{self as disk, Class, Fault, FaultPlan};
 use ringwood_node::{
-    BatchItem, Consistency, DEFAULT_NAMESPACE, HintDeliveryResponse, KeyReply, NodeError,
-    PeerReply, PeerRequest, ReplicaExecution, Reply, Request, StoreHint,
+    BatchItem, ClusterInput, Consistency, DEFAULT_NAMESPACE, HintDelivery, HintDeliveryResponse,
+    KeyReply, NodeError, PeerReply, PeerRequest, ReplicaExecution, Reply, Request, StoreHint,
 };
 use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::quorum::Failure;
@@ -427,4 +427,16 @@ fn hints_1_replacement_replica_learns_of_dropped_hints() {
     let question = handing.unwrap().request();
     let answer = target.hints().receive(target.now(), &question);
     assert_eq!(answer.needs_repair(&question), Some(true));
+    // Dropped hints cause no scrub. The operator's request differs only in its epoch.
+    let input = ClusterInput::after_hints(&question, &answer);
+    assert!(matches!(
+        input,
+        Some(ClusterInput::HintsReceived { is_gap: true, .. })
+    ));
+    let operators = HintDelivery {
+        epoch: cluster.topology.epoch(),
+        ..question
+    };
+    let input = ClusterInput::after_hints(&operators, &answer);
+    assert!(matches!(input, Some(ClusterInput::ScrubRequested(_))));
 }

@@ -62,6 +62,8 @@ pub(crate) enum Input<'a> {
         /// Whether hints were dropped by the peer or rejected by this node.
         is_gap: bool,
     },
+    /// An operator has requested a repair and a scrub of this partition.
+    ScrubRequested(PartitionId),
     /// The state of shipping. The owner sends this before each tick if there are several regions.
     Shipping {
         /// The age of the writes that currently arrive from other regions.

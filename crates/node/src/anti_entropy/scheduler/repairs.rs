@@ -1,7 +1,7 @@
 //! Schedules anti-entropy repair: this node pulls the versions that it lacks from the other
 //! replicas of each of its partitions.
 //!
-//! Every partition is repaired periodically, soon after this node or a peer was unreachable, and
+//! Every partition is repaired periodically, soon after any node has stopped or was unreachable, and
 //! when much of it is waiting for tombstone GC. Hinted handoff goes first, because a repair need
 //! not search for a write that a hint delivers. A repair has three phases:
 //!
@@ -26,7 +26,7 @@ use std::time::Duration;
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::PeerClocks;
 use ringwood_protocol::streaming::{self, Task, Transfer};
-use ringwood_protocol::topology::{Attestation, Partition, RetirementStage, Stage};
+use ringwood_protocol::topology::{Attestation, Partition, RetirementStage, Stage, Topology};
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
 use super::context::{Context, Outbox, membership, shared_partitions};
@@ -78,6 +78,8 @@ pub(super) struct Repairs {
     /// Since when the control plane has been waiting for the replicas of a partition to converge.
     converging: BTreeMap<PartitionId, Time>,
     unhealthy: Vec<NodeId>,
+    /// The registered boot id of each member at the last survey.
+    boots: BTreeMap<NodeId, u64>,
     /// The unhealthy nodes of other regions.
     absent: Vec<NodeId>,
     /// The partition at which the search for due repairs starts. It is 0 in a single region.
@@ -150,8 +152,7 @@ impl Repairs {
         }
     }
 
-    /// Expedites the partitions shared with `peer`, which was unreachable. `None` means that this
-    /// node was, and expedites all partitions.
+    /// Expedites the partitions shared with `peer`, or all partitions if it is `None`.
     pub(super) fn expedite(&mut self, cx: &Context<'_>, peer: Option<NodeId>) {
         for partition in shared_partitions(cx.topology, cx.me, peer) {
             let start = cx.now.after(HINTS_GRACE);
@@ -161,8 +162,18 @@ impl Repairs {
 
     /// Sets the peers that a repair leaves out unless they respond to its precheck. Transfers that
     /// waited for them would take all slots, and so delay the partitions of healthy nodes.
-    pub(super) fn avoid(&mut self, unhealthy: &[NodeId]) {
-        unhealthy.clone_into(&mut self.unhealthy);
+    ///
+    /// A peer that has become unhealthy may have crashed. Its unfinished writes then have neither all
+    /// their copies nor hints. It may have coordinated writes to any partition, so all are expedited.
+    pub(super) fn on_unhealthy(&mut self, cx: &Context<'_>, unhealthy: &[NodeId]) {
+        let before = std::mem::replace(&mut self.unhealthy, unhealthy.to_vec());
+        for &node in unhealthy.iter().filter(|node| !before.contains(node)) {
+            // These repairs would wait for the peer. They begin again without it.
+            for partition in shared_partitions(cx.topology, cx.me, Some(node)) {
+                self.cancel(partition);
+            }
+            self.expedite(cx, None);
+        }
     }
 
     /// Expedites partitions that hold many dead records, so that tombstone GC can follow.
@@ -172,8 +183,8 @@ impl Repairs {
         }
     }
 
-    /// Cancels the repair of a partition in favour of an inbound stream. The stream copies
-    /// everything, and two sessions on one partition would keep restarting each other.
+    /// Cancels the repair of a partition. An inbound stream requires that, because two sessions on one
+    /// partition would keep restarting each other.
     pub(super) fn cancel(&mut self, partition: PartitionId) {
         self.prechecks.cancel(partition);
         self.running.remove(&partition);
@@ -254,6 +265,7 @@ impl Repairs {
     /// Drops the state of partitions that have moved away, expedites new partitions, and finds the
     /// periodic repairs that are due.
     pub(super) fn survey(&mut self, cx: &Context<'_>, mine: &BTreeSet<PartitionId>) {
+        self.notice_restarts(cx);
         let is_mine = membership(mine);
         self.running.retain(|id, _| is_mine(id));
         self.attempted.retain(|id, _| is_mine(id));
@@ -279,6 +291,19 @@ impl Repairs {
                 }
                 Some(_) => {}
             }
+        }
+    }
+
+    /// Expedites all partitions if a peer has registered a new boot. The failure detector does not
+    /// report a crash that ends before the peer is suspected.
+    fn notice_restarts(&mut self, cx: &Context<'_>) {
+        let mut has_restarted = false;
+        for node in cx.topology.into_iter().flat_map(Topology::nodes) {
+            let before = self.boots.insert(node.id, node.start);
+            has_restarted |= node.id != cx.me && before.is_some_and(|boot| boot != node.start);
+        }
+        if has_restarted {
+            self.expedite(cx, None);
         }
     }
 

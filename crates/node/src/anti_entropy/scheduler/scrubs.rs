@@ -36,7 +36,7 @@ const PAUSES_MAX: Duration = Duration::from_secs(12 * 3600);
 /// Another replica's round counts as abandoned after this time without a span.
 const FOLLOW_PATIENCE: Duration = Duration::from_secs(600);
 /// A scrub that reads fewer bytes is cheap to repeat, so its end is not recorded.
-const RECORDED_LEN_MIN: u64 = 1 << 20;
+const RECORDED_LEN_MIN: u64 = 64 << 10;
 /// Tombstone GC and the scrubs of a small node each read at the streaming throughput divided by this number.
 pub(super) const THROUGHPUT_DIVISOR: u32 = 8;
 

@@ -38,14 +38,7 @@ impl Repairs {
             }
         }
         let is_remote = |node: &NodeId| topology.region_of(*node) != topology.region_of(cx.me);
-        let absent: Vec<_> = unhealthy.iter().copied().filter(is_remote).collect();
-        for &node in &absent {
-            if !self.absent.contains(&node) {
-                // The other replicas of its region have the writes that it has not shipped.
-                self.expedite(cx, Some(node));
-            }
-        }
-        self.absent = absent;
+        self.absent = unhealthy.iter().copied().filter(is_remote).collect();
         if self.prechecks.is_empty() && self.running.is_empty() {
             self.cursor = first_partition(topology, cx.me);
         }
