@@ -85,6 +85,10 @@ pub enum Plant {
     PositionBeforeTables,
     /// A stream does not compare a loaded row with the write that hides it.
     HiddenRowNotMerged,
+    /// A rebuilt replica keeps its checkpoints, and counts the rows that it has loaded as unchanged.
+    CheckpointOutlivesLoad,
+    /// A checkpoint has only the seen-clock, although an unfinished repair has stored further dots.
+    CheckpointOmitsUnseenDots,
 
     /// A replica drops a damaged block while it is in sync.
     DamageDroppedEarly,

@@ -13,6 +13,7 @@
 //!   writes).
 //! - Anti-entropy: `export` (source side), `import` and `stream_session` (destination side),
 //!   `reconcile_clock`, `restore` (versions that a scrub found missing) and `refill` (damaged ranges).
+//! - Incremental scans: `changes` (the records that a given seen-clock may lack).
 //! - Bulk data: `load` (streamed and restored rows that go straight to tables).
 //! - Tombstone GC: `purge`, `expiry`, and `garbage_forecast` (when a purge is worthwhile).
 //! - Large values: `large` (manifests, chunks and upload records).
@@ -20,6 +21,7 @@
 //!   `key_index` (keys in order, for scans).
 
 pub(crate) mod catalog;
+mod changes;
 mod clock_skew;
 mod entry;
 mod expiry;
@@ -47,6 +49,7 @@ mod stored_key;
 mod stream_session;
 mod versioning;
 
+pub(crate) use changes::{ScanKind, Step};
 pub(crate) use clock_skew::PeerClockOffset;
 pub(crate) use clock_skew::majority::MajorityClock;
 pub use clock_skew::majority::MajorityTime;

@@ -85,6 +85,18 @@ impl Plant {
                 (mix.aim, mix.wipe_every, mix.faults_for) =
                     (Some(Aim::StreamDisturbed), 5 * SECOND, 20 * SECOND);
             }
+            Self::Node(NodePlant::CheckpointOutlivesLoad) => {
+                // With many keys, a rolled-back disk lacks some of them, and the rebuild loads those.
+                mix = mix.without_faults();
+                (mix.members, mix.keys, mix.auto_rebalance) = (3, 256, true);
+                (mix.restore_every, mix.faults_for) = (2 * SECOND, 10 * SECOND);
+            }
+            Self::Node(NodePlant::CheckpointOmitsUnseenDots) => {
+                mix = mix.without_faults();
+                (mix.members, mix.keys, mix.clients) = (3, 64, 6);
+                (mix.drop, mix.delay_max, mix.audit_every) = (0.1, SECOND / 20, SECOND);
+                (mix.crash_every, mix.faults_for) = (3 * SECOND, 15 * SECOND);
+            }
             Self::OneSurvivorKept => {
                 mix = mix.without_faults();
                 (mix.members, mix.auto_rebalance, mix.recovers) = (4, true, true);

@@ -4,6 +4,7 @@ mod cold_data;
 mod damage;
 mod strong;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::num::NonZeroUsize;
@@ -29,6 +30,8 @@ pub(crate) use strong::StrongHost;
 
 const WALL_START: UnixMillis = 1_750_000_000_000;
 const PARTITIONS: u32 = 4;
+/// The time between two rounds of checkpoints. It is short, so that some fall into a transfer.
+const CHECKPOINT_INTERVAL: Moment = 200 * MILLI;
 /// The peer protocol version of the previous release.
 const PREVIOUS_PROTOCOL: u16 = 3;
 
@@ -110,6 +113,7 @@ pub(crate) struct Member {
     /// The constant offset of the wall clock from the correct time, in milliseconds.
     skew_ms: u64,
     shown: Moment,
+    next_checkpoints: Cell<Moment>,
     config: NodeConfig,
 }
 
@@ -221,6 +225,7 @@ impl Member {
             clock,
             skew_ms,
             shown: 0,
+            next_checkpoints: Cell::new(0),
             config,
         }
     }
@@ -480,13 +485,18 @@ impl Member {
             .set_wall(wall.saturating_add_signed(self.leap_ms));
     }
 
-    /// Folds the dot journal if that is due, and runs all pending background jobs of the engine.
+    /// Folds the dot journal and takes checkpoints if that is due, and runs all pending background jobs
+    /// of the engine.
     pub(crate) fn work(&self) {
         let Some(Up { node, .. }) = &self.up else {
             return;
         };
         node.maintenance().fold_journal();
         node.maintenance().drop_idle_loads();
+        if self.next_checkpoints.get() <= self.shown {
+            self.next_checkpoints.set(self.shown + CHECKPOINT_INTERVAL);
+            node.maintenance().take_checkpoints();
+        }
         while let Some(job) = node.engine().next_job() {
             if self.unless_faulty(node.engine().run(job)).is_none() {
                 return; // a failed job is offered again immediately

@@ -75,6 +75,10 @@ pub struct Report {
     pub rebalances: u64,
     /// Tombstones that replicas purged.
     pub purged: u64,
+    /// Pages of repairs for which the source read only the changes since a checkpoint.
+    pub incremental_scans: u64,
+    /// Pages of repairs for which the source read all records.
+    pub full_scans: u64,
     /// Key ranges that were scrubbed.
     pub audited: u64,
     /// Records that the simulator silently deleted or corrupted on a replica.

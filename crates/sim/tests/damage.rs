@@ -10,8 +10,9 @@ fn run(mix: Mix) -> Report {
 }
 
 fn assert_heals(mix: fn(u64) -> Mix) {
-    let reports = (0..budget::seeds("DAMAGE")).map(mix).map(run);
-    assert!(reports.map(|report| report.files_healed).sum::<u64>() > 0);
+    let reports = Vec::from_iter((0..budget::seeds("DAMAGE")).map(mix).map(run));
+    assert!(reports.iter().any(|report| report.files_healed > 0));
+    assert!(reports.iter().any(|report| report.incremental_scans > 0));
 }
 
 #[test]

@@ -88,6 +88,16 @@ fn bugs_in_table_loads_are_detected() {
 
 #[test]
 #[ignore = "slow"]
+fn bugs_in_checkpoints_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Node::CheckpointOutlivesLoad, &[9], 30, 0),
+        (Node::CheckpointOmitsUnseenDots, &[9], 30, 0),
+    ];
+    assert_detected(Plant::Node, cases);
+}
+
+#[test]
+#[ignore = "slow"]
 fn bugs_in_turns_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::LaneAnswersBeforeSync, ANY, 200, 3),

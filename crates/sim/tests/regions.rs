@@ -29,6 +29,7 @@ fn two_regions_keep_their_promises_despite_faults() {
     let is_reached = |count: fn(&Report) -> u64| reports.iter().any(|report| count(report) > 0);
     assert!(is_reached(|report| report.wan_cuts));
     assert!(is_reached(|report| report.in_every_region));
+    assert!(is_reached(|report| report.incremental_scans));
 }
 
 #[test]

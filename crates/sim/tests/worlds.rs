@@ -33,6 +33,7 @@ fn clients_of_any_world_are_told_the_truth() {
     assert!(reached(|one| one.crashes) && reached(|one| one.spoiled));
     assert!(reached(|one| one.batches) && reached(|one| one.batched));
     assert!(reached(|one| one.empty_pages));
+    assert!(reached(|one| one.incremental_scans) && reached(|one| one.full_scans));
 }
 
 #[test]

@@ -277,6 +277,7 @@ impl Healer {
         } else {
             remove()?;
         }
+        shared.store.renew_checkpoints();
         if may_lose_intents {
             self.notify(true, INTENTS_LOST.to_owned());
         }

@@ -1,5 +1,5 @@
 //! Periodic background work of a node: expiry of parked scans and hints, folds of the dot journal,
-//! quota measurement, idle flushes, and compaction of namespaces that are at their quota.
+//! checkpoints, quota measurement, idle flushes, and compaction of namespaces that are at their quota.
 //!
 //! The node starts no threads for this work. The program that embeds it calls these methods.
 
@@ -24,8 +24,8 @@ impl Node {
 }
 
 impl Maintenance<'_> {
-    /// Drops expired parked scans and hints, folds the dot journal, measures the namespaces that
-    /// have a storage quota, and flushes the memtables if the node has become idle.
+    /// Drops expired parked scans and hints, folds the dot journal, takes checkpoints, measures the
+    /// namespaces that have a storage quota, and flushes the memtables if the node has become idle.
     ///
     /// Call this about once per second. It may wait for the disk.
     pub fn sweep(self, now: UnixMillis) {
@@ -35,6 +35,7 @@ impl Maintenance<'_> {
             tracing::warn!(%error, "failed to drop expired hints");
         }
         self.fold_journal();
+        self.take_checkpoints();
         self.drop_idle_loads();
         let counts = self.shared.counters.read();
         let writes = counts.keys_put + counts.keys_deleted;
@@ -67,6 +68,15 @@ impl Maintenance<'_> {
             && let Err(error) = self.shared.store.fold_journal()
         {
             tracing::debug!(%error, "failed to fold the dot journal; the next sweep tries again");
+        }
+    }
+
+    /// Takes the checkpoints from which repairs scan a partition's changes. This is a part of
+    /// [`sweep`](Self::sweep).
+    pub fn take_checkpoints(self) {
+        // A node without a view does not know which of its replicas are in sync.
+        if self.shared.view.load().is_some() {
+            self.shared.store.take_checkpoints();
         }
     }
 

@@ -94,6 +94,10 @@ counters! {
     puts_over_quota,
     /// Keys for which a scrub restored versions that this node had silently lost.
     keys_mended,
+    /// Pages of a peer's repair for which this node read only the changes since a checkpoint.
+    repair_scans_incremental,
+    /// Pages of a peer's repair for which this node read all records.
+    repair_scans_full,
 }
 
 /// Counts the requests that missed their quorum, by operation and reason.

@@ -26,6 +26,9 @@ use crate::namespace::Namespace;
 /// A system key that is never written. Deleting it changes nothing.
 const NEVER_SET: &[u8] = b"never set";
 
+/// A range of engine keys.
+pub(super) type KeyBounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+
 /// A snapshot of a replica's state and clocks for one partition.
 #[derive(Debug)]
 pub(crate) struct PartitionStatus {
@@ -134,14 +137,21 @@ impl PartitionStore {
         partition: PartitionId,
         after: Option<&PartitionKey>,
         snapshot: &Snapshot,
+        visit: impl FnMut(&Arc<Namespace>, &Iter) -> Result<ControlFlow<()>, E>,
+    ) -> Result<(), E> {
+        let options = scan_options(snapshot);
+        let mut open = |bounds: KeyBounds<'_>| self.data.range(bounds, &options);
+        Self::walk_with(namespaces, partition, after, &mut open, visit)
+    }
+
+    /// Like [`Self::walk`], with the iterator that `open` returns for each namespace.
+    pub(super) fn walk_with<E: From<NodeError>>(
+        namespaces: &[Arc<Namespace>],
+        partition: PartitionId,
+        after: Option<&PartitionKey>,
+        open: &mut dyn FnMut(KeyBounds<'_>) -> ringwood_lsm::Result<Iter>,
         mut visit: impl FnMut(&Arc<Namespace>, &Iter) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {
-        let options = ReadOptions {
-            snapshot: Some(snapshot),
-            fill_cache: false,
-            show_expired: true,
-            ..ReadOptions::default()
-        };
         let behind = after.map_or(NamespaceId::new(0), |after| after.namespace);
         for namespace in namespaces.iter().filter(|one| one.id() >= behind) {
             let id = namespace.id();
@@ -153,7 +163,7 @@ impl PartitionStore {
                 None => Bound::Included(&first[..]),
             };
             let range = (start, Bound::Excluded(&end[..]));
-            let mut iter = self.data.range(range, &options).map_err(NodeError::from)?;
+            let mut iter = open(range).map_err(NodeError::from)?;
             iter.seek_to_first().map_err(NodeError::from)?;
             while iter.valid() {
                 if visit(namespace, &iter)?.is_break() {
@@ -163,6 +173,16 @@ impl PartitionStore {
             }
         }
         Ok(())
+    }
+}
+
+/// Returns the options of a background scan, which also sees expired versions.
+pub(super) fn scan_options(snapshot: &Snapshot) -> ReadOptions<'_> {
+    ReadOptions {
+        snapshot: Some(snapshot),
+        fill_cache: false,
+        show_expired: true,
+        ..ReadOptions::default()
     }
 }
 

@@ -23,6 +23,7 @@ use ringwood_types::{
 use crate::error::{NodeError, Outcome};
 use crate::namespace::{Namespace, State};
 
+use super::changes::Checkpoints;
 use super::clock_skew::PeerTime;
 use super::clock_skew::majority::MajorityClock;
 use super::entry::Entry;
@@ -101,6 +102,7 @@ pub(crate) struct PartitionStore {
     /// Counts replicated writes that were discarded because a later version was already stored.
     pub(crate) discarded: Counter,
     pub(crate) garbage: GarbageForecast,
+    pub(super) checkpoints: Checkpoints,
     pub(crate) majority: Arc<MajorityClock>,
     /// Allows one clock reconciliation at a time, because each one scans a whole partition.
     pub(super) reconciling: Mutex<()>,
@@ -121,6 +123,7 @@ impl PartitionStore {
         majority: Arc<MajorityClock>,
     ) -> Self {
         Self {
+            checkpoints: Checkpoints::open(ring.partitions(), &system),
             garbage: GarbageForecast::open(ring.partitions(), &system),
             db,
             system,

@@ -5,16 +5,17 @@
 //! supply the missing clock entries, and the incarnation cannot be settled (`docs/internals/causality.md`,
 //! rule 14).
 //!
-//! `reconcile_clock` scans a snapshot of the partition, adds the dots of those incarnations to the
-//! seen-clock and syncs the result. It runs before the replica reports its status to a peer.
+//! `reconcile_clock` scans the records that the seen-clock may not cover, adds their dots of those
+//! incarnations to it and syncs the result. It runs before the replica reports its status to a peer.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, TryLockError};
 
 use bytes::Bytes;
-use ringwood_lsm::{Batch, Damage, Durability, Iter};
+use ringwood_lsm::{Batch, Damage, Durability};
 use ringwood_types::{Dot, DotSet, Object, PartitionId, RecordHead};
 
+use super::changes::Step;
 use super::partition_store::PartitionStore;
 use super::refill::damaged_ranges;
 use crate::error::NodeError;
@@ -56,7 +57,7 @@ impl PartitionStore {
             Err(TryLockError::WouldBlock) => return Ok(()),
         };
         // ORDER: make all queued writes visible before taking the snapshot.
-        let (_, ticket) = self.sync_status(partition)?;
+        let (status, ticket) = self.sync_status(partition)?;
         self.db.wait_for(ticket)?;
         let snapshot = self.db.snapshot();
         let mut held = DotSet::new();
@@ -65,7 +66,10 @@ impl PartitionStore {
                 held.add(dot);
             }
         };
-        let visit = |_: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
+        let visit = |_: &Arc<Namespace>, step: Step<'_>| -> Result<_, NodeError> {
+            let Step::Record(iter) = step else {
+                return Ok(ControlFlow::Continue(()));
+            };
             let damaged = |cause| NodeError::DamagedRecord { partition, cause };
             match Object::is_stored(iter.value()) {
                 true => {
@@ -80,7 +84,8 @@ impl PartitionStore {
             }
             Ok(ControlFlow::Continue(()))
         };
-        self.walk(namespaces, partition, None, &snapshot, visit)?;
+        let covered = status.known.clocks().seen();
+        self.walk_changes(namespaces, (partition, None), covered, &snapshot, visit)?;
         let mut guard = self.allocator.lock(&[partition]);
         let is_same = guard.replica_state(partition).incarnation == replica.incarnation;
         let seen = guard.seen(partition);

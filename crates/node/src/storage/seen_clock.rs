@@ -47,6 +47,8 @@ pub(super) struct SeenClock {
     in_flight: Vec<InFlightWrite>,
     /// Counts the queued writes from other replicas whose dots do not enter the seen-clock yet.
     unrecorded: u64,
+    /// Counts the replicated writes and loaded rows since the start.
+    writes: u64,
     /// A local counter up to which `known` certainly covers all local dots.
     minted: u64,
     load: Weak<LoadWatch>,
@@ -124,6 +126,7 @@ impl SeenClock {
             },
             in_flight: Vec::new(),
             unrecorded: 0,
+            writes: 0,
             minted: 0,
             load: Weak::new(),
         })
@@ -241,6 +244,16 @@ impl SeenClock {
         self.unrecorded
     }
 
+    /// Returns the number of replicated writes and loaded rows since the start.
+    pub(super) fn writes(&self) -> u64 {
+        self.writes
+    }
+
+    /// Counts the rows of a table load, which are not tracked as writes.
+    pub(super) fn count_loaded(&mut self, rows: u64) {
+        self.writes += rows;
+    }
+
     /// Records the writes to keys with `prefix`, until the result is dropped.
     pub(super) fn watch(&mut self, prefix: [u8; PREFIX_LEN], is_origin: bool) -> Arc<LoadWatch> {
         let watch = Arc::new(LoadWatch {
@@ -273,6 +286,7 @@ impl SeenClock {
         }
         // Local dots enter the seen-clock when they are assigned.
         let is_own = version.dot.incarnation == self.incarnation();
+        self.writes += 1;
         self.unrecorded += u64::from(!is_recorded && !is_own);
         self.in_flight.push(InFlightWrite {
             stored_key: stored_key.into(),
@@ -331,7 +345,7 @@ impl KnownClocks {
         closed.filter(is_unclear).collect()
     }
 
-    /// Applies the result of a scan that found exactly the dots `held` for `incarnations`.
+    /// Applies the result of a scan that found `held`, which has all stored and unseen dots of `incarnations`.
     pub(super) fn reconciled(&self, incarnations: &[Incarnation], held: &DotSet) -> Self {
         let mut reconciled = self.clone();
         for &incarnation in incarnations {

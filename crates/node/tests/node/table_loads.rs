@@ -143,7 +143,7 @@ fn stream_that_is_too_slow_for_a_load_still_ends() {
     assert!(!has_ingested(&cluster));
 }
 
-fn push(cluster: &Cluster, at: usize, request: Option<PushRequest>) -> bool {
+pub(crate) fn push(cluster: &Cluster, at: usize, request: Option<PushRequest>) -> bool {
     let node = cluster.nodes[at].node();
     node.streaming()
         .push(node.now(), &request.unwrap())
@@ -151,7 +151,7 @@ fn push(cluster: &Cluster, at: usize, request: Option<PushRequest>) -> bool {
 }
 
 /// Stages two pages on the origin, and the selected pages on the other replica.
-fn staged(cluster: &Cluster, delivered: [bool; 2]) -> Pusher {
+pub(crate) fn staged(cluster: &Cluster, delivered: [bool; 2]) -> Pusher {
     let origin = cluster.nodes[0].node();
     let mut pusher = Pusher::new(
         origin,

@@ -98,6 +98,16 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
             counts.writes_minted_again,
         ),
         (
+            "ringwood_repair_incremental_scans_total",
+            "Pages of anti-entropy repair that this node served from its recent changes.",
+            counts.repair_scans_incremental,
+        ),
+        (
+            "ringwood_repair_full_scans_total",
+            "Pages of anti-entropy repair that this node served by reading all records of their range.",
+            counts.repair_scans_full,
+        ),
+        (
             "ringwood_ownerless_writes_total",
             "Sloppy writes that other nodes stored as intents because no replica was available.",
             counts.writes_ownerless,

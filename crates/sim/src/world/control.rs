@@ -23,6 +23,7 @@ use ringwood_protocol::causality::Path;
 use ringwood_protocol::topology::{Command, Refused};
 use ringwood_types::NodeId;
 
+use super::checks::changes::{check_checkpoints, check_page};
 use super::checks::contents::{
     check_contents, check_group, check_hints_stored, check_reported, check_scrub_outcome,
 };
@@ -263,7 +264,14 @@ impl ControlPlane {
                 self.reply(sim, at, call_id, Response::Version(report));
             }
             Request::Pull(pull) => {
+                let before = node.statistics();
                 let pulled = node.streaming().pull(&pull);
+                let after = node.statistics();
+                sim.report.full_scans += after.repair_scans_full - before.repair_scans_full;
+                if after.repair_scans_incremental > before.repair_scans_incremental {
+                    sim.report.incremental_scans += 1;
+                    check_page(sim, at, &pull, &pulled);
+                }
                 #[cfg(feature = "plant")]
                 let pulled = planted::alter_page(sim, &node, &pull, pulled);
                 let response = Response::Pull(node.streaming().compress(pulled));
@@ -332,6 +340,10 @@ impl ControlPlane {
         if let (Some(pull), Input::ChunkPulled { result, .. }) = (pull, &input) {
             if result.is_ok_and(|page| page.ended.is_some()) {
                 check_contents(sim, at);
+                // The end of such a session has just synced the log, so the check hides no loss.
+                if pull.after.is_some() {
+                    check_checkpoints(sim, at, pull.partition);
+                }
             } else if pull.path == Path::Full {
                 super::streams::disturb(sim, at, &node, &pull);
             }
@@ -478,8 +490,7 @@ impl ControlPlane {
     pub(super) fn request_scrub(&mut self, sim: &mut Sim, at: usize) {
         let view = sim.nodes[at].serving().and_then(Node::view);
         for partition in view.iter().flat_map(|view| view.ring().partitions().iter()) {
-            let is_gap = true;
-            self.input(sim, at, Input::HintsReceived { partition, is_gap });
+            self.input(sim, at, Input::ScrubRequested(partition));
         }
     }
 

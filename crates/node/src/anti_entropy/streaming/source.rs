@@ -1,5 +1,6 @@
 //! The sending side of streaming: reads one chunk of a partition per request, and keeps no state
-//! between requests.
+//! between requests. For a repair, it reads only the records that have changed since a checkpoint
+//! (`storage::changes`).
 //!
 //! # Invariants
 //! - `source-1` (9): a chunk contains every stored version in its range that its seen-clock covers.
@@ -10,7 +11,6 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringwood_lsm::Iter;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::Failure;
 use ringwood_protocol::topology::{Attestation, Feature};
@@ -22,7 +22,7 @@ use super::rows::{PackedRows, StreamEntry};
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
-use crate::storage::{PREFIX_LEN, PartitionKey, PartitionStatus};
+use crate::storage::{PREFIX_LEN, PartitionKey, PartitionStatus, ScanKind, Step};
 
 /// A chunk ends after this many bytes were read, however few are sent, so that other work gets the
 /// disk.
@@ -193,24 +193,36 @@ impl Streaming<'_> {
         let snapshot = self.store.db().snapshot();
         let len_max = usize::try_from(pull.len_max).unwrap_or(usize::MAX);
         let (mut chunk, mut len) = (Contents::default(), 0);
-        let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
-            let entry_len = iter.key().len() + iter.value().len();
+        let mut visit = |namespace: &Arc<Namespace>, step: Step<'_>| -> Result<_, NodeError> {
+            let (key, entry_len) = match step {
+                Step::Record(iter) => (
+                    &iter.key()[PREFIX_LEN..],
+                    iter.key().len() + iter.value().len(),
+                ),
+                Step::Passed { key, len } => (key, len),
+            };
             chunk.read += entry_len;
             let place = || PartitionKey {
                 namespace: namespace.id(),
-                key: Bytes::copy_from_slice(&iter.key()[PREFIX_LEN..]),
+                key: Bytes::copy_from_slice(key),
             };
-            if pull.held.contains(iter) {
-                // Count the record although it is not sent: the fingerprints cover only one chunk.
-                len += entry_len;
-                chunk.same.push(place());
-            } else if pull.path == Path::Full || is_new(iter.value(), &pull.seen) {
-                len += entry_len;
-                chunk.items.push(StreamEntry {
-                    place: place(),
-                    deadline: iter.deadline(),
-                    record: Bytes::from_owner(iter.pin_value()),
-                });
+            match step {
+                Step::Record(iter) if pull.held.contains(iter) => {
+                    // Count the record although it is not sent: the fingerprints cover only one chunk.
+                    len += entry_len;
+                    chunk.same.push(place());
+                }
+                Step::Record(iter)
+                    if pull.path == Path::Full || is_new(iter.value(), &pull.seen) =>
+                {
+                    len += entry_len;
+                    chunk.items.push(StreamEntry {
+                        place: place(),
+                        deadline: iter.deadline(),
+                        record: Bytes::from_owner(iter.pin_value()),
+                    });
+                }
+                Step::Record(_) | Step::Passed { .. } => {}
             }
             if len < len_max && chunk.read < READ_LEN_MAX {
                 return Ok(ControlFlow::Continue(()));
@@ -218,15 +230,30 @@ impl Streaming<'_> {
             chunk.up_to = Some(place());
             Ok(ControlFlow::Break(()))
         };
-        let after = pull.after.as_ref();
-        let walked = self
-            .store
-            .walk(&namespaces, pull.partition, after, &snapshot, visit);
+        let from = (pull.partition, pull.after.as_ref());
+        let walked = match pull.path {
+            Path::Fast => (self.store)
+                .walk_changes(&namespaces, from, &pull.seen, &snapshot, &mut visit)
+                .map(|kind| self.count_scan(kind)),
+            Path::Full => {
+                (self.store).walk(&namespaces, from.0, from.1, &snapshot, |namespace, iter| {
+                    visit(namespace, Step::Record(iter))
+                })
+            }
+        };
         // A chunk that left out unreadable keys would make its destination delete them.
         if !is_planted(Plant::DamagedSourceOmitsKeys) {
             walked?;
         }
         Ok(chunk)
+    }
+
+    fn count_scan(&self, kind: ScanKind) {
+        let counters = &self.node.shared.counters;
+        match kind {
+            ScanKind::Incremental => counters.repair_scans_incremental.add(1),
+            ScanKind::Full => counters.repair_scans_full.add(1),
+        }
     }
 }
 

@@ -69,6 +69,7 @@ impl PartitionStore {
             partition,
             epoch: guard.replica_state(partition).epoch,
             len: 0,
+            row_count: 0,
             latest: Hlc::ZERO,
             _permit: permit,
         })
@@ -102,6 +103,7 @@ impl PartitionStore {
             };
             self.forecast(load.partition, len, lifetime);
             load.len += len;
+            load.row_count += 1;
             load.latest = load.latest.max(row.version.time);
         }
         Ok(skipped)
@@ -117,10 +119,12 @@ impl PartitionStore {
         // INVARIANT table-load-2, ceiling-1 and ahead-1. The commit syncs this record first.
         guard.observe_stored(load.latest, now);
         guard.persist_time();
+        guard.seen(load.partition).count_loaded(load.row_count);
         let ticket = guard.submit(&self.db, &mut self.barrier()?, Durability::Buffered)?;
         drop(guard);
         self.db.wait_for(ticket)?;
         let rows = load.rows.commit()?;
+        self.renew_checkpoints();
         // A writer that has missed the rows holds this lock until it has recorded its key.
         let mut guard = self.allocator.lock(&[load.partition]);
         let changed = std::mem::take(&mut *load.watch.changed());

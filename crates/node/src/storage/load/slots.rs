@@ -55,6 +55,7 @@ pub(super) struct Load {
     pub(super) epoch: Epoch,
     /// The size of the rows, in bytes.
     pub(super) len: usize,
+    pub(super) row_count: u64,
     /// The latest timestamp of the rows.
     pub(super) latest: Hlc,
     pub(super) _permit: Arc<()>,

@@ -1,0 +1,218 @@
+//! Finds the records of a partition that a given seen-clock may lack, without reading the others.
+//!
+//! The engine can list the keys that have changed since a position in its history. Positions are local
+//! to one store, but seen-clocks are not. A replica therefore takes *checkpoints*, each of which pairs a
+//! position with the dots that the partition may have stored until then. For a peer's clock, a scan
+//! starts from the latest checkpoint that this clock covers (`docs/internals/causality.md`, rule 8).
+//! Without such a checkpoint, it reads the whole partition.
+//!
+//! Checkpoints are stored beside the data, so they survive a crash. A lost checkpoint only makes a scan
+//! longer. The child module `series` holds those of one partition, and has their format.
+//!
+//! # Invariants
+//! - `changes-1` (9): a checkpoint's clock covers all dots of every record that has not changed since
+//!   its position. The clock is an upper bound, so it includes the dots that are not seen yet (`seen-3`).
+//! - `changes-2` (9): a checkpoint applies only to the incarnation that took it while it was in sync.
+//!   A stale disk, a move, a rebuild (rule 12) and a retraction (rule 27) thus discard it.
+//! - `changes-3` (9): only the engine interprets a position. It counts a table load as a change. It
+//!   rejects the position after the removal of damage, an offline repair, a restore, or a run of an
+//!   earlier release that has changed tables. The scan then reads the whole namespace.
+
+mod series;
+
+use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ringwood_lsm::{Batch, ChangePosition, Durability, Error, Iter, Keyspace, SeqNo, Snapshot};
+use ringwood_types::{DotSet, PartitionCount, PartitionId};
+use ringwood_wire::Encoded;
+
+use super::export::{KeyBounds, scan_options};
+use super::partition_store::PartitionStore;
+use super::stored_key::PREFIX_LEN;
+use super::stream_session::PartitionKey;
+use crate::error::NodeError;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::namespace::Namespace;
+use series::Series;
+
+/// A round of checkpoints ends after it has written this many bytes. The next one continues there.
+const ROUND_LEN: usize = 32 << 10;
+/// A scan reports its progress after it has passed this many bytes of unchanged records.
+const PAUSE_LEN: usize = 1 << 20;
+
+/// The checkpoints of all partitions.
+#[derive(Debug)]
+pub(super) struct Checkpoints {
+    partitions: Box<[Mutex<Slot>]>,
+    /// The index of the partition at which the next round begins.
+    next: AtomicUsize,
+    /// Counts the events that make a checkpoint of every partition due. The start is the first.
+    renewals: AtomicU64,
+}
+
+/// The checkpoints of one partition. Take this lock after the partition's lock.
+#[derive(Debug)]
+struct Slot {
+    series: Series,
+    /// The counts of the partition's writes and of the renewals at its last checkpoint.
+    writes: u64,
+    renewals: u64,
+}
+
+/// One step of [`PartitionStore::walk_changes`].
+#[derive(Clone, Copy)]
+pub(crate) enum Step<'a> {
+    /// A record that may have a dot outside the clock. It may be a tombstone or have expired.
+    Record(&'a Iter),
+    /// The scan has read about `len` bytes without a result. It can resume after the user key `key`.
+    Passed { key: &'a [u8], len: usize },
+}
+
+/// The way in which [`PartitionStore::walk_changes`] has read a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ScanKind {
+    /// It started from a checkpoint.
+    Incremental,
+    /// It had no usable checkpoint for at least one namespace.
+    Full,
+}
+
+impl Checkpoints {
+    /// Loads the stored checkpoints, and ignores those that cannot be read.
+    pub(super) fn open(partitions: PartitionCount, system: &Keyspace) -> Self {
+        let load = |partition| {
+            let stored = system.get(&series::key_of(partition)).ok()??;
+            Series::decode(&stored).ok()
+        };
+        let slots = partitions.iter().map(|partition| Slot {
+            series: load(partition).unwrap_or_default(),
+            writes: 0,
+            renewals: 0,
+        });
+        Self {
+            partitions: slots.map(Mutex::new).collect(),
+            next: AtomicUsize::new(0),
+            renewals: AtomicU64::new(1),
+        }
+    }
+
+    fn lock(&self, partition: PartitionId) -> MutexGuard<'_, Slot> {
+        let slot = self.partitions[partition.index()].lock();
+        slot.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl PartitionStore {
+    /// Visits, in order, every record after the key `after` that has a dot outside `seen`, until `visit`
+    /// breaks. It may also visit other records. `namespaces` must be sorted by id. Blocks on disk I/O.
+    pub(crate) fn walk_changes<E: From<NodeError>>(
+        &self,
+        namespaces: &[Arc<Namespace>],
+        (partition, after): (PartitionId, Option<&PartitionKey>),
+        seen: &DotSet,
+        snapshot: &Snapshot,
+        mut visit: impl FnMut(&Arc<Namespace>, Step<'_>) -> Result<ControlFlow<()>, E>,
+    ) -> Result<ScanKind, E> {
+        let since = self.covered_position(partition, seen);
+        let options = scan_options(snapshot);
+        let mut kind = ScanKind::Incremental;
+        let mut open = |bounds: KeyBounds<'_>| {
+            match since.map(|since| self.data.changes_since(since, bounds, &options)) {
+                Some(Ok(changes)) => return Ok(changes.keys.with_pauses(PAUSE_LEN as u64)),
+                // INVARIANT changes-3.
+                Some(Err(Error::ChangesGone { .. })) | None => {}
+                Some(Err(error)) => return Err(error),
+            }
+            kind = ScanKind::Full;
+            self.data.range(bounds, &options)
+        };
+        let misses_loads = is_planted(Plant::CheckpointOutlivesLoad) && since.is_some();
+        let visit = |namespace: &Arc<Namespace>, iter: &Iter| {
+            let key = &iter.key()[PREFIX_LEN..];
+            let passed = |len| Step::Passed { key, len };
+            let step = if iter.is_pause() {
+                passed(PAUSE_LEN)
+            } else if iter.is_hidden() || (misses_loads && iter.seq() == Some(SeqNo::ZERO)) {
+                passed(iter.key().len())
+            } else {
+                Step::Record(iter)
+            };
+            visit(namespace, step)
+        };
+        Self::walk_with(namespaces, partition, after, &mut open, visit)?;
+        Ok(kind)
+    }
+
+    /// Takes checkpoints of the partitions that were written since their last one. Waits for partition
+    /// locks, but not for the log.
+    pub(crate) fn take_checkpoints(&self) {
+        let next = &self.checkpoints.next;
+        let first = next.load(Relaxed);
+        let all = || self.ring().partitions().iter();
+        let mut len = 0;
+        self.db.submit_together(|| {
+            for partition in all().skip(first).chain(all().take(first)) {
+                if len >= ROUND_LEN {
+                    return next.store(partition.index(), Relaxed);
+                }
+                len += self.take_checkpoint(partition);
+            }
+        });
+    }
+
+    /// Makes a checkpoint of every partition due. Call this after a load or a removal of damage. After a
+    /// restart, the engine no longer knows their key ranges, so all earlier positions cause long scans.
+    pub(crate) fn renew_checkpoints(&self) {
+        self.checkpoints.renewals.fetch_add(1, Relaxed);
+    }
+
+    /// Returns the position of the latest checkpoint whose clock `seen` covers.
+    fn covered_position(&self, partition: PartitionId, seen: &DotSet) -> Option<ChangePosition> {
+        let incarnation = self.replica_state(partition).incarnation?;
+        let slot = self.checkpoints.lock(partition);
+        slot.series.latest_covered(incarnation, seen)
+    }
+
+    /// Takes a checkpoint if one is due, and returns the size of the record that stores it.
+    fn take_checkpoint(&self, partition: PartitionId) -> usize {
+        let mut guard = self.allocator.lock(&[partition]);
+        let replica = guard.replica_state(partition);
+        // INVARIANT changes-2.
+        let is_stable = replica.is_in_sync && !replica.is_quarantined && !replica.is_sole_replica;
+        let Some(incarnation) = replica.incarnation.filter(|_| is_stable) else {
+            return 0;
+        };
+        let seen = guard.seen_unrefreshed(partition);
+        let writes = seen.writes();
+        let mut slot = self.checkpoints.lock(partition);
+        let renewals = self.checkpoints.renewals.load(Relaxed);
+        let is_current =
+            slot.writes == writes && slot.renewals == renewals && slot.series.is_of(incarnation);
+        // The commit of an open load would make the checkpoint useless.
+        if is_current || seen.load().is_some() {
+            return 0;
+        }
+        // INVARIANT changes-1: a writer records its dots before it releases the partition's lock.
+        let position = self.data.position();
+        let known = guard.seen(partition).known();
+        let clock = match is_planted(Plant::CheckpointOmitsUnseenDots) {
+            true => known.clocks().seen().clone(),
+            false => known.all_dots(),
+        };
+        let added = writes - slot.writes;
+        (slot.writes, slot.renewals) = (writes, renewals);
+        if !slot.series.push(incarnation, position, &clock, added) {
+            return 0;
+        }
+        let record = slot.series.to_vec();
+        let mut batch = Batch::new();
+        let put = batch.put(self.system.id(), &series::key_of(partition), &record);
+        // The record needs no sync. If a crash keeps it, it also keeps all changes up to its position.
+        if let Err(error) = put.and_then(|()| self.db.submit(&batch, Durability::Buffered)) {
+            tracing::debug!(%partition, %error, "cannot store a checkpoint for incremental repairs");
+        }
+        record.len()
+    }
+}

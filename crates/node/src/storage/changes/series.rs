@@ -1,0 +1,217 @@
+//! [`Series`]: the checkpoints of one partition, with many recent ones and few old ones.
+//!
+//! A peer that has fallen behind between two checkpoints is served from the earlier one. The gap between
+//! neighbours therefore grows with the number of writes after them. A scan then covers a small multiple
+//! of the writes since the peer fell behind, however long ago that was.
+//!
+//! # Format
+//! Keyspace `system`; the fields are written with `ringwood_wire::Encoded`:
+//! ```text
+//! "checkpoints/" partition u16 big-endian → flag, [incarnation] | list of (position, 24 bytes | writes varint | clock)
+//! ```
+//! Each clock has its length before it.
+
+use ringwood_lsm::ChangePosition;
+use ringwood_types::{DotSet, Incarnation, PartitionId};
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
+
+use crate::injected_bugs::{Plant, is_planted};
+
+/// The most checkpoints of one partition.
+const COUNT_MAX: usize = 16;
+/// The most bytes in their clocks. Only clocks with hundreds of gaps or dozens of incarnations reach it.
+const CLOCKS_LEN_MAX: usize = 16 << 10;
+
+/// The checkpoints that one incarnation has taken, oldest first.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Series {
+    incarnation: Option<Incarnation>,
+    checkpoints: Vec<Checkpoint>,
+}
+
+encoded_fields!(Series {
+    incarnation,
+    checkpoints
+});
+
+#[derive(Debug, PartialEq, Eq)]
+struct Checkpoint {
+    position: ChangePosition,
+    /// The number of writes between the preceding checkpoint and this one.
+    writes: u64,
+    /// An encoded [`DotSet`], which takes a fraction of the memory of a decoded one.
+    clock: Box<[u8]>,
+}
+
+impl Series {
+    pub(super) fn is_of(&self, incarnation: Incarnation) -> bool {
+        self.incarnation == Some(incarnation) || is_planted(Plant::CheckpointOutlivesLoad)
+    }
+
+    /// Returns the position of the latest checkpoint of `incarnation` whose clock `seen` covers.
+    pub(super) fn latest_covered(
+        &self,
+        incarnation: Incarnation,
+        seen: &DotSet,
+    ) -> Option<ChangePosition> {
+        let is_covered =
+            |one: &&Checkpoint| DotSet::decode(&one.clock).is_ok_and(|clock| seen.contains(&clock));
+        let latest = self.checkpoints.iter().rev().find(is_covered)?;
+        // INVARIANT changes-2.
+        self.is_of(incarnation).then_some(latest.position)
+    }
+
+    /// Adds a checkpoint that follows the last one by `writes`, and discards those of any other
+    /// incarnation. Returns `false` if the clock is empty or too large, and was not added.
+    pub(super) fn push(
+        &mut self,
+        incarnation: Incarnation,
+        position: ChangePosition,
+        clock: &DotSet,
+        mut writes: u64,
+    ) -> bool {
+        if !self.is_of(incarnation) {
+            self.checkpoints.clear();
+        }
+        self.incarnation = Some(incarnation);
+        let encoded: Box<[u8]> = clock.to_vec().into();
+        // Leave room for the earlier checkpoints, which a peer is more likely to cover.
+        if clock.is_empty() || encoded.len() > CLOCKS_LEN_MAX / 4 {
+            return false;
+        }
+        if let Some(replaced) = self.checkpoints.pop_if(|last| last.clock == encoded) {
+            writes = writes.saturating_add(replaced.writes);
+        }
+        self.checkpoints.reserve_exact(1);
+        self.checkpoints.push(Checkpoint {
+            position,
+            writes,
+            clock: encoded,
+        });
+        while self.checkpoints.len() > COUNT_MAX || self.clocks_len() > CLOCKS_LEN_MAX {
+            self.remove_least_useful();
+        }
+        true
+    }
+
+    fn clocks_len(&self) -> usize {
+        self.checkpoints.iter().map(|one| one.clock.len()).sum()
+    }
+
+    /// Removes the checkpoint that leaves the smallest gap, relative to the writes after that gap. The
+    /// latest one stays.
+    fn remove_least_useful(&mut self) {
+        let mut later = 1;
+        let pairs = self.checkpoints.windows(2).enumerate().rev();
+        let costs = pairs.map(|(index, pair)| {
+            let gap = u128::from(pair[0].writes) + u128::from(pair[1].writes);
+            let cost = (gap << 32) / later;
+            later += u128::from(pair[1].writes);
+            (cost, index)
+        });
+        let (_, index) = costs.min().expect("one checkpoint is within the limits");
+        let removed = self.checkpoints.remove(index);
+        let next = &mut self.checkpoints[index];
+        next.writes = next.writes.saturating_add(removed.writes);
+    }
+}
+
+impl Encoded for Checkpoint {
+    fn write(&self, to: &mut Writer) {
+        to.put(&self.position.to_bytes());
+        to.varint(self.writes);
+        self.clock.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            position: ChangePosition::from_bytes(from.array()?),
+            writes: from.varint()?,
+            clock: Encoded::read(from)?,
+        })
+    }
+}
+
+pub(super) fn key_of(partition: PartitionId) -> Vec<u8> {
+    [&b"checkpoints/"[..], &partition.get().to_be_bytes()].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ME: Incarnation = Incarnation::new(1);
+
+    fn up_to(count: u64) -> DotSet {
+        let mut clock = DotSet::new();
+        clock.add_up_to(ME, count);
+        clock
+    }
+
+    /// Returns a position that stands for the state after `count` writes.
+    fn position(count: u64) -> ChangePosition {
+        let mut bytes = [0; ChangePosition::LEN];
+        bytes[..8].copy_from_slice(&count.to_le_bytes());
+        ChangePosition::from_bytes(bytes)
+    }
+
+    fn count_at(position: ChangePosition) -> u64 {
+        Reader(&position.to_bytes()).u64().unwrap()
+    }
+
+    #[test]
+    fn scan_covers_a_small_multiple_of_the_missed_writes_even_after_a_bulk_load() {
+        let mut series = Series::default();
+        let mut total = 0;
+        for writes in [10_000; 100].into_iter().chain([1; 5000]) {
+            total += writes;
+            assert!(series.push(ME, position(total), &up_to(total), writes));
+        }
+        assert_eq!(series.checkpoints.len(), COUNT_MAX);
+        for missed in [0, 1, 7, 100, 1000, 4999, 5000, 50_000, 500_000] {
+            let since = series.latest_covered(ME, &up_to(total - missed));
+            let scanned = total - since.map_or(0, count_at);
+            assert!(
+                (missed..=4 * missed).contains(&scanned),
+                "{missed}: {scanned}"
+            );
+        }
+    }
+
+    #[test]
+    fn changes_2_another_incarnation_uses_no_checkpoint_and_discards_them() {
+        let mut series = Series::default();
+        let next = Incarnation::new(2);
+        series.push(ME, position(1), &up_to(1), 1);
+        assert_eq!(series.latest_covered(next, &up_to(1)), None);
+        series.push(next, position(2), &up_to(2), 1);
+        assert_eq!(series.latest_covered(next, &up_to(1)), None);
+        assert_eq!(series.latest_covered(next, &up_to(2)), Some(position(2)));
+    }
+
+    #[test]
+    fn clocks_with_many_gaps_stay_within_the_size_limit() {
+        let mut series = Series::default();
+        let mut clock = DotSet::new();
+        let mut refused = 0;
+        for counter in (1..6000).step_by(2) {
+            clock.add_range(ME, counter, counter);
+            if counter % 100 == 1 {
+                refused += u32::from(!series.push(ME, position(counter), &clock, 50));
+                assert!(series.clocks_len() <= CLOCKS_LEN_MAX);
+            }
+        }
+        assert!(refused > 0 && series.latest_covered(ME, &clock).is_some());
+    }
+
+    #[test]
+    fn record_decodes_only_if_it_is_whole() {
+        let mut series = Series::default();
+        for count in 1..4 {
+            series.push(ME, position(count), &up_to(count), 1);
+        }
+        let record = series.to_vec();
+        assert_eq!(Series::decode(&record).unwrap(), series);
+        assert!((0..record.len()).all(|len| Series::decode(&record[..len]).is_err()));
+    }
+}
