@@ -126,7 +126,7 @@ pub struct NodeConfig {
     /// replicas. A refill writes all those bytes again while the file blocks compactions. Default: 1 GiB.
     pub refill_len_max: u64,
     /// The namespaces for which a [`KeyIndexer`](crate::KeyIndexer) keeps an index. Default: those that are
-    /// scanned often.
+    /// large or scanned often.
     pub key_index: KeyIndexMode,
     /// The switch of the default disk that [`Node::set_small_syncs`](crate::Node::set_small_syncs) sets.
     pub small_syncs: Arc<AtomicBool>,

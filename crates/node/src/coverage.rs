@@ -75,6 +75,10 @@ states! {
     BatchResumed,
     /// A scan starts from a key index.
     KeyIndexUsed,
+    /// A sweep removes a stale row from a key index.
+    KeyIndexSwept,
+    /// A key index survives the removal of damage.
+    KeyIndexHealed,
 }
 
 thread_local! {

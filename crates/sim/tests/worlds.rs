@@ -4,7 +4,7 @@
 mod budget;
 
 use ringwood_node::{ConflictPolicy, CoverageProbe};
-use ringwood_sim::{Aim, Mix, Report, SECOND, World, run};
+use ringwood_sim::{Aim, DamageMix, Mix, Report, SECOND, World, run};
 
 /// The number of seeds within which a targeted run must reach its state. A code change alters the run
 /// of every seed, so this is many times the number that it usually takes.
@@ -127,6 +127,17 @@ fn batches_wait_for_blocks_and_scans_use_key_indexes() {
     };
     assert_probe(aim, CoverageProbe::BatchResumed);
     assert_probe(aim, CoverageProbe::KeyIndexUsed);
+    assert_probe(aim, CoverageProbe::KeyIndexSwept);
+}
+
+#[test]
+#[ignore = "slow"]
+fn key_indexes_survive_healing() {
+    let aim = |mix: &mut Mix| {
+        *mix = mix.clone().with_damage_of(DamageMix::Minority);
+        mix.cold_data = true;
+    };
+    assert_probe(aim, CoverageProbe::KeyIndexHealed);
 }
 
 #[test]

@@ -185,7 +185,7 @@ pub(crate) struct RawStorage {
     /// Time in which all stored data is checked for damage once. 0 turns the check off.
     pub(super) check_interval: Span,
     /// The eventual namespaces that get a key index, which makes short scans cheaper: `auto` for those
-    /// that are scanned often, `always` or `never`.
+    /// that have 16 MiB on the node or are scanned often, `always` or `never`.
     pub(super) key_index: ringwood_node::KeyIndexMode,
     /// Whether requests read the disk through `io_uring` if the system allows it. Otherwise they use threads.
     pub(super) io_uring: bool,

@@ -10,13 +10,14 @@
 //! | User keys and chunks | The ranges are copied from other replicas, or the replicas are rebuilt (`partitions`) |
 //! | The state and the logs of shards | The copies move to fresh slots |
 //! | Hints and the queues for other regions | They are dropped and flagged for repair |
-//! | Key indexes | They are dropped, also after damage in user keys, and built again |
+//! | Key indexes | The keys of the damaged ranges are listed again, also after damage in user keys (`key_indexes`) |
 //! | The node's own records | None is possible, so the whole node is rebuilt (`rebuild`) |
 //!
 //! `check` reads all files at a low rate, and `record` keeps its progress across restarts.
 //! `docs/internals/healing.md` gives the reasons.
 
 mod check;
+mod key_indexes;
 mod partitions;
 mod rebuild;
 mod record;
@@ -42,6 +43,7 @@ use crate::node::healing_state::{DamageReport, HealingStage};
 use crate::node::{DATA, HINTS, Node};
 use crate::storage::hint_store::{self, regions};
 use crate::storage::key_index;
+use crate::storage::load::OpenLoads;
 
 /// The pause after a failed attempt to remove a file.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -82,6 +84,8 @@ struct Case {
     stage: HealingStage,
     partitions: Plan,
     slots: Option<DamagedSlots>,
+    /// The table loads whose rows may be in the file, if it belongs to the key indexes.
+    loads: OpenLoads,
     /// The monotonic times of the finding and of the last change of `stage`.
     found_at: Duration,
     advanced_at: Duration,
@@ -179,11 +183,12 @@ impl Healer {
         }
         for (name, damage) in known {
             self.count_damage(&name, &damage);
-            self.cases.entry(name).or_insert(Case {
+            self.cases.entry(name).or_insert_with(|| Case {
                 damage: Some(damage),
                 stage: HealingStage::Waiting,
                 partitions: Plan::default(),
                 slots: None,
+                loads: self.node.shared.store.open_loads(),
                 found_at: now,
                 advanced_at: now,
                 retry_at: Duration::ZERO,
@@ -229,6 +234,7 @@ impl Healer {
                 HealingStage::Waiting
             }
             _ if damage.keys.is_empty() => HealingStage::Rewriting,
+            (key_index::KEYSPACE, _) if !case.loads.have_ended() => return HealingStage::Waiting,
             (HINTS | regions::KEYSPACE | key_index::KEYSPACE, _) => HealingStage::Rewriting,
             (DATA, _) => round.ask(node, damage, &mut case.partitions),
             (STATE_KEYSPACE | LOG_KEYSPACE, Some(store)) => {
@@ -271,12 +277,7 @@ impl Healer {
         if let Some((store, slots)) = shared.healing.shard_store.get().zip(case.slots.as_ref()) {
             store.cover(slots)?;
         }
-        let remove = || self.node.engine().remove_damage(damage);
-        if [DATA, key_index::KEYSPACE].contains(&&*damage.keyspace) && !damage.keys.is_empty() {
-            shared.store.key_indexes.discard_all_for(remove)?;
-        } else {
-            remove()?;
-        }
+        key_indexes::remove_damage(shared, damage)?;
         shared.store.renew_checkpoints();
         if may_lose_intents {
             self.notify(true, INTENTS_LOST.to_owned());

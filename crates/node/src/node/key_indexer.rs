@@ -1,35 +1,37 @@
-//! [`KeyIndexer`]: decides which namespaces have a key index, and lists their existing keys in it.
+//! [`KeyIndexer`]: decides which namespaces have a key index, and does the background work on the indexes.
 //!
-//! Writes update an index from its creation on. The build adds the older keys in *runs*: each merges the
-//! partitions of a snapshot, and writes the keys straight to tables. Those rows rank below every write, so
-//! the build needs no lock. A restart loses only the current run.
+//! Writes update an index from its creation on. `build` adds the older keys, and `sweep` removes the rows
+//! that have no record. Both work in *runs* of bounded size, which write straight to tables and need no
+//! lock. The indexes take turns after each run, so a large namespace does not delay the others.
 
+mod build;
+mod sweep;
+
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ringwood_lsm::Backfill;
-use ringwood_protocol::topology::Feature;
-use ringwood_types::{NamespaceId, PartitionId};
+use ringwood_protocol::topology::{Feature, is_in_trash};
+use ringwood_types::NamespaceId;
 
+use self::build::Build;
+use self::sweep::Sweep;
 use super::{Node, NodeInner};
 use crate::error::NodeError;
 use crate::identity::NodeFormat;
-use crate::scan::{Bounds, Budget, Merge, Next, Projection, Range};
-use crate::storage::key_index::{KeyIndex, KeyIndexMode, Progress};
+use crate::namespace::Namespace;
+use crate::storage::key_index::{KeyIndex, KeyIndexMode};
+use crate::storage::{PartitionStore, namespace_range};
 
-/// An index is built, or built again, once scans have wasted this many seeks or lookups.
-const WASTE_MIN: u64 = 16_384;
-/// That threshold grows by one for this many bytes of the namespace, because the build reads them all.
-const BYTES_PER_WASTE: u64 = 64 << 10;
-/// The seeks of namespaces without an index are forgotten at this interval.
+/// A small namespace gets an index once its scans have made this many seeks.
+const DEMAND_MIN: u64 = 16_384;
+/// The count of those seeks is reset at this interval.
 const DEMAND_PERIOD: Duration = Duration::from_hours(24);
 /// The bounds of the pause after a failure. It doubles each time, because a failed run is repeated.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(10);
 const RETRY_PAUSE_MAX: Duration = Duration::from_hours(1);
-/// The number of keys that a run buffers for all partitions together.
-const BUFFERED_KEYS: usize = 32_768;
 
 /// Manages the key indexes of one node. Its owner calls [`review`](Self::review) about once a second, and
 /// [`build`](Self::build) as background work. Both wait for the disk. A node has at most one indexer.
@@ -39,26 +41,46 @@ pub struct KeyIndexer {
     pub step_keys: usize,
     /// The number of such steps in a run. Default: 256.
     pub run_steps: usize,
-    current: Option<Build>,
-    /// The namespace of the latest build. The next one follows it, so a failing build delays no other.
+    /// A namespace is large, and gets an index, once its tables have this many bytes. Default: 16 MiB.
+    pub large_len: u64,
+    /// The stale rows that scans have met are removed once their list has this many bytes. Default: 64 KiB.
+    pub stale_len_min: usize,
+    current: Option<Run>,
+    /// The namespace of the latest run. The next run belongs to a following one.
     latest: Option<NamespaceId>,
-    next_pause: Duration,
-    /// Monotonic times.
-    paused_until: Duration,
+    /// The size of all data, and the namespaces that were small at that size.
+    measured: (u64, Vec<NamespaceId>),
+    creations: Backoff,
+    runs: Backoff,
+    /// Monotonic time.
     demand_since: Duration,
 }
 
-struct Build {
+struct Run {
     index: Arc<KeyIndex>,
-    /// The partitions that may still have a write or a load which does not update the index.
-    pending_partitions: Vec<PartitionId>,
-    run: Option<Run>,
+    work: Work,
+    steps: usize,
 }
 
-struct Run {
-    rows: Backfill,
-    keys: Merge,
-    steps: usize,
+enum Work {
+    Build(Box<Build>),
+    Sweep(Box<Sweep>),
+}
+
+/// The kind of run that an index needs next.
+#[derive(Clone, Copy)]
+enum Need {
+    Build,
+    SweepOfStaleKeys,
+    SweepOfPartitions,
+}
+
+/// The pause of an activity that has failed.
+#[derive(Default)]
+struct Backoff {
+    pause: Duration,
+    /// Monotonic time.
+    until: Duration,
 }
 
 impl KeyIndexer {
@@ -69,10 +91,13 @@ impl KeyIndexer {
             node: node.clone(),
             step_keys: 4096,
             run_steps: 256,
+            large_len: 16 << 20,
+            stale_len_min: 64 << 10,
             current: None,
             latest: None,
-            next_pause: RETRY_PAUSE_MIN,
-            paused_until: Duration::ZERO,
+            measured: Default::default(),
+            creations: Backoff::default(),
+            runs: Backoff::default(),
             demand_since: node.shared.clock.monotonic(),
         }
     }
@@ -80,231 +105,239 @@ impl KeyIndexer {
     /// Returns whether a review may be needed. Never blocks.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        let indexes = &self.node.shared.store.key_indexes;
-        indexes.mode == KeyIndexMode::Always
-            || self.current.is_some()
+        let store = &self.node.shared.store;
+        let indexes = &store.key_indexes;
+        self.current.is_some()
             || !indexes.all().is_empty()
-            || !indexes.demand().is_empty()
+            || match indexes.mode {
+                KeyIndexMode::Auto => {
+                    !indexes.demand().is_empty() || data_len(store) >= self.large_len
+                }
+                KeyIndexMode::Always => true,
+                KeyIndexMode::Never => false,
+            }
     }
 
     /// Removes the indexes that are not useful any more, and creates those that are needed. Returns whether
-    /// one must be built.
+    /// [`build`](Self::build) has work.
     pub fn review(&mut self) -> bool {
+        let now = self.node.shared.clock.monotonic();
         // Removals free space, so they continue during a pause.
         let removed = self.remove_useless();
-        self.unless_paused(|this| {
-            removed?;
-            this.create_needed()?;
-            Ok(this.choose_build())
-        })
+        if now >= self.creations.until {
+            match removed.and_then(|()| self.create_needed(now)) {
+                Ok(()) => self.creations = Backoff::default(),
+                Err(error) => self.creations.fail(now, &error),
+            }
+        }
+        self.can_build(now)
     }
 
-    /// Adds some keys to an index. Returns whether another call would make progress.
+    /// Adds some keys to an index, or removes some stale rows. Returns whether another call would make
+    /// progress.
     pub fn build(&mut self) -> bool {
-        self.unless_paused(|this| {
-            let Some(build) = &mut this.current else {
-                return Ok(false);
-            };
-            Ok(
-                build.step(&this.node.shared, this.step_keys, this.run_steps)?
-                    && this.choose_build(),
-            )
-        })
+        let now = self.node.shared.clock.monotonic();
+        if now >= self.runs.until
+            && let Err(error) = self.step()
+        {
+            self.runs.fail(now, &error);
+        }
+        self.can_build(now)
     }
 
-    fn unless_paused(&mut self, work: impl FnOnce(&mut Self) -> Result<bool, NodeError>) -> bool {
-        let now = self.node.shared.clock.monotonic();
-        now >= self.paused_until && work(self).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot build or remove a key index; scans work without it, and the node will retry");
-            self.current = None;
-            self.paused_until = now + self.next_pause;
-            self.next_pause = RETRY_PAUSE_MAX.min(2 * self.next_pause);
-            false
-        })
+    fn can_build(&self, now: Duration) -> bool {
+        now >= self.runs.until && (self.current.is_some() || self.next_need().is_some())
     }
 
     fn remove_useless(&self) -> Result<(), NodeError> {
-        let shared = &self.node.shared;
-        let store = &shared.store;
+        let store = &self.node.shared.store;
+        let eventual = BTreeSet::from_iter(self.eventual_namespaces().map(|one| one.id()));
         for index in store.key_indexes.all() {
-            let state = index.state();
-            let dropped = index.dropped_partitions.load(Relaxed);
-            let has_dropped_more = dropped != state.dropped_partitions;
             if index.is_being_removed()
                 || store.key_indexes.mode == KeyIndexMode::Never
-                || shared.catalog.find_id(index.namespace).is_err()
-                || has_dropped_more && dropped > self.held_partitions()
-                || self.is_worth_a_build(index.namespace, index.stale_rows.load(Relaxed))
+                || !eventual.contains(&index.namespace)
             {
                 store.key_indexes.remove(&index)?;
                 tracing::info!(namespace_id = %index.namespace, "removed a key index");
-            } else if has_dropped_more && !store.db().is_disk_full() {
+                continue;
+            }
+            let state = index.state();
+            if index.dropped_partitions.load(Relaxed) != state.dropped_partitions
+                && !store.db().is_disk_full()
+            {
                 store.key_indexes.save(&index, state.progress)?;
             }
         }
         Ok(())
     }
 
-    fn create_needed(&mut self) -> Result<(), NodeError> {
-        let shared = &self.node.shared;
-        let indexes = &shared.store.key_indexes;
-        let now = shared.clock.monotonic();
+    fn create_needed(&mut self, now: Duration) -> Result<(), NodeError> {
+        let node = self.node.clone();
+        let (store, indexes) = (&node.shared.store, &node.shared.store.key_indexes);
         if now >= self.demand_since + DEMAND_PERIOD {
             self.demand_since = now;
             indexes.demand().clear();
         }
-        if !shared.supports(Feature::KeyIndex) || shared.store.db().is_disk_full() {
+        if indexes.mode == KeyIndexMode::Never
+            || !node.supports(Feature::KeyIndex)
+            || store.db().is_disk_full()
+        {
             return Ok(());
         }
-        for namespace in shared.catalog.visible() {
-            let id = namespace.id();
-            let seeks = indexes.demand().get(&id).copied().unwrap_or(0);
-            let is_needed = || match indexes.mode {
-                KeyIndexMode::Auto => self.is_worth_a_build(id, seeks),
-                KeyIndexMode::Always => !namespace.policy().is_strong(),
-                KeyIndexMode::Never => false,
-            };
-            if indexes.get(id).is_none() && is_needed() {
-                self.node.raise_format(NodeFormat::of(Feature::KeyIndex))?;
-                indexes.create(id)?;
-                indexes.demand().remove(&id);
-                tracing::info!(
-                    namespace = namespace.name(),
-                    namespace_id = %id,
-                    "building a key index for scans; releases before 0.18.0 cannot open this data directory"
-                );
-            }
+        let mut needed = Vec::from_iter(self.eventual_namespaces());
+        needed.retain(|one| indexes.get(one.id()).is_none() && !is_in_trash(one.name()));
+        needed.sort_unstable_by_key(|one| one.id());
+        if indexes.mode == KeyIndexMode::Auto {
+            let large = self.find_large(needed.iter().map(|one| one.id()).collect());
+            let demand = indexes.demand();
+            let is_scanned = |id| demand.get(&id).is_some_and(|&seeks| seeks >= DEMAND_MIN);
+            needed.retain(|one| large.contains(&one.id()) || is_scanned(one.id()));
+        }
+        for namespace in needed {
+            node.raise_format(NodeFormat::of(Feature::KeyIndex))?;
+            indexes.create(namespace.id())?;
+            indexes.demand().remove(&namespace.id());
+            tracing::info!(
+                namespace = namespace.name(),
+                namespace_id = %namespace.id(),
+                "building a key index for scans; releases before 0.18.0 cannot open this data directory"
+            );
         }
         Ok(())
     }
 
-    fn is_worth_a_build(&self, namespace: NamespaceId, wasted: u64) -> bool {
-        let cost = || self.node.shared.store.tables_len(namespace);
-        wasted >= WASTE_MIN && cost().is_ok_and(|len| wasted - WASTE_MIN >= len / BYTES_PER_WASTE)
+    /// Includes the hidden namespaces, so that a restored one has its index when it becomes visible.
+    fn eventual_namespaces(&self) -> impl Iterator<Item = Arc<Namespace>> + use<> {
+        let all = self.node.shared.catalog.list().into_iter();
+        all.filter(|one| !one.policy().is_strong())
     }
 
-    fn held_partitions(&self) -> u64 {
+    /// Returns the large namespaces among the sorted `ids`. It measures whole ranges of ids and halves
+    /// those that are large, so that thousands of small namespaces cost only a few measurements.
+    fn find_large(&mut self, mut ids: Vec<NamespaceId>) -> BTreeSet<NamespaceId> {
         let store = &self.node.shared.store;
-        let is_held =
-            |&partition: &PartitionId| store.replica_state(partition).incarnation.is_some();
-        store.ring().partitions().iter().filter(is_held).count() as u64
+        let (total, mut large) = (data_len(store), BTreeSet::new());
+        if total < self.large_len || (total == self.measured.0 && ids == self.measured.1) {
+            return large;
+        }
+        let mut ranges = vec![&ids[..]];
+        while let Some(range) = ranges.pop() {
+            let (Some(&first), Some(&last)) = (range.first(), range.last()) else {
+                continue;
+            };
+            let (start, end) = (namespace_range(first).start, namespace_range(last).end);
+            match store.data.approximate_len(&start, &end) {
+                Ok(len) if len < self.large_len => {}
+                _ if first != last => {
+                    ranges.extend(<[_; 2]>::from(range.split_at(range.len() / 2)))
+                }
+                Ok(_) => _ = large.insert(first),
+                // A build could not read this namespace either. Healing changes the total size.
+                Err(error) => tracing::debug!(%error, "cannot measure a namespace"),
+            }
+        }
+        ids.retain(|id| !large.contains(id));
+        self.measured = (total, ids);
+        large
     }
 
-    /// Replaces a build that has ended with the next one. Returns whether there is a build.
-    fn choose_build(&mut self) -> bool {
-        let is_unfinished = |index: &Arc<KeyIndex>| !index.is_ready() && !index.is_being_removed();
-        if self
-            .current
-            .take_if(|build| !is_unfinished(&build.index))
-            .is_some()
-        {
-            self.next_pause = RETRY_PAUSE_MIN;
+    /// Returns the index whose turn it is, among those that need a run.
+    fn next_need(&self) -> Option<(Arc<KeyIndex>, Need)> {
+        let shared = &self.node.shared;
+        if shared.store.db().is_disk_full() {
+            return None;
         }
+        let held = held_partitions(shared);
+        let all = shared.store.key_indexes.all().into_iter();
+        all.filter_map(|index| self.need_of(&index, held).map(|need| (index, need)))
+            .min_by_key(|(index, _)| Some(index.namespace) <= self.latest)
+    }
+
+    fn need_of(&self, index: &KeyIndex, held: Option<u64>) -> Option<Need> {
         let store = &self.node.shared.store;
-        if self.current.is_none() {
-            let unfinished = store.key_indexes.all().into_iter().filter(is_unfinished);
-            let next = unfinished.min_by_key(|index| Some(index.namespace) <= self.latest);
-            self.latest = next.as_ref().map(|index| index.namespace);
-            self.current = next.map(|index| Build {
-                index,
-                pending_partitions: store.ring().partitions().iter().collect(),
-                run: None,
-            });
+        if index.is_being_removed() {
+            None
+        } else if !index.is_ready() {
+            // INVARIANT key-index-1: a key is in the snapshot of its run, or its write has listed it.
+            let earlier = index.earlier_loads.get_or_init(|| store.open_loads());
+            earlier.have_ended().then_some(Need::Build)
+        } else if store.db().may_have_damage() {
+            // INVARIANT key-index-3: the healer lists keys that have no readable record yet.
+            None
+        } else if index.stale_keys().len >= self.stale_len_min {
+            Some(Need::SweepOfStaleKeys)
+        } else {
+            // A sweep reads the whole index, so it waits until it can remove a third of the rows.
+            let dropped = index.dropped_partitions.load(Relaxed);
+            (2 * dropped > held?).then_some(Need::SweepOfPartitions)
         }
-        self.current.is_some()
+    }
+
+    fn step(&mut self) -> Result<(), NodeError> {
+        let current = self.current.take();
+        let mut run = match current.filter(|run| !run.index.is_being_removed()) {
+            Some(run) => run,
+            None => {
+                let Some((index, need)) = self.next_need() else {
+                    return Ok(());
+                };
+                self.latest = Some(index.namespace);
+                Run::start(&self.node.shared, index, need)?
+            }
+        };
+        let (store, index) = (&self.node.shared.store, &*run.index);
+        let has_more = match &mut run.work {
+            Work::Build(build) => build.step(store, self.step_keys)?,
+            Work::Sweep(sweep) => sweep.step(store, index, self.step_keys)?,
+        };
+        run.steps += 1;
+        if has_more && run.steps < self.run_steps {
+            self.current = Some(run);
+            return Ok(());
+        }
+        match run.work {
+            Work::Build(build) => build.commit(store, index)?,
+            Work::Sweep(sweep) => sweep.commit(index)?,
+        }
+        self.runs = Backoff::default();
+        Ok(())
     }
 }
 
-impl Build {
-    /// Returns `false` if the build must wait for a table load.
-    fn step(
-        &mut self,
-        shared: &NodeInner,
-        step_keys: usize,
-        run_steps: usize,
-    ) -> Result<bool, NodeError> {
-        let store = &shared.store;
-        // INVARIANT key-index-1: a key is in the snapshot of its run, or its write has listed it.
-        self.pending_partitions
-            .retain(|&partition| !store.updates_key_indexes(partition));
-        if !self.pending_partitions.is_empty() {
-            return Ok(false);
-        }
-        let mut run = match self.run.take() {
-            Some(run) => run,
-            None => self.start_run(shared)?,
+impl Run {
+    fn start(shared: &NodeInner, index: Arc<KeyIndex>, need: Need) -> Result<Self, NodeError> {
+        let work = match need {
+            Need::Build => Work::Build(Build::start(shared, &index)?.into()),
+            Need::SweepOfStaleKeys => Work::Sweep(Sweep::of_stale_keys(shared, &index)?.into()),
+            Need::SweepOfPartitions => Work::Sweep(Sweep::of_partitions(shared, &index)?.into()),
         };
-        let progress = run.add_keys(shared, step_keys)?;
-        if progress == Progress::Complete || run.steps >= run_steps {
-            run.rows.commit()?;
-            store.key_indexes.save(&self.index, progress)?;
-            if self.index.is_ready() {
-                tracing::info!(namespace_id = %self.index.namespace, "the key index is ready");
-            }
-        } else {
-            self.run = Some(run);
-        }
-        Ok(true)
-    }
-
-    fn start_run(&self, shared: &NodeInner) -> Result<Run, NodeError> {
-        let store = &shared.store;
-        let namespace = shared.catalog.find_id(self.index.namespace)?;
-        let progress = self.index.state().progress;
-        // This waits for the queued writes that did not update the index.
-        store.key_indexes.save(&self.index, progress.clone())?;
-        // ORDER: the backfill precedes the snapshot, so it respects every delete that the snapshot lacks.
-        let rows = self.index.backfill()?;
-        let range = Range {
-            namespace: namespace.id(),
-            routing: namespace.policy().routing,
-            partitions: store.ring().partitions().iter().collect(),
-            bounds: Bounds::new(&[], None, false),
-            shown: Projection::StoredKeys,
-            page_entries: BUFFERED_KEYS,
-            page_skips: BUFFERED_KEYS,
-        };
-        let last = match &progress {
-            Progress::UpTo(key) => Some(&key[..]),
-            Progress::Empty | Progress::Complete => None,
-        };
-        let keys = Merge::start(store, range, last, store.db().now())?;
-        Ok(Run {
-            rows,
-            keys,
+        Ok(Self {
+            index,
+            work,
             steps: 0,
         })
     }
 }
 
-impl Run {
-    /// Stages up to `count` keys, and returns the progress that a commit would make.
-    fn add_keys(&mut self, shared: &NodeInner, count: usize) -> Result<Progress, NodeError> {
-        let store = &shared.store;
-        let now = store.db().now();
-        let mut budget = Budget::new(count, None);
-        let mut found = Vec::with_capacity(count);
-        let progress = loop {
-            match self.keys.next(store, &mut budget, now)? {
-                Next::Found(stored) => found.push(stored),
-                Next::Stopped(key) => break Progress::UpTo(key.to_vec()),
-                Next::End => break Progress::Complete,
-            }
-            if let Some(last) = found.last().filter(|_| found.len() >= count) {
-                break Progress::UpTo(last.key.to_vec());
-            }
-        };
-        let rows = found.iter().map(|one| {
-            (
-                &one.key[..],
-                &[][..],
-                store.key_indexes.row_deadline(one.partition, one.deadline),
-            )
-        });
-        self.rows.add(&Vec::from_iter(rows))?;
-        self.steps += 1;
-        Ok(progress)
+impl Backoff {
+    fn fail(&mut self, now: Duration, error: &NodeError) {
+        tracing::warn!(%error, "cannot update a key index; scans work without it, and the node will retry");
+        self.pause = (2 * self.pause).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        self.until = now + self.pause;
     }
+}
+
+/// Returns the bytes of all namespaces in tables and value logs. Never blocks.
+fn data_len(store: &PartitionStore) -> u64 {
+    let data = store.data_statistics();
+    data.levels.iter().map(|level| level.bytes).sum::<u64>() + data.value_log_bytes
+}
+
+/// Returns the number of partitions of which this node is a replica, or `None` without a view.
+fn held_partitions(shared: &NodeInner) -> Option<u64> {
+    let partitions = shared.view.load().as_ref()?.ring().partitions();
+    let is_held = |&partition: &_| shared.check_still_held(partition).is_ok();
+    Some(partitions.iter().filter(is_held).count() as u64)
 }
 
 impl fmt::Debug for KeyIndexer {

@@ -4,7 +4,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use ringwood_lsm::{Fetch, Iter, ReadOptions, ReadTier, Snapshot};
@@ -13,7 +12,7 @@ use ringwood_types::{PartitionId, Routing};
 use super::item::{Item, ItemBuilder, Projection, Value};
 use super::range::Range;
 use crate::coverage::sometimes;
-use crate::storage::key_index::{GENERATION_LEN, KeyIndex};
+use crate::storage::key_index::{GENERATION_LEN, KeyIndex, SWEPT_DEADLINE};
 use crate::storage::{PartitionStore, StoredKey};
 
 /// The limits of the number of keys in a group.
@@ -60,12 +59,10 @@ impl IndexWalk {
         snapshot: &Snapshot,
     ) -> Option<Self> {
         let (lower, upper) = range.bounds.remaining_after(last);
-        let mut rows = index.rows(
-            &lower,
-            upper.as_deref(),
-            snapshot,
-            !range.shown.is_live_only(),
-        )?;
+        let options = range.shown.read_at(snapshot);
+        let rows = index.rows(&lower, upper.as_deref(), &options).ok();
+        // ORDER: a removal that starts after this check cannot affect the iterator.
+        let mut rows = rows.filter(|_| index.is_ready())?;
         if range.bounds.reverse {
             rows.seek_to_last().ok()?;
         } else {
@@ -146,7 +143,7 @@ impl IndexWalk {
                 if foreign > self.foreign_max {
                     return Err(FallBack);
                 }
-            } else if self.rows.is_hidden() {
+            } else if self.rows.is_hidden() || self.rows.deadline() == Some(SWEPT_DEADLINE) {
                 hidden += 1;
                 skipped += 1;
                 if hidden == self.skips_max {
@@ -185,7 +182,7 @@ impl IndexWalk {
                 if let Some(found) = &found {
                     *len += found.value.len();
                 } else {
-                    self.index.stale_rows.fetch_add(1, Relaxed);
+                    self.index.report_stale(&item.key);
                 }
                 self.items.complete(item, found, self.shown);
             }

@@ -6,6 +6,7 @@ use ringwood_types::{NamespaceId, PartitionId, Routing};
 
 use super::bounds::Bounds;
 use super::item::Projection;
+use crate::namespace::Namespace;
 use crate::storage::PartitionStore;
 use crate::storage::key_index::KeyIndex;
 
@@ -16,6 +17,8 @@ const VISIT_SKIPS_MIN: usize = 8;
 const VISIT_SKIPS_MAX: usize = 64;
 /// A page uses a key index if it has at most this many entries for each partition.
 const INDEXED_ENTRIES_MAX: usize = 2;
+/// The number of keys that a scan of stored keys buffers for all partitions together.
+const BUFFERED_KEYS: usize = 32_768;
 
 /// The parameters of a scan.
 pub(crate) struct Range {
@@ -32,6 +35,23 @@ pub(crate) struct Range {
 }
 
 impl Range {
+    /// Returns a scan of the keys that an index must list within `bounds`.
+    pub(crate) fn stored_keys(
+        store: &PartitionStore,
+        namespace: &Namespace,
+        bounds: Bounds,
+    ) -> Self {
+        Self {
+            namespace: namespace.id(),
+            routing: namespace.policy().routing,
+            partitions: store.ring().partitions().iter().collect(),
+            bounds,
+            shown: Projection::StoredKeys,
+            page_entries: BUFFERED_KEYS,
+            page_skips: BUFFERED_KEYS,
+        }
+    }
+
     /// Returns `false` for the long pages in which a backup passes over a whole partition. A client's scan of
     /// one partition has a prefix, and thus an upper bound.
     pub(super) fn fills_cache(&self) -> bool {

@@ -20,13 +20,15 @@ impl Member {
         let indexer = up.indexer.get_or_insert_with(|| KeyIndexer::new(&up.node));
         indexer.step_keys = 1;
         indexer.run_steps = 2;
+        indexer.large_len = 1;
+        indexer.stale_len_min = 1;
         if indexer.review() {
             indexer.build();
         }
         self.config.key_index = if random.chance(0.2) {
             KeyIndexMode::Never
         } else {
-            KeyIndexMode::Always
+            KeyIndexMode::Auto
         };
     }
 }

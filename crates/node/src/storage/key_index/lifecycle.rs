@@ -106,6 +106,26 @@ impl KeyIndexes {
         self.db.write(&batch, Durability::Buffered).map(drop)
     }
 
+    /// Writes all states again, and deletes everything that belongs to no index. The removal of damage
+    /// then cannot lose a state, or uncover that of a removed index.
+    pub(crate) fn rewrite_states(&self) -> Result<()> {
+        let _lifecycle = lock(&self.lifecycle);
+        let Some(keyspace) = self.keyspace.get().map(Keyspace::id) else {
+            return Ok(());
+        };
+        let mut indexes = self.all();
+        indexes.retain(|index| !index.is_being_removed());
+        indexes.sort_unstable_by_key(|index| index.generation);
+        let (mut batch, mut start) = (Batch::new(), [0; GENERATION_LEN]);
+        for index in &indexes {
+            batch.delete_range(keyspace, &start, &index.row(&[]))?;
+            batch.put(keyspace, &index.state_key(), &index.state().to_json())?;
+            start = index.end();
+        }
+        batch.delete_range(keyspace, &start, &rows_end(&self.db))?;
+        self.db.write(&batch, Durability::Synced).map(drop)
+    }
+
     /// INVARIANT key-index-3: removes all indexes, and runs `remove_damage` before a new one can be created.
     pub(crate) fn discard_all_for<T>(
         &self,
@@ -135,7 +155,9 @@ impl KeyIndex {
             is_ready: (state.progress == Progress::Complete).into(),
             is_being_removed: false.into(),
             dropped_partitions: state.dropped_partitions.into(),
-            stale_rows: 0.into(),
+            earlier_loads: OnceLock::new(),
+            sweep_position: Mutex::default(),
+            stale_keys: Mutex::default(),
             state: Mutex::new(state),
         }
     }
@@ -146,9 +168,8 @@ impl KeyIndex {
             progress,
             ..self.state()
         };
-        let json = serde_json::to_vec(&state).expect("integers always serialize");
         self.keyspace
-            .put(&self.state_key(), &json, Durability::Synced)?;
+            .put(&self.state_key(), &state.to_json(), Durability::Synced)?;
         self.is_ready
             .store(state.progress == Progress::Complete, Ordering::SeqCst);
         *lock(&self.state) = state;
@@ -161,6 +182,12 @@ impl KeyIndex {
             &self.namespace.get().to_be_bytes(),
         ]
         .concat()
+    }
+}
+
+impl State {
+    fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("integers always serialize")
     }
 }
 

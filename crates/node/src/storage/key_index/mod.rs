@@ -2,7 +2,7 @@
 //!
 //! The data is ordered by partition first, so a scan of it must seek in every partition. With an index, a
 //! page takes one seek and a lookup for each key. This module keeps the indexes current. `lifecycle`
-//! creates and removes them, `KeyIndexer` fills them, and `scan` reads them.
+//! creates and removes them, `KeyIndexer` fills and sweeps them, and `scan` reads them.
 //! `docs/internals/key-index.md` has the reasons.
 //!
 //! # Invariants
@@ -10,8 +10,10 @@
 //!   it was written to a sole replica. It may list other keys too.
 //! - `key-index-2`: every change of a record has its change of the index in the same batch, for as long as
 //!   the index has a stored state. The rows of a table load precede its commit.
-//! - `key-index-3`: an index is discarded before old records can reappear through healing, a repair or a
-//!   reset of the clock.
+//! - `key-index-3`: before healing can uncover an old record or lose a row, the key is listed again. If that
+//!   fails, and for a repair or a reset of the clock, the index is discarded instead.
+//! - `key-index-4`: a sweep removes only the row of a key that has no record, and ranks below every write
+//!   that its lookup could not see.
 //!
 //! # Format
 //! ```text
@@ -22,19 +24,20 @@
 mod lifecycle;
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Deref, RangeInclusive};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
 use ringwood_env::{Counter, UnixMillis};
 use ringwood_lsm::{
-    Backfill, Batch, Db, Durability, ExpiryFilter, Iter, Keyspace, ReadOptions, Result, Snapshot,
+    Backfill, Batch, Db, Durability, ExpiryFilter, Ingestion, Iter, Keyspace, ReadOptions, Result,
 };
 use ringwood_types::{NamespaceId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use super::expiry::ReplicatedPartitions;
+use super::load::OpenLoads;
 use super::stored_key::{StoredKey, split};
 use crate::injected_bugs::{Plant, is_planted};
 
@@ -42,12 +45,18 @@ use crate::injected_bugs::{Plant, is_planted};
 pub(crate) const KEYSPACE: &str = "key-index";
 /// The bytes before the user key of a row.
 pub(crate) const GENERATION_LEN: usize = 8;
+/// The expiry time with which a sweep removes a row. No record has it.
+pub(crate) const SWEPT_DEADLINE: UnixMillis = 1;
+/// The limit of [`StaleKeys::len`].
+const STALE_LEN_MAX: usize = 1 << 20;
+/// The key of a row needs no allocation up to this many bytes.
+const INLINE_ROW_LEN: usize = 128;
 
 /// The eventual namespaces for which a node keeps a key index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum KeyIndexMode {
-    /// Those that are scanned often.
+    /// Those that are large, or scanned often.
     #[default]
     Auto,
     /// All of them.
@@ -85,10 +94,34 @@ pub(crate) struct KeyIndex {
     is_being_removed: AtomicBool,
     /// The state that was stored last.
     state: Mutex<State>,
-    /// The partitions that have left this node. Their rows remain.
+    /// The table loads that may lack rows, because they were open when the build began.
+    pub(crate) earlier_loads: OnceLock<OpenLoads>,
+    /// The partitions that have left this node, and whose rows no sweep has removed.
     pub(crate) dropped_partitions: AtomicU64,
-    /// The rows without a record that scans have met since the node started.
-    pub(crate) stale_rows: AtomicU64,
+    sweep_position: Mutex<Option<SweepPosition>>,
+    stale_keys: Mutex<StaleKeys>,
+}
+
+/// The point at which a sweep of dropped partitions continues. A restart begins that sweep again.
+#[derive(Clone, Debug)]
+pub(crate) struct SweepPosition {
+    pub(crate) next_key: Vec<u8>,
+    /// The value of [`KeyIndex::dropped_partitions`] when the sweep began.
+    pub(crate) dropped_partitions: u64,
+}
+
+/// The keys for which scans have found a row but no record, once for each wasted lookup.
+#[derive(Debug, Default)]
+pub(crate) struct StaleKeys {
+    pub(crate) keys: Vec<Vec<u8>>,
+    /// The memory of `keys` in bytes.
+    pub(crate) len: usize,
+}
+
+/// The engine key of a row.
+pub(crate) enum Row {
+    Inline([u8; INLINE_ROW_LEN], usize),
+    Heap(Vec<u8>),
 }
 
 /// The stored state of an index.
@@ -135,12 +168,12 @@ impl KeyIndexes {
         self.with_row(key, |index, _, row| batch.delete(index.keyspace.id(), row))
     }
 
-    /// Lists keys that a table load has staged. The rows never expire, because they may replace those of
-    /// later writes.
-    pub(super) fn put_staged<'k>(
+    /// Lists keys that a table load has staged, or that healing affects. The rows never expire, because they
+    /// may replace those of later writes.
+    pub(crate) fn list(
         &self,
         namespace: NamespaceId,
-        keys: impl Iterator<Item = &'k [u8]>,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<()> {
         /// The rows of a whole page could exceed a small log segment.
         const BATCH_LEN: usize = 16 << 10;
@@ -149,7 +182,7 @@ impl KeyIndexes {
         };
         let mut batch = Batch::new();
         for key in keys {
-            batch.put(index.keyspace.id(), &index.row(key), &[])?;
+            batch.put(index.keyspace.id(), &index.row(key.as_ref()), &[])?;
             if batch.encoded_len() >= BATCH_LEN {
                 self.db.write(&batch, Durability::Buffered)?;
                 batch.clear();
@@ -217,26 +250,53 @@ impl KeyIndex {
         lock(&self.state).clone()
     }
 
-    /// Returns the rows from `lower` to before `upper`, including the deleted ones. The index must have
-    /// been ready before `snapshot` was taken. Returns `None` if it is not usable any more.
+    pub(crate) fn sweep_position(&self) -> MutexGuard<'_, Option<SweepPosition>> {
+        lock(&self.sweep_position)
+    }
+
+    pub(crate) fn stale_keys(&self) -> MutexGuard<'_, StaleKeys> {
+        lock(&self.stale_keys)
+    }
+
+    /// Records that a scan has found no record for the row of `key`.
+    pub(crate) fn report_stale(&self, key: &[u8]) {
+        let mut stale = self.stale_keys();
+        if stale.len < STALE_LEN_MAX {
+            stale.len += size_of::<Vec<u8>>() + key.len();
+            stale.keys.push(key.to_vec());
+        }
+    }
+
+    /// Returns the rows from `lower` to before `upper`, including the deleted ones. They are complete if
+    /// the index was ready before the snapshot of `options` was taken, and is still ready after this call.
     pub(crate) fn rows(
         &self,
         lower: &[u8],
         upper: Option<&[u8]>,
-        snapshot: &Snapshot,
-        show_expired: bool,
-    ) -> Option<Iter> {
+        options: &ReadOptions<'_>,
+    ) -> Result<Iter> {
         let start = self.row(lower);
-        let end = upper.map_or_else(|| self.end().to_vec(), |upper| self.row(upper));
-        let options = ReadOptions {
-            snapshot: Some(snapshot),
-            show_expired,
-            ..ReadOptions::default()
-        };
+        let end = upper.map_or_else(|| self.end().to_vec(), |upper| self.row(upper).to_vec());
         let range = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
-        let rows = self.keyspace.range(range, &options).ok()?;
-        // ORDER: a removal that starts after this check cannot affect the iterator.
-        self.is_ready().then(|| rows.with_hidden_keys())
+        Ok(self.keyspace.range(range, options)?.with_hidden_keys())
+    }
+
+    /// Returns the start and the exclusive end of the user keys that this index has in a range of rows.
+    pub(crate) fn keys_of<'r>(
+        &self,
+        rows: &'r RangeInclusive<Vec<u8>>,
+    ) -> Option<(&'r [u8], Option<Vec<u8>>)> {
+        let prefix = self.generation.to_be_bytes();
+        let (first, last) = (&rows.start()[..], &rows.end()[..]);
+        (first < &self.end()[..] && last >= &prefix[..]).then(|| {
+            let upper = last.strip_prefix(&prefix).map(|key| [key, &[0]].concat());
+            (first.strip_prefix(&prefix).unwrap_or_default(), upper)
+        })
+    }
+
+    /// Starts to replace rows. Writes after this call take precedence.
+    pub(crate) fn ingest(&self) -> Result<Ingestion> {
+        self.keyspace.ingest()
     }
 
     /// Starts to add rows that are older than all those that writes have added or deleted.
@@ -244,12 +304,31 @@ impl KeyIndex {
         self.keyspace.backfill(&self.row(&[]))
     }
 
-    fn row(&self, key: &[u8]) -> Vec<u8> {
-        [&self.generation.to_be_bytes(), key].concat()
+    #[inline]
+    pub(crate) fn row(&self, key: &[u8]) -> Row {
+        let (generation, len) = (self.generation.to_be_bytes(), GENERATION_LEN + key.len());
+        if len > INLINE_ROW_LEN {
+            return Row::Heap([&generation, key].concat());
+        }
+        let mut bytes = [0; INLINE_ROW_LEN];
+        bytes[..GENERATION_LEN].copy_from_slice(&generation);
+        bytes[GENERATION_LEN..len].copy_from_slice(key);
+        Row::Inline(bytes, len)
     }
 
     const fn end(&self) -> [u8; GENERATION_LEN] {
         self.generation.saturating_add(1).to_be_bytes()
+    }
+}
+
+impl Deref for Row {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Inline(bytes, len) => &bytes[..*len],
+            Self::Heap(bytes) => bytes,
+        }
     }
 }
 

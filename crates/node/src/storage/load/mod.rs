@@ -24,7 +24,7 @@ pub(crate) use push::Run;
 pub(crate) use slots::{Loads, RUN_LEN};
 pub(crate) use stream::StreamLoader;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Backfilled, Durability};
@@ -34,18 +34,37 @@ use super::export::partition_range;
 use super::garbage_forecast::Lifetime;
 use super::partition_store::PartitionStore;
 use super::replica_write::{Rejection, ReplicatedVersion};
-use super::seen_clock::ChangedKeys;
+use super::seen_clock::{ChangedKeys, LoadWatch};
 use super::stored_key::PREFIX_LEN;
 use super::versioning::PartitionGuard;
 use crate::namespace::Namespace;
 use slots::{Load, Slot};
 
+/// The loads that were open at one time.
+#[derive(Debug)]
+pub(crate) struct OpenLoads(Vec<(PartitionId, Weak<LoadWatch>)>);
+
+impl OpenLoads {
+    /// Returns whether each of the loads is committed or discarded.
+    pub(crate) fn have_ended(&self) -> bool {
+        self.0.iter().all(|(_, load)| load.strong_count() == 0)
+    }
+
+    pub(crate) fn includes(&self, partition: PartitionId) -> bool {
+        self.0.iter().any(|&(other, _)| other == partition)
+    }
+}
+
 impl PartitionStore {
-    /// Returns whether all further writes and loads of a partition update the indexes that exist now.
-    /// Taking the lock waits for a writer that has not seen them.
-    pub(crate) fn updates_key_indexes(&self, partition: PartitionId) -> bool {
-        let mut guard = self.allocator.lock(&[partition]);
-        guard.seen_unrefreshed(partition).load().is_none()
+    /// Returns the open loads. All other loads and writes that are not queued yet update the key indexes
+    /// that exist now, because taking each partition's lock waits for a writer that has not seen them.
+    pub(crate) fn open_loads(&self) -> OpenLoads {
+        let open = self.ring().partitions().iter().filter_map(|partition| {
+            let mut guard = self.allocator.lock(&[partition]);
+            let load = guard.seen_unrefreshed(partition).load()?;
+            Some((partition, Arc::downgrade(&load)))
+        });
+        OpenLoads(open.collect())
     }
 
     /// Opens a load of a locked partition, whose slot must be empty.
@@ -91,7 +110,7 @@ impl PartitionStore {
             .filter(|(index, _)| skipped.binary_search(index).is_err());
         // INVARIANT key-index-2: the commit makes these rows durable first.
         self.key_indexes
-            .put_staged(load.namespace.id(), staged.clone().map(|(_, row)| row.key))?;
+            .list(load.namespace.id(), staged.clone().map(|(_, row)| row.key))?;
         for (_, row) in staged {
             let len = PREFIX_LEN + row.key.len() + row.record.len();
             let lifetime = if keeps_siblings {

@@ -1,7 +1,11 @@
-//! The life of a key index on a standalone node.
+//! The life of a key index.
+
+mod defaults;
+mod upkeep;
 
 use std::ops::Bound::Unbounded;
 
+use bytes::Bytes;
 use ringwood_env::SeededRandom;
 use ringwood_env::faulty::CrashMode;
 use ringwood_lsm::ReadOptions;
@@ -15,13 +19,29 @@ fn always() -> World {
     World::with(|config| config.key_index = KeyIndexMode::Always)
 }
 
-fn stored_rows(world: &World) -> usize {
+/// Returns the live entries of the keyspace of all indexes. The states come first.
+fn entries(world: &World) -> Vec<(Vec<u8>, Vec<u8>)> {
     let index = world.node().engine().keyspace("key-index").unwrap();
-    index
-        .range((Unbounded, Unbounded), &ReadOptions::default())
-        .unwrap()
-        .entries()
-        .count()
+    let all = index.range((Unbounded, Unbounded), &ReadOptions::default());
+    let all = all.unwrap().entries().map(Result::unwrap);
+    all.map(|(key, value)| (key, value.to_vec())).collect()
+}
+
+fn stored_rows(world: &World) -> usize {
+    entries(world).len()
+}
+
+/// Returns the user keys of all indexes.
+fn listed(world: &World) -> Vec<Bytes> {
+    let rows = entries(world).into_iter().filter(|row| row.1.is_empty());
+    rows.map(|(key, _)| bytes(&key[8..])).collect()
+}
+
+/// Returns the stored state of the first index, without the value of its 128-bit field.
+fn state(world: &World) -> serde_json::Value {
+    let mut state: serde_json::Value = serde_json::from_slice(&entries(world)[0].1).unwrap();
+    state["store"].take();
+    state
 }
 
 #[test]
@@ -162,7 +182,8 @@ fn key_index_3_damaged_index_fails_no_scan_and_is_replaced_online_or_by_a_repair
             assert!(matches!(&lost[..], [loss] if is_derived_data(loss)));
             world.start();
         }
-        assert_eq!(world.node().statistics().key_indexes_ready, 0);
+        let ready = world.node().statistics().key_indexes_ready;
+        assert_eq!(ready, u64::from(is_online));
         assert_eq!((world.build_key_indexes(), stored_rows(&world)), (1, 51));
         assert_eq!(world.keys(NS, scan(3)), keys);
     }
