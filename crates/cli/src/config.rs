@@ -68,6 +68,7 @@ use ranges::numbers;
 use schema::RawStorage;
 pub(crate) use schema::{DefaultMode, LogFormat};
 use sources::DEFAULT;
+pub(crate) use sources::machine::raise_file_limit;
 pub(crate) use sources::{Loaded, Sources};
 pub(crate) use tls::TlsFiles;
 
@@ -349,6 +350,9 @@ impl Loaded {
             }
             "resp.cluster_advertise" if self.raw.resp.cluster_listen.0.is_none() => {
                 Some("resp.cluster_listen")
+            }
+            "storage.value_garbage_percent" if config.node.data.value_log.is_none() => {
+                Some("storage.separate_values_from")
             }
             "tls.mode" if config.server.tls.is_none() => Some("tls.cert"),
             "audit.keep_files" | "audit.rotate_size" if config.audit.is_none() => Some("audit.log"),

@@ -152,6 +152,7 @@ fn serve(
         (interrupt::stop_signal()?, signal(SignalKind::hangup())?)
     };
     let log = Log::start(&config)?;
+    crate::config::raise_file_limit();
     let systemd = Systemd::starting(runtime);
     for warning in config.warnings.iter().chain(&config.world_readable_secrets) {
         tracing::warn!("{warning}");

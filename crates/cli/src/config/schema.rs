@@ -178,7 +178,8 @@ pub(crate) struct RawStorage {
     /// write-ahead log can grow to four times this size. 0 means an eighth of the budget, from
     /// 256 KiB to 256 MiB.
     pub(super) memtable_len: Bytes,
-    /// Number of threads for flushes and compactions.
+    /// Number of threads for flushes and compactions. The default rises to half of the cores (or of
+    /// `threads`), but to at most 16, and one for each 128 MiB of `storage.memory_budget`.
     pub(super) background_threads: usize,
     /// Combined write rate of flushes and compactions, such as `20MiB/s`. 0 means no limit.
     pub(super) background_rate: ByteRate,
@@ -192,29 +193,30 @@ pub(crate) struct RawStorage {
     /// Rate at which files are rewritten when a directory is encrypted in place or gets a new data
     /// key. 0 means no limit.
     pub(super) encryption_rewrite_rate: ByteRate,
-    /// Size of a data block before compression. Applies to new stores only.
+    /// Size of a data block before compression. Applies to new files.
     pub(super) block_len: Bytes,
     /// Compression of all levels except the lowest: `none`, `lz4`, or `zstd:1` to `zstd:19`.
-    /// Applies to new stores only.
+    /// Applies to new files.
     pub(super) compression: String,
     /// Compression of the lowest level, which holds most data. Takes the same values as
-    /// `storage.compression`. Applies to new stores only.
+    /// `storage.compression`. Applies to new files.
     pub(super) bottom_compression: String,
-    /// Filter bits per key. 10 bits give about 1 % false positives. Applies to new stores only.
+    /// Filter bits per key. 10 bits give about 1 % false positives. Applies to new files.
     pub(super) filter_bits_per_key: u8,
-    /// Target size of an SSTable. Applies to new stores only.
+    /// Target size of an SSTable. Applies to new files.
     pub(super) table_len: Bytes,
     /// Values of at least this size are stored in value logs, apart from their keys. This roughly
     /// halves the bytes written and slows down range scans (decision 35). 0 disables it. Applies to
-    /// new stores only.
+    /// new files.
     pub(super) separate_values_from: Bytes,
     /// Percentage of the store that overwritten or deleted values in value logs may occupy before
-    /// they are garbage collected. Applies to new stores only.
+    /// they are garbage collected.
     pub(super) value_garbage_percent: u8,
     /// Largest size of a write-ahead log segment, a multiple of 4 KiB. Segments start at 256 KiB
     /// and grow with the write rate. A batch, or a value with its key, must fit in half a segment.
     pub(super) log_segment_len: Bytes,
-    /// Maximum number of open SSTables and value logs.
+    /// Maximum number of open SSTables and value logs. The default rises to half of the hard limit on
+    /// open files, as far as `limits.connections` leaves room.
     pub(super) open_tables_max: usize,
     /// Largest forward jump of the machine's clock that the store follows, beyond the time that has
     /// passed since it last trusted the clock.

@@ -2,6 +2,7 @@
 //! layers override earlier ones.
 
 mod audit_flags;
+pub(super) mod machine;
 mod network_flags;
 
 use std::path::{Path, PathBuf};
@@ -204,13 +205,13 @@ impl Sources {
     /// # Errors
     /// If the file is unreadable, a key is unknown, or a value cannot be parsed.
     pub(crate) fn load(&self) -> Result<Loaded, ConfigError> {
-        self.load_in(
-            &Environment::current(),
-            cgroup::memory_limit(Path::new("/")),
-        )
+        let memory_limit = cgroup::memory_limit(Path::new("/"));
+        let mut loaded = self.load_in(&Environment::current(), memory_limit)?;
+        loaded.fit_to(machine::Machine::current());
+        Ok(loaded)
     }
 
-    /// Like [`Self::load`], with the given variables and cgroup memory limit.
+    /// Like [`Self::load`], with the given variables and cgroup memory limit, and for a small machine.
     pub(super) fn load_in(
         &self,
         environment: &Environment,

@@ -41,6 +41,45 @@ fn default_budgets_shrink_to_the_cgroup_limit() {
 }
 
 #[test]
+fn default_threads_and_open_tables_follow_the_machine() {
+    let large = "storage.memory_budget=22GiB";
+    let explicit = [
+        "storage.background_threads=2",
+        "storage.open_tables_max=4096",
+        large,
+    ];
+    for (cores, files, settings, expected) in [
+        (8, 1 << 20, &[large][..], (4, 1 << 19)),
+        (8, 1 << 20, &explicit, (2, 4096)),
+        (1, 1024, &[large], (2, 4096)),
+        (128, 65_536, &[large], (16, 32_768)),
+        (128, 40_000, &[], (4, 11_904)),
+        (
+            128,
+            40_000,
+            &[large, "threads=6", "limits.connections=100"],
+            (3, 20_000),
+        ),
+    ] {
+        let mut loaded = set(settings).unwrap();
+        loaded.fit_to(sources::machine::Machine { cores, files });
+        let engine = loaded.check().unwrap().node.engine;
+        assert_eq!((engine.threads, engine.open_tables_max), expected);
+    }
+}
+
+#[test]
+fn garbage_percent_without_value_logs_gives_a_warning() {
+    let settings = [
+        "storage.value_garbage_percent=5",
+        "storage.separate_values_from=0",
+    ];
+    let warnings = |settings| set(settings).unwrap().check().unwrap().warnings;
+    assert_eq!(warnings(&settings[..1]).len(), 0);
+    assert!(warnings(&settings)[0].ends_with("no effect without storage.separate_values_from"));
+}
+
+#[test]
 fn defaults_match_those_of_node_and_server() {
     let config = set(&[]).unwrap().check().unwrap();
     let (mut node, server) = (NodeConfig::new("ringwood-data"), ServerConfig::default());
