@@ -6,9 +6,10 @@
 //! a quarter of a partition is dead, the scheduler repairs it ahead of its turn. A large partition
 //! with hardly any dead records is scanned once a day instead of after every repair.
 //!
-//! The counts are estimates, which `stored` carries over a restart. A purge reads every record and
-//! replaces them with exact ones. They affect only the time of a repair or a purge, never the versions
-//! that may be purged.
+//! The counts are estimates, which `stored` carries over a restart. The first pass of a purge reads every
+//! record and replaces them with exact ones. Later passes read only what its [`PurgeMark`] does not clear.
+//! They recount the dead records, and take the partition's growth from its size on disk. The counts
+//! affect only the time of a repair or a purge, never the versions that may be purged.
 
 mod stored;
 
@@ -18,6 +19,9 @@ use std::time::Duration;
 
 use ringwood_env::UnixMillis;
 use ringwood_types::{Kind, Object, PartitionCount, PartitionId};
+
+use super::purge::{Pass, PurgeMark};
+use super::stream_session::PartitionKey;
 
 /// A partition is due when one record or byte in this many is dead.
 const DEAD_ONE_IN: u64 = 4;
@@ -99,8 +103,17 @@ pub(crate) struct GarbageForecast {
 
 #[derive(Debug, Default)]
 struct Forecast {
-    /// All records that the last purge found.
+    /// All records of the partition at the last purge.
     scanned: Amount,
+    /// The result of the earlier passes. There is none without a complete count of all records.
+    mark: Option<PurgeMark>,
+    /// The pass that continues after this key.
+    pass: Option<(PartitionKey, Pass)>,
+    /// The records that the current pass has read.
+    read: Amount,
+    /// The partition's size on disk at the start of the last pass, and its peak since the last full pass.
+    disk_len: u64,
+    disk_len_max: u64,
     /// When the last purge reached the end of the partition, if it did.
     scanned_at: Option<UnixMillis>,
     /// Whether a key with several siblings has one that is deleted or expires.
@@ -114,6 +127,8 @@ struct Forecast {
     futile_requests: u32,
     /// The `scanned_at` of the stored forecast, if there is one.
     stored_scan: Option<UnixMillis>,
+    /// Whether `mark` is newer than the stored mark.
+    is_mark_unstored: bool,
     /// The dead and expiring records that the stored forecast lacks.
     unstored: Amount,
 }
@@ -152,29 +167,79 @@ impl GarbageForecast {
         }
     }
 
-    /// Discards the counts of a partition, before a purge counts all of its records again.
+    /// Discards the counts and the mark of a partition, whose data is about to be deleted.
     pub(super) fn reset(&self, partition: PartitionId) {
-        let mut forecast = self.lock(partition);
-        (forecast.scanned, forecast.scanned_at, forecast.dead) = Default::default();
-        forecast.has_dying_siblings = false;
-        forecast.expiring.clear();
+        self.lock(partition).reset();
     }
 
-    /// Counts a record that a purge has read.
+    /// Passes the partition's mark to `begin`, and discards the counts that the new pass replaces.
+    pub(super) fn begin_pass(
+        &self,
+        partition: PartitionId,
+        disk_len: u64,
+        begin: impl FnOnce(Option<PurgeMark>) -> Pass,
+    ) -> Pass {
+        let mut forecast = self.lock(partition);
+        // No count shows that values were replaced by smaller ones, or that a namespace was dropped. So
+        // recount a partition that has halved. That reads less than was removed.
+        let has_halved = forecast.disk_len_max >= SKIPPED_LEN_MIN.max(2 * disk_len);
+        let pass = begin(forecast.mark.clone().filter(|_| !has_halved));
+        match pass.base() {
+            Some(mark) => forecast.has_dying_siblings = mark.has_dying_siblings(),
+            None => forecast.reset(),
+        }
+        (forecast.scanned_at, forecast.dead, forecast.read) = Default::default();
+        forecast.pass = None;
+        forecast.disk_len = disk_len;
+        forecast.disk_len_max = forecast.disk_len_max.max(disk_len);
+        pass
+    }
+
+    /// Returns the pass that has stopped at `after`. Any other pass reads everything and leaves no mark.
+    pub(super) fn resume_pass(&self, partition: PartitionId, after: &PartitionKey) -> Pass {
+        let stopped = self.lock(partition).pass.take();
+        let stopped = stopped.filter(|(last, _)| last == after);
+        stopped.map(|(_, pass)| pass).unwrap_or_default()
+    }
+
+    /// Counts a record that a purge has read. `is_recount` is set if the pass reads all records.
     pub(super) fn on_scan(
         &self,
         partition: PartitionId,
         (len, lifetime): (usize, Lifetime),
+        is_recount: bool,
         now: UnixMillis,
     ) {
         let mut forecast = self.lock(partition);
-        forecast.scanned.add(Amount::record(len));
-        forecast.count(len, lifetime, || now);
+        forecast.read.add(Amount::record(len));
+        if is_recount {
+            forecast.scanned.add(Amount::record(len));
+        }
+        // Otherwise, a record that will expire was counted when it was written.
+        if is_recount || lifetime <= Lifetime::Until(now) {
+            forecast.count(len, lifetime, || now);
+        }
     }
 
-    /// Records that a purge has read the whole partition.
-    pub(super) fn on_scan_end(&self, partition: PartitionId, now: UnixMillis) {
-        self.lock(partition).scanned_at = Some(now);
+    /// Records that a pass has reached the key `last`, or the end of the partition.
+    pub(super) fn on_span_end(
+        &self,
+        partition: PartitionId,
+        pass: Pass,
+        last: Option<PartitionKey>,
+        now: UnixMillis,
+    ) {
+        let mut forecast = self.lock(partition);
+        if let Some(last) = last {
+            forecast.pass = Some((last, pass));
+            return;
+        }
+        if pass.base().is_some() {
+            forecast.grow_to_disk_len();
+        }
+        forecast.scanned_at = Some(now);
+        forecast.mark = pass.finish();
+        forecast.is_mark_unstored = true;
     }
 
     /// Returns whether a purge would read much and remove almost nothing.
@@ -245,6 +310,28 @@ impl GarbageForecast {
 }
 
 impl Forecast {
+    fn reset(&mut self) {
+        *self = Self {
+            requested_at: self.requested_at,
+            futile_requests: self.futile_requests,
+            stored_scan: self.stored_scan,
+            ..Self::default()
+        };
+    }
+
+    /// Adds the records that the size on disk implies. Compression makes this too low, which is safe.
+    fn grow_to_disk_len(&mut self) {
+        let mut sample = self.scanned;
+        sample.add(self.read);
+        let len = self.disk_len.saturating_sub(self.scanned.len);
+        let record_len = sample.len.checked_div(sample.records);
+        let records = record_len.and_then(|record_len| len.checked_div(record_len));
+        self.scanned.add(Amount {
+            records: records.unwrap_or(0),
+            len,
+        });
+    }
+
     fn count(&mut self, len: usize, lifetime: Lifetime, now: impl FnOnce() -> UnixMillis) {
         let deadline = match lifetime {
             Lifetime::Ended => return self.dead.add(Amount::record(len)),
@@ -300,7 +387,7 @@ mod tests {
     /// A partition in which a purge has found 1000 live records.
     fn scanned() -> GarbageForecast {
         let forecast = GarbageForecast::new(PartitionCount::new(64).unwrap());
-        (0..1000).for_each(|_| forecast.on_scan(PARTITION, (LEN, Lifetime::Unlimited), 0));
+        (0..1000).for_each(|_| forecast.on_scan(PARTITION, (LEN, Lifetime::Unlimited), true, 0));
         forecast
     }
 
@@ -326,10 +413,10 @@ mod tests {
     #[test]
     fn large_partition_is_skipped_until_a_hundredth_is_dead_or_a_day_has_passed() {
         let forecast = scanned();
-        (0..1000).for_each(|_| forecast.on_scan(PARTITION, (LEN, Lifetime::Unlimited), 0));
+        (0..1000).for_each(|_| forecast.on_scan(PARTITION, (LEN, Lifetime::Unlimited), true, 0));
         let is_skipped = |now| forecast.is_negligible(PARTITION, now);
         assert!(!is_skipped(0), "the scan has not ended");
-        forecast.on_scan_end(PARTITION, 0);
+        forecast.on_span_end(PARTITION, Pass::default(), None, 0);
         write(&forecast, 19, Lifetime::Ended);
         assert!(is_skipped(0) && !is_skipped(SKIPPED_MILLIS_MAX));
         write(&forecast, 1, Lifetime::Until(5000));

@@ -2,8 +2,8 @@
 //!
 //! A tombstone or expired version may be removed only after every replica has seen it. Otherwise an
 //! older version could come back (`docs/internals/causality.md`, rules 7, 15 and 16). The caller supplies
-//! that knowledge as a [`StableClocks`], and `purge` scans the partition in bounded steps. It
-//! also drops the values of the `expired` versions that must stay.
+//! that knowledge as a [`StableClocks`], and `purge` scans the partition in bounded spans. It reads
+//! only the records that the `mark` of the last pass does not clear. It also drops the values of the `expired` versions that must stay.
 //! `drop_partition` deletes all data of a partition once this node is no longer a replica (rule
 //! 13).
 //!
@@ -12,6 +12,8 @@
 //!   it. The log record that removes it also adds it to the purged clock.
 
 mod expired;
+mod mark;
+mod span;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -19,25 +21,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{Batch, Durability, Iter, ReadOptions, Ticket};
+use ringwood_lsm::{Batch, Durability, ReadOptions, Ticket};
 use ringwood_types::{DotSet, Epoch, Hlc, Object, PartitionId, RecordHead, Version};
 
+pub(super) use self::mark::{Pass, PurgeMark};
+use self::span::Span;
 use super::export::partition_range;
 use super::garbage_forecast::{Amount, Lifetime};
 use super::increment_ids::increment_id_range;
 use super::partition_store::PartitionStore;
-use super::stored_key::{PREFIX_LEN, StoredKey};
+use super::stored_key::StoredKey;
 use super::stream_session::PartitionKey;
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-
-/// Maximum keys purged in one log record. Writers to the partition wait for that record.
-const KEYS_PER_RECORD: usize = 256;
-/// The same for the bytes of those keys, which a key index doubles.
-const RECORD_LEN: usize = 32 << 10;
-/// Bytes scanned in one call, so that other work gets its turn at the disk.
-const SPAN_LEN: u64 = 1 << 20;
 
 /// The knowledge shared by all replicas of a partition, which determines the versions that may be
 /// purged.
@@ -64,23 +61,6 @@ impl StableClocks {
             settled: DotSet::new(),
         }
     }
-}
-
-/// The kind of dead versions in a record.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Garbage {
-    Tombstones,
-    /// At least one expired version still has its value.
-    Values,
-}
-
-/// The keys that a scan has found and not yet processed.
-#[derive(Default)]
-struct Candidates {
-    dead: Vec<StoredKey>,
-    /// The keys among `dead` that have expired values.
-    expired: Vec<(Arc<Namespace>, StoredKey)>,
-    keys_len: usize,
 }
 
 /// The result of one step of a purge scan.
@@ -139,60 +119,30 @@ impl PartitionStore {
         now: UnixMillis,
     ) -> Result<PurgeProgress, NodeError> {
         let now = self.majority.for_deletion(now);
-        if after.is_none() {
-            if self.garbage.is_negligible(partition, now) {
+        let ids = Vec::from_iter(namespaces.iter().map(|one| one.id()));
+        let mut pass = match after {
+            Some(after) => self.garbage.resume_pass(partition, after),
+            None if self.garbage.is_negligible(partition, now) => {
                 return Ok(PurgeProgress::default());
             }
-            self.garbage.reset(partition);
-        }
-        let snapshot = self.db.snapshot();
-        let mut found = Candidates::default();
-        let mut purged = PurgeProgress::default();
-        let mut removed = Amount::default();
-        let mut remove = |found: Candidates| -> Result<(), NodeError> {
-            removed.add(self.purge_keys(partition, found.dead, stable, now)?);
-            removed.len += self.drop_expired_values(partition, &found.expired, now)?;
-            Ok(())
+            None => {
+                // The size only adjusts estimates, so a damaged index must not stop the purge.
+                let disk_len = self.size_after(namespaces, partition, None).unwrap_or(0);
+                let begin = |last| Pass::begin(last, self.data.position(), ids.clone(), now);
+                self.garbage.begin_pass(partition, disk_len, begin)
+            }
         };
-        let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
-            let (garbage, lifetime) = self.inspect(partition, iter, now)?;
-            let len = iter.key().len() + iter.value().len();
-            self.garbage.on_scan(partition, (len, lifetime), now);
-            let key = &iter.key()[PREFIX_LEN..];
-            let stored_key = || StoredKey::new(namespace.id(), partition, key);
-            let has_values = drops_values && garbage == Some(Garbage::Values);
-            if has_values || garbage.is_some() && !stable.seen.is_empty() {
-                found.dead.push(stored_key());
-                found
-                    .expired
-                    .extend(has_values.then(|| (Arc::clone(namespace), stored_key())));
-                found.keys_len += key.len();
-            }
-            if found.dead.len() == KEYS_PER_RECORD || found.keys_len >= RECORD_LEN {
-                remove(std::mem::take(&mut found))?;
-            }
-            purged.len += len as u64;
-            if purged.len < SPAN_LEN {
-                return Ok(ControlFlow::Continue(()));
-            }
-            // Stop if the epoch has changed: `stable` allows no further purges.
-            purged.up_to =
-                (self.replica_state(partition).epoch == stable.epoch).then(|| PartitionKey {
-                    namespace: namespace.id(),
-                    key: Bytes::copy_from_slice(key),
-                });
-            Ok(ControlFlow::Break(()))
-        };
-        self.walk(namespaces, partition, after, &snapshot, visit)?;
-        remove(found)?;
-        self.garbage.on_purge(partition, removed);
-        if purged.len < SPAN_LEN {
-            self.garbage.on_scan_end(partition, now);
-        }
+        pass.on_span(&ids, now);
+        let mut span = Span::new(self, (partition, pass), (stable, drops_values), now);
+        let last = span.scan(namespaces, after)?;
+        self.garbage.on_purge(partition, span.removed);
+        (self.garbage).on_span_end(partition, span.pass, last.clone(), now);
         Ok(PurgeProgress {
-            keys: removed.records,
-            purged_len: removed.len,
-            ..purged
+            keys: span.removed.records,
+            len: span.read_len,
+            purged_len: span.removed.len,
+            // Stop if the epoch has changed: `stable` allows no further purges.
+            up_to: last.filter(|_| self.replica_state(partition).epoch == stable.epoch),
         })
     }
 
@@ -239,38 +189,6 @@ impl PartitionStore {
         self.db.wait_for(ticket)?;
         self.key_indexes.on_partition_dropped();
         Ok(true)
-    }
-
-    /// Returns the kind of dead versions in the record at `iter`, and when all of it is dead.
-    fn inspect(
-        &self,
-        partition: PartitionId,
-        iter: &Iter,
-        now: UnixMillis,
-    ) -> Result<(Option<Garbage>, Lifetime), NodeError> {
-        let kind = |has_values| {
-            if has_values {
-                Garbage::Values
-            } else {
-                Garbage::Tombstones
-            }
-        };
-        if Object::is_stored(iter.value()) {
-            let object = decode(partition, &Bytes::from_owner(iter.pin_value()))?;
-            self.garbage.on_object(partition, &object);
-            let has_dead = object.siblings().iter().any(|one| one.is_dead(now));
-            let has_values = object
-                .siblings()
-                .iter()
-                .any(|one| expired::has_expired(one, now));
-            return Ok((
-                has_dead.then(|| kind(has_values)),
-                Lifetime::of_object(&object),
-            ));
-        }
-        let is_dead = (self.is_dead(partition, iter.value(), iter.deadline(), now)?).is_some();
-        let garbage = is_dead.then(|| kind(iter.deadline().is_some()));
-        Ok((garbage, Lifetime::of_record(is_dead, iter.deadline())))
     }
 
     pub(super) fn purge_keys(

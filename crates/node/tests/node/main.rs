@@ -14,6 +14,7 @@ mod disk_space;
 mod future_versions;
 mod hints;
 mod incarnation_gc;
+mod incremental_gc;
 mod incremental_repair;
 mod lanes;
 mod large;

@@ -1,8 +1,8 @@
 //! Schedules tombstone GC: purges the tombstones and expired versions that all replicas have seen.
 //!
 //! A repair establishes how much all replicas of a partition have seen. After a delay for reads in
-//! flight, the partition joins a round-robin queue. A purge reads every record, so it runs one span
-//! at a time and at a low rate. Records that it removes are read only once, so they count at the
+//! flight, the partition joins a round-robin queue. A purge reads the changes since the last one, or
+//! every record in case of doubt, so it runs one span at a time and at a low rate. Records that it removes are read only once, so they count at the
 //! full streaming rate.
 
 use std::collections::{BTreeMap, VecDeque};
