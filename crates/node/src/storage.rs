@@ -63,6 +63,7 @@ pub(crate) use mint_intent::IntentOutcome;
 pub(crate) use partition_store::{Change, PartitionStore, Write, Written};
 pub use purge::{PurgeProgress, StableClocks};
 pub(crate) use replica_write::{EncodeStore, Rejection, ReplicatedVersion, StoreOutcome};
+pub(crate) use seen_clock::OpenLoads;
 pub use siblings::Draft;
 pub(crate) use siblings::LEN_MAX as SIBLINGS_LEN_MAX;
 pub(crate) use siblings::{DraftOutcome, RECEIPTS_MAX};

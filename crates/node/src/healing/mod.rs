@@ -42,8 +42,7 @@ use self::record::Record;
 use crate::node::healing_state::{DamageReport, HealingStage};
 use crate::node::{DATA, HINTS, Node};
 use crate::storage::hint_store::{self, regions};
-use crate::storage::key_index;
-use crate::storage::load::OpenLoads;
+use crate::storage::{OpenLoads, key_index};
 
 /// The pause after a failed attempt to remove a file.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

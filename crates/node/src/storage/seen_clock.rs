@@ -66,6 +66,21 @@ pub(super) struct LoadWatch {
     changed: Mutex<ChangedKeys>,
 }
 
+/// The table loads that were open at one time.
+#[derive(Debug)]
+pub(crate) struct OpenLoads(pub(super) Vec<(PartitionId, Weak<LoadWatch>)>);
+
+impl OpenLoads {
+    /// Returns whether each of the loads is committed or discarded.
+    pub(crate) fn have_ended(&self) -> bool {
+        self.0.iter().all(|(_, load)| load.strong_count() == 0)
+    }
+
+    pub(crate) fn includes(&self, partition: PartitionId) -> bool {
+        self.0.iter().any(|&(other, _)| other == partition)
+    }
+}
+
 impl LoadWatch {
     /// Returns the user keys that were written since the load began, or were in flight then.
     pub(super) fn changed(&self) -> MutexGuard<'_, ChangedKeys> {

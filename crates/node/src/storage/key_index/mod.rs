@@ -37,7 +37,7 @@ use ringwood_types::{NamespaceId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use super::expiry::ReplicatedPartitions;
-use super::load::OpenLoads;
+use super::seen_clock::OpenLoads;
 use super::stored_key::{StoredKey, split};
 use crate::injected_bugs::{Plant, is_planted};
 

@@ -24,7 +24,7 @@ pub(crate) use push::Run;
 pub(crate) use slots::{Loads, RUN_LEN};
 pub(crate) use stream::StreamLoader;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Backfilled, Durability};
@@ -34,26 +34,11 @@ use super::export::partition_range;
 use super::garbage_forecast::Lifetime;
 use super::partition_store::PartitionStore;
 use super::replica_write::{Rejection, ReplicatedVersion};
-use super::seen_clock::{ChangedKeys, LoadWatch};
+use super::seen_clock::{ChangedKeys, OpenLoads};
 use super::stored_key::PREFIX_LEN;
 use super::versioning::PartitionGuard;
 use crate::namespace::Namespace;
 use slots::{Load, Slot};
-
-/// The loads that were open at one time.
-#[derive(Debug)]
-pub(crate) struct OpenLoads(Vec<(PartitionId, Weak<LoadWatch>)>);
-
-impl OpenLoads {
-    /// Returns whether each of the loads is committed or discarded.
-    pub(crate) fn have_ended(&self) -> bool {
-        self.0.iter().all(|(_, load)| load.strong_count() == 0)
-    }
-
-    pub(crate) fn includes(&self, partition: PartitionId) -> bool {
-        self.0.iter().any(|&(other, _)| other == partition)
-    }
-}
 
 impl PartitionStore {
     /// Returns the open loads. All other loads and writes that are not queued yet update the key indexes
