@@ -161,6 +161,21 @@ impl Cluster {
         self.addresses.iter().map(of).sum()
     }
 
+    /// The sum of a metric over its labels on one node, or `None` if the node does not report it.
+    pub(crate) fn metric(&self, node: usize, name: &str) -> Result<Option<f64>> {
+        let page = self.http(node, PATIENCE)?.ask("GET", "/metrics", b"")?;
+        let value = |line: &str| {
+            let rest = line.strip_prefix(name)?.strip_prefix([' ', '{'])?;
+            rest.rsplit(' ').next()?.parse::<f64>().ok()
+        };
+        let values = str::from_utf8(&page)?.lines().filter_map(value);
+        Ok(values.reduce(|sum, value| sum + value))
+    }
+
+    pub(crate) fn kill(&mut self, node: usize) -> Result<()> {
+        self.nodes[node].kill().map(drop)
+    }
+
     pub(crate) fn stop(&mut self, node: usize) -> Result<()> {
         self.nodes[node].stop().map(drop)
     }

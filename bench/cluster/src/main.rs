@@ -70,6 +70,10 @@ enum What {
     Etcd(targets::etcd::Arguments),
     /// Latency, memory and disk use during a long run at half the peak rate.
     Steady(targets::steady::Arguments),
+    /// A scale model of a terabyte node: the load, the first pages, overwrites and the mix, beside Kvrocks.
+    Mission(targets::mission::Arguments),
+    /// The bytes that three nodes read when one of them returns after a small change.
+    Repairs(targets::repairs::Arguments),
     /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
     Speed(speed::Arguments),
     /// What a put takes of the processors: alone, replicated, and over ten times the memory.
@@ -95,6 +99,8 @@ fn main() -> Result<()> {
         What::Cold(what) => targets::cold::measure(&what, &arguments.binary, data.path()),
         What::Etcd(what) => targets::etcd::measure(&what, &arguments.binary, data.path()),
         What::Steady(what) => targets::steady::measure(&what, &arguments.binary, data.path()),
+        What::Mission(what) => targets::mission::measure(&what, &arguments.binary, data.path()),
+        What::Repairs(what) => targets::repairs::measure(&what, &arguments.binary, data.path()),
         What::Healing(what) => healing::measure(&what, &arguments.binary, data.path()),
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),
         What::Cost(what) => cost::measure(&what, &arguments.binary, data.path()),

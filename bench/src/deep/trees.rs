@@ -178,6 +178,8 @@ fn open_rocks(directory: &Path, sizes: Sizes, universal_percent: Option<u8>) -> 
     options.set_max_bytes_for_level_base(4 * sizes.memtable_len as u64);
     options.set_max_open_files(-1);
     options.set_log_level(rocksdb::LogLevel::Error);
+    // These checks visit all tables after each job, which is the main cost with such small tables.
+    options = options.get_options_from_string("force_consistency_checks=false")?;
     if let Some(percent) = universal_percent {
         // With `max_read_amp=0`, RocksDB chooses the number of runs. Its default of four runs
         // would write far more.

@@ -1,6 +1,7 @@
 //! Fills a namespace with batches of puts, which are generated as they are sent.
 
-use std::io;
+use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -10,11 +11,14 @@ use ringwood_testkit::wait;
 use super::connection::has_no_failed_items;
 use super::system::System;
 use crate::load::PATIENCE;
+use crate::valkey::Valkey;
 
 /// The number of connections that saturates a cluster.
 pub(super) const CONNECTIONS: usize = 6;
 /// The approximate size of a batch, in bytes.
 const BATCH_LEN: usize = 1 << 20;
+/// The approximate size of one `MSET`, in bytes.
+const MSET_LEN: usize = 256 << 10;
 /// A node rejects writes while its compactions are behind, so a batch is retried for this long.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -54,6 +58,48 @@ pub(super) fn store(
         })
     };
     generator::run(0..connections, Pace::Count(keys.div_ceil(batch_keys)), send).map(drop)
+}
+
+/// Like [`store`], in the Redis protocol. It uses `MSET`, because Kvrocks would sync each `SET` of a
+/// pipeline. `entry` returns a key and its value.
+pub(super) fn store_with_mset(
+    server: SocketAddr,
+    keys: u64,
+    value_len: usize,
+    connections: usize,
+    entry: impl Fn(u64) -> (String, &'static [u8]) + Sync,
+) -> Result<()> {
+    let batch_keys = MSET_LEN.div_ceil(value_len + 200) as u64;
+    let clients = (0..connections).map(|_| Valkey::connect(server, RETRY_TIMEOUT));
+    let send = |client: &mut Valkey, batch: u64| {
+        let first = batch * batch_keys;
+        let entries = Vec::from_iter((first..keys.min(first + batch_keys)).map(&entry));
+        let mut words = vec![&b"MSET"[..]];
+        for (key, value) in &entries {
+            words.extend([key.as_bytes(), value]);
+        }
+        wait::retry(RETRY_TIMEOUT, RETRY_PAUSE, || client.call(&words)).map(drop)
+    };
+    let pace = Pace::Count(keys.div_ceil(batch_keys));
+    generator::run(clients.collect::<Result<Vec<_>>>()?, pace, send).map(drop)
+}
+
+/// Stores entries. `entry` returns a key and a value that JSON need not escape.
+pub(super) fn store_text(
+    system: &System,
+    namespace: &str,
+    keys: u64,
+    value_len: usize,
+    connections: usize,
+    entry: impl Fn(u64) -> (String, &'static [u8]) + Sync,
+) -> Result<()> {
+    let fields = |number, out: &mut Vec<u8>| {
+        let (key, value) = entry(number);
+        write!(out, r#""key":"{key}","value":""#)?;
+        out.extend_from_slice(value);
+        write!(out, r#"","encoding":"utf8""#)
+    };
+    store(system, namespace, keys, value_len, connections, fields)
 }
 
 fn post(system: &System, node: usize, path: &str, level: &str, body: &[u8]) -> Result<()> {

@@ -12,7 +12,7 @@ use clap::{Parser, ValueEnum, value_parser};
 use super::paired;
 
 /// The memory of each server's storage engine.
-const MEMORY_MIB: u32 = 64;
+const MEMORY_MIB: u64 = 64;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
@@ -58,8 +58,17 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
 }
 
 /// Checks a path at the start, because its deployment may run minutes later.
-fn existing(path: &str) -> std::io::Result<PathBuf> {
+pub(super) fn existing(path: &str) -> std::io::Result<PathBuf> {
     Path::new(path).canonicalize()
+}
+
+/// Returns the flags that give Kvrocks this much memory and LZ4, separated by spaces.
+pub(super) fn kvrocks_flags(memory_mib: u64) -> String {
+    format!(
+        "--rocksdb.compression lz4 --rocksdb.block_cache_size {} --rocksdb.write_buffer_size {}",
+        memory_mib * 3 / 4,
+        memory_mib / 4,
+    )
 }
 
 impl Arguments {
@@ -82,11 +91,9 @@ impl Arguments {
         let mut words = Vec::from_iter(flags.split(' ').map(String::from));
         if let (Some(kvrocks), Deployment::Redis) = (&self.kvrocks, deployment) {
             words.push(format!(
-                "name=Kvrocks,kvrocks={},flags=--rocksdb.compression lz4 \
-                 --rocksdb.block_cache_size {} --rocksdb.write_buffer_size {}",
+                "name=Kvrocks,kvrocks={},flags={}",
                 kvrocks.display(),
-                MEMORY_MIB * 3 / 4,
-                MEMORY_MIB / 4,
+                kvrocks_flags(MEMORY_MIB),
             ));
         }
         let budget = format!("flags=--memory-budget={MEMORY_MIB}MiB");

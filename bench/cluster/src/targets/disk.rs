@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -27,9 +28,26 @@ pub(super) fn evict_tables(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns the disk space of each entry of a directory. Files that are deleted meanwhile count as empty.
+pub(super) fn sizes(directory: &Path) -> Vec<u64> {
+    let size = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => sizes(&entry.path()).iter().sum(),
+        Ok(metadata) => 512 * metadata.blocks(),
+        Err(_) => 0,
+    };
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.map(size).collect()
+}
+
 /// Returns the bytes that a process has read from the device. Hits in the page cache do not count.
 pub(super) fn bytes_read(pid: u32) -> Result<u64> {
     counter(pid, "read_bytes: ")
+}
+
+/// Returns the bytes that a process has read from files, with hits in the page cache. Reads through
+/// `io_uring` do not count.
+pub(super) fn bytes_read_from_files(pid: u32) -> Result<u64> {
+    counter(pid, "rchar: ")
 }
 
 pub(super) fn bytes_written(pid: u32) -> Result<u64> {

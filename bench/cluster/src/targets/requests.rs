@@ -39,6 +39,23 @@ pub(super) fn value(random: u64, len: usize) -> &'static [u8] {
     &TEXT[random as usize % (TEXT.len() - len)..][..len]
 }
 
+/// Values of [`HALVED_LEN`] bytes. The second half of each repeats its first half of random letters.
+static HALVED: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let (mut text, mut draw) = (vec![0; HALVED_LEN << 14], Draw::new(1));
+    for value in text.as_chunks_mut::<HALVED_LEN>().0 {
+        value[..HALVED_LEN / 2].fill_with(|| b'a' + draw.below(26) as u8);
+        value.copy_within(..HALVED_LEN / 2, HALVED_LEN / 2);
+    }
+    text
+});
+pub(super) const HALVED_LEN: usize = 1000;
+
+/// Like [`value`], for a value that compresses as those of the engine benchmark do.
+pub(super) fn halved_value(random: u64) -> &'static [u8] {
+    let values = HALVED.as_chunks::<HALVED_LEN>().0;
+    &values[random as usize % values.len()]
+}
+
 /// A kind of request. All systems support `Put` and `Get`, and etcd also the strong operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
@@ -109,9 +126,13 @@ pub(crate) struct Requests {
     pub(super) operation: Operation,
     /// If set, one in this many requests is a put, and the others are gets.
     pub(super) put_one_in: Option<u64>,
+    /// If set with `put_one_in`, one in this many requests is a page instead.
+    pub(super) page_one_in: Option<u64>,
     /// The namespace of `Put`, `Get`, `GetBatch` and `Page` over HTTP, unless it is the default one.
     pub(super) namespace: Option<&'static str>,
     pub(super) value_len: usize,
+    /// Returns the value of a put, given a random number and `value_len`.
+    pub(super) values: fn(u64, usize) -> &'static [u8],
     /// The TTL of a `Put`, in seconds.
     pub(super) ttl: Option<u64>,
     /// The moment that a `Page` reads, in Unix milliseconds. `None` reads the present.
@@ -141,8 +162,10 @@ impl Requests {
         Self {
             operation,
             put_one_in: None,
+            page_one_in: None,
             namespace: None,
             value_len: VALUE_LEN,
+            values: value,
             ttl: None,
             at: None,
             put_suffix: "",
@@ -187,6 +210,11 @@ impl Requests {
                 0 => Operation::Put,
                 _ => Operation::Get,
             };
+            if let Some(period) = self.page_one_in
+                && self.draw().is_multiple_of(period)
+            {
+                self.operation = Operation::Page;
+            }
         }
         self.operation
     }
@@ -382,7 +410,7 @@ impl Requests {
 
     /// Draws the value of the next put.
     pub(super) fn value(&mut self) -> &'static [u8] {
-        value(self.draw(), self.value_len)
+        (self.values)(self.draw(), self.value_len)
     }
 
     fn draw(&mut self) -> u64 {

@@ -29,8 +29,6 @@ use crate::workload::{Zipf, shuffled};
 const NAMESPACE: &str = "data";
 /// The share of a core that a settled node may use.
 const IDLE_SHARE_MAX: f64 = 0.025;
-/// The approximate size of one `MSET` of a fill, in bytes.
-const MSET_LEN: usize = 256 << 10;
 const SETTLE_ROUNDS_MAX: usize = 10;
 /// The longest time that the compactions of a load may take.
 const REST_TIMEOUT: Duration = Duration::from_secs(600);
@@ -204,26 +202,15 @@ impl<'a> Variant<'a> {
         Ok(String::from_utf8(info)?.contains("aof_rewrite_in_progress:1"))
     }
 
-    /// Stores the keys in random order, so that the tables overlap. Kvrocks would sync each `SET` of a pipeline.
+    /// Stores the keys in random order, so that the tables overlap.
     fn fill_with_mset(&self) -> Result<()> {
         let Data {
             keys, value_len, ..
         } = self.data;
-        let batch_keys = MSET_LEN.div_ceil(value_len + 200);
-        let mut server = Valkey::connect(self.redis[0], PATIENCE)?;
-        for first in (0..keys).step_by(batch_keys) {
-            let numbers = (first..keys).take(batch_keys);
-            let names = Vec::from_iter(numbers.map(|number| load::name(shuffled(number, keys))));
-            let mut words = vec![&b"MSET"[..]];
-            for (number, name) in (first..).zip(&names) {
-                words.extend([
-                    name.as_bytes(),
-                    requests::value(load::next(number), value_len),
-                ]);
-            }
-            wait::retry(PATIENCE, Duration::from_millis(100), || server.call(&words))?;
-        }
-        Ok(())
+        batches::store_with_mset(self.redis[0], keys, value_len, 1, |number| {
+            let value = requests::value(load::next(number), value_len);
+            (load::name(shuffled(number, keys)), value)
+        })
     }
 
     fn fill(&mut self) -> Result<()> {

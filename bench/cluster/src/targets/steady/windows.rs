@@ -1,17 +1,16 @@
 //! Collects the latencies and the resource use of a long run, in windows of time.
 
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::mem;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
-use std::{fs, mem};
 
 use anyhow::Result;
 use hdrhistogram::Histogram;
 use ringwood_bench_report::number;
 use ringwood_testkit::usage::rss_kib;
 
+use crate::targets::disk::sizes;
 use crate::targets::variant::Variant;
 
 const HEADER: &str = "\
@@ -187,15 +186,4 @@ impl<'a> Report<'a> {
         let unsent = due.saturating_sub(succeeded + failed);
         println!("\n{succeeded} requests succeeded, {failed} failed, and {unsent} were not sent.");
     }
-}
-
-/// Returns the disk space of each entry of a directory. Files that are deleted meanwhile count as empty.
-fn sizes(directory: &Path) -> Vec<u64> {
-    let size = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => sizes(&entry.path()).iter().sum(),
-        Ok(metadata) => 512 * metadata.blocks(),
-        Err(_) => 0,
-    };
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.map(size).collect()
 }
