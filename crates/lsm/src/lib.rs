@@ -114,7 +114,7 @@ pub use admin::repair::{DataLoss, KeyRange, RepairReport, repair};
 pub use admin::reset_clock::{CLOCK_LEAD_TOLERANCE, ClockReset, reset_clock};
 pub use admin::verify::{VerifyReport, verify};
 pub use batch::{Batch, KeyspaceId};
-pub use changes::{ChangePosition, Changes, DeleteHold};
+pub use changes::Changes;
 pub use compat::Kind;
 #[allow(deprecated)]
 pub use compat::{USUALLY_AHEAD, give_back_memory};
@@ -128,6 +128,7 @@ pub use files::is_store_file;
 pub use fresh_volume::is_fresh_volume_entry;
 pub use iter::{Entries, Iter};
 pub use key::{MAX_KEY_LEN, MAX_VALUE_LEN, SeqNo};
+pub use manifest::DeleteHold;
 pub use memory::heap::release_memory;
 pub use memory::slice::Slice;
 pub use options::{
@@ -141,6 +142,7 @@ pub use sstable::fetch::Fetch;
 pub use statistics::{
     CheckpointProgress, KeyspaceStatistics, LATENCY_BOUNDS_US, Latency, LevelStatistics, Statistics,
 };
+pub use store::history::ChangePosition;
 pub use store::jobs::Job;
 pub use store::rotation::{EncryptionStatus, RewriteProgress};
 pub use write::ticket::Ticket;

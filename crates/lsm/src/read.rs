@@ -16,6 +16,8 @@
 //! - lookup-4: a read of several keys starts again if the tables change before it has its read point. It
 //!   could otherwise miss an ingestion, and see a write that followed its commit.
 
+mod selection;
+
 use std::iter::{once, repeat};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use std::sync::Arc;
 use arc_swap::Guard;
 use ringwood_env::{Clock, UnixMillis};
 
-use crate::changes::Selection;
+pub(crate) use self::selection::Selection;
 use crate::cursor::{BlockRead, Cursor, ReadTier};
 use crate::error::{Error, Result};
 use crate::injected_bugs::{Pause, Plant, is_planted, pause, skips_missing_blocks};

@@ -13,6 +13,7 @@
 
 mod direct;
 mod directory;
+mod history;
 mod unlock;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +31,6 @@ pub use self::unlock::master_key_id;
 pub(crate) use self::unlock::{Purpose, Unlocked, unlock};
 use crate::batch::{BatchReader, StoreTag};
 use crate::cache::BlockCache;
-use crate::changes::OpenHistory;
 use crate::damage::KnownDamage;
 use crate::encryption::data_len;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
@@ -264,10 +264,10 @@ fn open_locked(
         Edit::LastSeq(SeqNo::new(next_seq.get() - 1)),
         Edit::ClockHigh(expired_until),
     ]);
-    edits.extend(resume_histories(
+    edits.extend(history::resume_histories(
         &state,
         &keyspaces,
-        &report,
+        (report.last_change, report.is_set_back),
         (number, next_seq),
     ));
     // Release flushed segments now, so that a store that is opened often does not accumulate them.
@@ -337,34 +337,6 @@ fn open_locked(
     store.flush_replayed();
     store.update_pressure();
     Ok((store, report))
-}
-
-/// Gives each keyspace its stored history. Begins a new one where that is missing or untrue
-/// (`changes-5`), and returns the edits that store those.
-fn resume_histories(
-    state: &State,
-    keyspaces: &Keyspaces,
-    report: &OpenReport,
-    (log, next_seq): (FileNumber, SeqNo),
-) -> Vec<Edit> {
-    let published = SeqNo::new(next_seq.get() - 1);
-    let mut edits = Vec::new();
-    for (&id, keyspace) in keyspaces.all().iter() {
-        let stored = state.keyspaces[&id].history.as_ref();
-        let history = stored.filter(|_| !report.is_set_back).cloned();
-        let history = history.unwrap_or_else(|| {
-            let former = stored.map_or(0, |history| history.id);
-            let origin = [id.0.into(), former, log.get(), published.get()];
-            let history = History::begin(state.identity, origin, published);
-            edits.push(Edit::History {
-                keyspace: id,
-                history: history.clone(),
-            });
-            history
-        });
-        *lock(&keyspace.history) = OpenHistory::new(history, report.last_change.plus(1)..published);
-    }
-    edits
 }
 
 /// The manifest edits that start a new log after replay.

@@ -6,6 +6,7 @@
 
 mod contents;
 mod direct;
+pub(crate) mod history;
 pub(crate) mod install;
 pub(crate) mod jobs;
 pub(crate) mod keyspaces;

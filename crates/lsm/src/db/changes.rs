@@ -5,9 +5,11 @@ use std::ops::{Bound, RangeInclusive};
 use ringwood_env::UnixMillis;
 
 use super::Keyspace;
-use crate::changes::{ChangePosition, Changes, DeleteHold};
+use crate::changes::Changes;
 use crate::error::Result;
+use crate::manifest::DeleteHold;
 use crate::read::ReadOptions;
+use crate::store::history::ChangePosition;
 
 impl Keyspace {
     /// Returns the current position, for a later call of [`Keyspace::changes_since`]. No I/O is done.

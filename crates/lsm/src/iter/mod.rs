@@ -3,6 +3,7 @@
 //! [`level`] concatenates the tables of a level, [`merge`] merges the memtables and levels into one
 //! ordered stream, and [`visible`] reduces that stream to the newest visible value of each key.
 
+mod filter;
 mod level;
 mod merge;
 mod skipping;
@@ -14,12 +15,12 @@ use std::fmt;
 
 use ringwood_env::UnixMillis;
 
+pub(crate) use filter::ChangeFilter;
 pub(crate) use level::{LevelCursor, Run};
 pub(crate) use merge::MergeCursor;
 pub(crate) use skipping::SkippingCursor;
 pub(crate) use visible::{View, VisibleCursor};
 
-use crate::changes::ChangeFilter;
 use crate::cursor::Values;
 use crate::error::Result;
 use crate::key::SeqNo;

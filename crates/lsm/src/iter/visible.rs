@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use ringwood_env::UnixMillis;
 
-use crate::changes::ChangeFilter;
+use super::filter::ChangeFilter;
 use crate::cursor::{Cursor, ReadTier};
 use crate::error::{Corruption, CorruptionKind, Result};
 use crate::key::{InternalKey, Kind, SeqNo, split_deadline};

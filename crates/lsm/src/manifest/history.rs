@@ -8,8 +8,22 @@
 
 use std::collections::BTreeMap;
 
-use crate::changes::DeleteHold;
+use ringwood_env::UnixMillis;
+
 use crate::key::SeqNo;
+
+/// A request to keep the deletes since a position; see [`Keyspace::hold_deletes`](crate::Keyspace::hold_deletes).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeleteHold {
+    /// Compactions keep the deletes above this sequence number.
+    pub after: SeqNo,
+    /// The hold ends at this time of [`Db::now`](crate::Db::now), in milliseconds since the Unix epoch.
+    pub until: UnixMillis,
+    /// The hold ends when its deletes take more bytes than this. The engine estimates their
+    /// uncompressed size from the tables that were written since the position.
+    pub len_max: u64,
+}
 
 /// The facts about one keyspace that the sequence numbers in its tables do not show.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +67,7 @@ impl History {
         let held_after = self.held_after();
         debug_assert!(
             self.dropped <= held_after,
-            "changes-4: a hold has all of its deletes"
+            "since-4: a hold has all of its deletes"
         );
         self.dropped = self.dropped.max(newest.min(held_after));
         held_after

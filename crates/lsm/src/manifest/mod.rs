@@ -19,6 +19,7 @@ mod value_logs;
 mod version;
 
 pub(crate) use edit::Edit;
+pub use history::DeleteHold;
 pub(crate) use history::History;
 #[cfg(fuzzing)]
 pub(crate) use log::fuzz;

@@ -51,7 +51,7 @@ pub(crate) struct KeyspaceState {
     pub(crate) flushed: SeqNo,
     /// Every table with its level.
     pub(crate) tables: BTreeMap<FileNumber, (u8, Arc<TableMeta>)>,
-    /// `None` if the tables were changed without a record of the history (`changes-5`).
+    /// `None` if the tables were changed without a record of the history (`since-5`).
     pub(crate) history: Option<History>,
 }
 
@@ -484,7 +484,7 @@ mod tests {
 
     /// An older release changes tables like this.
     #[test]
-    fn changes_5_table_change_without_a_history_clears_it() {
+    fn since_5_table_change_without_a_history_clears_it() {
         let history = Edit::History {
             keyspace: A,
             history: History::begin(1, [0; 4], SeqNo::ZERO),

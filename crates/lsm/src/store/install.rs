@@ -23,7 +23,6 @@ use std::sync::Arc;
 use ringwood_env::{Clock, Disk};
 
 use crate::batch::KeyspaceNumber;
-use crate::changes::{Event, history_edit};
 use crate::compaction::job::Compacted;
 use crate::error::{Error, Result};
 use crate::files::DataFile;
@@ -33,6 +32,7 @@ use crate::manifest::{Edit, History, Manifest, Table, ValueLog, Version};
 use crate::options::KeyspaceOptions;
 use crate::sstable::ValueLogMeta;
 use crate::store::Store;
+use crate::store::history::Event;
 use crate::store::keyspaces::OpenKeyspace;
 use crate::store::view::{LoggedMemtable, View};
 use crate::util::locks::lock;
@@ -170,7 +170,7 @@ impl Store {
                 },
             ]);
         }
-        edits.push(history_edit(keyspace, None));
+        edits.push(keyspace.history_edit(None));
         edits.push(Edit::ClockHigh(self.clock.wall()));
         edits.extend(self.releasing_logs(&manifest, self.first_needed_log(memtables)));
         let logs_before = manifest.state().all_logs();
@@ -297,7 +297,7 @@ impl Store {
             })
             .collect();
         edits.extend(add_edits(keyspace.id, &added.tables));
-        edits.push(history_edit(keyspace, added.event.as_ref()));
+        edits.push(keyspace.history_edit(added.event.as_ref()));
         edits.push(Edit::ClockHigh(self.clock.wall()));
         self.append_or_remove(&mut manifest, &edits, &added.new)?;
         let version = next_version(&keyspace.view().version, added, removed);
@@ -309,7 +309,7 @@ impl Store {
                 version: Arc::clone(&version),
             });
         };
-        // INVARIANT changes-3. A position that counts the event must also see its effect.
+        // INVARIANT since-3. A position that counts the event must also see its effect.
         let mut history = lock(&keyspace.history);
         if let Some(event) = &added.event {
             history.record(event.clone());

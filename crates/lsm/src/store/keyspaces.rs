@@ -8,12 +8,12 @@ use arc_swap::{ArcSwap, Guard};
 use ringwood_env::UnixMillis;
 
 use crate::batch::KeyspaceNumber;
-use crate::changes::OpenHistory;
 use crate::error::{Error, Result};
 use crate::files::DataFile;
 use crate::key::SeqNo;
-use crate::manifest::{History, Version};
+use crate::manifest::{Edit, History, Version};
 use crate::options::KeyspaceOptions;
+use crate::store::history::{Event, OpenHistory};
 use crate::store::view::{LoggedMemtable, View};
 use crate::util::locks::lock;
 
@@ -132,6 +132,18 @@ impl OpenKeyspace {
         });
         memtables.any(|(least, greatest)| is_within(least, greatest))
             || tables.any(|expiry_histogram| expiry_histogram.may_expire_within(after, until))
+    }
+
+    /// INVARIANT since-5: the edit that stores the history, as it will be after `event`.
+    pub(crate) fn history_edit(&self, event: Option<&Event>) -> Edit {
+        let mut history = lock(&self.history).stored.clone();
+        if let Some(event) = event {
+            event.count(&mut history);
+        }
+        Edit::History {
+            keyspace: self.id,
+            history,
+        }
     }
 
     /// Bytes in the active memtable.

@@ -66,7 +66,7 @@ fn table_bytes(data: &Keyspace) -> u64 {
 }
 
 #[test]
-fn changes_1_older_tables_and_unchanged_separated_values_are_not_read() {
+fn since_1_older_tables_and_unchanged_separated_values_are_not_read() {
     for is_compacted in [false, true] {
         let disk = FaultyDisk::new(1);
         let db = Db::open(options(&disk)).unwrap();
@@ -128,7 +128,7 @@ fn pauses_bound_a_move_and_the_cache_stays_empty() {
 }
 
 #[test]
-fn changes_2_ingestion_that_was_open_at_the_position_counts() {
+fn since_2_ingestion_that_was_open_at_the_position_counts() {
     let (_db, data) = open(&FaultyDisk::new(1));
     fill(&data, 0..3);
     let mut load = data.ingest().unwrap();
@@ -197,7 +197,7 @@ fn position_is_void_in_another_history() {
     assert!(is_void(&copy.keyspace("data").unwrap()));
 
     let repaired = after_a_crash(&disk);
-    assert!(repaired.remove(&files(&repaired, "CURRENT").pop().unwrap()));
+    assert!(repaired.remove("/store/CURRENT"));
     repair(&options(&repaired)).unwrap();
     assert!(is_void(&open(&repaired).1));
 
@@ -247,7 +247,7 @@ fn with_held_deletes(
 }
 
 #[test]
-fn changes_4_hold_survives_a_crash_and_causes_no_compactions() {
+fn since_4_hold_survives_a_crash_and_causes_no_compactions() {
     let (disk, clock) = (FaultyDisk::new(1), Arc::new(ManualClock::new(1_000_000)));
     let (_db, _, since) = with_held_deletes(&disk, &clock);
     let db = Db::open(options_by(&after_a_crash(&disk), &clock)).unwrap();

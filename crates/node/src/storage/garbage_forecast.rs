@@ -11,17 +11,19 @@
 //! They recount the dead records, and take the partition's growth from its size on disk. The counts
 //! affect only the time of a repair or a purge, never the versions that may be purged.
 
+mod mark;
 mod stored;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_types::{Kind, Object, PartitionCount, PartitionId};
+use ringwood_types::{Kind, NamespaceId, Object, PartitionCount, PartitionId};
 
-use super::purge::{Pass, PurgeMark};
-use super::stream_session::PartitionKey;
+use self::mark::PurgeMark;
+pub(super) use self::mark::{Pass, Remaining};
 
 /// A partition is due when one record or byte in this many is dead.
 const DEAD_ONE_IN: u64 = 4;
@@ -40,6 +42,9 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(60);
 const DOUBLINGS_MAX: u32 = 6;
 /// Expiry times are grouped to within their time to live divided by this, and at least a second.
 const TTL_PARTS: u64 = 8;
+
+/// The namespace and the key at which a pass has stopped.
+pub(super) type Stop = (NamespaceId, Bytes);
 
 /// The time at which a record becomes garbage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,7 +113,7 @@ struct Forecast {
     /// The result of the earlier passes. There is none without a complete count of all records.
     mark: Option<PurgeMark>,
     /// The pass that continues after this key.
-    pass: Option<(PartitionKey, Pass)>,
+    pass: Option<(Stop, Pass)>,
     /// The records that the current pass has read.
     read: Amount,
     /// The partition's size on disk at the start of the last pass, and its peak since the last full pass.
@@ -196,7 +201,7 @@ impl GarbageForecast {
     }
 
     /// Returns the pass that has stopped at `after`. Any other pass reads everything and leaves no mark.
-    pub(super) fn resume_pass(&self, partition: PartitionId, after: &PartitionKey) -> Pass {
+    pub(super) fn resume_pass(&self, partition: PartitionId, after: &Stop) -> Pass {
         let stopped = self.lock(partition).pass.take();
         let stopped = stopped.filter(|(last, _)| last == after);
         stopped.map(|(_, pass)| pass).unwrap_or_default()
@@ -226,7 +231,7 @@ impl GarbageForecast {
         &self,
         partition: PartitionId,
         pass: Pass,
-        last: Option<PartitionKey>,
+        last: Option<Stop>,
         now: UnixMillis,
     ) {
         let mut forecast = self.lock(partition);

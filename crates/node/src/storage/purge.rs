@@ -3,7 +3,7 @@
 //! A tombstone or expired version may be removed only after every replica has seen it. Otherwise an
 //! older version could come back (`docs/internals/causality.md`, rules 7, 15 and 16). The caller supplies
 //! that knowledge as a [`StableClocks`], and `purge` scans the partition in bounded spans. It reads
-//! only the records that the `mark` of the last pass does not clear. It also drops the values of the `expired` versions that must stay.
+//! only the records that the mark of the last pass does not clear. It also drops the values of the `expired` versions that must stay.
 //! `drop_partition` deletes all data of a partition once this node is no longer a replica (rule
 //! 13).
 //!
@@ -12,7 +12,6 @@
 //!   it. The log record that removes it also adds it to the purged clock.
 
 mod expired;
-mod mark;
 mod span;
 
 use std::ops::ControlFlow;
@@ -24,10 +23,9 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability, ReadOptions, Ticket};
 use ringwood_types::{DotSet, Epoch, Hlc, Object, PartitionId, RecordHead, Version};
 
-pub(super) use self::mark::{Pass, PurgeMark};
 use self::span::Span;
 use super::export::partition_range;
-use super::garbage_forecast::{Amount, Lifetime};
+use super::garbage_forecast::{Amount, Lifetime, Pass};
 use super::increment_ids::increment_id_range;
 use super::partition_store::PartitionStore;
 use super::stored_key::StoredKey;
@@ -120,8 +118,9 @@ impl PartitionStore {
     ) -> Result<PurgeProgress, NodeError> {
         let now = self.majority.for_deletion(now);
         let ids = Vec::from_iter(namespaces.iter().map(|one| one.id()));
+        let stop = |at: &PartitionKey| (at.namespace, at.key.clone());
         let mut pass = match after {
-            Some(after) => self.garbage.resume_pass(partition, after),
+            Some(after) => self.garbage.resume_pass(partition, &stop(after)),
             None if self.garbage.is_negligible(partition, now) => {
                 return Ok(PurgeProgress::default());
             }
@@ -136,7 +135,7 @@ impl PartitionStore {
         let mut span = Span::new(self, (partition, pass), (stable, drops_values), now);
         let last = span.scan(namespaces, after)?;
         self.garbage.on_purge(partition, span.removed);
-        (self.garbage).on_span_end(partition, span.pass, last.clone(), now);
+        (self.garbage).on_span_end(partition, span.pass, last.as_ref().map(stop), now);
         Ok(PurgeProgress {
             keys: span.removed.records,
             len: span.read_len,

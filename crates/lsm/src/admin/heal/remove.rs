@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 
 use super::examine::{damage_of_value, lost_keys};
 use crate::admin::verify::UncachedValues;
-use crate::changes::Event;
 use crate::compaction::job::Compacted;
 use crate::compaction::output::{NewTable, NewTables};
 use crate::damage::Damage;
@@ -17,6 +16,7 @@ use crate::files::table_path;
 use crate::manifest::{BOTTOM, Table};
 use crate::sstable::{Pointer, salvage};
 use crate::store::Store;
+use crate::store::history::Event;
 use crate::store::keyspaces::OpenKeyspace;
 use crate::util::locks::lock;
 

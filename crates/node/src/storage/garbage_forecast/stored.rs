@@ -22,8 +22,8 @@ use ringwood_lsm::{Batch, Keyspace};
 use ringwood_types::{PartitionCount, PartitionId};
 use ringwood_wire::{Encoded, encoded_fields};
 
+use super::mark::PurgeMark;
 use super::{Amount, Forecast, GarbageForecast, SKIPPED_LEN_MIN};
-use crate::storage::purge::PurgeMark;
 
 /// A record is rewritten when it lacks one record or byte in this many.
 const UNSTORED_ONE_IN: u64 = 1000;

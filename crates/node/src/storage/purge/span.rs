@@ -8,12 +8,11 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::{Error, Iter, ReadOptions, SeqNo, Snapshot};
 use ringwood_types::{Kind, NamespaceId, Object, PartitionId};
 
-use super::mark::{Pass, Remaining};
 use super::{StableClocks, decode, expired};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::storage::export::partition_range;
-use crate::storage::garbage_forecast::{Amount, Lifetime};
+use crate::storage::garbage_forecast::{Amount, Lifetime, Pass, Remaining};
 use crate::storage::partition_store::PartitionStore;
 use crate::storage::stored_key::{PREFIX_LEN, StoredKey};
 use crate::storage::stream_session::PartitionKey;

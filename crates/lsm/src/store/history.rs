@@ -6,13 +6,62 @@
 use std::collections::VecDeque;
 use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 
-use super::ChangePosition;
 use crate::error::{Error, Result};
 use crate::key::SeqNo;
 use crate::manifest::History;
 
 /// The number of events whose key ranges are kept.
 const RECENT_MAX: usize = 4096;
+
+/// A point in the history of one keyspace; see [`Keyspace::position`](crate::Keyspace::position).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChangePosition {
+    history: u64,
+    /// The number of backfills and removals of damage before this position.
+    events: u64,
+    seq: SeqNo,
+}
+
+impl ChangePosition {
+    /// The size of the encoded form, in bytes.
+    pub const LEN: usize = 24;
+
+    /// Returns the sequence number above which a write counts as a change.
+    #[must_use]
+    pub fn seq(self) -> SeqNo {
+        self.seq
+    }
+
+    /// Moves the position back, so that the write with the number `seq` counts as a change too.
+    ///
+    /// Returns `None` for the number 0, which the rows of a backfill have.
+    #[must_use]
+    pub fn including(self, seq: SeqNo) -> Option<Self> {
+        let before = SeqNo::new(seq.get().checked_sub(1)?);
+        Some(Self {
+            seq: self.seq.min(before),
+            ..self
+        })
+    }
+
+    /// Encodes the position for storage. Later releases read this form too.
+    #[must_use]
+    pub fn to_bytes(self) -> [u8; Self::LEN] {
+        let fields = [self.history, self.events, self.seq.get()].map(u64::to_le_bytes);
+        std::array::from_fn(|at| fields[at / 8][at % 8])
+    }
+
+    /// Decodes the result of [`ChangePosition::to_bytes`]. A keyspace rejects other bytes when they are used.
+    #[must_use]
+    pub fn from_bytes(bytes: [u8; Self::LEN]) -> Self {
+        let field = |at: usize| u64::from_le_bytes(bytes.as_chunks().0[at]);
+        Self {
+            history: field(0),
+            events: field(1),
+            seq: SeqNo::new(field(2).min(SeqNo::MAX.get())),
+        }
+    }
+}
 
 /// A change to a key range that has no sequence number.
 #[derive(Clone, Debug)]
@@ -24,7 +73,7 @@ pub(crate) struct Event {
 
 impl Event {
     /// Adds the event to `history`, and returns its count.
-    pub(super) fn count(&self, history: &mut History) -> u64 {
+    pub(crate) fn count(&self, history: &mut History) -> u64 {
         let count = history.events() + 1;
         history.last_events[usize::from(self.is_loss)] = count;
         count
@@ -64,7 +113,7 @@ impl OpenHistory {
         }
     }
 
-    pub(super) fn position(&self, seq: SeqNo) -> ChangePosition {
+    pub(crate) fn position(&self, seq: SeqNo) -> ChangePosition {
         ChangePosition {
             history: self.stored.id,
             events: self.stored.events(),
@@ -73,7 +122,7 @@ impl OpenHistory {
     }
 
     /// Fails unless `since` is a point in this history.
-    pub(super) fn check(&self, since: ChangePosition, published: SeqNo) -> Result<()> {
+    pub(crate) fn check(&self, since: ChangePosition, published: SeqNo) -> Result<()> {
         let is_known = since.history == self.stored.id
             && since.events <= self.stored.events()
             && since.seq <= published
@@ -83,13 +132,13 @@ impl OpenHistory {
             .ok_or(Error::ChangesGone { after: since.seq })
     }
 
-    pub(super) fn has_deletes_after(&self, seq: SeqNo) -> bool {
+    pub(crate) fn has_deletes_after(&self, seq: SeqNo) -> bool {
         self.stored.dropped <= seq
     }
 
     /// Returns whether a backfill may have added keys from `first` up to `end`. Fails if a removal of
     /// damage may have lost some.
-    pub(super) fn is_backfilled(
+    pub(crate) fn is_backfilled(
         &self,
         since: ChangePosition,
         first: &[u8],

@@ -1,89 +1,35 @@
 //! The changes since a position: an iterator that reads only the newer memtables and tables.
 //!
-//! Every entry has a sequence number, and the manifest has the highest number of each table. `select`
-//! uses these to skip old tables unopened. The numbers miss three events: a backfill adds rows with the
-//! number 0, a removal of damage loses entries, and a compaction drops deletes. `history` records
-//! these events, and keeps the holds that prevent the third.
+//! Every entry has a sequence number, and the manifest has the highest number of each table. A
+//! [`Selection`] uses these to skip old tables unopened. The numbers miss three events: a backfill adds
+//! rows with the number 0, a removal of damage loses entries, and a compaction drops deletes.
+//! [`OpenHistory`] records these events, and keeps the holds that prevent the third.
 //!
 //! # Invariants
-//! - `changes-1`: the iterator yields every key whose newest visible entry is above the position. A
+//! - `since-1`: the iterator yields every key whose newest visible entry is above the position. A
 //!   skipped source has no such entry, and nothing that hides one.
-//! - `changes-2`: a position is below the number of every open ingestion, whose rows appear later.
-//! - `changes-3`: a reader loads its view before it consults the history. The history has an event no
+//! - `since-2`: a position is below the number of every open ingestion, whose rows appear later.
+//! - `since-3`: a reader loads its view before it consults the history. The history has an event no
 //!   later than the view shows its effect.
-//! - `changes-4`: no delete above `History::dropped` has been dropped, and no hold is below that number.
-//! - `changes-5`: each manifest record that changes a keyspace's tables also has its history. After a
+//! - `since-4`: no delete above `History::dropped` has been dropped, and no hold is below that number.
+//! - `since-5`: each manifest record that changes a keyspace's tables also has its history. After a
 //!   record without one, as an older release writes it, a new history begins and all positions are void.
-
-mod history;
-mod select;
 
 use std::ops::{Bound, Range, RangeInclusive};
 use std::sync::Arc;
 
 use ringwood_env::{Clock, UnixMillis};
 
-pub(crate) use self::history::{Event, OpenHistory};
-pub(crate) use self::select::{ChangeFilter, Selection};
 use crate::compaction::CompactionPlan;
 use crate::error::{Error, Result};
-use crate::iter::Iter;
+use crate::iter::{self, ChangeFilter, Iter};
 use crate::key::SeqNo;
-use crate::manifest::{Edit, History, Version};
-use crate::read::ReadOptions;
+use crate::manifest::{DeleteHold, History, Version};
+use crate::read::{ReadOptions, Selection};
 use crate::store::Store;
+use crate::store::history::{ChangePosition, OpenHistory};
 use crate::store::keyspaces::OpenKeyspace;
 use crate::util::locks::lock;
-
-/// A point in the history of one keyspace; see [`Keyspace::position`](crate::Keyspace::position).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChangePosition {
-    history: u64,
-    /// The number of backfills and removals of damage before this position.
-    events: u64,
-    seq: SeqNo,
-}
-
-impl ChangePosition {
-    /// The size of the encoded form, in bytes.
-    pub const LEN: usize = 24;
-
-    /// Returns the sequence number above which a write counts as a change.
-    #[must_use]
-    pub fn seq(self) -> SeqNo {
-        self.seq
-    }
-
-    /// Moves the position back, so that the write with the number `seq` counts as a change too.
-    ///
-    /// Returns `None` for the number 0, which the rows of a backfill have.
-    #[must_use]
-    pub fn including(self, seq: SeqNo) -> Option<Self> {
-        let before = SeqNo::new(seq.get().checked_sub(1)?);
-        Some(Self {
-            seq: self.seq.min(before),
-            ..self
-        })
-    }
-
-    /// Encodes the position for storage. Later releases read this form too.
-    #[must_use]
-    pub fn to_bytes(self) -> [u8; Self::LEN] {
-        let fields = [self.history, self.events, self.seq.get()].map(u64::to_le_bytes);
-        std::array::from_fn(|at| fields[at / 8][at % 8])
-    }
-
-    /// Decodes the result of [`ChangePosition::to_bytes`]. A keyspace rejects other bytes when they are used.
-    #[must_use]
-    pub fn from_bytes(bytes: [u8; Self::LEN]) -> Self {
-        let field = |at: usize| u64::from_le_bytes(bytes.as_chunks().0[at]);
-        Self {
-            history: field(0),
-            events: field(1),
-            seq: SeqNo::new(field(2).min(SeqNo::MAX.get())),
-        }
-    }
-}
 
 /// The result of [`Keyspace::changes_since`](crate::Keyspace::changes_since).
 ///
@@ -102,21 +48,8 @@ pub struct Changes {
     pub has_all_deletes: bool,
 }
 
-/// A request to keep the deletes since a position; see [`Keyspace::hold_deletes`](crate::Keyspace::hold_deletes).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DeleteHold {
-    /// Compactions keep the deletes above this sequence number.
-    pub after: SeqNo,
-    /// The hold ends at this time of [`Db::now`](crate::Db::now), in milliseconds since the Unix epoch.
-    pub until: UnixMillis,
-    /// The hold ends when its deletes take more bytes than this. The engine estimates their
-    /// uncompressed size from the tables that were written since the position.
-    pub len_max: u64,
-}
-
 impl Store {
-    /// INVARIANT changes-2
+    /// INVARIANT since-2
     pub(crate) fn position(&self, keyspace: &OpenKeyspace) -> ChangePosition {
         let seq = self.snapshots.before_ingestions(|| self.commit.published());
         lock(&keyspace.history).position(seq)
@@ -134,22 +67,22 @@ impl Store {
             fill_cache: false,
             ..*options
         };
-        // INVARIANT changes-3
+        // INVARIANT since-3
         let scan = self.begin_scan(keyspace, range, &options)?;
         let (is_backfilled, has_all_deletes) = {
             let history = lock(&keyspace.history);
             history.check(since, self.commit.published())?;
             let is_backfilled = history.is_backfilled(since, scan.first(), range.1)?;
-            (is_backfilled, history.has_deletes_after(since.seq))
+            (is_backfilled, history.has_deletes_after(since.seq()))
         };
         let filter = (!is_backfilled).then_some(ChangeFilter {
-            after: since.seq,
+            after: since.seq(),
             expiring,
         });
         let selection = (filter.as_ref())
             .map(|filter| Selection::new(filter, &scan.view, scan.first(), range.1));
         let (sources, seen) = self.open_sources(&scan, selection.as_ref(), &options)?;
-        let range_deletes = select::range_deletes(&seen, since.seq);
+        let range_deletes = range_deletes(&seen, since.seq());
         let keys = self.finish_scan(&scan, sources, seen, &options);
         Ok(Changes {
             keys: keys.with_hidden_keys().with_filter(filter),
@@ -167,11 +100,11 @@ impl Store {
     ) -> Result<()> {
         self.change_holds(keyspace, |history| {
             history.check(since, self.commit.published())?;
-            if !history.has_deletes_after(since.seq) {
-                return Err(Error::ChangesGone { after: since.seq });
+            if !history.has_deletes_after(since.seq()) {
+                return Err(Error::ChangesGone { after: since.seq() });
             }
             let hold = DeleteHold {
-                after: since.seq,
+                after: since.seq(),
                 until,
                 len_max,
             };
@@ -190,13 +123,14 @@ impl Store {
         let mut manifest = self.manifest();
         keyspace.check_alive()?;
         change(&mut lock(&keyspace.history))?;
-        let stored = self.append_or_remove(&mut manifest, &[history_edit(keyspace, None)], &[]);
+        let edit = keyspace.history_edit(None);
+        let stored = self.append_or_remove(&mut manifest, &[edit], &[]);
         drop(manifest);
         self.jobs.wake();
         stored
     }
 
-    /// INVARIANT changes-4: records the deletes that a compaction may drop, before it starts. Returns the
+    /// INVARIANT since-4: records the deletes that a compaction may drop, before it starts. Returns the
     /// number above which it must keep them.
     pub(crate) fn permit_drops(
         &self,
@@ -243,18 +177,6 @@ impl Store {
     }
 }
 
-/// INVARIANT changes-5: the edit that stores the keyspace's history, as it will be after `event`.
-pub(crate) fn history_edit(keyspace: &OpenKeyspace, event: Option<&Event>) -> Edit {
-    let mut history = lock(&keyspace.history).stored.clone();
-    if let Some(event) = event {
-        event.count(&mut history);
-    }
-    Edit::History {
-        keyspace: keyspace.id,
-        history,
-    }
-}
-
 /// Estimates the size of the deletes above `after`, in bytes.
 fn held_len(version: &Version, after: SeqNo) -> u64 {
     /// The size of an entry's sequence number and kind.
@@ -266,4 +188,33 @@ fn held_len(version: &Version, after: SeqNo) -> u64 {
         table.deletes * key_len + table.range_deletes * range_len
     });
     lens.sum()
+}
+
+/// Returns the union of the visible range tombstones above `after`, within the bounds of `view`.
+fn range_deletes(view: &iter::View, after: SeqNo) -> Vec<Range<Vec<u8>>> {
+    let successor = |key: &[u8]| [key, &[0]].concat();
+    let lower = match &view.lower {
+        Bound::Included(key) => key.clone(),
+        Bound::Excluded(key) => successor(key),
+        Bound::Unbounded => Vec::new(),
+    };
+    let upper = match &view.upper {
+        Bound::Included(key) => Some(successor(key)),
+        Bound::Excluded(key) => Some(key.clone()),
+        Bound::Unbounded => None,
+    };
+    let mut ranges: Vec<_> = (view.tombstones.iter())
+        .flat_map(|set| set.clip(&lower, upper.as_deref()))
+        .filter(|fragment| fragment.newest(view.at) > Some(after))
+        .map(|fragment| fragment.start.to_vec()..fragment.end.to_vec())
+        .collect();
+    ranges.sort_unstable_by(|a, b| a.start.cmp(&b.start));
+    ranges.dedup_by(|next, kept| {
+        let touches = next.start <= kept.end;
+        if touches && next.end > kept.end {
+            kept.end = std::mem::take(&mut next.end);
+        }
+        touches
+    });
+    ranges
 }

@@ -49,12 +49,12 @@ impl Encoded for Position {
 
 /// A record that stays after a pass.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Remaining {
-    pub(super) seq: SeqNo,
+pub(in crate::storage) struct Remaining {
+    pub(in crate::storage) seq: SeqNo,
     /// The expiry time that the engine has for the record.
-    pub(super) deadline: Option<UnixMillis>,
+    pub(in crate::storage) deadline: Option<UnixMillis>,
     /// When its first version is dead, unless that is at `deadline`. 0 stands for a tombstone.
-    pub(super) dead_from: Option<UnixMillis>,
+    pub(in crate::storage) dead_from: Option<UnixMillis>,
 }
 
 /// The marks of one pass over a partition.
@@ -82,7 +82,7 @@ impl PurgeMark {
 
 impl Pass {
     /// Begins a pass. Its first snapshot must be taken after `position`.
-    pub(super) fn begin(
+    pub(in crate::storage) fn begin(
         last: Option<PurgeMark>,
         position: ChangePosition,
         namespaces: Vec<NamespaceId>,
@@ -106,7 +106,7 @@ impl Pass {
     }
 
     /// Records a span that covers `namespaces`, which are sorted by id, and the expiries up to `now`.
-    pub(super) fn on_span(&mut self, namespaces: &[NamespaceId], now: UnixMillis) {
+    pub(in crate::storage) fn on_span(&mut self, namespaces: &[NamespaceId], now: UnixMillis) {
         let Some(next) = &mut self.next else { return };
         next.namespaces
             .retain(|id| namespaces.binary_search(id).is_ok());
@@ -117,14 +117,17 @@ impl Pass {
     }
 
     /// Returns the position and the expiry time from which to read a namespace, or `None` to read it all.
-    pub(super) fn since(&self, namespace: NamespaceId) -> Option<(ChangePosition, UnixMillis)> {
+    pub(in crate::storage) fn since(
+        &self,
+        namespace: NamespaceId,
+    ) -> Option<(ChangePosition, UnixMillis)> {
         let base = self.base.as_ref()?;
         base.namespaces.binary_search(&namespace).ok()?;
         Some((base.position.0, base.expires_from))
     }
 
     /// INVARIANT purge-2: makes a later pass read `record` once it has a dead version.
-    pub(super) fn leave(&mut self, record: Remaining, now: UnixMillis) {
+    pub(in crate::storage) fn leave(&mut self, record: Remaining, now: UnixMillis) {
         let Some(next) = &mut self.next else { return };
         let deadline = record.deadline.unwrap_or(UnixMillis::MAX);
         next.expires_from = next.expires_from.min(deadline);
