@@ -10,6 +10,7 @@
 
 mod trees;
 
+use std::num::NonZeroU8;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -57,6 +58,10 @@ pub struct Arguments {
     /// The limit of `universal-tight` on size amplification, in percent.
     #[arg(long, default_value_t = 12)]
     tight_percent: u8,
+    /// RocksDB's tables are this many times larger. Its bookkeeping for a job grows with the number
+    /// of tables, so a run with 1 takes several times longer.
+    #[arg(long, default_value = "4")]
+    rocksdb_table_factor: NonZeroU8,
     /// The directory for the stores. A file system in memory saves the syncs of the many small files.
     #[arg(long, default_value = "/dev/shm")]
     scratch: PathBuf,
@@ -95,7 +100,10 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 }
 
 /// Runs the model on one engine, and returns the cells of its row.
-fn measure(arguments: &Arguments, policy: Policy, sizes: Sizes, path: &Path) -> Result<String> {
+fn measure(arguments: &Arguments, policy: Policy, mut sizes: Sizes, path: &Path) -> Result<String> {
+    if policy != Policy::Ringwood {
+        sizes.table_len *= u64::from(arguments.rocksdb_table_factor.get());
+    }
     let clock = Arc::new(ModelClock::default());
     let mut model = Model {
         tree: policy.open(path, sizes, arguments.tight_percent, Arc::clone(&clock))?,
