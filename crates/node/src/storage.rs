@@ -13,7 +13,7 @@
 //!   writes).
 //! - Anti-entropy: `export` (source side), `import` and `stream_session` (destination side),
 //!   `reconcile_clock`, `restore` (versions that a scrub found missing) and `refill` (damaged ranges).
-//! - Incremental scans: `changes` (the records that a given seen-clock may lack).
+//! - Incremental scans: `export::changes` (the records that a given seen-clock may lack).
 //! - Bulk data: `load` (streamed and restored rows that go straight to tables).
 //! - Tombstone GC: `purge`, `expiry`, and `garbage_forecast` (when a purge is worthwhile).
 //! - Large values: `large` (manifests, chunks and upload records).
@@ -21,7 +21,6 @@
 //!   `key_index` (keys in order, for scans).
 
 pub(crate) mod catalog;
-mod changes;
 mod clock_skew;
 mod entry;
 mod expiry;
@@ -49,13 +48,12 @@ mod stored_key;
 mod stream_session;
 mod versioning;
 
-pub(crate) use changes::{ScanKind, Step};
 pub(crate) use clock_skew::PeerClockOffset;
 pub(crate) use clock_skew::majority::MajorityClock;
 pub use clock_skew::majority::MajorityTime;
 pub use entry::{Entry, ReplicaAcks};
 pub(crate) use expiry::{FixedExpiry, IncrementIdRetention, MajorityExpiry, ReplicatedPartitions};
-pub(crate) use export::{PartitionStatus, partition_range};
+pub(crate) use export::{PartitionStatus, ScanKind, Step, partition_range};
 pub(crate) use import::{ImportedKey, PageImporter};
 pub(crate) use lww::{MintItem, StoreItem};
 pub use maintenance::SizeSample;

@@ -8,6 +8,10 @@
 //! - `page-1` (9): every version covered by the clock that accompanies a page is durable, and was
 //!   visible here before the page was read.
 
+mod changes;
+
+pub(crate) use changes::{ScanKind, Step};
+
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
@@ -27,7 +31,7 @@ use crate::namespace::Namespace;
 const NEVER_SET: &[u8] = b"never set";
 
 /// A range of engine keys.
-pub(super) type KeyBounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+type KeyBounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
 /// A snapshot of a replica's state and clocks for one partition.
 #[derive(Debug)]
@@ -145,7 +149,7 @@ impl PartitionStore {
     }
 
     /// Like [`Self::walk`], with the iterator that `open` returns for each namespace.
-    pub(super) fn walk_with<E: From<NodeError>>(
+    fn walk_with<E: From<NodeError>>(
         namespaces: &[Arc<Namespace>],
         partition: PartitionId,
         after: Option<&PartitionKey>,

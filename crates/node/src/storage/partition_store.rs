@@ -8,6 +8,7 @@
 //!   deliver an older version.
 
 use std::ops::{Bound, Range};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,7 +24,6 @@ use ringwood_types::{
 use crate::error::{NodeError, Outcome};
 use crate::namespace::{Namespace, State};
 
-use super::changes::Checkpoints;
 use super::clock_skew::PeerTime;
 use super::clock_skew::majority::MajorityClock;
 use super::entry::Entry;
@@ -102,7 +102,10 @@ pub(crate) struct PartitionStore {
     /// Counts replicated writes that were discarded because a later version was already stored.
     pub(crate) discarded: Counter,
     pub(crate) garbage: GarbageForecast,
-    pub(super) checkpoints: Checkpoints,
+    /// The index of the partition at which the next round of clock checkpoints begins.
+    pub(super) next_checkpoint: AtomicUsize,
+    /// Counts the events that make a clock checkpoint of every partition due.
+    pub(super) checkpoint_renewals: AtomicU64,
     pub(crate) majority: Arc<MajorityClock>,
     /// Allows one clock reconciliation at a time, because each one scans a whole partition.
     pub(super) reconciling: Mutex<()>,
@@ -123,7 +126,8 @@ impl PartitionStore {
         majority: Arc<MajorityClock>,
     ) -> Self {
         Self {
-            checkpoints: Checkpoints::open(ring.partitions(), &system),
+            next_checkpoint: AtomicUsize::new(0),
+            checkpoint_renewals: AtomicU64::new(0),
             garbage: GarbageForecast::open(ring.partitions(), &system),
             db,
             system,

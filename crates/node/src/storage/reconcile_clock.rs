@@ -15,7 +15,7 @@ use bytes::Bytes;
 use ringwood_lsm::{Batch, Damage, Durability};
 use ringwood_types::{Dot, DotSet, Object, PartitionId, RecordHead};
 
-use super::changes::Step;
+use super::export::Step;
 use super::partition_store::PartitionStore;
 use super::refill::damaged_ranges;
 use crate::error::NodeError;

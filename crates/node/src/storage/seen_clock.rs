@@ -22,6 +22,8 @@
 //! Each clock uses the encoding of `ringwood_types::clock`. The position is the number of the last
 //! journal record that this record replaces. A part in brackets is omitted if it is all empty or 0.
 
+mod checkpoints;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -35,6 +37,7 @@ use ringwood_types::{Dot, DotSet, Incarnation, PartitionId, Version};
 use super::stored_key::PREFIX_LEN;
 use crate::error::OpenError;
 use crate::injected_bugs::invariant;
+use checkpoints::Checkpoints;
 
 const SEEN: &[u8] = b"seen/";
 /// Enough bytes for the encoded clocks of a partition with three replicas.
@@ -47,8 +50,7 @@ pub(super) struct SeenClock {
     in_flight: Vec<InFlightWrite>,
     /// Counts the queued writes from other replicas whose dots do not enter the seen-clock yet.
     unrecorded: u64,
-    /// Counts the replicated writes and loaded rows since the start.
-    writes: u64,
+    pub(super) checkpoints: Checkpoints,
     /// A local counter up to which `known` certainly covers all local dots.
     minted: u64,
     load: Weak<LoadWatch>,
@@ -141,7 +143,7 @@ impl SeenClock {
             },
             in_flight: Vec::new(),
             unrecorded: 0,
-            writes: 0,
+            checkpoints: Checkpoints::open(system, partition),
             minted: 0,
             load: Weak::new(),
         })
@@ -259,16 +261,6 @@ impl SeenClock {
         self.unrecorded
     }
 
-    /// Returns the number of replicated writes and loaded rows since the start.
-    pub(super) fn writes(&self) -> u64 {
-        self.writes
-    }
-
-    /// Counts the rows of a table load, which are not tracked as writes.
-    pub(super) fn count_loaded(&mut self, rows: u64) {
-        self.writes += rows;
-    }
-
     /// Records the writes to keys with `prefix`, until the result is dropped.
     pub(super) fn watch(&mut self, prefix: [u8; PREFIX_LEN], is_origin: bool) -> Arc<LoadWatch> {
         let watch = Arc::new(LoadWatch {
@@ -301,7 +293,7 @@ impl SeenClock {
         }
         // Local dots enter the seen-clock when they are assigned.
         let is_own = version.dot.incarnation == self.incarnation();
-        self.writes += 1;
+        self.checkpoints.count_writes(1);
         self.unrecorded += u64::from(!is_recorded && !is_own);
         self.in_flight.push(InFlightWrite {
             stored_key: stored_key.into(),

@@ -104,7 +104,7 @@ fn purged_keys_are_passed_over() {
 }
 
 #[test]
-fn changes_1_checkpoint_covers_the_versions_of_an_unfinished_repair() {
+fn clock_checkpoint_1_checkpoint_covers_the_versions_of_an_unfinished_repair() {
     let cluster = Cluster::replicas(3, 0);
     write(&cluster, 0, 0);
     cluster.repair(1, PARTITION);
@@ -133,7 +133,7 @@ fn version_that_arrives_late_is_a_change_despite_its_old_dot() {
 }
 
 #[test]
-fn changes_2_restored_disk_uses_none_of_its_checkpoints() {
+fn clock_checkpoint_2_restored_disk_uses_none_of_its_checkpoints() {
     let mut cluster = equal_replicas();
     let image = cluster.nodes[0].disk.image(1);
     cluster.restore(0, image);
@@ -144,7 +144,7 @@ fn changes_2_restored_disk_uses_none_of_its_checkpoints() {
 }
 
 #[test]
-fn changes_3_loaded_rows_are_changes() {
+fn clock_checkpoint_3_loaded_rows_are_changes() {
     let cluster = Cluster::replicas(2, 0);
     write(&cluster, 0, KEYS);
     cluster.repair(1, PARTITION);
@@ -159,4 +159,46 @@ fn changes_3_loaded_rows_are_changes() {
     let page = cluster.ask(1, PARTITION, (cluster.source(PARTITION, 0), Path::Fast));
     let is_small = |read| read < 2 * VALUE_LEN as u64;
     assert!(matches!(page.1, PullResponse::Chunk(chunk) if is_small(chunk.read)));
+}
+
+#[test]
+fn clock_checkpoint_3_position_of_another_store_causes_a_full_scan() {
+    let mut cluster = equal_replicas();
+    write(&cluster, 0, 3);
+    let engine = cluster.nodes[0].node().engine();
+    engine.checkpoint("copy".as_ref()).unwrap();
+    cluster.nodes[0].config.engine.path = "copy".into();
+    cluster.crash(0, CrashMode::LoseAll);
+    assert_eq!(repair(&cluster), (KEYS, true));
+}
+
+#[test]
+#[ignore = "slow"]
+fn page_ends_among_the_unchanged_records_of_a_compacted_table() {
+    let cluster = Cluster::replicas(2, 0);
+    let (from, to) = (cluster.nodes[0].node(), cluster.nodes[1].node());
+    let source = cluster.source(PARTITION, 0).incarnation;
+    let next_page = || {
+        let pull = (to.streaming()).next_pull(PARTITION, source, Path::Fast, 1 << 20);
+        let pull = pull.unwrap();
+        let response = from.streaming().pull(&pull);
+        cluster.take(1, &(pull, response)).unwrap()
+    };
+    // Long keys fill the tables with 20 MB, and never go to a value log.
+    let keys = (0..).map(|n| format!("{n:01000}").into_bytes());
+    let keys = keys.filter(|key| cluster.partition_of(key) == PARTITION);
+    let keys = Vec::from_iter(keys.take(20_000));
+    for key in &keys {
+        cluster.mint(0, key, put_payload("old".into(), None));
+    }
+    while next_page().ended.is_none() {}
+    take_checkpoints(&cluster, 0);
+    for key in keys.iter().step_by(1000) {
+        cluster.mint(0, key, put_payload("new".into(), None));
+    }
+    from.engine().keyspace("data").unwrap().compact().unwrap();
+    let (first, second) = (next_page(), next_page());
+    assert!(first.ended.is_none() && second.ended.is_some());
+    assert_eq!(first.keys + second.keys, 20);
+    assert!(cluster.content(1) == cluster.content(0));
 }

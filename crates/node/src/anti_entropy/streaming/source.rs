@@ -1,6 +1,6 @@
 //! The sending side of streaming: reads one chunk of a partition per request, and keeps no state
 //! between requests. For a repair, it reads only the records that have changed since a checkpoint
-//! (`storage::changes`).
+//! (`storage::export::changes`).
 //!
 //! # Invariants
 //! - `source-1` (9): a chunk contains every stored version in its range that its seen-clock covers.

@@ -123,7 +123,8 @@ impl PartitionStore {
         // INVARIANT table-load-2, ceiling-1 and ahead-1. The commit syncs this record first.
         guard.observe_stored(load.latest, now);
         guard.persist_time();
-        guard.seen(load.partition).count_loaded(load.row_count);
+        let checkpoints = &mut guard.seen(load.partition).checkpoints;
+        checkpoints.count_writes(load.row_count);
         let ticket = guard.submit(&self.db, &mut self.barrier()?, Durability::Buffered)?;
         drop(guard);
         self.db.wait_for(ticket)?;

@@ -1,4 +1,4 @@
-//! [`Series`]: the checkpoints of one partition, with many recent ones and few old ones.
+//! [`Checkpoints`]: the clock checkpoints of one partition (`export::changes`), with many recent ones and few old ones.
 //!
 //! A peer that has fallen behind between two checkpoints is served from the earlier one. The gap between
 //! neighbours therefore grows with the number of writes after them. A scan then covers a small multiple
@@ -11,9 +11,9 @@
 //! ```
 //! Each clock has its length before it.
 
-use ringwood_lsm::ChangePosition;
+use ringwood_lsm::{Batch, ChangePosition, Keyspace};
 use ringwood_types::{DotSet, Incarnation, PartitionId};
-use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
+use ringwood_wire::{Encoded, Reader, Writer};
 
 use crate::injected_bugs::{Plant, is_planted};
 
@@ -22,17 +22,17 @@ const COUNT_MAX: usize = 16;
 /// The most bytes in their clocks. Only clocks with hundreds of gaps or dozens of incarnations reach it.
 const CLOCKS_LEN_MAX: usize = 16 << 10;
 
-/// The checkpoints that one incarnation has taken, oldest first.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Series {
+/// The checkpoints that one incarnation has taken.
+#[derive(Debug, Default)]
+pub(in crate::storage) struct Checkpoints {
     incarnation: Option<Incarnation>,
+    /// Oldest first.
     checkpoints: Vec<Checkpoint>,
+    /// The number of writes since the last checkpoint or the start.
+    writes: u64,
+    /// The store's count of renewals at the last checkpoint since the start, if there was one.
+    renewals: Option<u64>,
 }
-
-encoded_fields!(Series {
-    incarnation,
-    checkpoints
-});
 
 #[derive(Debug, PartialEq, Eq)]
 struct Checkpoint {
@@ -43,13 +43,35 @@ struct Checkpoint {
     clock: Box<[u8]>,
 }
 
-impl Series {
-    pub(super) fn is_of(&self, incarnation: Incarnation) -> bool {
-        self.incarnation == Some(incarnation) || is_planted(Plant::CheckpointOutlivesLoad)
+impl Checkpoints {
+    /// Loads the stored checkpoints. A record that cannot be read counts as empty.
+    pub(super) fn open(system: &Keyspace, partition: PartitionId) -> Self {
+        let stored = system.get(&key_of(partition)).ok().flatten();
+        (stored.and_then(|stored| Self::decode(&stored).ok())).unwrap_or_default()
+    }
+
+    /// Adds the record of the checkpoints to `batch`.
+    pub(in crate::storage) fn store(
+        &self,
+        system: &Keyspace,
+        partition: PartitionId,
+        batch: &mut Batch,
+    ) -> ringwood_lsm::Result<()> {
+        batch.put(system.id(), &key_of(partition), &self.to_vec())
+    }
+
+    /// Counts written or loaded records.
+    pub(in crate::storage) fn count_writes(&mut self, count: u64) {
+        self.writes += count;
+    }
+
+    /// Returns whether a write, a start, a renewal or a new incarnation has followed the last checkpoint.
+    pub(in crate::storage) fn is_due(&self, incarnation: Incarnation, renewals: u64) -> bool {
+        self.writes > 0 || self.renewals != Some(renewals) || !self.is_of(incarnation)
     }
 
     /// Returns the position of the latest checkpoint of `incarnation` whose clock `seen` covers.
-    pub(super) fn latest_covered(
+    pub(in crate::storage) fn latest_covered(
         &self,
         incarnation: Incarnation,
         seen: &DotSet,
@@ -57,23 +79,24 @@ impl Series {
         let is_covered =
             |one: &&Checkpoint| DotSet::decode(&one.clock).is_ok_and(|clock| seen.contains(&clock));
         let latest = self.checkpoints.iter().rev().find(is_covered)?;
-        // INVARIANT changes-2.
+        // INVARIANT clock-checkpoint-2.
         self.is_of(incarnation).then_some(latest.position)
     }
 
-    /// Adds a checkpoint that follows the last one by `writes`, and discards those of any other
-    /// incarnation. Returns `false` if the clock is empty or too large, and was not added.
-    pub(super) fn push(
+    /// Adds a checkpoint, and discards those of any other incarnation. Returns `false` if the clock is
+    /// empty or too large, and was not added.
+    pub(in crate::storage) fn push(
         &mut self,
-        incarnation: Incarnation,
+        (incarnation, renewals): (Incarnation, u64),
         position: ChangePosition,
         clock: &DotSet,
-        mut writes: u64,
     ) -> bool {
         if !self.is_of(incarnation) {
             self.checkpoints.clear();
         }
         self.incarnation = Some(incarnation);
+        self.renewals = Some(renewals);
+        let mut writes = std::mem::take(&mut self.writes);
         let encoded: Box<[u8]> = clock.to_vec().into();
         // Leave room for the earlier checkpoints, which a peer is more likely to cover.
         if clock.is_empty() || encoded.len() > CLOCKS_LEN_MAX / 4 {
@@ -92,6 +115,10 @@ impl Series {
             self.remove_least_useful();
         }
         true
+    }
+
+    fn is_of(&self, incarnation: Incarnation) -> bool {
+        self.incarnation == Some(incarnation) || is_planted(Plant::CheckpointOutlivesLoad)
     }
 
     fn clocks_len(&self) -> usize {
@@ -116,6 +143,21 @@ impl Series {
     }
 }
 
+impl Encoded for Checkpoints {
+    fn write(&self, to: &mut Writer) {
+        self.incarnation.write(to);
+        self.checkpoints.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            incarnation: Encoded::read(from)?,
+            checkpoints: Encoded::read(from)?,
+            ..Self::default()
+        })
+    }
+}
+
 impl Encoded for Checkpoint {
     fn write(&self, to: &mut Writer) {
         to.put(&self.position.to_bytes());
@@ -132,7 +174,7 @@ impl Encoded for Checkpoint {
     }
 }
 
-pub(super) fn key_of(partition: PartitionId) -> Vec<u8> {
+fn key_of(partition: PartitionId) -> Vec<u8> {
     [&b"checkpoints/"[..], &partition.get().to_be_bytes()].concat()
 }
 
@@ -161,11 +203,12 @@ mod tests {
 
     #[test]
     fn scan_covers_a_small_multiple_of_the_missed_writes_even_after_a_bulk_load() {
-        let mut series = Series::default();
+        let mut series = Checkpoints::default();
         let mut total = 0;
         for writes in [10_000; 100].into_iter().chain([1; 5000]) {
             total += writes;
-            assert!(series.push(ME, position(total), &up_to(total), writes));
+            series.count_writes(writes);
+            assert!(series.push((ME, 0), position(total), &up_to(total)));
         }
         assert_eq!(series.checkpoints.len(), COUNT_MAX);
         for missed in [0, 1, 7, 100, 1000, 4999, 5000, 50_000, 500_000] {
@@ -179,25 +222,26 @@ mod tests {
     }
 
     #[test]
-    fn changes_2_another_incarnation_uses_no_checkpoint_and_discards_them() {
-        let mut series = Series::default();
+    fn clock_checkpoint_2_another_incarnation_uses_no_checkpoint_and_discards_them() {
+        let mut series = Checkpoints::default();
         let next = Incarnation::new(2);
-        series.push(ME, position(1), &up_to(1), 1);
+        series.push((ME, 0), position(1), &up_to(1));
         assert_eq!(series.latest_covered(next, &up_to(1)), None);
-        series.push(next, position(2), &up_to(2), 1);
+        series.push((next, 0), position(2), &up_to(2));
         assert_eq!(series.latest_covered(next, &up_to(1)), None);
         assert_eq!(series.latest_covered(next, &up_to(2)), Some(position(2)));
     }
 
     #[test]
     fn clocks_with_many_gaps_stay_within_the_size_limit() {
-        let mut series = Series::default();
+        let mut series = Checkpoints::default();
         let mut clock = DotSet::new();
         let mut refused = 0;
         for counter in (1..6000).step_by(2) {
             clock.add_range(ME, counter, counter);
             if counter % 100 == 1 {
-                refused += u32::from(!series.push(ME, position(counter), &clock, 50));
+                series.count_writes(50);
+                refused += u32::from(!series.push((ME, 0), position(counter), &clock));
                 assert!(series.clocks_len() <= CLOCKS_LEN_MAX);
             }
         }
@@ -206,12 +250,15 @@ mod tests {
 
     #[test]
     fn record_decodes_only_if_it_is_whole() {
-        let mut series = Series::default();
+        let mut series = Checkpoints::default();
         for count in 1..4 {
-            series.push(ME, position(count), &up_to(count), 1);
+            series.push((ME, 0), position(count), &up_to(count));
         }
         let record = series.to_vec();
-        assert_eq!(Series::decode(&record).unwrap(), series);
-        assert!((0..record.len()).all(|len| Series::decode(&record[..len]).is_err()));
+        assert_eq!(
+            Checkpoints::decode(&record).unwrap().checkpoints,
+            series.checkpoints
+        );
+        assert!((0..record.len()).all(|len| Checkpoints::decode(&record[..len]).is_err()));
     }
 }

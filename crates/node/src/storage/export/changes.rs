@@ -7,59 +7,36 @@
 //! Without such a checkpoint, it reads the whole partition.
 //!
 //! Checkpoints are stored beside the data, so they survive a crash. A lost checkpoint only makes a scan
-//! longer. The child module `series` holds those of one partition, and has their format.
+//! longer. `seen_clock::checkpoints` holds those of one partition, and has their format.
 //!
 //! # Invariants
-//! - `changes-1` (9): a checkpoint's clock covers all dots of every record that has not changed since
+//! - `clock-checkpoint-1` (9): a checkpoint's clock covers all dots of every record that has not changed since
 //!   its position. The clock is an upper bound, so it includes the dots that are not seen yet (`seen-3`).
-//! - `changes-2` (9): a checkpoint applies only to the incarnation that took it while it was in sync.
+//! - `clock-checkpoint-2` (9): a checkpoint applies only to the incarnation that took it while it was in sync.
 //!   A stale disk, a move, a rebuild (rule 12) and a retraction (rule 27) thus discard it.
-//! - `changes-3` (9): only the engine interprets a position. It counts a table load as a change. It
+//! - `clock-checkpoint-3` (9): only the engine interprets a position. It counts a table load as a change. It
 //!   rejects the position after the removal of damage, an offline repair, a restore, or a run of an
 //!   earlier release that has changed tables. The scan then reads the whole namespace.
 
-mod series;
-
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-use ringwood_lsm::{Batch, ChangePosition, Durability, Error, Iter, Keyspace, SeqNo, Snapshot};
-use ringwood_types::{DotSet, PartitionCount, PartitionId};
-use ringwood_wire::Encoded;
+use ringwood_lsm::{Batch, ChangePosition, Durability, Error, Iter, SeqNo, Snapshot};
+use ringwood_types::{DotSet, PartitionId};
 
-use super::export::{KeyBounds, scan_options};
-use super::partition_store::PartitionStore;
-use super::stored_key::PREFIX_LEN;
-use super::stream_session::PartitionKey;
+use super::{KeyBounds, scan_options};
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
-use series::Series;
+use crate::storage::partition_store::PartitionStore;
+use crate::storage::stored_key::PREFIX_LEN;
+use crate::storage::stream_session::PartitionKey;
 
 /// A round of checkpoints ends after it has written this many bytes. The next one continues there.
 const ROUND_LEN: usize = 32 << 10;
 /// A scan reports its progress after it has passed this many bytes of unchanged records.
 const PAUSE_LEN: usize = 1 << 20;
-
-/// The checkpoints of all partitions.
-#[derive(Debug)]
-pub(super) struct Checkpoints {
-    partitions: Box<[Mutex<Slot>]>,
-    /// The index of the partition at which the next round begins.
-    next: AtomicUsize,
-    /// Counts the events that make a checkpoint of every partition due. The start is the first.
-    renewals: AtomicU64,
-}
-
-/// The checkpoints of one partition. Take this lock after the partition's lock.
-#[derive(Debug)]
-struct Slot {
-    series: Series,
-    /// The counts of the partition's writes and of the renewals at its last checkpoint.
-    writes: u64,
-    renewals: u64,
-}
 
 /// One step of [`PartitionStore::walk_changes`].
 #[derive(Clone, Copy)]
@@ -79,31 +56,6 @@ pub(crate) enum ScanKind {
     Full,
 }
 
-impl Checkpoints {
-    /// Loads the stored checkpoints, and ignores those that cannot be read.
-    pub(super) fn open(partitions: PartitionCount, system: &Keyspace) -> Self {
-        let load = |partition| {
-            let stored = system.get(&series::key_of(partition)).ok()??;
-            Series::decode(&stored).ok()
-        };
-        let slots = partitions.iter().map(|partition| Slot {
-            series: load(partition).unwrap_or_default(),
-            writes: 0,
-            renewals: 0,
-        });
-        Self {
-            partitions: slots.map(Mutex::new).collect(),
-            next: AtomicUsize::new(0),
-            renewals: AtomicU64::new(1),
-        }
-    }
-
-    fn lock(&self, partition: PartitionId) -> MutexGuard<'_, Slot> {
-        let slot = self.partitions[partition.index()].lock();
-        slot.unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl PartitionStore {
     /// Visits, in order, every record after the key `after` that has a dot outside `seen`, until `visit`
     /// breaks. It may also visit other records. `namespaces` must be sorted by id. Blocks on disk I/O.
@@ -121,7 +73,7 @@ impl PartitionStore {
         let mut open = |bounds: KeyBounds<'_>| {
             match since.map(|since| self.data.changes_since(since, bounds, &options)) {
                 Some(Ok(changes)) => return Ok(changes.keys.with_pauses(PAUSE_LEN as u64)),
-                // INVARIANT changes-3.
+                // INVARIANT clock-checkpoint-3.
                 Some(Err(Error::ChangesGone { .. })) | None => {}
                 Some(Err(error)) => return Err(error),
             }
@@ -148,7 +100,7 @@ impl PartitionStore {
     /// Takes checkpoints of the partitions that were written since their last one. Waits for partition
     /// locks, but not for the log.
     pub(crate) fn take_checkpoints(&self) {
-        let next = &self.checkpoints.next;
+        let next = &self.next_checkpoint;
         let first = next.load(Relaxed);
         let all = || self.ring().partitions().iter();
         let mut len = 0;
@@ -165,54 +117,49 @@ impl PartitionStore {
     /// Makes a checkpoint of every partition due. Call this after a load or a removal of damage. After a
     /// restart, the engine no longer knows their key ranges, so all earlier positions cause long scans.
     pub(crate) fn renew_checkpoints(&self) {
-        self.checkpoints.renewals.fetch_add(1, Relaxed);
+        self.checkpoint_renewals.fetch_add(1, Relaxed);
     }
 
     /// Returns the position of the latest checkpoint whose clock `seen` covers.
     fn covered_position(&self, partition: PartitionId, seen: &DotSet) -> Option<ChangePosition> {
-        let incarnation = self.replica_state(partition).incarnation?;
-        let slot = self.checkpoints.lock(partition);
-        slot.series.latest_covered(incarnation, seen)
+        let mut guard = self.allocator.lock(&[partition]);
+        let incarnation = guard.replica_state(partition).incarnation?;
+        let checkpoints = &guard.seen_unrefreshed(partition).checkpoints;
+        checkpoints.latest_covered(incarnation, seen)
     }
 
     /// Takes a checkpoint if one is due, and returns the size of the record that stores it.
     fn take_checkpoint(&self, partition: PartitionId) -> usize {
         let mut guard = self.allocator.lock(&[partition]);
         let replica = guard.replica_state(partition);
-        // INVARIANT changes-2.
+        // INVARIANT clock-checkpoint-2.
         let is_stable = replica.is_in_sync && !replica.is_quarantined && !replica.is_sole_replica;
         let Some(incarnation) = replica.incarnation.filter(|_| is_stable) else {
             return 0;
         };
+        let renewals = self.checkpoint_renewals.load(Relaxed);
         let seen = guard.seen_unrefreshed(partition);
-        let writes = seen.writes();
-        let mut slot = self.checkpoints.lock(partition);
-        let renewals = self.checkpoints.renewals.load(Relaxed);
-        let is_current =
-            slot.writes == writes && slot.renewals == renewals && slot.series.is_of(incarnation);
         // The commit of an open load would make the checkpoint useless.
-        if is_current || seen.load().is_some() {
+        if !seen.checkpoints.is_due(incarnation, renewals) || seen.load().is_some() {
             return 0;
         }
-        // INVARIANT changes-1: a writer records its dots before it releases the partition's lock.
+        // INVARIANT clock-checkpoint-1: a writer records its dots before it releases the partition's lock.
         let position = self.data.position();
-        let known = guard.seen(partition).known();
+        let seen = guard.seen(partition);
         let clock = match is_planted(Plant::CheckpointOmitsUnseenDots) {
-            true => known.clocks().seen().clone(),
-            false => known.all_dots(),
+            true => seen.known().clocks().seen().clone(),
+            false => seen.known().all_dots(),
         };
-        let added = writes - slot.writes;
-        (slot.writes, slot.renewals) = (writes, renewals);
-        if !slot.series.push(incarnation, position, &clock, added) {
+        let checkpoints = &mut seen.checkpoints;
+        if !checkpoints.push((incarnation, renewals), position, &clock) {
             return 0;
         }
-        let record = slot.series.to_vec();
         let mut batch = Batch::new();
-        let put = batch.put(self.system.id(), &series::key_of(partition), &record);
+        let put = checkpoints.store(&self.system, partition, &mut batch);
         // The record needs no sync. If a crash keeps it, it also keeps all changes up to its position.
         if let Err(error) = put.and_then(|()| self.db.submit(&batch, Durability::Buffered)) {
             tracing::debug!(%partition, %error, "cannot store a checkpoint for incremental repairs");
         }
-        record.len()
+        batch.encoded_len()
     }
 }
