@@ -95,6 +95,30 @@ impl ChangesPlant {
     }
 }
 
+/// A bug in the choice of the inputs of a compaction through several levels.
+#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[repr(u8)]
+pub enum TierPlant {
+    /// A merge leaves out the tiers between its highest and its lowest level.
+    SkippedTier = 192,
+    /// A neighbour joins a merge without the older tables in the tiers below it.
+    UnsupportedNeighbour,
+}
+
+impl TierPlant {
+    /// Injects this bug instead of any other. [`plant`] removes it.
+    #[cfg(feature = "plant")]
+    pub fn plant(self) {
+        PLANTED.store(self as u8, std::sync::atomic::Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_planted(self) -> bool {
+        is_code_planted(self as u8)
+    }
+}
+
 #[cfg(feature = "plant")]
 std::thread_local! {
     static SKIPS_MISSING_BLOCKS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };

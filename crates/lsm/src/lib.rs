@@ -155,7 +155,7 @@ pub use read::ValueEntry as Found;
 #[cfg(feature = "plant")]
 pub mod plant {
     pub use crate::injected_bugs::{
-        ChangesPlant, IngestionPlant, Pause, Plant, at_next, plant, skip_direct_value_syncs,
-        skip_missing_blocks,
+        ChangesPlant, IngestionPlant, Pause, Plant, TierPlant, at_next, plant,
+        skip_direct_value_syncs, skip_missing_blocks,
     };
 }

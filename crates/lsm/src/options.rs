@@ -318,12 +318,14 @@ pub struct KeyspaceOptions {
     /// Default: 64 MiB. Minimum: 4 KiB.
     #[doc(alias = "target_file_size_base")]
     pub table_len: u64,
-    /// Size ratio between a level and the level above it.
+    /// Trades space for writes. The levels above the bottom level together hold up to
+    /// `1.45 / level_ratio` of its size, and all of that can be overwritten data. Doubling the ratio
+    /// halves that space, and doubles the bytes that are written to the bottom level.
     ///
     /// Default: 10. Range: 2 to 100.
     pub level_ratio: u32,
     /// Number of L0 sublevels that triggers a compaction. The threshold triples while memtables
-    /// fill within 30 seconds.
+    /// fill within 30 seconds, or within ten minutes in a keyspace of hundreds of gigabytes.
     ///
     /// Default: 4. Minimum: 1.
     pub l0_trigger: usize,

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use ringwood_env::{Clock, Disk};
 
 use crate::background::flush::Flush;
+use crate::compaction::columns::{Columns, parts};
 use crate::compaction::files::TableFiles;
 use crate::compaction::job::{Compacted, Compaction};
 use crate::compaction::output::{Cuts, Part};
@@ -148,13 +149,15 @@ impl Store {
             return Ok(None);
         }
         let held_after = self.permit_drops(keyspace, &version, plan, read_points[0]);
-        let parts = plan.parts(self.options.subcompactions());
-        // Each input has a read-ahead buffer, and each output has its own write buffers.
-        let buffers = parts.len()
-            * (self.options.compaction_read_ahead() * plan.tables().count() + OUTPUT_BUFFERS);
+        let cuts = Columns::of(&version).cuts(plan);
+        let parts = parts(plan, &cuts, self.options.subcompactions());
+        // Each input run has a read-ahead buffer, and each output has its own write buffers.
+        let buffers =
+            parts.len() * (self.options.compaction_read_ahead() * plan.runs() + OUTPUT_BUFFERS);
         let _buffers = self.limits.budget.reserve(Consumer::Compactions, buffers);
         let mut outcomes = self.in_parallel(&parts, |part| {
-            self.compact_part(keyspace, plan, &version, (&read_points, held_after), part)
+            let cuts = cuts.clone().within(part.clone());
+            self.compact_part(keyspace, plan, &version, (&read_points, held_after), cuts)
         });
         let mut made = Compacted::default();
         for part in outcomes.iter_mut().flatten().flatten() {
@@ -202,7 +205,7 @@ impl Store {
         plan: &CompactionPlan,
         version: &Arc<Version>,
         (read_points, held_after): (&[SeqNo], SeqNo),
-        part: &Part,
+        cuts: Cuts,
     ) -> Result<Option<Compacted>> {
         let older_below = |first: &[u8], last: &[u8]| {
             // L0 may hold older tables that are not inputs of this compaction.
@@ -229,11 +232,7 @@ impl Store {
                 .compaction_inputs(plan, |table| !retention.drops_all(table, &tombstones))?,
             tombstones,
             retention,
-            cuts: Cuts::beside(
-                plan.table_len,
-                plan.grandparents.iter().map(|table| &**table.meta()),
-            )
-            .within(part.clone()),
+            cuts,
             tables: self.new_files(keyspace, version, plan.is_bottom, plan.drained.clone()),
             rate: &self.limits.rate,
             io_priority: IoPriority::Compaction,

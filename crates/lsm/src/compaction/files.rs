@@ -163,6 +163,7 @@ mod tests {
             cuts: Cuts {
                 boundaries: ["key 030", "key 060"]
                     .map(|key| Boundary {
+                        starts_column: false,
                         key: key.into(),
                         len: 1,
                     })

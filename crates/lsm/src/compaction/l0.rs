@@ -133,8 +133,18 @@ impl<'a> Picker<'a> {
             return None;
         }
         let len_max = self.options.table_len.saturating_mul(RELIEF_TABLES_MAX);
-        let pick = |picker: &Self| picker.pick_intra_l0().filter(merges_a_stack);
+        let pick = |picker: &Self| {
+            let plan = picker.pick_intra_l0();
+            plan.filter(|plan| depth(plan) >= INTRA_DEPTH_MIN)
+        };
         pick(&self.clone().within(len_max)).or_else(|| pick(self))
+    }
+
+    /// Picks a merge of the latest flushes. In a deep tree, L0 collects several such runs before it goes
+    /// down, and lookups still search few sublevels.
+    pub(super) fn pick_l0_tier(&self) -> Option<CompactionPlan> {
+        let flushes = self.options.l0_trigger.saturating_add(INTRA_EXCESS);
+        self.pick_intra_l0().filter(|plan| depth(plan) >= flushes)
     }
 
     /// Picks an intra-L0 compaction, which merges several sublevels into one. It is used when L0 is
@@ -183,18 +193,19 @@ impl<'a> Picker<'a> {
     }
 }
 
-/// Whether enough inputs overlap at one key. The disjoint outputs of an earlier merge can lie in
+/// The most inputs that overlap at one key. The disjoint outputs of an earlier merge can lie in
 /// different sublevels, but merging them again would gain nothing.
-fn merges_a_stack(plan: &CompactionPlan) -> bool {
-    plan.tables().any(|table| {
+fn depth(plan: &CompactionPlan) -> usize {
+    let depths = plan.tables().map(|table| {
         let start = Span::of(table).start;
         let key = Span {
             start,
             end: Bound::Included(start),
         };
         let stack = plan.tables().filter(|other| Span::of(other).overlaps(key));
-        stack.count() >= INTRA_DEPTH_MIN
-    })
+        stack.count()
+    });
+    depths.max().unwrap_or(0)
 }
 
 /// For L0 tables in newest-first order, the positions (including both ends) that separate newer

@@ -1,17 +1,20 @@
-//! Leveled compaction: choosing the tables to merge, and merging them.
+//! Compaction: choosing the tables to merge, and merging them.
 //!
 //! The policy is pure. It inspects a version and returns a [`CompactionPlan`].
 //!
-//! - [`shape`] computes the target size of each level, the compaction debt and the backpressure.
-//! - [`policy`] picks the next compaction, with [`l0`] for L0 and [`value_log_gc`] for value logs.
+//! - [`shape`] computes the space of the tiers, the compaction debt and the backpressure.
+//! - [`policy`] picks the next compaction, with [`l0`] for L0, [`tiers`] for L1 to L5 and
+//!   [`value_log_gc`] for value logs. [`stack`] collects inputs from several levels.
 //! - [`survey`] estimates the dead data of a quiet keyspace, and [`sweep`] picks the compactions
 //!   that remove it.
 //!
 //! The other modules execute a plan.
 //!
 //! - [`job`] runs the merge, and [`retain`] decides which entries it keeps.
-//! - [`output`] splits the result into tables, and [`separate`] moves large values to value logs.
+//! - [`output`] splits the result into tables along the [`columns`], and [`separate`] moves large
+//!   values to value logs.
 
+pub(crate) mod columns;
 pub(crate) mod files;
 pub(crate) mod job;
 mod l0;
@@ -21,10 +24,12 @@ mod policy;
 pub(crate) mod retain;
 pub(crate) mod separate;
 mod shape;
+mod stack;
 pub(crate) mod survey;
 mod sweep;
 #[cfg(test)]
 pub(crate) mod testing;
+mod tiers;
 mod value_log_gc;
 
 pub(crate) use plan::{CompactionKind, CompactionPlan, InProgress, JobId, plan};

@@ -1,6 +1,6 @@
 //! Splits the output of a flush or compaction into tables.
 //!
-//! A table ends when it reaches the target size, or earlier at a table boundary of the level below,
+//! A table ends when it reaches the target size, or earlier at a table boundary of the bottom level,
 //! which keeps later compactions cheap.
 //!
 //! # Invariants
@@ -23,7 +23,7 @@ use crate::util::rate_limiter::{IoPriority, RateLimiter};
 pub(crate) struct Cuts {
     /// The target size of a table, in bytes.
     pub(crate) target_len: u64,
-    /// The start keys of the tables in the level below the output, in order.
+    /// The start keys of the tables in the bottom level, in order.
     pub(crate) boundaries: Vec<Boundary>,
     /// The most bytes of that level that one output table may overlap.
     pub(crate) overlap_max: u64,
@@ -51,6 +51,8 @@ pub(crate) struct Boundary {
     pub(crate) key: Vec<u8>,
     /// The bytes of the lower level between the previous boundary and this one.
     pub(crate) len: u64,
+    /// Whether a [column](super::columns) starts here, so that a table must end however small it is.
+    pub(crate) starts_column: bool,
 }
 
 /// The most that one output table may overlap in the level below, as a multiple of the target size.
@@ -67,6 +69,7 @@ impl Cuts {
         let boundary = |table: &TableMeta| Boundary {
             key: table.smallest().user.to_vec(),
             len: std::mem::replace(&mut len_before, table.weight()),
+            starts_column: false,
         };
         Self {
             target_len,
@@ -218,7 +221,10 @@ impl<'a, T: NewTables> Outputs<'a, T> {
             self.overlapped += boundary.len;
             // Ending a half-full table at a boundary avoids rewriting the next lower table for a
             // few keys.
-            if self.overlapped > cuts.overlap_max || self.present_len() >= cuts.target_len / 2 {
+            if boundary.starts_column
+                || self.overlapped > cuts.overlap_max
+                || self.present_len() >= cuts.target_len / 2
+            {
                 self.cut(&boundary.key)?;
             }
         }

@@ -5,11 +5,10 @@
 //! - `plan-2`: two concurrent compactions never write overlapping key ranges to the same level.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, RangeInclusive};
+use std::ops::{Bound, Range, RangeInclusive};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::compaction::output::Part;
 use crate::compaction::survey::Surveys;
 use crate::error::Corruption;
 use crate::files::{FileKind, FileNumber};
@@ -25,10 +24,12 @@ const TOO_LARGE_WITH_MORE_DELETES_FOR_MS: u64 = 5_000;
 /// The reason for a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum CompactionKind {
-    /// A level exceeds its target size.
+    /// L0 is full, a column has no free tier, or the tiers exceed their share of the space.
     Leveled,
-    /// The table moves down one level without being read or written.
+    /// Tables move down without being read or written.
     TrivialMove,
+    /// A table that spans many columns is divided among them.
+    Split,
     /// Many tombstones hide data in lower levels.
     Tombstones,
     /// Much of the table has expired, or all of its expiring entries have.
@@ -54,9 +55,6 @@ pub(crate) struct CompactionPlan {
     pub(crate) output_level: usize,
     /// The target size of an output table, in bytes.
     pub(crate) table_len: u64,
-    /// The overlapping tables in the level below the output, in key order. An output table that
-    /// overlaps many of them is expensive to compact later.
-    pub(crate) grandparents: Vec<Arc<Table>>,
     /// Whether no lower level overlaps the range, so that tombstones that no snapshot needs can be
     /// dropped. Otherwise this is still checked for each key.
     pub(crate) is_bottom: bool,
@@ -83,20 +81,10 @@ impl CompactionPlan {
         self.tables().map(|table| table.len).sum::<u64>() + self.drained.len()
     }
 
-    /// Splits the plan into at most `count` ordered key ranges of similar size (subcompactions).
-    ///
-    /// Only compactions out of L0 are split, at the table boundaries of the output level. Other
-    /// levels already run several compactions concurrently.
-    pub(crate) fn parts(&self, count: usize) -> Vec<Part> {
-        let mut parts = vec![Part::default()];
-        if let [(0, _), (_, below)] = &self.inputs[..] {
-            for table in below.iter().step_by(below.len().div_ceil(count)).skip(1) {
-                let start = table.smallest().user.to_vec();
-                parts.last_mut().expect("there is a first").end = Some(start.clone());
-                parts.push(Part { start, end: None });
-            }
-        }
-        parts
+    /// The number of sorted runs among the inputs. Each L0 table counts as one.
+    pub(crate) fn runs(&self) -> usize {
+        let runs = |(level, tables): &(usize, Vec<_>)| if *level == 0 { tables.len() } else { 1 };
+        self.inputs.iter().map(runs).sum()
     }
 
     /// Whether all tables stay in their level.
@@ -118,7 +106,10 @@ impl CompactionPlan {
         let puts = entries.saturating_sub(deletes);
         let left = u128::from(self.input_len()) * u128::from(puts.saturating_sub(deletes))
             / u128::from(puts.max(1));
-        u64::try_from(left).unwrap_or(u64::MAX)
+        // Above older data, the tombstones themselves remain.
+        let remains = |table: &&Arc<Table>| !self.is_bottom && table.deletes == table.entries;
+        let tombstones = self.tables().filter(remains).map(|table| table.len).sum();
+        u64::try_from(left).unwrap_or(u64::MAX).max(tombstones)
     }
 
     /// The bytes that leave each input level.
@@ -130,7 +121,7 @@ impl CompactionPlan {
         leaving.map(|(level, tables)| (*level, tables.iter().map(|table| table.weight()).sum()))
     }
 
-    fn span(&self) -> Span<'_> {
+    pub(super) fn span(&self) -> Span<'_> {
         let end = self.end.as_ref().map(|end| &**end);
         let start = &self.start;
         Span { start, end }
@@ -217,8 +208,6 @@ pub(crate) struct InProgress {
     /// A version that needed no compaction, and the monotonic time until which that result is
     /// cached.
     quiet: (Weak<Version>, Duration),
-    /// The key at which each level's last compaction ended, for round-robin picking.
-    resume: [Vec<u8>; LEVELS],
     pub(crate) surveys: Surveys,
 }
 
@@ -233,11 +222,6 @@ impl InProgress {
             "plan-1, plan-2: a new compaction conflicts with no running one"
         );
         self.busy.extend(plan.tables().map(|table| table.number));
-        if let Some((level, tables)) = plan.inputs.first()
-            && let Some(last) = tables.last()
-        {
-            self.resume[*level] = last.largest().user.to_vec();
-        }
         self.issued += 1;
         let id = JobId(self.issued);
         self.jobs.push((id, plan));
@@ -361,17 +345,14 @@ impl InProgress {
             .find(|damage| matches!(FileKind::of(&damage.file), Some(FileKind::Table(_))))
     }
 
-    /// The bytes that running compactions are moving out of `level`.
-    pub(super) fn leaving(&self, level: usize) -> u64 {
-        let leaving = self.plans().flat_map(CompactionPlan::leaving);
-        leaving
-            .filter(|(from, _)| *from == level)
+    /// The bytes that running compactions are moving out of `levels` altogether.
+    pub(super) fn leaving(&self, levels: Range<usize>) -> u64 {
+        let plans = self.plans().filter(|plan| plan.output_level >= levels.end);
+        plans
+            .flat_map(CompactionPlan::leaving)
+            .filter(|(from, _)| levels.contains(from))
             .map(|(_, len)| len)
             .sum()
-    }
-
-    pub(super) fn resume(&self, level: usize) -> &[u8] {
-        &self.resume[level]
     }
 
     /// Whether a plan can run alongside the running ones.
@@ -387,7 +368,7 @@ impl InProgress {
     }
 }
 
-/// Builds a plan, deriving its key range and grandparents from the inputs.
+/// Builds a plan, deriving its key range from the inputs.
 pub(crate) fn plan(
     version: &Version,
     table_len: u64,
@@ -399,9 +380,6 @@ pub(crate) fn plan(
     let span = Span::of_all(tables).expect("a compaction has inputs");
     let (start, end) = (span.start.to_vec(), span.end.map(<[u8]>::to_vec));
     let overlap = |level| version.overlapping(level, span.start, span.end);
-    let has_grandparents = (1..LEVELS - 1).contains(&output_level);
-    let grandparents =
-        has_grandparents.then(|| overlap(output_level + 1).map(Arc::clone).collect());
     let below = output_level + 1..LEVELS;
     let is_bottom = output_level > 0
         && below
@@ -411,7 +389,6 @@ pub(crate) fn plan(
         kind,
         output_level,
         table_len,
-        grandparents: grandparents.unwrap_or_default(),
         is_bottom,
         drained: References::default(),
         start,
@@ -500,7 +477,8 @@ mod tests {
         };
         let first = running.begin(leveled(0, 1));
         assert_eq!(busy(&running), [true, true, false, false, false]);
-        assert_eq!((running.leaving(1), running.leaving(2)), (1000, 0));
+        assert_eq!((running.leaving(1..2), running.leaving(2..3)), (1000, 0));
+        assert_eq!(running.leaving(1..3), 0);
         running.end(first);
         assert_eq!(busy(&running), [false; 5]);
 
@@ -540,16 +518,16 @@ mod tests {
             let version = Version::load(tables).unwrap();
             let inputs = vec![(level, vec![Arc::clone(&upper)])];
             let plan = plan(&version, 1000, CompactionKind::Leveled, inputs, level);
-            (plan.grandparents.len(), plan.is_bottom)
+            plan.is_bottom
         };
         let near_and_far = [(3, &upper), (4, &below), (4, &far)];
-        assert_eq!(rewrite(&near_and_far, 3), (1, false));
-        assert_eq!(rewrite(&[(3, &upper), (5, &below)], 3), (0, false));
+        assert!(!rewrite(&near_and_far, 3));
+        assert!(!rewrite(&[(3, &upper), (5, &below)], 3));
         let above_and_far = [(2, &below), (3, &upper), (4, &far)];
-        assert_eq!(rewrite(&above_and_far, 3), (0, true));
-        assert_eq!(rewrite(&[(6, &upper)], 6), (0, true));
+        assert!(rewrite(&above_and_far, 3));
+        assert!(rewrite(&[(6, &upper)], 6));
         // Older tables of L0 may lie below.
-        assert_eq!(rewrite(&[(0, &upper)], 0), (0, false));
+        assert!(!rewrite(&[(0, &upper)], 0));
     }
 
     /// Every pair of spans over three keys, compared with the sets of keys that they are.

@@ -4,21 +4,20 @@
 //! The priorities are, in order:
 //!
 //! 1. Value log GC, if the garbage is about twice its limit.
-//! 2. The level that most exceeds its target size.
+//! 2. L0 if it is full, and the [tiers](super::tiers).
 //! 3. Tables whose tombstones hide much data.
 //! 4. Tables with much expired data.
 //! 5. Value log GC, if the garbage exceeds its limit.
 //! 6. The tables in which a survey found much dead data.
-//!
-//! Within a level, the picker takes the table with the least overlap in the next level relative to
-//! its own size. It breaks ties round-robin in key order.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use crate::compaction::columns::Columns;
 use crate::compaction::plan::{CompactionKind, CompactionPlan, InProgress, Span, plan};
 use crate::compaction::shape::{Shape, WritePressure, pressure};
+use crate::compaction::stack::{Stack, weight};
 use crate::files::FileNumber;
 use crate::key::SeqNo;
 use crate::manifest::{BOTTOM, Table, Version};
@@ -26,14 +25,18 @@ use crate::options::KeyspaceOptions;
 
 /// The preferred maximum input size of a compaction, as a multiple of the table size.
 const TABLES_MAX: u64 = 25;
-/// A table that overlaps more than this many tables two levels down is not moved trivially, because
-/// its next compaction would be expensive.
-const GRANDPARENTS_MAX: u64 = 10;
+/// A table that overlaps more than this many bottom-level tables is not moved into the lowest tier,
+/// because its next compaction would need much free space.
+const OVERLAP_MAX: u64 = 10;
 /// While writes continue and the last flush is at most this old, L0 accumulates `GATHER_FACTOR`
 /// times as much before it is compacted, so the base level is rewritten less often. Filters keep
 /// lookups fast; scans are slower until the writes subside.
 const GATHERS_MS: u64 = 30_000;
+/// A deep tree waits longer, because a small output of L0 costs it more.
+const DEEP_GATHERS_MS: u64 = 600_000;
 const GATHER_FACTOR: f64 = 3.0;
+/// Flushes are not merged within an L0 that is fuller than this, because it goes down soon.
+const MERGES_L0_UNTIL: f64 = 0.85;
 /// The percentage of tombstones among a table's entries that triggers a compaction.
 const DELETES_PERCENT: u64 = 50;
 /// Such a table also needs one tombstone per this many entries that its compaction would rewrite.
@@ -63,6 +66,7 @@ pub(crate) struct Picker<'a> {
     /// Changes up to this one are visible to every snapshot.
     oldest_snapshot: SeqNo,
     pub(super) shape: Shape,
+    pub(super) columns: Columns<'a>,
     /// The disk space available for a compaction's output, or `None` if space is not limited.
     pub(super) space_left: Option<u64>,
     /// The minimum age of a table before its tombstones trigger a compaction.
@@ -93,6 +97,7 @@ impl<'a> Picker<'a> {
             now_ms,
             oldest_snapshot,
             shape: Shape::of(version, options),
+            columns: Columns::of(version),
             space_left: None,
             min_age_ms: MIN_AGE_MS,
             tidies: true,
@@ -178,25 +183,45 @@ impl<'a> Picker<'a> {
     }
 
     fn pick_by_size(&self) -> Option<CompactionPlan> {
-        let levels = [0].into_iter().chain(self.shape.base..BOTTOM);
-        let mut due: Vec<_> = levels
-            .map(|level| (level, self.score(level)))
-            .filter(|(_, score)| *score >= 1.0)
-            .collect();
-        due.sort_by(|(_, a), (_, b)| b.total_cmp(a));
-        due.into_iter().find_map(|(level, _)| {
-            if level > 0 {
-                return self.pick_level(level);
-            }
-            self.pick_l0().or_else(|| self.pick_intra_l0())
-        })
+        let l0_score = self.l0_score();
+        let tiers_score = self.shape.tiers_score(self.running);
+        let l0 = || (l0_score >= 1.0).then(|| self.pick_l0().or_else(|| self.pick_intra_l0()))?;
+        if !self.shape.is_tiered {
+            return l0();
+        }
+        // A full L0 is next in line for L1, so no long merge may start there.
+        let l0_is_first = l0_score >= tiers_score.max(1.0);
+        let top = if l0_is_first { 2 } else { 1 };
+        self.pick_sinking()
+            .or_else(|| l0_is_first.then(l0)?)
+            .or_else(|| {
+                (self.shape.is_deep && l0_score < MERGES_L0_UNTIL).then(|| self.pick_l0_tier())?
+            })
+            .or_else(|| self.pick_split())
+            .or_else(|| (!l0_is_first).then(|| self.pick_tier_merge())?)
+            .or_else(|| self.pick_bottom_merge(top, tiers_score >= 1.0))
+            .or_else(|| (tiers_score >= 1.0).then(|| self.pick_step_down())?)
+            .or_else(|| (!l0_is_first).then(l0)?)
     }
 
-    fn score(&self, level: usize) -> f64 {
+    /// Moves some table down if no column fits into one merge. The steps end in the lowest tier,
+    /// whose tables are narrow.
+    fn pick_step_down(&self) -> Option<CompactionPlan> {
+        // A running compaction may be the only obstacle.
+        if self.running.plans().next().is_some() {
+            return None;
+        }
+        let kind = CompactionKind::Leveled;
+        (1..BOTTOM)
+            .rev()
+            .find_map(|level| self.first_from_level(level, kind, |_| true))
+    }
+
+    fn l0_score(&self) -> f64 {
         let score = self
             .shape
-            .score(level, self.version, self.options, self.running);
-        match level == 0 && self.l0_gathers() {
+            .l0_score(self.version, self.options, self.running);
+        match self.l0_gathers() {
             true => score / GATHER_FACTOR,
             false => score,
         }
@@ -205,109 +230,64 @@ impl<'a> Picker<'a> {
     /// Whether to let L0 accumulate: more flushes are coming, and the wait causes no backpressure.
     fn l0_gathers(&self) -> bool {
         let mut tables = self.version.sublevels().iter().flat_map(|run| run.tables());
+        let pause_max = if self.shape.is_deep {
+            DEEP_GATHERS_MS
+        } else {
+            GATHERS_MS
+        };
         self.is_written
             && pressure(self.version, self.options) == WritePressure::None
-            && tables.any(|table| !self.is_older_than(table, GATHERS_MS))
+            && tables.any(|table| !self.is_older_than(table, pause_max))
     }
 
-    /// Picks a compaction from `level`, which is below L0, into the next level.
-    fn pick_level(&self, level: usize) -> Option<CompactionPlan> {
-        let mut candidates = self.overlap_ratios(level);
-        candidates.sort_unstable_by(|(_, a), (_, b)| a.total_cmp(b));
-        let tables = self.version.level(level).tables();
-        // Sequential keys usually give equal ratios. Continue where the previous pick ended.
-        let resume = self.running.resume(level);
-        let is_ahead = |at: usize| tables[at].largest().user > resume;
-        for equal in candidates.chunk_by(|(_, a), (_, b)| a.total_cmp(b).is_eq()) {
-            let (ahead, behind): (Vec<_>, Vec<_>) = equal.iter().partition(|(at, _)| is_ahead(*at));
-            let mut in_turn = ahead.into_iter().chain(behind);
-            let plan = in_turn.find_map(|&(at, _)| self.down(level, at, CompactionKind::Leveled));
-            if plan.is_some() {
-                return plan;
-            }
-        }
-        None
-    }
-
-    /// For each idle table of a level: its index, and its overlap in the next level relative to its
-    /// size.
-    fn overlap_ratios(&self, level: usize) -> Vec<(usize, f64)> {
-        let below = self.version.level(level + 1).tables();
-        let mut first = 0;
-        let mut ratios = Vec::new();
-        for (at, table) in self.version.level(level).tables().iter().enumerate() {
-            let span = Span::of(table);
-            while below.get(first).is_some_and(|t| !t.reaches(span.start)) {
-                first += 1;
-            }
-            if self.running.is_busy(table) {
-                continue;
-            }
-            let overlap = below[first..]
-                .iter()
-                .take_while(|t| Span::of(t).overlaps(span));
-            let overlap: u64 = overlap.map(|t| t.weight()).sum();
-            // Tombstones free space below, so a table full of them counts as twice its size.
-            let deletes = table.deletes as f64 / table.entries.max(1) as f64;
-            let len = table.weight() as f64 * (1.0 + deletes.min(1.0));
-            ratios.push((at, overlap as f64 / len.max(1.0)));
-        }
-        ratios
-    }
-
-    /// Plans to compact a table of L1 to L5 into the next level.
+    /// Plans to compact a table of L1 to L5 into the next level, or further if that serves `kind`.
     fn down(&self, level: usize, at: usize, kind: CompactionKind) -> Option<CompactionPlan> {
-        let run = self.version.level(level);
-        let table = &run.tables()[at];
-        let below: Vec<_> = self.overlapping(level + 1, Span::of(table)).collect();
-        if below.is_empty() && self.may_move(table, level + 1) {
+        let table = &self.version.level(level).tables()[at];
+        if let Some(target) = self.sinks_to(level, table) {
             let inputs = vec![(level, vec![Arc::clone(table)])];
-            return self.admitted(CompactionKind::TrivialMove, inputs, level + 1);
+            return self.admitted(CompactionKind::TrivialMove, inputs, target);
         }
-        let neighbours = self.with_neighbours(level, at, &below);
-        let below = below.into_iter().map(Arc::clone).collect();
-        let inputs = vec![(level, neighbours), (level + 1, below)];
-        self.admitted(kind, inputs, level + 1)
+        let stack = Stack::new(self.version, level, table).down_while(|stack, below| {
+            stack.level() == level
+                || stack.weight() + weight(below) <= self.len_max()
+                    && !below.iter().any(|table| self.running.is_busy(table))
+                    && self.goes_further(kind, stack, below)
+        });
+        let stack = stack.with_neighbours(level, self.running, self.len_max());
+        self.admitted(kind, stack.inputs(), stack.level())
     }
 
-    /// The table at `at`, plus the neighbours that can join it without adding inputs from the next
-    /// level.
-    fn with_neighbours(&self, level: usize, at: usize, below: &[&Arc<Table>]) -> Vec<Arc<Table>> {
-        let tables = self.version.level(level).tables();
-        let mut len: u64 = tables[at].weight() + below.iter().map(|t| t.weight()).sum::<u64>();
-        let (mut begin, mut end) = (at, at + 1);
-        let mut fits = |table: &Arc<Table>, span: Span<'_>| {
-            len += table.weight();
-            let same = self.overlapping(level + 1, span).count() == below.len();
-            same && len <= self.len_max() && !self.running.is_busy(table)
-        };
-        let span =
-            |begin: usize, end: usize| Span::of(&tables[begin]).union(Span::of(&tables[end - 1]));
-        while end < tables.len() && fits(&tables[end], span(begin, end + 1)) {
-            end += 1;
+    /// Whether the output of `stack` would soon be merged with the tables `below` anyway. One merge
+    /// then writes less than two, and tombstones do not wait again in each tier.
+    fn goes_further(&self, kind: CompactionKind, stack: &Stack<'_>, below: &[Arc<Table>]) -> bool {
+        match kind {
+            CompactionKind::Tombstones => {
+                let deletes = stack.tables().map(|table| table.deletes).sum();
+                let entries = stack.tables().map(|table| table.entries).sum();
+                stack.tables().any(|table| table.range_deletes > 0)
+                    || are_many(deletes, entries) && self.repays_rewrite(deletes, below)
+            }
+            CompactionKind::Manual => true,
+            CompactionKind::Sweep | CompactionKind::Leveled => stack.level() + 1 < BOTTOM,
+            _ => false,
         }
-        while begin > 0 && fits(&tables[begin - 1], span(begin - 1, end)) {
-            begin -= 1;
-        }
-        tables[begin..end].to_vec()
     }
 
-    /// Whether a table that overlaps nothing in `level` may be moved there without rewriting.
+    /// Whether a table that overlaps nothing down to `level` may be moved there without rewriting.
     pub(super) fn may_move(&self, table: &Arc<Table>, level: usize) -> bool {
         let span = Span::of(table);
         let same_compression = self.options.compression == self.options.bottom_compression;
         if level == BOTTOM && !same_compression {
             return false;
         }
-        let is_bottom = !(level + 1..=BOTTOM).any(|l| self.overlapping(l, span).next().is_some());
-        let droppable = table.removes() || self.any_expired(table);
-        let grandparents = || -> u64 {
-            let tables = self.overlapping(level + 1, span);
-            tables.map(|table| table.weight()).sum()
-        };
-        let is_expensive =
-            || grandparents() > GRANDPARENTS_MAX.saturating_mul(self.options.table_len);
-        !(is_bottom && droppable) && (is_bottom || !is_expensive())
+        if !(level + 1..=BOTTOM).any(|l| self.overlapping(l, span).next().is_some()) {
+            return !table.removes() && !self.any_expired(table);
+        }
+        if level + 1 < BOTTOM {
+            return !self.columns.is_too_wide(table);
+        }
+        let overlap = self.version.level(BOTTOM).overlapping(span.start, span.end);
+        weight(overlap) <= OVERLAP_MAX.saturating_mul(self.options.table_len)
     }
 
     /// Plans to compact the first table, from the bottom up, that `wanted` selects. A bottom-level
@@ -346,12 +326,13 @@ impl<'a> Picker<'a> {
 
     /// Whether a table's tombstones justify a compaction.
     fn has_many_tombstones(&self, level: usize, table: &Table) -> bool {
-        let many =
-            table.deletes.saturating_mul(100) >= table.entries.saturating_mul(DELETES_PERCENT);
+        let many = are_many(table.deletes, table.entries);
         let is_older_than = |ms| self.is_older_than(table, ms);
         if level < BOTTOM {
             let is_old_enough = is_older_than(self.min_age_ms);
-            let is_due = || is_old_enough && self.repays_rewrite(level, table);
+            let is_due = || {
+                is_old_enough && self.repays_rewrite(table.deletes, self.next_below(level, table))
+            };
             return many && (is_due() || self.is_clearing(level, table))
                 || table.range_deletes > 0 && is_old_enough;
         }
@@ -364,18 +345,25 @@ impl<'a> Picker<'a> {
         can_go && table.last_seq <= self.oldest_snapshot
     }
 
-    /// Whether a table has enough tombstones to justify rewriting the tables below it. Any number
-    /// is enough if space is low, or if those tables mainly point to values, which stay in place.
-    fn repays_rewrite(&self, level: usize, table: &Table) -> bool {
-        let next = if level == 0 {
-            self.shape.base
-        } else {
-            level + 1
-        };
-        let below = self.overlapping(next, Span::of(table));
-        let inline = below.filter(|below| below.references.len() < below.len);
+    /// Whether `deletes` tombstones justify rewriting the tables `below`. Any number is enough if
+    /// space is low, or if those tables mainly point to values, which stay in place.
+    fn repays_rewrite(&self, deletes: u64, below: &[Arc<Table>]) -> bool {
+        let inline = below
+            .iter()
+            .filter(|below| below.references.len() < below.len);
         self.space_left.is_some()
-            || inline.map(|below| below.entries).sum::<u64>() / DELETES_ONE_IN <= table.deletes
+            || inline.map(|below| below.entries).sum::<u64>() / DELETES_ONE_IN <= deletes
+    }
+
+    /// The tables with which a table of `level` is merged first.
+    fn next_below(&self, level: usize, table: &Table) -> &'a [Arc<Table>] {
+        let next = match level {
+            BOTTOM => return &[],
+            0 => self.shape.base,
+            _ => level + 1,
+        };
+        let span = Span::of(table);
+        self.version.level(next).overlapping(span.start, span.end)
     }
 
     /// Whether a table's tombstones clear much of a key range for all readers.
@@ -403,14 +391,8 @@ impl<'a> Picker<'a> {
         if own == 0 || !self.is_older_than(table, self.min_age_ms) {
             return false;
         }
-        let below = match level {
-            BOTTOM => None,
-            0 => Some(self.shape.base),
-            _ => Some(level + 1),
-        };
-        let below = below.map(|level| self.overlapping(level, Span::of(table)));
         let (mut expired, mut all) = (own, raw_len(table));
-        for table in below.into_iter().flatten() {
+        for table in self.next_below(level, table) {
             expired = expired.saturating_add(self.expired_len(table));
             all = all.saturating_add(raw_len(table));
         }
@@ -486,6 +468,11 @@ impl<'a> Picker<'a> {
         let fits = |space_left| self.running.expected_len(&plan, self.now_ms) <= space_left;
         self.space_left.is_none_or(fits).then_some(plan)
     }
+}
+
+/// Whether the tombstones among some entries trigger a compaction.
+fn are_many(deletes: u64, entries: u64) -> bool {
+    deletes.saturating_mul(100) >= entries.saturating_mul(DELETES_PERCENT)
 }
 
 fn raw_len(table: &Table) -> u64 {

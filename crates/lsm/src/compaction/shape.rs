@@ -1,111 +1,132 @@
-//! Level target sizes, compaction debt, and the write backpressure derived from them.
+//! The space that the tiers may take, compaction debt, and the write backpressure derived from them.
 //!
-//! Level sizes are *dynamic*, as with RocksDB's `level_compaction_dynamic_level_bytes`. The targets
-//! derive from the size of the bottom level: each higher level is smaller by the level ratio. L0 is
-//! compacted directly into the *base level*, the highest level that is worth having. A small store
-//! therefore has only L0 and L6, and overwritten data takes about a ninth of the space at any size.
+//! The bottom level holds most of the data. The [tiers](super::tiers) above it together get a share
+//! of its size, which bounds the space of overwritten data at any size of the store. L0 is compacted
+//! into the *base level*, a free place above the other tiers. A small store has only L0 and L6.
+
+use std::ops::RangeInclusive;
 
 use crate::compaction::plan::InProgress;
 use crate::manifest::{BOTTOM, LEVELS, Version};
 use crate::options::KeyspaceOptions;
 
-/// The debt, in multiples of the base level's size, at which throttling starts and at which it is
+/// The debt, in multiples of one L0 compaction's input, at which throttling starts and at which it is
 /// strongest.
 const DEBT_SLOW: u64 = 64;
 const DEBT_SLOWEST: u64 = 256;
-/// A level is added above the base level when that exceeds this multiple of one L0 compaction's
-/// input. Any earlier, the new level would write as much as it saves and double the space used.
+/// L0 is compacted straight into the bottom level until that exceeds this multiple of one L0
+/// compaction's input. Any earlier, a tier would write as much as it saves and double the space used.
 const BASE_STRETCH: u64 = 3;
+/// The share of the tiers is this number divided by `level_ratio`.
+const TIERS_SHARE: f64 = 1.45;
+/// The L0 of a deep tree holds this fraction of the tiers' budget, and three times as much under
+/// load. Fewer and larger outputs of L0 need fewer merges in the tiers.
+const DEEP_L0_ONE_IN: u64 = 72;
+/// That size applies within this range of multiples of the usual size. Below it, the merges within L0
+/// would write as much as they save. Above it, L0 would have too many sublevels.
+const DEEP_L0_STRETCH: RangeInclusive<u64> = 2..=4;
 /// The write rates, in bytes per second, of the weakest and the strongest throttling.
 const FASTEST: f64 = (512 << 20) as f64;
 const SLOWEST: f64 = (1 << 20) as f64;
 
-/// The target and actual sizes of the levels.
+/// The sizes of the levels, and the limit for the tiers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Shape {
     /// The level into which L0 is compacted. The levels between them are empty.
     pub(super) base: usize,
-    targets: [u64; LEVELS],
+    /// Whether the tiers hold more than the input of one L0 compaction. Less data stays in one run.
+    pub(super) is_tiered: bool,
+    /// The size at which the tiers are due for a merge into the bottom level.
+    budget: u64,
+    /// Whether the tree is so deep that L0 serves as one more tier.
+    pub(super) is_deep: bool,
+    /// The size at which L0 is due.
+    l0_len: u64,
     lens: [u64; LEVELS],
 }
 
 impl Shape {
     pub(super) fn of(version: &Version, options: &KeyspaceOptions) -> Self {
         let lens: [u64; LEVELS] = std::array::from_fn(|level| version.level_len(level));
-        let ratio = u64::from(options.level_ratio);
-        let base_max = base_len(options);
-        let highest_used = (1..=BOTTOM).find(|&level| lens[level] > 0);
-        let mut base = BOTTOM;
-        let mut len = lens[1..].iter().copied().max().unwrap_or_default();
-        // A level that has tables cannot be skipped, however small it is.
-        while base > highest_used.unwrap_or(BOTTOM) {
-            base -= 1;
-            len /= ratio;
-        }
-        while base > 1 && len / BASE_STRETCH > base_max {
-            base -= 1;
-            len /= ratio;
-        }
-        let mut targets = [0; LEVELS];
-        let mut target = len.clamp(base_max / ratio, base_max.saturating_mul(BASE_STRETCH));
-        for level_target in &mut targets[base..] {
-            *level_target = target.max(base_max);
-            target = target.saturating_mul(ratio);
-        }
+        let base_len = base_len(options);
+        let is_tiered = lens[1..BOTTOM].iter().sum::<u64>() >= base_len;
+        let base = match (1..BOTTOM).find(|&level| lens[level] > 0) {
+            Some(highest) if is_tiered => (highest - 1).max(1),
+            Some(highest) => highest,
+            None if lens[BOTTOM] / BASE_STRETCH > base_len => BOTTOM - 1,
+            None => BOTTOM,
+        };
+        #[allow(clippy::cast_possible_truncation)] // the share is below 1
+        let share = (lens[BOTTOM] as f64 * tiers_share(options)) as u64;
+        let deep_l0_len = share / DEEP_L0_ONE_IN;
+        let is_deep = deep_l0_len / DEEP_L0_STRETCH.start() >= base_len;
+        let l0_len_max = base_len.saturating_mul(*DEEP_L0_STRETCH.end());
         Self {
             base,
-            targets,
+            is_tiered,
+            budget: share.max(base_len),
+            is_deep,
+            l0_len: if is_deep {
+                deep_l0_len.min(l0_len_max)
+            } else {
+                base_len
+            },
             lens,
         }
     }
 
-    /// A level's size relative to its target, excluding tables that are being compacted. A score of
-    /// 1 or more calls for a compaction.
-    pub(super) fn score(
+    /// The depth or size of L0 relative to its trigger, excluding tables that are being compacted. A
+    /// score of 1 or more calls for a compaction.
+    pub(super) fn l0_score(
         &self,
-        level: usize,
         version: &Version,
         options: &KeyspaceOptions,
         running: &InProgress,
     ) -> f64 {
-        let len = self.lens[level].saturating_sub(running.leaving(level)) as f64;
-        if level > 0 {
-            return len / self.targets[level] as f64;
-        }
+        let len = self.lens[0].saturating_sub(running.leaving(0..1)) as f64;
         let sublevels = version.sublevels().iter();
         let waiting = sublevels.filter(|run| {
             let mut tables = run.tables().iter();
             tables.any(|table| !running.is_busy(table))
         });
         let depth = waiting.count() as f64 / options.l0_trigger as f64;
-        depth.max(len / base_len(options) as f64)
+        depth.max(len / self.l0_len as f64)
     }
 
-    /// The bytes that must be rewritten to bring every level within its target.
+    /// The size of the tiers relative to their budget, excluding tables that are entering the bottom
+    /// level. A score of 1 or more calls for a compaction.
+    pub(super) fn tiers_score(&self, running: &InProgress) -> f64 {
+        let len = self.tiers_len().saturating_sub(running.leaving(1..BOTTOM));
+        len as f64 / self.budget as f64
+    }
+
+    fn tiers_len(&self) -> u64 {
+        self.lens[1..BOTTOM].iter().sum()
+    }
+
+    /// The bytes that must be rewritten to empty L0 and to bring the tiers within their budget.
     fn debt(&self, version: &Version, options: &KeyspaceOptions) -> u64 {
         let l0_is_due =
-            version.sublevels().len() >= options.l0_trigger || self.lens[0] > base_len(options);
-        let (mut debt, mut arriving) = (0, 0);
+            version.sublevels().len() >= options.l0_trigger || self.lens[0] > self.l0_len;
+        let mut debt = 0;
+        let mut len = self.tiers_len();
         if l0_is_due {
-            arriving = self.lens[0];
-            debt = arriving + self.lens[self.base];
+            debt = self.lens[0] + self.lens[self.base];
+            len += if self.base < BOTTOM { self.lens[0] } else { 0 };
         }
-        for level in self.base..BOTTOM {
-            let len = self.lens[level] + arriving;
-            let excess = len.saturating_sub(self.targets[level]);
-            // Each byte that moves down is rewritten together with the bytes that it overlaps.
-            let at_most = excess.saturating_mul(options.level_ratio.into());
-            let overlap = u128::from(excess) * u128::from(self.lens[level + 1]);
-            let overlap = u64::try_from(overlap / u128::from(len.max(1)));
-            debt += excess + overlap.map_or(at_most, |overlap| overlap.min(at_most));
-            arriving = excess;
-        }
-        debt
+        let excess = len.saturating_sub(self.budget);
+        // Each byte that moves down is rewritten together with the bytes that it overlaps.
+        let overlap = u128::from(excess) * u128::from(self.lens[BOTTOM]) / u128::from(len.max(1));
+        debt + excess + u64::try_from(overlap).expect("it is a part of the bottom level")
     }
 }
 
-/// The minimum target size of the base level. It equals the input of one L0 compaction, so
-/// rewriting the level costs no more than writing the new data.
+/// The size that the tiers may have together, as a fraction of the bottom level's.
+pub(super) fn tiers_share(options: &KeyspaceOptions) -> f64 {
+    TIERS_SHARE / f64::from(options.level_ratio)
+}
+
+/// The usual input of one L0 compaction, and the minimum budget of the tiers.
 fn base_len(options: &KeyspaceOptions) -> u64 {
     options.table_len.saturating_mul(options.l0_trigger as u64)
 }
@@ -115,7 +136,7 @@ pub(crate) fn base_level(version: &Version, options: &KeyspaceOptions) -> usize 
     Shape::of(version, options).base
 }
 
-/// The bytes that must be rewritten to bring every level within its target.
+/// The bytes that must be rewritten to empty L0 and to bring the tiers within their budget.
 pub(crate) fn debt(version: &Version, options: &KeyspaceOptions) -> u64 {
     Shape::of(version, options).debt(version, options)
 }
@@ -144,9 +165,10 @@ pub(crate) fn pressure(version: &Version, options: &KeyspaceOptions) -> WritePre
     // With the defaults, this is two sublevels more than L0 accumulates under load.
     let slow_from = options.l0_trigger.midpoint(options.l0_stop);
     let by_sublevels = part_of_way(sublevels as u64, slow_from as u64, options.l0_stop as u64);
-    let unit = base_len(options);
+    let shape = Shape::of(version, options);
+    let unit = shape.l0_len;
     let by_debt = part_of_way(
-        debt(version, options),
+        shape.debt(version, options),
         unit.saturating_mul(DEBT_SLOW),
         unit.saturating_mul(DEBT_SLOWEST),
     );
@@ -209,14 +231,15 @@ mod tests {
     }
 
     #[test]
-    fn the_base_level_rises_as_the_lowest_level_grows() {
+    fn the_base_level_is_a_free_tier_once_the_tiers_are_large() {
         let base = |levels: &[_]| Shape::of(&filled(levels), &options()).base;
         assert_eq!(base(&[]), 6);
         assert_eq!(base(&[(6, 12)]), 6);
         assert_eq!(base(&[(6, 13)]), 5);
-        assert_eq!(base(&[(6, 120)]), 5);
-        assert_eq!(base(&[(6, 121)]), 4);
-        assert_eq!(base(&[(6, 1201)]), 3);
+        assert_eq!(base(&[(5, 3), (6, 1200)]), 5);
+        assert_eq!(base(&[(5, 4), (6, 1200)]), 4);
+        assert_eq!(base(&[(3, 1), (5, 4), (6, 1200)]), 2);
+        assert_eq!(base(&[(1, 1), (5, 4), (6, 1200)]), 1);
         assert_eq!(
             base(&[(4, 1), (6, 4)]),
             4,
@@ -225,10 +248,13 @@ mod tests {
     }
 
     #[test]
-    fn targets_grow_by_the_ratio_down_to_the_lowest_level() {
-        let shape = Shape::of(&filled(&[(4, 4), (5, 35), (6, 350)]), &options());
-        assert_eq!(shape.base, 4);
-        assert_eq!(shape.targets, [0, 0, 0, 0, 4_000, 35_000, 350_000]);
+    fn the_tiers_share_one_budget_that_follows_the_bottom_level() {
+        let score = |levels: &[_]| {
+            Shape::of(&filled(levels), &options()).tiers_score(&InProgress::default())
+        };
+        assert!(score(&[(2, 20), (4, 4), (5, 100), (6, 1000)]) < 1.0);
+        assert!(score(&[(2, 45), (4, 4), (5, 100), (6, 1000)]) > 1.0);
+        assert!(score(&[(5, 3), (6, 4)]) < 1.0, "the budget has a minimum");
     }
 
     #[test]
@@ -236,8 +262,8 @@ mod tests {
         let debt = |levels: &[_]| debt(&filled(levels), &options());
         assert_eq!(debt(&[(0, 3), (5, 4), (6, 40)]), 0);
         assert_eq!(debt(&[(0, 4), (6, 4)]), 4_000 + 4_000);
-        // Four too many, each to be written with the four it overlaps below.
-        assert_eq!(debt(&[(5, 8), (6, 32)]), 4_000 * (1 + 4));
+        // Four tables too many, and each overlaps three below.
+        assert_eq!(debt(&[(5, 8), (6, 24)]), 4_000 * (1 + 3));
         assert!(debt(&[(0, 9), (5, 8), (6, 32)]) > debt(&[(0, 8), (5, 8), (6, 32)]));
     }
 

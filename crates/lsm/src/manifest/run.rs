@@ -89,7 +89,13 @@ impl SortedRun {
     /// The indexes of the [overlapping](SortedRun::overlapping) tables.
     pub(crate) fn positions(&self, start: &[u8], end: Bound<&[u8]>) -> Range<usize> {
         let first = self.fences.first_reaching(start, &self.tables);
-        first..first + overlapping_from(&self.tables[first..], end).len()
+        let (Bound::Included(key) | Bound::Excluded(key)) = end else {
+            return first..self.tables.len();
+        };
+        // Of the tables that reach the end, only the first can begin before it.
+        let last = self.fences.first_reaching(key, &self.tables).max(first);
+        let reaching = &self.tables[last..self.tables.len().min(last + 1)];
+        first..last + overlapping_from(reaching, end).len()
     }
 
     /// Like [`SortedRun::overlapping`], but only the tables with range tombstones.

@@ -4,6 +4,7 @@
 
 use crate::oracle::coverage::Coverage;
 use crate::oracle::schedule::Schedule;
+use crate::oracle::tiers;
 use crate::unlogged;
 
 /// A run with at least this many schedules must reach every rare state.
@@ -44,6 +45,32 @@ fn random_schedules_keep_every_promise() {
     assert!(violations.is_empty(), "seeds {violations:?}");
     if count >= LONG_RUN {
         assert_eq!(coverage.missing(), [""; 0], "never reached");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_store_with_tiers_keeps_every_promise() {
+    let count = from_env("RINGWOOD_CRASH_SCHEDULES").map_or(16, |count| 16 + count / 50);
+    let first = from_env("RINGWOOD_CRASH_FIRST").unwrap_or(0);
+    let mut coverage = Coverage::default();
+    for seed in first..first + count {
+        let outcome = tiers::run(seed, seed % 4 > 0);
+        coverage.merge(&outcome.coverage);
+        assert_eq!(
+            outcome.violation.inspect(|report| println!("{report}")),
+            None
+        );
+    }
+    println!("{count} runs from seed {first}:\n{coverage}");
+    for reached in [
+        "crashes in a compaction",
+        "held deletes reported",
+        "ingestions added as they are",
+        "merges of three levels or more",
+        "restarts with five levels or more",
+    ] {
+        assert!(coverage.of(reached) > 0, "{reached}: never reached");
     }
 }
 

@@ -6,12 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringwood_env::FaultPlan;
 use ringwood_lsm::plant::{
-    ChangesPlant, IngestionPlant, Plant, plant, skip_direct_value_syncs, skip_missing_blocks,
+    ChangesPlant, IngestionPlant, Plant, TierPlant, plant, skip_direct_value_syncs,
+    skip_missing_blocks,
 };
 use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options, ReadOptions};
 
 use crate::many_keys;
 use crate::oracle::schedule::{Schedule, without_faults};
+use crate::oracle::tiers;
 
 /// Runs schedules until one reports a violation that `counts`. Returns the number of schedules and
 /// the violation.
@@ -129,6 +131,21 @@ fn skipped_table_and_dropped_delete_are_found_by_both_kinds_of_run() {
         );
     }
     plant(None);
+}
+
+#[test]
+#[ignore = "slow"]
+fn stack_1_merge_that_leaves_an_older_tier_behind_is_found() {
+    let _exclusive = crate::exclusive();
+    for defect in [TierPlant::SkippedTier, TierPlant::UnsupportedNeighbour] {
+        defect.plant();
+        let found = (0..60).find_map(|seed| Some((seed, tiers::run(seed, false).violation?)));
+        plant(None);
+        let (seed, report) = found.unwrap_or_else(|| panic!("{defect:?}: not found"));
+        let violation = report.lines().nth(1).unwrap();
+        assert!(!is_assertion(violation), "{violation}");
+        println!("{defect:?}: found with seed {seed}: {violation}");
+    }
 }
 
 #[test]

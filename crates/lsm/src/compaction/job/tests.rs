@@ -494,6 +494,7 @@ fn tables_end_with_those_below_when_half_full_or_overlapping_too_much() {
     let entries: Vec<_> = ('a'..='z').map(|c| put(&c.to_string(), 1)).collect();
     let mut job = Simple::new(entries, Vec::new());
     let boundary = |key: &str, len| Boundary {
+        starts_column: false,
         key: key.into(),
         len,
     };
@@ -538,6 +539,7 @@ fn a_range_delete_alone_is_cut_where_tables_below_begin() {
     job.cuts.overlap_max = 15;
     job.cuts.boundaries = ["a", "f", "k", "p", "u", "zz"]
         .map(|key| Boundary {
+            starts_column: false,
             key: key.into(),
             len: 10,
         })

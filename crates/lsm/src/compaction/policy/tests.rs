@@ -4,6 +4,7 @@
 mod garbage;
 mod picks;
 mod stall_relief;
+mod tiers;
 
 use std::collections::BTreeMap;
 
@@ -164,7 +165,14 @@ impl Tree {
             .filter(|(.., is_put)| *is_put || !plan.is_bottom)
             .collect();
         self.written += kept.len() as u64 * ENTRY_LEN;
-        self.make_all(kept)
+        let cuts = Columns::of(&self.version).cuts(plan);
+        let starts = cuts.boundaries.iter().filter(|one| one.starts_column);
+        let starts: Vec<_> = starts.map(|one| &*one.key).collect();
+        let column = |(key, ..): &Entry| starts.partition_point(|at| **at <= key.to_be_bytes()[..]);
+        let columns = kept.chunk_by(|a, b| column(a) == column(b));
+        columns
+            .flat_map(|one| self.make_all(one.to_vec()))
+            .collect()
     }
 
     /// Does everything that is to be done.
@@ -202,10 +210,8 @@ impl Tree {
 
     fn check_shape(&self) {
         let shape = Shape::of(&self.version, &self.options);
-        for level in [0].into_iter().chain(shape.base..BOTTOM) {
-            let score = shape.score(level, &self.version, &self.options, &self.running);
-            assert!(score < 1.0, "L{level} has score {score}");
-        }
+        assert!(shape.l0_score(&self.version, &self.options, &self.running) < 1.0);
+        assert!(shape.tiers_score(&self.running) < 1.0);
         assert_eq!(debt(&self.version, &self.options), 0);
         assert_eq!(pressure(&self.version, &self.options), WritePressure::None);
     }
@@ -289,7 +295,7 @@ fn settle_and_check(tree: &mut Tree, name: &str) {
 fn random_writes_keep_their_shape_at_a_bounded_price() {
     let mut tree = run(1, 2000, 3.0, |random| (key(random, 50_000), true));
     settle_and_check(&mut tree, "random");
-    assert!(tree.write_amplification() < 16.0);
+    assert!(tree.write_amplification() < 9.0);
 }
 
 #[test]

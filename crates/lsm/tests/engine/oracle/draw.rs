@@ -49,6 +49,8 @@ pub struct Data {
     values_made: u64,
     /// The moving key range that writes focus on, if any. It makes tables overlap only some others.
     window: Option<Window>,
+    /// The probability that a key range is short.
+    short_ranges: f64,
 }
 
 #[derive(Debug)]
@@ -75,6 +77,18 @@ impl Data {
             value_len_max: *random.pick(&[16, 100, 1000, 4000]),
             values_made: 0,
             window,
+            short_ranges: 0.7,
+        }
+    }
+
+    /// Keys without a window, and range deletes that are always short.
+    pub fn uniform(keys: u64, value_len_max: u64) -> Self {
+        Self {
+            keys,
+            value_len_max,
+            values_made: 0,
+            window: None,
+            short_ranges: 1.0,
         }
     }
 
@@ -97,7 +111,7 @@ impl Data {
 
     /// Returns a non-empty key range, usually a short one.
     pub fn range(&self, random: &SeededRandom) -> (Vec<u8>, Vec<u8>) {
-        let (a, b) = if random.chance(0.7) {
+        let (a, b) = if random.chance(self.short_ranges) {
             let from = match &self.window {
                 Some(window) => window.begin + random.below(window.len),
                 None => random.below(self.keys),

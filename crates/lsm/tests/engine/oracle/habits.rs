@@ -26,6 +26,8 @@ pub struct Habits {
     /// The minimum number of keyspaces.
     pub spaces_min: usize,
     pub refuses_direct: bool,
+    /// Whether the run keeps one deep keyspace, which no manual compaction flattens.
+    pub is_tiered: bool,
     filter: Option<Arc<Hesitant>>,
 }
 
@@ -45,6 +47,7 @@ impl Habits {
             in_memory: *random.pick(&[0.0, 0.2, 0.8]),
             spaces_min: *random.pick(&[1, 1, 2, 3]),
             refuses_direct: random.chance(0.25),
+            is_tiered: false,
             filter: random.chance(0.5).then(|| Hesitant::new(random)),
         }
     }

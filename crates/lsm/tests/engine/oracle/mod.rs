@@ -30,4 +30,5 @@ pub mod keys;
 pub mod model;
 pub mod schedule;
 pub mod steps;
+pub mod tiers;
 pub mod world;

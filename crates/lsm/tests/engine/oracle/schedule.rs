@@ -72,7 +72,7 @@ pub fn without_faults(seed: u64, keys_max: u64, steps: u64) -> Outcome {
 }
 
 /// Runs `run`, and reports any violation or panic.
-fn watched(mut world: World, name: String, run: impl FnOnce(&mut World) -> Kept) -> Outcome {
+pub fn watched(mut world: World, name: String, run: impl FnOnce(&mut World) -> Kept) -> Outcome {
     let ran = catch_unwind(AssertUnwindSafe(|| run(&mut world)));
     let ran = ran.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -130,7 +130,7 @@ fn lives(world: &mut World) -> Kept {
 }
 
 /// Checks that two recoveries in a row yield the same state.
-fn power_cut_twice(world: &mut World) -> Kept {
+pub fn power_cut_twice(world: &mut World) -> Kept {
     for _ in 0..2 {
         world.restart(Restart::Power);
         world.open(Restart::Power)?;
@@ -139,7 +139,7 @@ fn power_cut_twice(world: &mut World) -> Kept {
 }
 
 /// Plans a random fault, and runs `ops` steps or until the store is down.
-fn live(world: &mut World, ops: u64) -> Kept {
+pub fn live(world: &mut World, ops: u64) -> Kept {
     let fault = world.random.below(11);
     let disk_fills = fault == 9;
     match fault {
@@ -230,7 +230,7 @@ fn check_read_only(world: &mut World) -> Kept {
     world.check_all(None)
 }
 
-fn end(world: &mut World) -> Kept {
+pub fn end(world: &mut World) -> Kept {
     let closes = !world.is_down() && world.random.chance(0.4);
     let closed = closes && world.close()?;
     world.coverage.note_if(closed, "closed in order");

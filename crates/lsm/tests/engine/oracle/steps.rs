@@ -210,6 +210,13 @@ impl World {
             .note_if(crashed && flushes, "crashes in a flush");
         self.coverage
             .note_if(crashed && rewrites, "crashes in a rewrite");
+        let merges_tiers = compacts && what.matches(", [LiveFile").count() > 2;
+        self.coverage
+            .note_if(merges_tiers, "merges of three levels or more");
+        self.coverage.note_if(
+            crashed && merges_tiers,
+            "crashes in a merge of three levels or more",
+        );
         self.coverage.note_if(sweeps, "sweeps");
         self.coverage
             .note_if(crashed && sweeps, "crashes in a sweep");
@@ -330,6 +337,9 @@ impl World {
     }
 
     fn compact(&mut self) -> Kept {
+        if self.habits.is_tiered {
+            return Ok(());
+        }
         self.finish_held_jobs()?;
         let (name, _) = self.some_space();
         self.say(format!("compact {name}"));
@@ -566,13 +576,16 @@ impl World {
     }
 
     fn create_keyspace(&mut self) -> Kept {
-        if self.spaces.len() >= 4 {
+        if self.spaces.len() >= if self.habits.is_tiered { 1 } else { 4 } {
             return Ok(());
         }
         self.directories_made += 1;
         let name = format!("space-{}", self.directories_made);
         self.say(format!("create {name}"));
         let mut options = draw::keyspace_options(&self.random);
+        if self.habits.is_tiered {
+            super::tiers::narrow(&mut options);
+        }
         options.expiry_filter = self.options.expiry_filters.get(&name).cloned();
         let created = self.db().create_keyspace(&name, options);
         if created.is_err() && self.doubt.is_none() && self.is_down() {

@@ -319,6 +319,7 @@ impl World {
         let deepest = statistics.keyspaces.iter().map(deep).max().unwrap_or(0);
         coverage.note_if(deepest >= 2, "restarts with two levels or more");
         coverage.note_if(deepest >= 3, "restarts with three levels or more");
+        coverage.note_if(deepest >= 5, "restarts with five levels or more");
     }
 
     /// Opens the store after `restart`, sometimes with power failures during recovery, and checks

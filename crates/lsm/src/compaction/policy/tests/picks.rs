@@ -7,7 +7,7 @@ use crate::manifest::testing::table;
 use crate::options::{Compression, ExpiryFilter};
 use crate::sstable::{ExpiryBucket, ExpiryHistogram};
 
-fn version(tables: &[(usize, &Arc<Table>)]) -> Version {
+pub(super) fn version(tables: &[(usize, &Arc<Table>)]) -> Version {
     Version::load(
         tables
             .iter()
@@ -22,12 +22,12 @@ fn pick_at(version: &Version, now_ms: u64, oldest_snapshot: u64) -> Option<Compa
     Picker::new(version, &options, &running, now_ms, oldest_snapshot).pick()
 }
 
-fn numbers(tables: &[Arc<Table>]) -> Vec<u64> {
+pub(super) fn numbers(tables: &[Arc<Table>]) -> Vec<u64> {
     tables.iter().map(|table| table.number.get()).collect()
 }
 
 /// Tables are full with 1000 bytes, as many as those of these tests have.
-fn small_tables() -> KeyspaceOptions {
+pub(super) fn small_tables() -> KeyspaceOptions {
     KeyspaceOptions {
         table_len: 1000,
         ..KeyspaceOptions::default()
@@ -97,49 +97,6 @@ fn deletes_that_reach_the_bottom_are_dropped_and_not_moved() {
 }
 
 #[test]
-fn what_overlaps_little_below_goes_first_and_deletes_count() {
-    let upper = [
-        table(1, [0, 10], [1, 1]),
-        with_deletes(2, [11, 20], 5),
-        table(3, [30, 40], [1, 1]),
-        table(4, [41, 50], [1, 1]),
-        table(5, [51, 60], [1, 1]),
-    ];
-    let lower = [[0, 5], [6, 12], [13, 29], [50, 70]];
-    let lower = lower.map(|keys| table(10 + u64::from(keys[0]), keys, [0, 0]));
-    let upper_level = upper.iter().map(|table| (5, table));
-    let all: Vec<_> = upper_level.chain(lower.iter().map(|t| (6, t))).collect();
-    let (version, options) = (version(&all), small_tables());
-    let mut running = InProgress::default();
-    let damage = Corruption::new("4.sst".as_ref(), 0, CorruptionKind::Checksum);
-    running.set_aside(upper[3].number, damage);
-    let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
-    let expected = [(0, 2.0), (1, 2000.0 / 1500.0), (2, 0.0), (4, 1.0)];
-    assert_eq!(picker.overlap_ratios(5), expected);
-}
-
-#[test]
-fn equal_tables_take_turns_in_key_order() {
-    let row = |first_number: u64| -> Vec<_> {
-        let numbers = first_number..first_number + 8;
-        let tables = numbers.zip(0..).map(|(n, key)| table(n, [key; 2], [0, 0]));
-        tables.collect()
-    };
-    let (upper, lower) = (row(1), row(9));
-    let upper = upper.iter().map(|table| (5, table));
-    let all: Vec<_> = upper.chain(lower.iter().map(|t| (6, t))).collect();
-    let (version, options) = (version(&all), small_tables());
-    let mut running = InProgress::default();
-    for expected in (1..=8).chain([1]) {
-        let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
-        let plan = picker.pick().unwrap();
-        assert_eq!(numbers(&plan.inputs[0].1), [expected]);
-        let id = running.begin(plan);
-        running.end(id);
-    }
-}
-
-#[test]
 fn neighbours_go_along_where_that_rewrites_no_more_below_and_there_is_room() {
     let upper = (1..=5).zip([10, 20, 30, 40, 50]);
     let upper: Vec<_> = upper.map(|(n, key)| table(n, [key; 2], [1, 1])).collect();
@@ -165,9 +122,9 @@ fn neighbours_go_along_where_that_rewrites_no_more_below_and_there_is_room() {
         numbers(&plan.inputs[0].1)
     };
     assert_eq!(down(&[[0, 60]], None, None), [1, 2, 3, 4, 5]);
-    assert_eq!(down(&[[0, 60]], Some(4000), None), [3, 4, 5]);
+    assert_eq!(down(&[[0, 60]], Some(4000), None), [1, 2, 3]);
     assert_eq!(down(&[[0, 29], [30, 60]], None, None), [3, 4, 5]);
-    assert_eq!(down(&[[0, 60]], None, Some(3)), [1, 2, 3]);
+    assert_eq!(down(&[[0, 60]], None, Some(3)), [1, 2, 3, 5]);
 }
 
 #[test]
