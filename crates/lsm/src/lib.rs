@@ -56,8 +56,7 @@
 //! | `store` | The shared state of an open store |
 //! | `write` | Group commit, tickets, backpressure |
 //! | `ingest` | Tables that are written outside the log, and their place in the tree |
-//! | `read`, `iter`, `cursor`, `snapshot`, `feed` | Lookups, scans, snapshots, the change feed |
-//! | `changes` | The changes since a position, and the holds on deletes |
+//! | `read`, `iter`, `cursor`, `snapshot`, `feed` | Lookups, scans, snapshots, the change feed, the changes since a position |
 //! | `wal`, `memtable`, `sstable`, `manifest` | The WAL, write buffers, tables and their catalog |
 //! | `range_tombstone` | Range deletes |
 //! | `cache`, `tables` | The block cache and the cache of open files |
@@ -73,7 +72,6 @@ mod admin;
 mod background;
 mod batch;
 mod cache;
-mod changes;
 mod compaction;
 mod compat;
 mod cursor;
@@ -114,7 +112,6 @@ pub use admin::repair::{DataLoss, KeyRange, RepairReport, repair};
 pub use admin::reset_clock::{CLOCK_LEAD_TOLERANCE, ClockReset, reset_clock};
 pub use admin::verify::{VerifyReport, verify};
 pub use batch::{Batch, KeyspaceId};
-pub use changes::Changes;
 pub use compat::Kind;
 #[allow(deprecated)]
 pub use compat::{USUALLY_AHEAD, give_back_memory};
@@ -134,7 +131,7 @@ pub use memory::slice::Slice;
 pub use options::{
     Compression, Durability, ExpiryFilter, KeyspaceOptions, Options, ValueLogOptions,
 };
-pub use read::{ReadOptions, ValueEntry};
+pub use read::{Changes, ReadOptions, ValueEntry};
 pub use recovery::{OpenReport, TornLog, master_key_id};
 pub use ringwood_env::encryption::{Key as EncryptionKey, KeyId};
 pub use snapshot::Snapshot;

@@ -16,6 +16,7 @@
 //! - lookup-4: a read of several keys starts again if the tables change before it has its read point. It
 //!   could otherwise miss an ingestion, and see a write that followed its commit.
 
+pub(crate) mod changes;
 mod selection;
 
 use std::iter::{once, repeat};
@@ -25,7 +26,8 @@ use std::sync::Arc;
 use arc_swap::Guard;
 use ringwood_env::{Clock, UnixMillis};
 
-pub(crate) use self::selection::Selection;
+pub use self::changes::Changes;
+use self::selection::Selection;
 use crate::cursor::{BlockRead, Cursor, ReadTier};
 use crate::error::{Error, Result};
 use crate::injected_bugs::{Pause, Plant, is_planted, pause, skips_missing_blocks};

@@ -5,10 +5,9 @@ use std::ops::{Bound, RangeInclusive};
 use ringwood_env::UnixMillis;
 
 use super::Keyspace;
-use crate::changes::Changes;
 use crate::error::Result;
 use crate::manifest::DeleteHold;
-use crate::read::ReadOptions;
+use crate::read::{Changes, ReadOptions};
 use crate::store::history::ChangePosition;
 
 impl Keyspace {

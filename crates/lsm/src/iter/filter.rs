@@ -1,4 +1,4 @@
-//! [`ChangeFilter`]: decides which entries an iterator of [changes](crate::changes) yields.
+//! [`ChangeFilter`]: decides which entries an iterator of [changes](crate::read::changes) yields.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! [`History`]: what the manifest stores for the [iterator of changes](crate::changes).
+//! [`History`]: what the manifest stores for the [iterator of changes](crate::read::changes).
 //!
 //! # Format
 //! A history is a list of numbers. `edit` stores them in edits that older releases read without effect.

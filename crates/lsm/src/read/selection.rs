@@ -1,4 +1,4 @@
-//! Selects the memtables and tables that an iterator of [changes](crate::changes) reads.
+//! Selects the memtables and tables that an iterator of [changes](crate::read::changes) reads.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -1,4 +1,4 @@
-//! Continues the keyspaces' [histories](crate::changes) when a store opens.
+//! Continues the keyspaces' [histories](crate::read::changes) when a store opens.
 
 use crate::files::FileNumber;
 use crate::key::SeqNo;
