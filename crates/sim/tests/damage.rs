@@ -9,16 +9,17 @@ fn run(mix: Mix) -> Report {
     result.unwrap_or_else(|violation| panic!("{violation}"))
 }
 
-fn assert_heals(mix: fn(u64) -> Mix) {
+fn assert_heals(mix: fn(u64) -> Mix) -> Vec<Report> {
     let reports = Vec::from_iter((0..budget::seeds("DAMAGE")).map(mix).map(run));
     assert!(reports.iter().any(|report| report.files_healed > 0));
-    assert!(reports.iter().any(|report| report.incremental_scans > 0));
+    reports
 }
 
 #[test]
 #[ignore = "slow"]
 fn damaged_partitions_heal() {
-    assert_heals(Mix::draw);
+    let reports = assert_heals(Mix::draw);
+    assert!(reports.iter().any(|report| report.incremental_scans > 0));
 }
 
 #[test]

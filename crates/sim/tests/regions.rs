@@ -29,7 +29,18 @@ fn two_regions_keep_their_promises_despite_faults() {
     let is_reached = |count: fn(&Report) -> u64| reports.iter().any(|report| count(report) > 0);
     assert!(is_reached(|report| report.wan_cuts));
     assert!(is_reached(|report| report.in_every_region));
-    assert!(is_reached(|report| report.incremental_scans));
+}
+
+/// Shipping alone delivers the writes of most runs, so this one has crashes and queues that overflow.
+#[test]
+#[ignore = "slow"]
+fn repairs_in_two_regions_scan_only_the_changes() {
+    let mut mix = first_with(|regions| {
+        regions.queue_len_max.is_some() && regions.cut_every > 0 && !regions.only_wan_faults
+    });
+    (mix.crash_every, mix.faults_for) = (4 * SECOND, 20 * SECOND);
+    let report = run(mix);
+    assert!(report.incremental_scans > 0, "{report:?}");
 }
 
 #[test]

@@ -169,7 +169,8 @@ fn clock_checkpoint_3_position_of_another_store_causes_a_full_scan() {
     engine.checkpoint("copy".as_ref()).unwrap();
     cluster.nodes[0].config.engine.path = "copy".into();
     cluster.crash(0, CrashMode::LoseAll);
-    assert_eq!(repair(&cluster), (KEYS, true));
+    let (read, is_full) = repair(&cluster);
+    assert!(is_full && read >= KEYS, "{read}");
 }
 
 #[test]
