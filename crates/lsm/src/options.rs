@@ -320,7 +320,8 @@ pub struct KeyspaceOptions {
     pub table_len: u64,
     /// Trades space for writes. The levels above the bottom level together hold up to
     /// `1.45 / level_ratio` of its size, and all of that can be overwritten data. Doubling the ratio
-    /// halves that space, and doubles the bytes that are written to the bottom level.
+    /// halves that space, and doubles the bytes that are written to the bottom level. Raise it
+    /// in small steps for a large keyspace, because writes are slowed while much data must move down.
     ///
     /// Default: 10. Range: 2 to 100.
     pub level_ratio: u32,

@@ -39,7 +39,8 @@ const KEPT_FREE_PARTS: u64 = 8;
 /// Lower bounds for the memtable and table limits, however small the disk is.
 const MEMTABLE_LEN_LEAST: u64 = 1 << 20;
 const TABLE_LEN_LEAST: u64 = 512 << 10;
-/// Upper bound for the space kept free, however large the disk is. It fits several compactions.
+/// Upper bound for the space kept free, however large the disk is. It fits several ordinary
+/// compactions. The merge of a whole column starts only if it fits beside this space.
 const KEPT_FREE_MOST: u64 = 4 << 30;
 
 /// The interval between probes of a quota that rejected a write. A probe is slow.

@@ -149,13 +149,13 @@ impl Store {
         let is_full = self.limits.space.is_full();
         // Running compactions will use some of the free space. Deletes also need space for the log
         // and for flushes, even if a checkpoint or a reader keeps the inputs on disk.
+        let running = job_state.compacting.values().flat_map(InProgress::plans);
+        let promised: u64 = running.map(CompactionPlan::expected_len).sum();
         let space_left = self.limits.space.is_low().then(|| {
-            let running = job_state.compacting.values().flat_map(InProgress::plans);
-            let running: u64 = running.map(CompactionPlan::expected_len).sum();
             let for_deletes = self.in_memory_len() + self.limits.allowance.kept_for_deletes();
             // The reserve already covers part of that.
             let for_deletes = for_deletes.saturating_sub(self.limits.reserve.len());
-            self.free_space().saturating_sub(running + for_deletes)
+            self.free_space().saturating_sub(promised + for_deletes)
         });
         let candidates = self.compaction_candidates(job_state, keyspaces, now);
         candidates.into_iter().find_map(|keyspace| {
@@ -178,7 +178,15 @@ impl Store {
                 None => {
                     // An ingestion empties the memtables, but its commit would wait for the compaction.
                     let is_ingesting = keyspace.stagings.load(Ordering::Relaxed) > 0;
+                    // Only a keyspace with tiers needs the call to the file system.
+                    let room = match picker.is_tiered() {
+                        true => self
+                            .free_space()
+                            .saturating_sub(promised + self.limits.headroom(self.in_memory_len())),
+                        false => u64::MAX,
+                    };
                     picker
+                        .with_column_room(room)
                         .while_written(is_ingesting || view.has_unflushed())
                         .pick()
                 }

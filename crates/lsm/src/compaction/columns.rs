@@ -4,7 +4,7 @@
 //! tables end at the same keys. Otherwise each table overlaps two in the next level, and a merge
 //! widens with every level that it passes.
 //!
-//! A column is a range of adjacent bottom-level tables. No table of a tier reaches beyond its column:
+//! A column is a range of adjacent bottom-level tables. The tables of the tiers are cut at its edges:
 //!
 //! ```text
 //! L3  [-----------]             [-----------]

@@ -36,7 +36,7 @@ pub(crate) enum CompactionKind {
     Expired,
     /// A bottom-level table is rewritten in place to drop obsolete tombstones.
     Bottom,
-    /// L0 tables are merged into one sublevel, because the base level is busy.
+    /// L0 tables are merged into one sublevel, because the base level is busy or the tree is deep.
     IntraL0,
     /// Value log GC moves the live values out of this log.
     Collect(FileNumber),

@@ -69,6 +69,8 @@ pub(crate) struct Picker<'a> {
     pub(super) columns: Columns<'a>,
     /// The disk space available for a compaction's output, or `None` if space is not limited.
     pub(super) space_left: Option<u64>,
+    /// The largest merge of a whole column that the disk has room for, in bytes.
+    pub(super) column_room: u64,
     /// The minimum age of a table before its tombstones trigger a compaction.
     min_age_ms: u64,
     /// Whether compactions also move values opportunistically. That uses space long before it frees
@@ -99,6 +101,7 @@ impl<'a> Picker<'a> {
             shape: Shape::of(version, options),
             columns: Columns::of(version),
             space_left: None,
+            column_room: u64::MAX,
             min_age_ms: MIN_AGE_MS,
             tidies: true,
             is_written: false,
@@ -133,6 +136,11 @@ impl<'a> Picker<'a> {
         }
     }
 
+    /// Whether the keyspace is large enough to be merged by columns.
+    pub(crate) fn is_tiered(&self) -> bool {
+        self.shape.is_tiered
+    }
+
     /// Records whether more flushes are coming.
     pub(crate) fn while_written(self, is_written: bool) -> Self {
         Self { is_written, ..self }
@@ -146,10 +154,22 @@ impl<'a> Picker<'a> {
         }
     }
 
-    /// Limits a compaction's output to `space_left` bytes.
+    /// Limits the merges of whole columns to `column_room` bytes. Those of a large store can exceed
+    /// the free space long before that is low.
+    pub(crate) fn with_column_room(self, column_room: u64) -> Self {
+        Self {
+            column_room,
+            ..self
+        }
+    }
+
+    /// Limits a compaction's output to `space_left` bytes, because space is low.
     pub(crate) fn within(self, space_left: u64) -> Self {
-        let space_left = Some(space_left);
-        Self { space_left, ..self }
+        Self {
+            space_left: Some(space_left),
+            column_room: space_left,
+            ..self
+        }
     }
 
     /// The next compaction that frees space on a full disk. Tombstones are compacted first, and
@@ -189,16 +209,17 @@ impl<'a> Picker<'a> {
         if !self.shape.is_tiered {
             return l0();
         }
-        // A full L0 is next in line for L1, so no long merge may start there.
         let l0_is_first = l0_score >= tiers_score.max(1.0);
+        let merges_within_l0 = self.shape.is_deep && l0_score < MERGES_L0_UNTIL;
+        // Each compaction of L0 rewrites L1. A large L1 comes first, or sustained load would starve it.
+        let merges_l1 = !l0_is_first || self.version.level_len(1) > self.version.level_len(0);
+        // A merge into the bottom level is long, so it leaves L1 free for an L0 that is waiting.
         let top = if l0_is_first { 2 } else { 1 };
         self.pick_sinking()
+            .or_else(|| merges_within_l0.then(|| self.pick_l0_tier())?)
+            .or_else(|| merges_l1.then(|| self.pick_tier_merge())?)
             .or_else(|| l0_is_first.then(l0)?)
-            .or_else(|| {
-                (self.shape.is_deep && l0_score < MERGES_L0_UNTIL).then(|| self.pick_l0_tier())?
-            })
             .or_else(|| self.pick_split())
-            .or_else(|| (!l0_is_first).then(|| self.pick_tier_merge())?)
             .or_else(|| self.pick_bottom_merge(top, tiers_score >= 1.0))
             .or_else(|| (tiers_score >= 1.0).then(|| self.pick_step_down())?)
             .or_else(|| (!l0_is_first).then(l0)?)

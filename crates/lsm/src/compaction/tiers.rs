@@ -108,9 +108,7 @@ impl<'a> Picker<'a> {
             stack.weight().saturating_sub(bottom) as f64 / bottom.max(1) as f64
         };
         let column_len = (self.options.table_len).saturating_mul(self.columns.width_max() as u64);
-        let weight_max = column_len
-            .saturating_mul(2)
-            .min(self.space_left.unwrap_or(u64::MAX));
+        let weight_max = column_len.saturating_mul(2).min(self.column_room);
         let stacks = self.whole_stacks(top, weight_max).into_iter();
         let mut stacks: Vec<_> = stacks.map(|stack| (density(&stack), stack)).collect();
         stacks.retain(|(density, _)| over_budget || *density >= DENSE);

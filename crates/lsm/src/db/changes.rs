@@ -90,7 +90,7 @@ impl Keyspace {
     ///
     /// The call also reads the tables that have such times, and the newer tables that overlap them. It
     /// misses the expired values that compactions have removed, which an
-    /// [`ExpiryFilter`](crate::ExpiryFilter) can prevent.
+    /// [`ExpiryFilter`](crate::ExpiryFilter) that keeps values can prevent.
     ///
     /// # Errors
     /// See [`Keyspace::changes_since`].
@@ -105,7 +105,9 @@ impl Keyspace {
     }
 
     /// Makes compactions keep the deletes since a position, so that [`Keyspace::changes_since`] reports
-    /// them all. The space of the deleted values is reclaimed as usual.
+    /// them all. The space of the deleted values is reclaimed as usual, with one exception: if a
+    /// snapshot has kept values beside their range delete in the bottom level, they can stay until the
+    /// hold moves on.
     ///
     /// The caller chooses the `id`, and a call replaces the hold with that id. To follow a keyspace, take
     /// a new position, read the changes, and then move the hold to the new position. The hold is durable

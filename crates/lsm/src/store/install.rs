@@ -66,7 +66,8 @@ impl Store {
             });
         }
         let id = manifest.state().next_keyspace;
-        let origin = [id.0.into(), 0, 0, 0];
+        // The time tells this keyspace from one with the same id in a restored copy of the store.
+        let origin = [id.0.into(), self.clock.wall(), 0, 0];
         let history = History::begin(manifest.state().identity, origin, SeqNo::ZERO);
         manifest.append(&[
             Edit::CreateKeyspace {

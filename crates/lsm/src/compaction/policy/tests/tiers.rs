@@ -136,6 +136,31 @@ fn a_deep_tree_merges_flushes_within_l0_until_it_holds_several_such_runs() {
 }
 
 #[test]
+fn a_full_l0_waits_for_the_merges_of_an_l1_that_is_larger_than_itself() {
+    let first_input = |l1_len| {
+        let l0 = (20..24).map(|n| (0, run_of(n, [0, 639], 100)));
+        let tiers = (1..=5).map(|level| (level, run_of(level as u64, [0, 79], l1_len)));
+        let others = [(5, run_of(10, [80, 159], 3000))];
+        let version = above_bottom(&Vec::from_iter(l0.chain(tiers).chain(others)));
+        pick(&version).unwrap().1[0]
+    };
+    assert_eq!((first_input(400), first_input(401)), (23, 1));
+}
+
+#[test]
+fn a_column_is_merged_whole_only_if_the_disk_has_room_for_it() {
+    let runs = [(4, run_of(1, [0, 79], 8000)), (5, run_of(2, [0, 19], 2000))];
+    let version = above_bottom(&runs);
+    let (options, running) = (small_tables(), InProgress::default());
+    let inputs = |room| {
+        let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
+        summary(&picker.with_column_room(room).pick().unwrap()).1
+    };
+    assert_eq!(inputs(17_999), [2]);
+    assert_eq!(inputs(18_000), [1, 2]);
+}
+
+#[test]
 fn a_wide_table_of_a_leveled_store_is_split_in_place() {
     let version = above_bottom(&[
         (4, run_of(1, [0, 639], 1000)),
