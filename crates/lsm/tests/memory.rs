@@ -75,7 +75,7 @@ fn take_turns(db: &Db, keyspace: &Keyspace, value: &[u8]) {
 // This is a single test, because parallel tests would allocate at the same time.
 #[test]
 #[ignore = "slow"]
-fn the_process_stays_near_the_budget_and_a_closed_store_gives_it_back_heap_2() {
+fn resident_memory_stays_near_the_budget_and_is_released_on_close_heap_2() {
     stays_near_the_budget("threads, tables", |db, keyspace| {
         take_turns(db, keyspace, &[7; 1000])
     });

@@ -52,7 +52,7 @@ fn write_until_stopped(keyspaces: &[Keyspace]) {
 }
 
 #[test]
-fn writers_wait_for_flushes_where_many_small_memtables_take_the_budget() {
+fn writes_stall_when_many_small_memtables_exhaust_the_budget() {
     let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
     write_until_stopped(&keyspaces);
     assert_near_the_budget(&db);
@@ -61,7 +61,7 @@ fn writers_wait_for_flushes_where_many_small_memtables_take_the_budget() {
 }
 
 #[test]
-fn deletes_go_on_where_those_flushes_find_no_room() {
+fn deletes_do_not_stall_after_a_flush_fails_on_a_full_disk() {
     let disk = FaultyDisk::new(0);
     let (db, keyspaces) = open(&disk, BUDGET, 40);
     write_until_stopped(&keyspaces);
@@ -74,7 +74,7 @@ fn deletes_go_on_where_those_flushes_find_no_room() {
 
 #[test]
 #[ignore = "slow"]
-fn idle_keyspaces_that_take_the_budget_bring_no_flood_of_flushes() {
+fn idle_keyspaces_that_exhaust_the_budget_cause_few_flushes() {
     let (db, keyspaces) = open(&FaultyDisk::new(0), 1 << 20, 200);
     let before = db.statistics().flushes;
     for i in 0..1000 {
@@ -87,7 +87,7 @@ fn idle_keyspaces_that_take_the_budget_bring_no_flood_of_flushes() {
 
 #[test]
 #[ignore = "slow"]
-fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
+fn flush_does_not_wait_for_a_keyspace_that_is_dropped_while_being_sealed() {
     let (db, _) = open(&FaultyDisk::new(0), BUDGET, 0);
     let mut head_start = Duration::ZERO;
     for _ in 0..3000 {
@@ -104,7 +104,7 @@ fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
             }
             let until = SystemClock.monotonic() + head_start;
             while SystemClock.monotonic() < until {}
-            // Adjust the head start to converge on the moment at which the keyspace is dropped.
+            // Adjust the head start until the flush coincides with the drop of the keyspace.
             head_start = match db.keyspace("k") {
                 Ok(_) => head_start + Duration::from_nanos(300),
                 Err(_) => head_start.saturating_sub(Duration::from_nanos(300)),
@@ -117,7 +117,7 @@ fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
 
 #[test]
 #[ignore = "slow"]
-fn the_last_keyspace_is_written_out_while_the_first_keep_the_disk_busy() {
+fn every_keyspace_is_flushed_when_writes_outpace_the_disk() {
     let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
     for (i, keyspace) in (0..20_000).zip(keyspaces.iter().cycle()) {
         put_ahead_of_jobs(&db, keyspace, i);
@@ -134,7 +134,7 @@ fn the_last_keyspace_is_written_out_while_the_first_keep_the_disk_busy() {
 }
 
 #[test]
-fn writers_wait_where_every_keyspace_has_a_small_flush_that_fails() {
+fn writes_stall_at_the_budget_after_small_flushes_fail_in_every_keyspace() {
     let disk = FaultyDisk::new(0);
     let (db, keyspaces) = open(&disk, BUDGET, 40);
     for keyspace in &keyspaces {
@@ -152,7 +152,7 @@ fn writers_wait_where_every_keyspace_has_a_small_flush_that_fails() {
 
 #[test]
 #[ignore = "slow"]
-fn a_busy_keyspace_does_not_have_quiet_ones_written_out() {
+fn busy_keyspace_does_not_force_flushes_of_quiet_keyspaces() {
     let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
     let (busy, quiet) = keyspaces.split_last().unwrap();
     for i in 0..20_000 {
@@ -167,7 +167,7 @@ fn a_busy_keyspace_does_not_have_quiet_ones_written_out() {
 
 #[test]
 #[ignore = "slow"]
-fn what_was_replayed_beyond_the_budget_is_written_out_without_a_write() {
+fn replayed_data_over_the_budget_is_flushed_without_a_new_write() {
     let disk = FaultyDisk::new(0);
     let (db, keyspaces) = open(&disk, 16 * BUDGET, 40);
     for (i, keyspace) in (0..20_000).zip(keyspaces.iter().cycle()) {
@@ -181,7 +181,7 @@ fn what_was_replayed_beyond_the_budget_is_written_out_without_a_write() {
 
 #[test]
 #[ignore = "slow"]
-fn deletes_keep_to_the_budget_where_room_is_short_and_flushes_succeed() {
+fn deletes_stay_near_the_budget_on_a_full_disk_while_flushes_succeed() {
     let disk = FaultyDisk::new(0);
     disk.set_capacity(Some(8 << 30));
     let (db, keyspaces) = open(&disk, BUDGET, 40);
@@ -200,7 +200,7 @@ fn deletes_keep_to_the_budget_where_room_is_short_and_flushes_succeed() {
 
 #[test]
 #[ignore = "slow"]
-fn a_flush_that_failed_once_has_its_turn_while_others_keep_the_disk_busy() {
+fn failed_flush_is_retried_while_other_keyspaces_keep_the_disk_busy() {
     let disk = FaultyDisk::new(0);
     let (db, keyspaces) = open(&disk, BUDGET, 40);
     let (quiet, busy) = keyspaces.split_first().unwrap();
@@ -229,7 +229,7 @@ fn after_a_flush_without_room(disk: &FaultyDisk) -> (Db, Vec<Keyspace>) {
 }
 
 #[test]
-fn puts_keep_to_the_budget_as_soon_as_there_is_room_again() {
+fn puts_stall_at_the_budget_as_soon_as_disk_space_returns() {
     let disk = FaultyDisk::new(0);
     let (db, keyspaces) = after_a_flush_without_room(&disk);
     disk.set_capacity(Some(8 << 30));
@@ -239,7 +239,7 @@ fn puts_keep_to_the_budget_as_soon_as_there_is_room_again() {
 
 #[test]
 #[ignore = "slow"]
-fn deletes_keep_to_the_budget_again_once_a_flush_has_found_room() {
+fn deletes_stall_at_the_budget_again_after_a_flush_succeeds() {
     let disk = FaultyDisk::new(0);
     let (db, keyspaces) = after_a_flush_without_room(&disk);
     disk.set_capacity(Some(512 << 20));

@@ -10,7 +10,7 @@ use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Options, Ticket, Upda
 
 use crate::store_kit::new_keyspace;
 
-/// Long enough for anything that is not a deadlock.
+/// A timeout that only a deadlock should reach.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Site {
@@ -45,7 +45,7 @@ fn wait<T>(receiver: &Receiver<T>) -> T {
 }
 
 #[test]
-fn a_callback_may_write_and_wait_for_it() {
+fn callback_can_make_a_blocking_write() {
     for threads in [1, 2] {
         let site = site(threads);
         let (told, hear) = channel();
@@ -66,7 +66,7 @@ fn a_callback_may_write_and_wait_for_it() {
 }
 
 #[test]
-fn a_callback_may_write_where_the_user_runs_the_jobs() {
+fn callback_can_write_in_a_store_without_background_threads() {
     let site = site(0);
     let (told, hear) = channel();
     let space = site.space.clone();
@@ -94,7 +94,7 @@ fn a_callback_may_wait_for_another_threads_write() {
 }
 
 #[test]
-fn writes_go_on_while_a_callback_takes_its_time() {
+fn slow_callback_does_not_block_writes() {
     let site = site(2);
     let here = thread::current().id();
     let leave = loop {
@@ -148,7 +148,7 @@ fn a_waker_may_write() {
 }
 
 #[test]
-fn group_commit_5_a_callback_that_comes_up_behind_a_waker_may_wait_for_a_ticket() {
+fn group_commit_5_callback_triggered_from_a_waker_can_wait_for_a_ticket() {
     struct Submits(Arc<Site>, std::sync::mpsc::Sender<()>);
     impl Wake for Submits {
         fn wake(self: Arc<Self>) {
@@ -196,7 +196,7 @@ fn the_last_handle_may_be_dropped_in_a_callback() {
 }
 
 #[test]
-fn key_lock_1_an_update_inside_an_update_is_refused_whatever_the_keys() {
+fn key_lock_1_nested_update_is_rejected_for_any_key() {
     let site = site(1);
     for n in 0..=u16::MAX >> 4 {
         let inner = n.to_be_bytes();

@@ -99,7 +99,7 @@ fn delete_the_last_long_values(data: &Keyspace) {
 
 #[test]
 #[ignore = "slow"]
-fn collecting_costs_in_proportion_to_what_it_gains() {
+fn value_log_gc_writes_in_proportion_to_the_garbage() {
     let (db, data) = few_long_values_among_many_short(&FaultyDisk::new(1));
     delete_the_last_long_values(&data);
     let garbage = db.statistics().keyspaces[0].value_log_garbage_bytes;
@@ -112,7 +112,7 @@ fn collecting_costs_in_proportion_to_what_it_gains() {
 
 #[test]
 #[ignore = "slow"]
-fn collecting_does_not_fill_a_disk_that_is_two_fifths_empty() {
+fn value_log_gc_does_not_fill_a_disk_that_is_two_fifths_empty() {
     let disk = FaultyDisk::new(1);
     let (db, _) = few_long_values_among_many_short(&disk);
     db.close().unwrap();
@@ -150,7 +150,7 @@ fn on_a_full_disk_one_delete_does_not_rewrite_the_store() {
 
 #[test]
 #[ignore = "slow"]
-fn stopped_writers_do_not_wait_for_every_byte_of_garbage() {
+fn stalled_writes_do_not_wait_for_gc_of_a_little_garbage() {
     let disk = FaultyDisk::new(1);
     let (db, data) = open(options(&disk));
     for i in 0..5000 {
@@ -190,7 +190,7 @@ fn stopped_writers_do_not_wait_for_every_byte_of_garbage() {
 }
 
 #[test]
-fn long_values_that_expired_give_their_room_back() {
+fn expired_large_values_release_their_value_log() {
     let (disk, clock) = (FaultyDisk::new(1), Arc::new(ManualClock::new(1_000_000)));
     let db = Db::open(store_kit::options_by(&disk, &clock)).unwrap();
     let data = new_keyspace(&db, "data");
@@ -207,7 +207,7 @@ fn long_values_that_expired_give_their_room_back() {
 }
 
 #[test]
-fn a_missing_value_log_stops_no_compaction() {
+fn missing_value_log_does_not_stop_compactions() {
     let disk = FaultyDisk::new(1);
     let (db, data) = open(options(&disk));
     data.put(&key(55), &LONG, Synced).unwrap();
@@ -224,7 +224,7 @@ fn a_missing_value_log_stops_no_compaction() {
 }
 
 #[test]
-fn space_3_deletes_on_a_full_disk_gather_no_values() {
+fn space_3_compacting_deletes_on_a_full_disk_rewrites_no_value_log() {
     let disk = FaultyDisk::new(1);
     let db = Db::open(options(&disk)).unwrap();
     let uncompressed = KeyspaceOptions {
@@ -271,7 +271,7 @@ fn write_around(db: &Db, data: &Keyspace) -> u64 {
 }
 
 #[test]
-fn a_bad_sector_in_a_value_log_stops_no_compaction() {
+fn bad_sector_in_a_value_log_fails_only_one_job() {
     let disk = FaultyDisk::new(1);
     let (db, data) = open(options(&disk));
     data.put(&key(55), &LONG, Synced).unwrap();
@@ -288,7 +288,7 @@ fn a_bad_sector_in_a_value_log_stops_no_compaction() {
 }
 
 #[test]
-fn stopped_writers_are_not_told_of_damage_that_is_not_in_their_way() {
+fn stalled_write_does_not_report_unrelated_corruption() {
     let told = [".vlog", ".sst"].map(|damaged| {
         let (disk, clock) = (FaultyDisk::new(1), Arc::new(ManualClock::new(1_000_000)));
         let (db, data) = open(store_kit::options_by(&disk, &clock));
@@ -313,7 +313,7 @@ fn stopped_writers_are_not_told_of_damage_that_is_not_in_their_way() {
 }
 
 #[test]
-fn a_job_that_would_move_values_of_a_dropped_keyspace_finds_no_damage() {
+fn pending_jobs_of_a_dropped_keyspace_report_no_corrupt_value_log() {
     let (db, data) = open(options(&FaultyDisk::new(1)));
     for keys in [55..56, 0..100, 0..100, 0..100] {
         for i in keys.step_by(2) {

@@ -144,7 +144,7 @@ fn files(disk: &FaultyDisk) -> Vec<(String, Vec<u8>)> {
 
 #[test]
 #[ignore = "slow"]
-fn any_changed_byte_of_any_file_gives_an_error_or_the_right_answer() {
+fn any_corrupt_byte_gives_an_error_or_the_correct_result() {
     for (disk, expected) in both_stores() {
         let mut tally = Tally::default();
         let mut bytes = 0;
@@ -178,7 +178,7 @@ fn any_changed_byte_of_any_file_gives_an_error_or_the_right_answer() {
 /// nothing follows it.
 #[test]
 #[ignore = "slow"]
-fn any_changed_byte_of_a_killed_store_is_put_right() {
+fn corrupt_byte_of_a_killed_store_is_corrected_in_the_log_and_never_misread() {
     for value_len in [10, 3000, 70_000] {
         for durability in [Durability::Synced, Durability::Buffered] {
             for before in [0, 3] {
@@ -260,7 +260,7 @@ fn flip_killed_store(
 
 #[test]
 #[ignore = "slow"]
-fn a_file_cut_short_or_missing_gives_an_error_or_the_right_answer() {
+fn truncated_or_missing_file_gives_an_error_or_the_correct_result() {
     for (disk, expected) in both_stores() {
         let mut tally = Tally::default();
         for (path, content) in files(&disk) {
@@ -284,9 +284,9 @@ fn a_file_cut_short_or_missing_gives_an_error_or_the_right_answer() {
     }
 }
 
-/// A partly restored backup can leave such a file, as can a disk that loses confirmed writes.
+/// A partly restored backup can leave a stale file, as can a disk that loses confirmed writes.
 #[test]
-fn an_older_copy_of_any_file_gives_an_error_or_the_right_answer() {
+fn stale_copy_of_any_file_gives_an_error_or_the_correct_result() {
     for (disk, expected) in both_stores() {
         let mut older = files(&disk);
         let db = Db::open(options(&disk)).unwrap();
@@ -324,7 +324,7 @@ fn an_older_copy_of_any_file_gives_an_error_or_the_right_answer() {
 
 #[test]
 #[ignore = "slow"]
-fn tables_that_changed_places_are_found() {
+fn table_replaced_by_another_table_is_detected() {
     for (disk, expected) in both_stores() {
         let tables: Vec<_> = files(&disk)
             .into_iter()
@@ -350,7 +350,7 @@ fn tables_that_changed_places_are_found() {
 
 #[test]
 #[ignore = "slow"]
-fn a_disk_that_reads_wrongly_gives_an_error_or_the_right_answer() {
+fn flipped_and_misdirected_reads_give_an_error_or_the_correct_result() {
     for (disk, expected) in both_stores() {
         for seed in (0..60).filter(|seed| is_drawn(&disk, *seed)) {
             let image = disk.image(seed as u64);
@@ -370,7 +370,7 @@ fn a_disk_that_reads_wrongly_gives_an_error_or_the_right_answer() {
 }
 
 #[test]
-fn a_sound_store_verifies_clean_open_and_closed() {
+fn intact_store_passes_online_and_offline_verification() {
     for (disk, expected) in both_stores() {
         let report = verify(&options(&disk)).unwrap();
         assert!(report.is_clean() && report.healed.is_empty(), "{report:?}");
@@ -387,7 +387,7 @@ fn a_sound_store_verifies_clean_open_and_closed() {
 }
 
 #[test]
-fn a_damaged_table_is_set_aside_and_the_store_goes_on() {
+fn corrupt_table_is_excluded_from_compactions_and_writes_continue() {
     let (disk, _) = closed_store();
     let is_table = |path: &String| path.ends_with(".sst");
     let path = disk.paths().into_iter().find(is_table).unwrap();

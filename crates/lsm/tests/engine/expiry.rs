@@ -58,7 +58,7 @@ fn short_and_far(db: &Db) {
 }
 
 #[test]
-fn one_far_deadline_does_not_hold_the_room_of_what_has_expired() {
+fn distant_expiry_times_do_not_delay_reclaiming_expired_entries() {
     for at_the_bottom in [false, true] {
         let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
         let db = Db::open(options(&disk, &clock)).unwrap();
@@ -101,7 +101,7 @@ fn one_far_deadline_does_not_hold_the_room_of_what_has_expired() {
 /// A snapshot keeps the expired entries, so the table does not shrink. The engine must detect that
 /// and stop rewriting it.
 #[test]
-fn a_table_that_does_not_shrink_is_not_rewritten_again_and_again() {
+fn table_that_does_not_shrink_is_not_rewritten_repeatedly() {
     let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
     let db = Db::open(options(&disk, &clock)).unwrap();
     short_and_far(&db);
@@ -121,14 +121,14 @@ fn a_table_that_does_not_shrink_is_not_rewritten_again_and_again() {
 
 /// `expiry-1`: the time bound is written in advance, so reading a newly expired key needs no I/O.
 #[test]
-fn a_get_of_a_newly_expired_key_waits_for_no_disk() {
+fn get_of_a_newly_expired_key_needs_no_io() {
     let memory = ReadOptions {
         tier: ReadTier::Memory,
         ..ReadOptions::default()
     };
     for in_a_table in [false, true] {
         let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
-        // With small segments, the store would flush at rest and the reads would find a closed table.
+        // With small segments, an idle flush would occur and the reads would find a closed table.
         let roomy = Options {
             log_segment_len: 1 << 20,
             ..options(&disk, &clock)
@@ -175,7 +175,7 @@ const MEMORY: ReadOptions<'static> = ReadOptions {
 
 /// The bound covers keys that expired while the store was down, after both a close and a kill.
 #[test]
-fn expiry_2_the_first_reader_after_an_open_waits_for_no_disk() {
+fn expiry_2_first_read_after_an_open_needs_no_io() {
     for killed in [false, true] {
         let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
         let db = Db::open(options(&disk, &clock)).unwrap();
@@ -203,7 +203,7 @@ fn expiry_2_the_first_reader_after_an_open_waits_for_no_disk() {
 
 /// The clock jumps forward, and the disk is slow to record the new time bound.
 #[test]
-fn expiry_2_nobody_waits_for_a_slow_disk() {
+fn expiry_2_reads_do_not_wait_for_a_slow_write_of_the_time_bound() {
     let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
     let db = Db::open(Options {
         threads: 2,
@@ -243,7 +243,7 @@ fn expiry_2_nobody_waits_for_a_slow_disk() {
 }
 
 #[test]
-fn bounds_of_many_short_runs_do_not_add_up() {
+fn time_bounds_do_not_accumulate_across_quick_restarts() {
     let clock = Arc::new(ManualClock::new(START));
     let mut disk = FaultyDisk::new(0);
     for _ in 0..20 {
@@ -259,7 +259,7 @@ fn bounds_of_many_short_runs_do_not_add_up() {
 
 /// With `show_expired`, an expired value stays visible until a compaction drops it.
 #[test]
-fn what_has_expired_is_shown_to_whoever_asks_for_it() {
+fn show_expired_returns_expired_values_until_they_are_compacted() {
     let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
     let db = Db::open(options(&disk, &clock)).unwrap();
     short_and_far(&db);

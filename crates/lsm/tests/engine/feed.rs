@@ -121,7 +121,7 @@ fn lives(seed: u64, log_len_kept: u64) -> u32 {
 
 #[test]
 #[ignore = "slow"]
-fn feed_1_feed_2_a_follower_has_what_the_store_has_or_is_told() {
+fn feed_1_feed_2_follower_matches_the_store_or_gets_changes_gone() {
     assert!((0..100).map(|seed| lives(seed, 0)).sum::<u32>() > 100);
     for seed in 0..200 {
         assert_eq!(lives(seed, u64::MAX), 0, "seed {seed}");
@@ -164,7 +164,7 @@ fn a_follower_keeps_up_with_writers_on_a_real_disk() {
 }
 
 #[test]
-fn no_more_log_is_kept_than_was_asked_for() {
+fn log_retention_follows_log_len_kept() {
     let (db, data) = open(Options {
         log_len_kept: 100_000,
         ..options(&FaultyDisk::new(1))
@@ -179,7 +179,7 @@ fn no_more_log_is_kept_than_was_asked_for() {
 }
 
 #[test]
-fn who_only_reads_changes_no_byte_even_after_a_crash() {
+fn read_only_store_changes_no_file_even_after_a_crash() {
     let disk = FaultyDisk::new(1);
     let (db, data) = open(options(&disk));
     data.put(b"flushed", &[1; 5000], Synced).unwrap();
@@ -227,7 +227,7 @@ fn who_only_reads_changes_no_byte_even_after_a_crash() {
 }
 
 #[test]
-fn readers_share_a_store_with_each_other_and_with_no_writer() {
+fn read_only_opens_share_a_store_but_exclude_a_writer() {
     let directory = tempfile::tempdir().unwrap();
     let open = |read_only| {
         Db::open(Options {
@@ -244,7 +244,7 @@ fn readers_share_a_store_with_each_other_and_with_no_writer() {
 }
 
 #[test]
-fn feed_2_holds_in_a_store_that_is_only_read() {
+fn feed_2_read_only_store_returns_no_change_that_a_crash_can_lose() {
     let disk = FaultyDisk::new(1);
     let (_db, data) = open(options(&disk));
     data.put(b"k", b"v", Buffered).unwrap();
@@ -259,7 +259,7 @@ fn feed_2_holds_in_a_store_that_is_only_read() {
 }
 
 #[test]
-fn feed_1_a_follower_is_told_when_a_checkpoint_was_restored() {
+fn feed_1_resuming_on_a_restored_checkpoint_returns_changes_gone() {
     let disk = FaultyDisk::new(1);
     let (db, data) = open(keeping(&disk, u64::MAX));
     data.put(b"a", b"", Synced).unwrap();
@@ -282,7 +282,7 @@ fn feed_1_a_follower_is_told_when_a_checkpoint_was_restored() {
 }
 
 #[test]
-fn feed_1_a_follower_is_told_when_a_repair_deleted_keys() {
+fn feed_1_resuming_after_a_repair_deleted_keys_returns_changes_gone() {
     let disk = FaultyDisk::new(1);
     let (db, data) = open(keeping(&disk, u64::MAX));
     let position = db
@@ -323,7 +323,7 @@ fn a_spare_segment_does_not_count_as_kept_log() {
 }
 
 #[test]
-fn damage_in_log_that_only_feeds_need_does_not_shut_the_store() {
+fn corruption_in_log_retained_only_for_feeds_does_not_prevent_opening() {
     let disk = FaultyDisk::new(1);
     let (db, data) = open(keeping(&disk, u64::MAX));
     for i in 0..50 {
@@ -339,7 +339,7 @@ fn damage_in_log_that_only_feeds_need_does_not_shut_the_store() {
 /// Uses two keyspaces, torn writes, kills, and a different `log_len_kept` for each open.
 #[test]
 #[ignore = "slow"]
-fn a_crash_leaves_a_prefix_and_the_feed_gives_just_that() {
+fn crash_leaves_a_prefix_of_the_writes_and_the_feed_matches_it() {
     for seed in 0..300 {
         let random = SeededRandom::new(seed);
         let mut disk = FaultyDisk::new(seed);
@@ -431,7 +431,7 @@ fn space_2_a_full_disk_keeps_no_log_for_feeds() {
 }
 
 #[test]
-fn feed_2_a_buffered_write_behind_a_synced_one_is_not_given_unsynced() {
+fn feed_2_buffered_write_after_a_synced_one_is_returned_only_if_durable() {
     let disk = FaultyDisk::new(1);
     let (db, data) = open(options(&disk));
     data.put(b"synced", b"", Synced).unwrap();
@@ -442,7 +442,7 @@ fn feed_2_a_buffered_write_behind_a_synced_one_is_not_given_unsynced() {
 }
 
 #[test]
-fn a_follower_is_told_deadlines() {
+fn feed_returns_expiry_times() {
     let (db, data) = open(options(&FaultyDisk::new(1)));
     data.put_expiring(b"k", b"v", 1 << 50, Synced).unwrap();
     let given = db.changes(SeqNo::ZERO).poll().unwrap().remove(0);
@@ -453,7 +453,7 @@ fn a_follower_is_told_deadlines() {
 }
 
 #[test]
-fn older_log_may_go_while_a_feed_reads_it() {
+fn poll_succeeds_while_a_flush_removes_older_log_segments() {
     let disk = FaultyDisk::new(1);
     let (db, data) = open(keeping(&disk, 70_000));
     for i in 0..100 {
@@ -500,7 +500,7 @@ fn dropped_and_given_back(durability: Durability, log_len_kept: u64) -> (Db, Key
 }
 
 #[test]
-fn the_last_change_is_not_forgotten_with_the_log_of_a_dropped_keyspace() {
+fn last_sequence_number_survives_releasing_the_log_of_a_dropped_keyspace() {
     for durability in [Synced, Buffered] {
         let (db, data, last) = dropped_and_given_back(durability, 0);
         assert_eq!(db.open_report().last_change, last);
@@ -510,14 +510,14 @@ fn the_last_change_is_not_forgotten_with_the_log_of_a_dropped_keyspace() {
 }
 
 #[test]
-fn log_that_is_kept_is_whole_though_no_flush_has_synced_it() {
+fn retained_log_is_complete_after_a_crash_without_any_flush() {
     let (db, data, _) = dropped_and_given_back(Buffered, u64::MAX);
     data.put(b"k", b"v", Synced).unwrap();
     assert_eq!(db.changes(SeqNo::ZERO).poll().unwrap().len(), 201);
 }
 
 #[test]
-fn feed_1_a_snapshot_of_a_store_that_is_only_read_is_no_moment_of_later_writes() {
+fn feed_1_read_only_position_of_a_lost_write_returns_changes_gone() {
     let disk = FaultyDisk::new(1);
     let (_db, data) = open(keeping(&disk, u64::MAX));
     data.put(b"synced", b"", Synced).unwrap();
@@ -541,7 +541,7 @@ fn feed_1_a_snapshot_of_a_store_that_is_only_read_is_no_moment_of_later_writes()
 }
 
 #[test]
-fn feed_1_a_feed_from_ahead_of_the_store_does_not_begin_once_that_has_caught_up() {
+fn feed_1_position_ahead_of_the_store_stays_invalid_after_new_writes() {
     let disk = FaultyDisk::new(1);
     open(keeping(&disk, u64::MAX)).0.close().unwrap();
     let older = disk.image(0);

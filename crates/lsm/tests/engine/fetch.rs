@@ -1,4 +1,4 @@
-//! Lookups that name the blocks which they miss.
+//! Tests of fetches: a lookup that is limited to memory reports the blocks that it needs.
 
 use ringwood_env::faulty::BadSector;
 use ringwood_env::{Disk, FaultPlan, FaultyDisk, OpenMode, RealDisk, SeededRandom};
@@ -38,7 +38,7 @@ fn store(options: Options) -> (Db, Keyspace) {
     (db, data)
 }
 
-/// Returns the results that fetches alone can give.
+/// Looks up the keys in memory, and uses only fetches to read missing blocks.
 fn fetch(
     data: &Keyspace,
     numbers: impl IntoIterator<Item = u32>,

@@ -258,20 +258,20 @@ fn fill_and_empty(capacity: u64, value_len: usize, cycles: u64) {
 
 #[test]
 #[ignore = "slow"]
-fn space_2_deletes_end_in_room_with_values_larger_than_tables() {
+fn space_2_deletes_free_space_with_large_values() {
     fill_and_empty(64 * MIB, 600_000, 4);
 }
 
 #[test]
 #[ignore = "slow"]
-fn space_2_deletes_end_in_room_with_small_values() {
+fn space_2_deletes_free_space_with_small_values() {
     fill_and_empty(24 * MIB, 5_000, 4);
 }
 
 /// There are no deletes, so only overwritten values can be reclaimed.
 #[test]
 #[ignore = "slow"]
-fn space_2_values_that_were_overwritten_end_in_room() {
+fn space_2_space_of_overwritten_values_is_reclaimed() {
     let mut store = Store::new(32 * MIB, 20_000);
     for _ in 0..400 {
         assert!(store.put());
@@ -295,7 +295,7 @@ fn space_2_values_that_were_overwritten_end_in_room() {
 /// The disk is not full, but L0 is larger than the free space.
 #[test]
 #[ignore = "slow"]
-fn space_3_compactions_fit_where_room_is_tight() {
+fn space_3_compactions_fit_into_little_free_space() {
     let mut store = Store::new(160 * MIB, 50_000);
     let l0_len = |store: &Store| store.db().statistics().keyspaces[0].levels[0].bytes;
     while l0_len(&store) < 40 * MIB {
@@ -320,7 +320,7 @@ fn space_3_compactions_fit_where_room_is_tight() {
 /// An application that writes its own tombstones, as replication requires, can still free space.
 #[test]
 #[ignore = "slow"]
-fn space_2_what_its_owner_calls_essential_ends_in_room() {
+fn space_2_overwrites_with_allow_on_full_disk_free_space() {
     let mut store = Store::new(64 * MIB, 100_000);
     store.fill();
     let data = store.data();
@@ -344,7 +344,7 @@ fn space_2_what_its_owner_calls_essential_ends_in_room() {
 
 #[test]
 #[ignore = "slow"]
-fn a_range_delete_ends_in_room() {
+fn range_delete_frees_space_on_a_full_disk() {
     let mut store = Store::new(32 * MIB, 50_000);
     for _ in 0..3 {
         store.fill();

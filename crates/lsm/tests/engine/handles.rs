@@ -30,7 +30,7 @@ fn is_foreign<T>(result: &Result<T, Error>) -> bool {
 }
 
 #[test]
-fn a_batch_for_another_store_is_refused_and_harms_neither() {
+fn batch_for_another_store_is_rejected_and_not_applied() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (db, space) = open(here.path());
     let (other, _) = open(there.path());
@@ -49,7 +49,7 @@ fn a_batch_for_another_store_is_refused_and_harms_neither() {
 }
 
 #[test]
-fn a_batch_from_before_the_store_was_opened_again_is_refused() {
+fn batch_with_a_keyspace_id_from_an_earlier_open_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let (db, space) = open(directory.path());
     let (stale, number) = (space.id(), space.id().number());
@@ -83,7 +83,7 @@ fn a_batch_that_touches_a_dropped_keyspace_changes_nothing() {
 }
 
 #[test]
-fn a_snapshot_of_another_store_reads_nothing() {
+fn reads_with_a_snapshot_of_another_store_are_rejected() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (_db, space) = open(here.path());
     let (other, _) = open(there.path());
@@ -116,7 +116,7 @@ fn a_job_of_another_store_is_not_run() {
 }
 
 #[test]
-fn a_job_taken_before_the_store_was_closed_writes_nothing_after() {
+fn job_taken_before_close_fails_afterwards_and_creates_no_file() {
     let directory = tempfile::tempdir().unwrap();
     let mut options = Options::new(directory.path());
     options.threads = 0;

@@ -200,7 +200,7 @@ fn open_store_rewrites_its_damaged_metadata_without_loss() {
 
 /// INVARIANT wal-8
 #[test]
-fn damage_in_the_last_acknowledged_record_is_not_taken_for_a_torn_write() {
+fn corrupt_last_acknowledged_record_is_not_mistaken_for_a_torn_write() {
     let disk = FaultyDisk::new(1);
     disk.keep_lock_note();
     let db = Db::open(options(&disk)).unwrap();

@@ -1,4 +1,5 @@
-//! The costs, the refusals and the threads of ingestions. The oracle checks their results under faults (E10).
+//! Tests of the cost, the errors and the concurrency of ingestions. The oracle checks their results
+//! under faults (E10).
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};

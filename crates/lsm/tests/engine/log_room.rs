@@ -50,7 +50,7 @@ fn a_new_store_takes_less_than_a_mebibyte() {
 
 #[test]
 #[ignore = "slow"]
-fn a_thousand_opens_with_an_unflushed_key_each_take_little_room() {
+fn thousand_opens_with_one_unflushed_key_each_use_little_space() {
     for in_order in [true, false] {
         let mut disk = FaultyDisk::new(0);
         let clock = Arc::default();
@@ -79,13 +79,13 @@ fn a_thousand_opens_with_an_unflushed_key_each_take_little_room() {
 
 #[test]
 #[ignore = "slow"]
-fn a_log_grows_with_the_rate_of_writes_and_gives_its_room_back_at_rest() {
+fn log_grows_with_the_write_rate_and_shrinks_when_idle() {
     grows_and_shrinks(|_, clock| clock.advance(Duration::from_secs(60)));
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_log_gives_its_room_back_behind_a_flush() {
+fn log_shrinks_after_a_flush() {
     grows_and_shrinks(|db, _| db.flush().unwrap());
 }
 
@@ -161,7 +161,7 @@ fn synced_writes_at_a_varying_rate_recycle_their_segments() {
 }
 
 #[test]
-fn a_full_disk_keeps_no_long_segment_for_a_rate_that_was() {
+fn full_disk_releases_a_large_spare_segment() {
     let disk = FaultyDisk::new(0);
     let clock = Arc::new(ManualClock::default());
     let db = Db::open(options(&disk, &clock)).unwrap();
@@ -194,7 +194,7 @@ fn a_full_disk_keeps_no_long_segment_for_a_rate_that_was() {
 }
 
 #[test]
-fn a_batch_longer_than_the_first_segment_is_taken() {
+fn batch_larger_than_the_first_segment_is_accepted() {
     let disk = FaultyDisk::new(0);
     let clock = Arc::default();
     let db = Db::open(options(&disk, &clock)).unwrap();
@@ -214,7 +214,7 @@ fn a_batch_longer_than_the_first_segment_is_taken() {
 }
 
 #[test]
-fn a_store_closed_in_order_leaves_no_log_of_what_tables_hold() {
+fn clean_close_removes_the_log_of_flushed_data() {
     let disk = FaultyDisk::new(0);
     let clock = Arc::default();
     for round in 0..2 {
@@ -242,7 +242,7 @@ fn a_store_closed_in_order_leaves_no_log_of_what_tables_hold() {
 
 /// The fixtures have segments of the full configured size, and a log that was kept on close.
 #[test]
-fn directories_with_segments_of_one_length_still_open() {
+fn directories_with_fixed_size_segments_still_open() {
     for (kind, clean) in [("closed", true), ("killed", false)] {
         let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/log-1");
         let disk = copied(&from.join(kind));

@@ -49,7 +49,7 @@ fn delay(disk: &FaultyDisk, operation: Operation, suffix: &'static str) {
 }
 
 #[test]
-fn before_a_flush_returns() {
+fn memtable_is_freed_before_flush_returns() {
     let disk = FaultyDisk::new(0);
     let (db, keyspace) = open(&disk, 2);
     load(&keyspace);
@@ -85,24 +85,24 @@ fn goes_during(operation: Operation, work: impl FnOnce(&Db, &Keyspace)) {
 }
 
 #[test]
-fn during_a_compaction() {
+fn flushed_memtable_is_freed_during_a_compaction() {
     goes_during(Operation::Create, |_, keyspace| keyspace.compact().unwrap());
 }
 
 #[test]
-fn during_a_checkpoint() {
+fn flushed_memtable_is_freed_during_a_checkpoint() {
     goes_during(Operation::Link, |db, _| {
         db.checkpoint(Path::new("/copy")).unwrap();
     });
 }
 
 #[test]
-fn during_a_check() {
+fn flushed_memtable_is_freed_during_verification() {
     goes_during(Operation::Read, |db, _| drop(db.verify().unwrap()));
 }
 
 #[test]
-fn while_other_keyspaces_are_flushed() {
+fn flushed_memtable_is_freed_while_other_keyspaces_are_flushed() {
     let disk = FaultyDisk::new(0);
     let (db, keyspace) = open(&disk, 0);
     load(&keyspace);

@@ -42,7 +42,7 @@ fn assert_a_record_is_missed(disk: &FaultyDisk) {
 }
 
 #[test]
-fn numbers_go_on_without_a_gap_after_a_close_in_order() {
+fn sequence_numbers_continue_without_a_gap_after_a_clean_close() {
     let disk = closed_with_a_key();
     for last in 1..4 {
         drop(Db::open(options(&disk)).unwrap());
@@ -53,7 +53,7 @@ fn numbers_go_on_without_a_gap_after_a_close_in_order() {
 }
 
 #[test]
-fn older_files_under_the_same_lock_are_told() {
+fn older_files_with_the_same_lock_file_are_reported_as_a_rollback() {
     let directory = tempfile::tempdir().unwrap();
     let is_set_back = || {
         let db = Db::open(Options::new(directory.path())).unwrap();
@@ -79,7 +79,7 @@ fn older_files_under_the_same_lock_are_told() {
 }
 
 #[test]
-fn a_manifest_from_before_a_log_that_was_written_is_refused() {
+fn manifest_older_than_a_written_log_is_rejected() {
     let disk = closed_with_a_key();
     let older = disk.read_file(manifest_of(&disk)).unwrap();
     put(&Db::open(options(&disk)).unwrap(), "data");
@@ -88,7 +88,7 @@ fn a_manifest_from_before_a_log_that_was_written_is_refused() {
 }
 
 #[test]
-fn a_manifest_from_before_a_keyspace_that_was_written_to_is_refused() {
+fn manifest_older_than_a_logged_keyspace_is_rejected() {
     let disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
     let older = disk.read_file(manifest_of(&disk)).unwrap();
@@ -99,7 +99,7 @@ fn a_manifest_from_before_a_keyspace_that_was_written_to_is_refused() {
 }
 
 #[test]
-fn a_silence_of_more_than_thirty_days_is_told_and_no_time_noted_that_nothing_rests_on() {
+fn idle_gap_over_thirty_days_is_reported_without_persisting_the_new_time() {
     let long = 30 * DAY + Duration::from_millis(1);
     for (silence, told) in [(30 * DAY, Duration::ZERO), (long, long)] {
         let disk = closed_with_a_key();
@@ -114,7 +114,7 @@ fn a_silence_of_more_than_thirty_days_is_told_and_no_time_noted_that_nothing_res
 }
 
 #[test]
-fn only_for_want_of_room_is_a_store_opened_without_a_log() {
+fn store_opens_without_a_new_log_only_if_the_disk_is_full() {
     let closed = closed_with_a_key();
     let files_after = |failure| {
         let disk = closed.image(0);
@@ -134,7 +134,7 @@ fn only_for_want_of_room_is_a_store_opened_without_a_log() {
 }
 
 #[test]
-fn of_directories_that_cannot_be_listed_only_others_above_the_store_are_passed() {
+fn open_ignores_a_listing_error_only_if_access_to_an_ancestor_is_denied() {
     let opens = |directory, fault| {
         let disk = FaultyDisk::new(0);
         disk.write_file("above/other", "");
@@ -149,7 +149,7 @@ fn of_directories_that_cannot_be_listed_only_others_above_the_store_are_passed()
 }
 
 #[test]
-fn a_store_is_read_without_its_lock_only_where_nobody_can_have_that() {
+fn read_only_open_skips_the_lock_only_if_no_writer_can_take_it() {
     let opens = |fault, has_lock_file: bool| {
         let disk = closed_with_a_key();
         assert!(has_lock_file || disk.remove("store/LOCK"));
@@ -162,7 +162,7 @@ fn a_store_is_read_without_its_lock_only_where_nobody_can_have_that() {
 }
 
 #[test]
-fn a_store_is_made_under_a_bare_name() {
+fn store_is_created_at_a_relative_path_with_one_component() {
     let directory = tempfile::tempdir().unwrap();
     // Changing the working directory is safe: no other test uses a relative path on the real disk.
     std::env::set_current_dir(directory.path().parent().unwrap()).unwrap();
@@ -171,7 +171,7 @@ fn a_store_is_made_under_a_bare_name() {
 }
 
 #[test]
-fn a_store_that_was_never_finished_is_made_only_by_who_may_create() {
+fn partly_created_store_is_completed_only_with_the_create_option() {
     let disk = FaultyDisk::new(0);
     disk.write_file("store/CURRENT.tmp", "");
     let open = |create| {
@@ -185,7 +185,7 @@ fn a_store_that_was_never_finished_is_made_only_by_who_may_create() {
 }
 
 #[test]
-fn tables_take_half_of_the_files_that_may_be_open() {
+fn open_tables_are_limited_to_half_of_the_file_descriptor_limit() {
     let Some(allowed) = RealDisk.open_files_max() else {
         return;
     };
@@ -197,7 +197,7 @@ fn tables_take_half_of_the_files_that_may_be_open() {
 }
 
 #[test]
-fn a_table_that_is_read_often_stays_open_while_others_come_and_go() {
+fn frequently_read_table_stays_open_while_others_are_evicted() {
     let disk = FaultyDisk::new(0);
     let few = Options {
         open_tables_max: 16,
@@ -222,7 +222,7 @@ fn a_table_that_is_read_often_stays_open_while_others_come_and_go() {
 }
 
 #[test]
-fn a_log_longer_than_a_memtable_is_replayed_into_several() {
+fn log_larger_than_a_memtable_is_replayed_into_several_memtables() {
     let disk = closed_with_a_key();
     let db = Db::open(options(&disk)).unwrap();
     let keyspace = db.keyspace("data").unwrap();
@@ -238,7 +238,7 @@ fn a_log_longer_than_a_memtable_is_replayed_into_several() {
 }
 
 #[test]
-fn a_store_that_gets_no_threads_says_so_and_loses_nothing() {
+fn open_that_gets_no_threads_returns_an_error_and_loses_no_data() {
     const NO_STACK_IS_SO_LONG: &str = "1152921504606846976";
     if std::env::var("RUST_MIN_STACK").as_deref() != Ok(NO_STACK_IS_SO_LONG) {
         let again = std::process::Command::new(std::env::current_exe().unwrap())
@@ -263,7 +263,7 @@ fn a_store_that_gets_no_threads_says_so_and_loses_nothing() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_reserve_that_was_copied_as_a_hole_holds_room_again() {
+fn sparse_reserve_file_is_allocated_again_on_open() {
     use std::os::unix::fs::MetadataExt;
 
     let directory = tempfile::tempdir().unwrap();

@@ -33,7 +33,7 @@ const SPACES: [&str; 2] = ["one", "other"];
 
 #[test]
 #[ignore = "slow"]
-fn power_cuts_under_threads_leave_a_prefix() {
+fn power_failures_with_concurrent_writers_leave_a_prefix_of_the_writes() {
     let from_env = |name: &str, default: u64| {
         std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
     };
@@ -170,7 +170,7 @@ impl Machine {
         }
     }
 
-    /// P1, P2, P4.
+    /// Checks P1, P2 and P4 on a recovered store.
     fn check(&mut self, db: &Db, written: &[Vec<Written>; WRITERS]) {
         let found: [_; WRITERS] = std::array::from_fn(|id| {
             let [one, other] = SPACES.map(|space| look(db, space, id));

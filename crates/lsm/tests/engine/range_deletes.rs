@@ -60,14 +60,14 @@ fn delete_and_look(range: impl Fn(u32) -> (u32, u32)) -> usize {
 
 #[test]
 #[ignore = "slow"]
-fn growing_range_deletes_take_next_to_nothing_and_are_read_back() {
+fn growing_range_deletes_use_little_memory_and_survive_reopening() {
     let taken = delete_and_look(|n| (0, n + 1));
     assert!(taken < 64 << 10, "{taken} bytes");
 }
 
 #[test]
 #[ignore = "slow"]
-fn range_deletes_apart_take_their_own_room_and_are_read_back() {
+fn disjoint_range_deletes_use_bounded_memory_each_and_survive_reopening() {
     let taken = delete_and_look(|n| (2 * n, 2 * n + 1));
     let each = taken / COUNT as usize;
     assert!((40..160).contains(&each), "{each} bytes each");

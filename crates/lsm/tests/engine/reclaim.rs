@@ -145,7 +145,8 @@ impl Rig {
         self.assert_settles(case);
     }
 
-    /// survey-2, survey-3
+    /// Checks `survey-2` and `survey-3`: after two minutes, the idle store runs no jobs and does no
+    /// I/O.
     #[track_caller]
     fn assert_settles(&self, case: &str) {
         self.wait(120);
@@ -197,7 +198,7 @@ fn space_is_released_after_a_restart() {
 
 #[test]
 #[ignore = "slow"]
-fn data_that_dies_in_the_memtable_releases_the_log() {
+fn data_removed_before_its_flush_releases_the_log() {
     let count = DATA_LEN / LARGE;
     let rig = Rig::new();
     rig.put(0..count, LARGE, None);

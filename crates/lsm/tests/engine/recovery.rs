@@ -36,7 +36,7 @@ fn a_store_opens_any_number_of_times_with_nothing_written_in_between() {
 }
 
 #[test]
-fn numbers_of_lost_writes_are_not_issued_again_after_an_earlier_clean_close() {
+fn sequence_numbers_of_lost_writes_are_not_reused_after_an_earlier_clean_close() {
     let disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
     let space = new_keyspace(&db, "data");
@@ -59,7 +59,7 @@ fn numbers_of_lost_writes_are_not_issued_again_after_an_earlier_clean_close() {
 }
 
 #[test]
-fn batches_that_queue_up_beyond_a_segment_go_into_several_groups() {
+fn queued_batches_larger_than_a_segment_are_split_into_several_groups() {
     let disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
     let space = new_keyspace(&db, "data");
@@ -103,7 +103,7 @@ fn a_checkpoint_in_a_new_directory_below_a_new_one_survives_a_crash() {
 
 /// A directory that cannot be listed must not be assumed to have a durable name.
 #[test]
-fn a_checkpoint_that_was_made_beside_a_failed_read_survives_a_crash() {
+fn checkpoint_that_succeeds_despite_a_failed_read_survives_a_crash() {
     for nth in 1..12 {
         let disk = FaultyDisk::new(nth);
         let db = Db::open(options(&disk)).unwrap();
@@ -147,7 +147,7 @@ fn an_end_mark_whose_write_failed_is_made_durable_before_it_is_relied_upon() {
 /// After a failed sync, the kernel marks the unwritten pages clean and keeps serving them. A sync
 /// by the next process then succeeds without writing them (`wal-6`).
 #[test]
-fn what_a_failed_sync_left_in_the_cache_is_made_durable_by_the_next_process() {
+fn data_left_in_the_page_cache_by_a_failed_sync_is_made_durable_on_open() {
     for seed in 0..20 {
         let disk = FaultyDisk::new(seed);
         let db = Db::open(options(&disk)).unwrap();
@@ -177,7 +177,7 @@ fn what_a_failed_sync_left_in_the_cache_is_made_durable_by_the_next_process() {
 
 /// The next open removes logs whose changes are all in tables, without a flush.
 #[test]
-fn a_store_does_not_grow_by_being_opened() {
+fn repeated_opens_do_not_accumulate_log_segments() {
     let mut disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
     let space = new_keyspace(&db, "data");
@@ -198,7 +198,7 @@ fn a_store_does_not_grow_by_being_opened() {
 }
 
 #[test]
-fn a_directory_that_takes_no_change_is_an_error_and_stays_as_it_is() {
+fn open_of_an_unwritable_directory_fails_and_changes_nothing() {
     let disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
     new_keyspace(&db, "data");
@@ -222,7 +222,7 @@ fn a_directory_that_takes_no_change_is_an_error_and_stays_as_it_is() {
 
 /// `expiry-1`: a reader has observed the expiry, and no write follows it.
 #[test]
-fn a_key_that_a_reader_saw_expire_does_not_come_back() {
+fn key_read_as_expired_stays_expired_after_a_crash_and_a_clock_rollback() {
     const START: u64 = 1_700_000_000_000;
     for way in 0..3 {
         let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
@@ -266,7 +266,7 @@ fn a_key_that_a_reader_saw_expire_does_not_come_back() {
 
 /// `expiry-1`: the read fails if the expiry cannot be recorded, unless the cause is a full disk.
 #[test]
-fn that_a_key_has_expired_is_not_told_where_it_cannot_be_noted() {
+fn read_of_an_expired_key_fails_if_an_io_error_prevents_recording_the_time() {
     const START: u64 = 1_700_000_000_000;
     for (fault, told) in [(Fault::Io, false), (Fault::NoSpace, true)] {
         let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));

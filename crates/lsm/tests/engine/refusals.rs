@@ -68,7 +68,7 @@ impl Site {
 }
 
 #[test]
-fn latch_2_a_refused_create_is_an_error_of_that_call() {
+fn latch_2_failed_file_creation_fails_only_that_call() {
     for fault in [Fault::TooManyFiles, Fault::Denied] {
         let site = site();
         site.make_tables(3);
@@ -85,7 +85,7 @@ fn latch_2_a_refused_create_is_an_error_of_that_call() {
 }
 
 #[test]
-fn latch_2_a_directory_that_cannot_be_opened_is_no_failed_sync() {
+fn latch_2_failure_to_open_a_directory_does_not_count_as_a_failed_sync() {
     let site = site();
     site.put(0).unwrap();
     site.fail(Class::Only(Operation::SyncDir), Fault::TooManyFiles);
@@ -97,7 +97,7 @@ fn latch_2_a_directory_that_cannot_be_opened_is_no_failed_sync() {
 }
 
 #[test]
-fn latch_4_tables_are_closed_when_files_are_too_many() {
+fn latch_4_tables_are_closed_when_file_descriptors_run_out() {
     let site = site();
     site.make_tables(8);
     site.check_all(8);
@@ -115,7 +115,7 @@ fn latch_4_tables_are_closed_when_files_are_too_many() {
 }
 
 #[test]
-fn gets_go_on_where_few_files_may_be_open() {
+fn running_out_of_file_descriptors_in_gets_does_not_fail_the_store() {
     let site = site();
     site.make_tables(8);
     site.fail(Class::Only(Operation::Open), Fault::TooManyFiles);
@@ -132,7 +132,7 @@ fn gets_go_on_where_few_files_may_be_open() {
 }
 
 #[test]
-fn a_flush_hears_of_its_own_failures_only() {
+fn flush_and_checkpoint_ignore_the_failure_of_a_concurrent_compaction() {
     let site = site();
     let other = site
         .db
@@ -180,7 +180,7 @@ fn a_flush_hears_of_its_own_failures_only() {
 
 /// Otherwise writes would stall indefinitely with no indication of the cause.
 #[test]
-fn writers_hear_which_table_keeps_them_stopped() {
+fn long_write_stall_reports_the_unreadable_table_that_causes_it() {
     let (disk, clock) = (FaultyDisk::new(7), Arc::new(ManualClock::default()));
     let mut options = options(&disk);
     options.clock = Arc::clone(&clock) as _;
@@ -228,7 +228,7 @@ fn problem_of(made: Result<(), Error>) -> TargetProblem {
 }
 
 #[test]
-fn checkpoint_2_a_wrong_place_is_refused_before_anything_is_made() {
+fn checkpoint_2_invalid_target_is_rejected_before_any_file_is_created() {
     let site = site();
     site.make_tables(2);
     site.disk.create_dir_all(Path::new("full/thing")).unwrap();
@@ -256,7 +256,7 @@ fn checkpoint_2_a_wrong_place_is_refused_before_anything_is_made() {
 }
 
 #[test]
-fn checkpoint_2_and_3_a_copy_that_fails_leaves_nothing_and_the_store_writing() {
+fn checkpoint_2_and_3_failed_checkpoint_leaves_no_files_and_the_store_writable() {
     for (on, fault) in [
         (Operation::Link, Fault::Io),
         (Operation::Link, Fault::NoSpace),
@@ -305,7 +305,7 @@ fn checkpoint_3_fresh_volume_is_accepted_and_keeps_its_own_entries() {
 }
 
 #[test]
-fn where_links_cannot_be_tables_are_copied_and_progress_is_told() {
+fn checkpoint_copies_tables_that_it_cannot_link_and_reports_progress() {
     let site = site();
     site.make_tables(5);
     site.fail(Class::Only(Operation::Link), Fault::OtherFileSystem);
@@ -338,7 +338,7 @@ fn where_links_cannot_be_tables_are_copied_and_progress_is_told() {
 
 /// Writes continue while a checkpoint flushes the memtables, and are not included in it.
 #[test]
-fn checkpoint_1_writers_go_on_during_the_flush_and_the_copy_is_one_moment() {
+fn checkpoint_1_writes_continue_during_the_flush_and_the_copy_is_consistent() {
     let directory = tempfile::tempdir().unwrap();
     let mut options = Options::new(directory.path().join("store"));
     // Give the memtables room for all writes, so that backpressure does not delay the writer.
@@ -395,7 +395,7 @@ fn checkpoint_1_writers_go_on_during_the_flush_and_the_copy_is_one_moment() {
 }
 
 #[test]
-fn a_rate_that_was_far_too_low_holds_nobody_once_it_is_raised() {
+fn raising_the_background_rate_unblocks_a_throttled_flush() {
     let db = Db::open(Options {
         disk: Arc::new(FaultyDisk::new(1)),
         ..Options::new("/store")
@@ -417,7 +417,7 @@ fn a_rate_that_was_far_too_low_holds_nobody_once_it_is_raised() {
 }
 
 #[test]
-fn a_table_that_cannot_be_read_holds_up_no_other_keyspace() {
+fn unreadable_table_does_not_block_compactions_of_other_keyspaces() {
     for threads in [0, 1] {
         let disk = FaultyDisk::new(7);
         let fill = |db: &Db, name, tables| {
@@ -474,7 +474,7 @@ fn a_table_that_cannot_be_read_holds_up_no_other_keyspace() {
 }
 
 #[test]
-fn a_flush_that_has_failed_lets_other_keyspaces_go_first() {
+fn failing_flushes_of_two_keyspaces_are_retried_in_turn() {
     let site = site();
     let other = site.db.create_keyspace("other", KeyspaceOptions::default());
     other.unwrap().put(b"k", b"v", Durability::Synced).unwrap();
@@ -492,7 +492,7 @@ fn a_flush_that_has_failed_lets_other_keyspaces_go_first() {
 }
 
 #[test]
-fn options_may_be_as_large_as_their_types() {
+fn store_works_with_the_largest_option_values() {
     let disk = FaultyDisk::new(7);
     let largest = Options {
         memory_budget: usize::MAX,
@@ -533,7 +533,7 @@ fn options_may_be_as_large_as_their_types() {
 }
 
 #[test]
-fn wal_6_a_store_with_threads_writes_anew_what_it_replays() {
+fn wal_6_open_with_background_threads_rewrites_the_replayed_log() {
     let Site { disk, db, space } = site();
     space.put(b"k", b"needle", Durability::Synced).unwrap();
     disk.crash(CrashMode::LoseAll);
@@ -556,7 +556,7 @@ fn wal_6_a_store_with_threads_writes_anew_what_it_replays() {
 }
 
 #[test]
-fn a_disk_that_takes_no_writes_does_not_hide_why_a_log_is_refused() {
+fn open_reports_corruption_even_if_log_writes_also_fail() {
     let Site { disk, db, space } = site();
     let mut paths = disk.paths().into_iter();
     let manifest = paths.find(|path| path.contains("MANIFEST")).unwrap();

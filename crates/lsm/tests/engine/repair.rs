@@ -107,7 +107,7 @@ fn is_lost(report: &RepairReport, keyspace: &str, key: &[u8]) -> bool {
 }
 
 #[test]
-fn a_sound_store_is_left_alone() {
+fn repair_does_not_change_an_intact_store() {
     let (disk, expected) = closed_store();
     let before: Vec<_> = files(&disk)
         .iter()
@@ -125,7 +125,7 @@ fn a_sound_store_is_left_alone() {
 
 #[test]
 #[ignore = "slow"]
-fn every_file_may_be_damaged_in_every_way() {
+fn repair_handles_every_kind_of_corruption_in_every_file() {
     for (disk, expected) in [closed_store(), encrypted_store()] {
         // A repair cannot replace the keys; `encryption::keys` tests their loss.
         let paths = files(&disk)
@@ -155,7 +155,7 @@ fn every_file_may_be_damaged_in_every_way() {
 }
 
 #[test]
-fn one_damaged_block_costs_its_entries_and_no_others() {
+fn repair_of_a_corrupt_block_loses_only_its_entries() {
     let (disk, _) = closed_store();
     let path = &files_of(&disk, ".sst")[0];
     damage(&disk, path, "flip", 100);
@@ -175,7 +175,7 @@ fn one_damaged_block_costs_its_entries_and_no_others() {
 }
 
 #[test]
-fn a_lost_manifest_is_made_anew_from_the_tables_and_the_log() {
+fn lost_manifest_is_rebuilt_from_the_tables_and_the_log() {
     let (disk, expected) = closed_store();
     for gone in [&["CURRENT"][..], &["MANIFEST"], &["CURRENT", "MANIFEST"]] {
         let image = disk.image(1);
@@ -196,7 +196,7 @@ fn a_lost_manifest_is_made_anew_from_the_tables_and_the_log() {
 }
 
 #[test]
-fn a_hole_in_the_log_costs_what_stood_in_it_and_nothing_behind() {
+fn repair_of_a_corrupt_log_frame_keeps_the_later_frames() {
     let (disk, expected) = closed_store();
     let logs = files_of(&disk, ".log");
     let with_data = |path: &&String| {
@@ -240,7 +240,7 @@ fn second_frame(log: &[u8]) -> usize {
 }
 
 #[test]
-fn one_changed_byte_of_the_log_is_no_loss() {
+fn single_corrupt_log_byte_is_corrected_without_loss() {
     let (disk, expected) = closed_store();
     let path = files_of(&disk, ".log").remove(0);
     damage(&disk, &path, "flip", 4096 + 70);
@@ -272,7 +272,7 @@ fn a_store_that_was_opened_and_crashed_before_any_write_opens_again() {
 
 #[test]
 #[ignore = "slow"]
-fn a_repair_that_crashes_anywhere_is_done_again() {
+fn repair_can_be_repeated_after_a_crash_at_any_call() {
     let (disk, expected) = closed_store();
     let table = files_of(&disk, ".sst").pop().unwrap();
     damage(&disk, &table, "zeros", 300);
@@ -301,7 +301,7 @@ fn a_repair_that_crashes_anywhere_is_done_again() {
 }
 
 #[test]
-fn what_cannot_be_repaired_is_refused() {
+fn repair_rejects_a_missing_or_locked_store() {
     let disk = FaultyDisk::new(1);
     assert!(matches!(
         repair(&options(&disk)),
@@ -319,7 +319,7 @@ fn what_cannot_be_repaired_is_refused() {
 
 /// The put is in the log, and neither it nor its delete is in any table.
 #[test]
-fn what_a_compaction_has_dropped_does_not_come_back_from_the_log() {
+fn repair_does_not_restore_compacted_away_keys_from_the_log() {
     let ends: [fn(&Keyspace) -> _; 3] = [
         |data| data.delete(b"k", Durability::Buffered),
         |data| data.delete_range(b"k", b"l", Durability::Buffered),
@@ -350,7 +350,7 @@ fn what_a_compaction_has_dropped_does_not_come_back_from_the_log() {
 }
 
 #[test]
-fn a_file_that_was_cut_short_is_not_backed_up_in_silence() {
+fn checkpoint_of_a_truncated_file_fails_and_names_the_file() {
     for kind in [".sst", ".vlog"] {
         let (disk, _) = closed_store();
         let path = files_of(&disk, kind).remove(0);
@@ -366,7 +366,7 @@ fn a_file_that_was_cut_short_is_not_backed_up_in_silence() {
 }
 
 #[test]
-fn what_verify_has_found_is_shown_while_the_file_is_in_use() {
+fn table_corruption_found_by_verify_is_listed_while_the_table_is_in_use() {
     let (disk, _) = closed_store();
     let path = files_of(&disk, ".sst").remove(0);
     damage(&disk, &path, "flip", 40);
@@ -384,7 +384,7 @@ fn what_verify_has_found_is_shown_while_the_file_is_in_use() {
 }
 
 #[test]
-fn what_verify_has_found_in_the_log_is_shown_until_that_is_written_out() {
+fn log_corruption_found_by_verify_is_listed_until_the_next_flush() {
     let (disk, _) = closed_store();
     let db = Db::open(options(&disk)).unwrap();
     let old_logs = files_of(&disk, ".log").into_iter().rev().skip(1);
@@ -397,7 +397,7 @@ fn what_verify_has_found_in_the_log_is_shown_until_that_is_written_out() {
 
 #[test]
 #[ignore = "slow"]
-fn a_file_that_the_system_will_not_open_is_not_taken_for_damaged() {
+fn file_that_cannot_be_opened_is_not_reported_as_corrupt() {
     let (sound, _) = closed_store();
     for fault in [Fault::TooManyFiles, Fault::Denied] {
         for ending in [".log", ".sst", ".vlog", "CURRENT"] {

@@ -38,7 +38,7 @@ fn value(i: u32, round: u32) -> Vec<u8> {
 
 #[test]
 #[ignore = "slow"]
-fn what_was_written_is_read_back_through_flushes_compactions_and_reopening() {
+fn writes_are_read_back_after_flushes_compactions_and_reopening() {
     let directory = TempDir::new().unwrap();
     for round in 0..4 {
         let db = Db::open(small(&directory)).unwrap();
@@ -89,7 +89,7 @@ fn what_was_written_is_read_back_through_flushes_compactions_and_reopening() {
 }
 
 #[test]
-fn a_memtable_is_written_out_at_its_length_and_not_before() {
+fn memtable_is_sealed_at_its_size_limit_and_not_before() {
     let directory = TempDir::new().unwrap();
     let options = Options {
         memtable_len: Some(64 << 10),
@@ -142,7 +142,7 @@ fn many_writers_share_syncs_and_lose_nothing() {
 }
 
 #[test]
-fn a_snapshot_shows_its_moment_whatever_happens_after() {
+fn snapshot_is_unaffected_by_later_writes_and_compactions() {
     let directory = TempDir::new().unwrap();
     let db = Db::open(small(&directory)).unwrap();
     let keyspace = db.create_keyspace("data", small_tables()).unwrap();
@@ -187,7 +187,7 @@ fn a_snapshot_shows_its_moment_whatever_happens_after() {
 }
 
 #[test]
-fn keyspaces_are_apart_and_a_batch_spans_them() {
+fn keyspaces_are_isolated_and_a_batch_can_span_them() {
     let directory = TempDir::new().unwrap();
     let db = Db::open(small(&directory)).unwrap();
     let a = new_keyspace(&db, "a");
@@ -225,7 +225,7 @@ fn keyspaces_are_apart_and_a_batch_spans_them() {
 }
 
 #[test]
-fn updates_of_one_key_follow_each_other() {
+fn concurrent_updates_of_one_key_are_serialized() {
     let directory = TempDir::new().unwrap();
     let db = Db::open(small(&directory)).unwrap();
     let keyspace = new_keyspace(&db, "data");
@@ -286,7 +286,7 @@ fn a_read_limited_to_memory_does_not_wait_for_the_disk() {
 }
 
 #[test]
-fn a_checkpoint_is_a_store_of_its_own() {
+fn checkpoint_opens_as_an_independent_store() {
     let directory = TempDir::new().unwrap();
     let db = Db::open(small(&directory)).unwrap();
     let keyspace = db.create_keyspace("data", small_tables()).unwrap();
@@ -314,7 +314,7 @@ fn a_checkpoint_is_a_store_of_its_own() {
 }
 
 #[test]
-fn a_store_is_open_once() {
+fn open_rejects_a_missing_or_already_open_store() {
     let directory = TempDir::new().unwrap();
     let missing = Options {
         create: false,
@@ -331,7 +331,7 @@ fn a_store_is_open_once() {
 }
 
 #[test]
-fn ranges_are_measured_to_within_some_blocks() {
+fn approximate_len_is_close_to_the_size_of_the_range() {
     let directory = TempDir::new().unwrap();
     let db = Db::open(small(&directory)).unwrap();
     let keyspace = db.create_keyspace("data", small_tables()).unwrap();
@@ -365,7 +365,7 @@ fn ranges_are_measured_to_within_some_blocks() {
 }
 
 #[test]
-fn a_range_ends_behind_its_beginning() {
+fn inverted_ranges_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let db = Db::open(Options::new(directory.path())).unwrap();
     let space = new_keyspace(&db, "data");
@@ -382,7 +382,7 @@ fn a_range_ends_behind_its_beginning() {
 }
 
 #[test]
-fn what_is_synced_is_there_at_the_next_open() {
+fn synced_sequence_number_follows_syncs_and_survives_reopening() {
     let directory = tempfile::tempdir().unwrap();
     let open = || Db::open(Options::new(directory.path())).unwrap();
     let db = open();
@@ -403,7 +403,7 @@ fn what_is_synced_is_there_at_the_next_open() {
 
 /// The memtable's hash index grows several times.
 #[test]
-fn a_large_memtable_has_every_key() {
+fn large_memtable_finds_every_key() {
     let directory = tempfile::tempdir().unwrap();
     let db = Db::open(Options::new(directory.path())).unwrap();
     let data = new_keyspace(&db, "data");
@@ -423,7 +423,7 @@ fn a_large_memtable_has_every_key() {
 
 #[test]
 #[ignore = "slow"]
-fn a_stretch_that_was_deleted_goes_without_rest() {
+fn deleted_run_of_keys_is_compacted_without_waiting_for_an_idle_period() {
     let directory = tempfile::tempdir().unwrap();
     let db = Db::open(Options {
         threads: 0,
@@ -446,7 +446,7 @@ fn a_stretch_that_was_deleted_goes_without_rest() {
 }
 
 #[test]
-fn a_get_that_may_not_wait_takes_what_the_system_has_cached() {
+fn memory_tier_get_reads_from_the_page_cache() {
     use ringwood_env::{Disk, OpenMode, RealDisk};
     let directory = tempfile::tempdir().unwrap();
     let db = Db::open(Options::new(directory.path())).unwrap();

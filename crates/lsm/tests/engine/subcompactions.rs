@@ -33,7 +33,7 @@ fn store(disk: &FaultyDisk, threads: usize) -> (Db, Keyspace) {
 }
 
 #[test]
-fn every_part_makes_its_own_tables() {
+fn each_subcompaction_writes_its_own_tables() {
     for threads in [0, 2] {
         let (db, data) = store(&FaultyDisk::new(1), threads);
         data.compact().unwrap();
@@ -47,7 +47,7 @@ fn every_part_makes_its_own_tables() {
 }
 
 #[test]
-fn job_1_where_one_part_fails_nothing_is_left_of_any() {
+fn job_1_failed_subcompaction_removes_the_output_of_all_subcompactions() {
     let disk = FaultyDisk::new(1);
     let (_db, data) = store(&disk, 0);
     let before = disk.paths();
@@ -59,7 +59,7 @@ fn job_1_where_one_part_fails_nothing_is_left_of_any() {
 }
 
 #[test]
-fn l0_goes_down_once_no_more_is_on_its_way() {
+fn l0_compaction_at_the_trigger_waits_for_unflushed_writes() {
     let db = Db::open(store_kit::options(&FaultyDisk::new(1))).unwrap();
     let options = KeyspaceOptions::default();
     let data = db.create_keyspace("data", options.clone()).unwrap();

@@ -36,7 +36,7 @@ fn from_env(name: &str, default: u64) -> u64 {
 
 #[test]
 #[ignore = "slow"]
-fn threads_see_their_own_writes_and_whole_moments() {
+fn concurrent_threads_read_their_own_writes_and_consistent_snapshots() {
     let seconds = from_env("RINGWOOD_THREADS_SECONDS", 3);
     let first = from_env("RINGWOOD_THREADS_FIRST", 0);
     let (began, mut coverage) = (Instant::now(), Coverage::default());
@@ -86,7 +86,7 @@ fn one_store(seed: u64) -> Coverage {
 }
 
 fn one_life(site: &Site, writers: &mut [Writer], random: &SeededRandom, directory: &Path) {
-    // T4
+    // T4: the restart has preserved the contents.
     compare_all(&site.db, site.spaces(), None, &states(writers));
     thread::scope(|scope| {
         let _working = site.until_dropped();
@@ -115,7 +115,7 @@ fn one_leg(site: &Site, writers: &mut [Writer], held: &[(Snapshot, Vec<State>)])
             scope.spawn(move || writer.work(site, end));
         }
         for (snapshot, copies) in held {
-            // T3
+            // T3: the snapshot still matches the models from the time when it was taken.
             let copies: Vec<_> = copies.iter().collect();
             compare_all(&site.db, site.spaces(), Some(snapshot), &copies);
             site.note("snapshots compared");

@@ -27,7 +27,7 @@ fn put(space: &Keyspace, key: &[u8], deadline: u64) {
 }
 
 #[test]
-fn a_leap_of_the_clock_expires_nothing_and_leaves_no_trace() {
+fn forward_clock_jump_expires_nothing_and_is_not_persisted() {
     for powered_off in [false, true] {
         let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
         let db = Db::open(options(&disk, &clock)).unwrap();
@@ -64,7 +64,7 @@ fn a_leap_of_the_clock_expires_nothing_and_leaves_no_trace() {
 }
 
 #[test]
-fn a_clock_that_stays_ahead_is_believed_at_the_next_open() {
+fn clock_that_stays_ahead_is_accepted_at_the_next_open() {
     let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
     let db = Db::open(options(&disk, &clock)).unwrap();
     put(&keyspace(&db), b"hour", START + HOUR_MS);
@@ -77,7 +77,7 @@ fn a_clock_that_stays_ahead_is_believed_at_the_next_open() {
 }
 
 #[test]
-fn a_wrong_clock_at_an_open_is_not_noted_before_something_rests_on_it() {
+fn wrong_clock_at_open_is_not_persisted_until_an_expiry_depends_on_it() {
     let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
     let db = Db::open(options(&disk, &clock)).unwrap();
     put(&keyspace(&db), b"hour", START + HOUR_MS);
@@ -115,7 +115,7 @@ fn poisoned(clock: &Arc<ManualClock>, closed: bool) -> FaultyDisk {
 }
 
 #[test]
-fn a_store_that_believed_a_wrong_clock_is_taken_back() {
+fn reset_clock_restores_keys_that_expired_under_a_wrong_clock() {
     for closed in [false, true] {
         let clock = Arc::new(ManualClock::new(START));
         let disk = poisoned(&clock, closed);
@@ -151,7 +151,7 @@ fn a_store_that_believed_a_wrong_clock_is_taken_back() {
 
 /// With any amount of free space, the reset either completes or can be repeated once there is more.
 #[test]
-fn taking_time_back_goes_on_where_a_full_disk_ended_it() {
+fn reset_clock_can_be_repeated_after_failing_on_a_full_disk() {
     let clock = Arc::new(ManualClock::new(START));
     let disk = poisoned(&clock, false);
     clock.set_wall(START + 1000);
@@ -178,7 +178,7 @@ fn taking_time_back_goes_on_where_a_full_disk_ended_it() {
 }
 
 #[test]
-fn a_store_that_was_killed_again_and_again_has_no_time_to_take_back() {
+fn reset_clock_has_nothing_to_undo_after_repeated_kills() {
     let clock = Arc::new(ManualClock::new(START));
     let mut disk = FaultyDisk::new(0);
     for _ in 0..5 {
@@ -195,7 +195,7 @@ fn a_store_that_was_killed_again_and_again_has_no_time_to_take_back() {
 
 /// A failure at any disk call loses nothing, and the reset can be repeated.
 #[test]
-fn taking_time_back_may_fail_at_any_call() {
+fn reset_clock_can_be_repeated_after_a_failure_at_any_call() {
     let clock = Arc::new(ManualClock::new(START));
     let store = poisoned(&clock, false);
     clock.set_wall(START + 1000);

@@ -118,7 +118,7 @@ fn drawn(count: usize, keys: u32) -> impl Iterator<Item = u32> {
 
 #[test]
 #[ignore = "slow"]
-fn less_is_written_and_garbage_stays_within_its_share() {
+fn value_logs_reduce_bytes_written_and_keep_garbage_within_the_limit() {
     let [inline, apart] = [None, SEPARATED].map(Store::new);
     for store in [&inline, &apart] {
         store.put(drawn(30_000, 9000), 0);
@@ -147,7 +147,7 @@ fn less_is_written_and_garbage_stays_within_its_share() {
 
 #[test]
 #[ignore = "slow"]
-fn neighbours_have_their_values_in_few_logs() {
+fn adjacent_keys_have_their_values_in_few_logs() {
     let store = Store::new(SEPARATED);
     store.put((0..9973).map(|i| i * 6133 % 9973), 0);
     let store = Store::on(store.close(), SEPARATED);
@@ -161,7 +161,7 @@ fn neighbours_have_their_values_in_few_logs() {
 }
 
 #[test]
-fn values_1_a_log_goes_with_its_last_reader() {
+fn values_1_obsolete_log_is_deleted_after_its_last_reader_ends() {
     let store = Store::new(SEPARATED);
     store.put(0..50, 1);
     let old = store.logs();
@@ -185,7 +185,7 @@ fn values_1_a_log_goes_with_its_last_reader() {
 }
 
 #[test]
-fn a_log_that_cannot_be_looked_at_is_not_taken_for_missing() {
+fn io_error_on_a_value_log_is_not_mistaken_for_a_missing_file() {
     let store = Store::new(SEPARATED);
     store.put(0..3, 0);
     let failure = Failure::once(Class::Reads, 1, Fault::Io).of(".vlog");
@@ -196,7 +196,7 @@ fn a_log_that_cannot_be_looked_at_is_not_taken_for_missing() {
 }
 
 #[test]
-fn a_range_is_measured_with_its_own_values() {
+fn approximate_len_includes_the_separated_values_of_the_range() {
     let store = Store::new(SEPARATED);
     store.put(0..50, 1);
     let len = store.data.approximate_len(&key(10), &key(20)).unwrap();
@@ -204,7 +204,7 @@ fn a_range_is_measured_with_its_own_values() {
 }
 
 #[test]
-fn a_damaged_value_costs_one_key_and_stops_no_compaction() {
+fn corrupt_value_affects_one_key_and_does_not_stop_compactions() {
     let store = Store::new(SEPARATED);
     store.put(0..50, 1);
     let log = store.logs().remove(0);
@@ -228,7 +228,7 @@ fn a_damaged_value_costs_one_key_and_stops_no_compaction() {
 }
 
 #[test]
-fn a_file_of_another_store_is_neither_read_nor_saved() {
+fn file_of_another_store_is_neither_read_nor_salvaged() {
     for ending in [".vlog", ".sst"] {
         // Create two stores that differ only in their values.
         let [disk, other] = [1, 2].map(|round| {
@@ -254,7 +254,7 @@ fn a_file_of_another_store_is_neither_read_nor_saved() {
 }
 
 #[test]
-fn repair_3_nothing_is_saved_of_a_damaged_table_of_another_store() {
+fn repair_3_nothing_is_salvaged_from_a_corrupt_table_of_another_store() {
     // Without its footer, the foreign table is recognized by its properties. Without those too, it
     // is recognized by keys that the original table did not have.
     for (keys, cut) in [(0..19, 1), (10..30, 2000)] {
@@ -276,7 +276,7 @@ fn repair_3_nothing_is_saved_of_a_damaged_table_of_another_store() {
 }
 
 #[test]
-fn a_table_that_was_overwritten_in_part_by_another_stores_is_found_and_not_saved() {
+fn table_partly_overwritten_from_another_store_is_detected_and_not_salvaged() {
     let [disk, other] = [1, 2].map(|round| {
         let store = Store::new(None);
         store.put(0..20, round);
@@ -298,7 +298,7 @@ fn a_table_that_was_overwritten_in_part_by_another_stores_is_found_and_not_saved
 }
 
 #[test]
-fn a_value_of_another_store_does_not_become_ours_by_being_moved() {
+fn value_of_another_store_is_still_rejected_after_a_compaction() {
     let [disk, other] = [1, 2].map(|round| {
         let store = Store::new(SEPARATED);
         store.put(0..20, round);
@@ -316,7 +316,7 @@ fn a_value_of_another_store_does_not_become_ours_by_being_moved() {
 }
 
 #[test]
-fn a_value_whose_checksum_is_damaged_is_not_called_foreign() {
+fn value_with_a_corrupt_checksum_is_not_reported_as_foreign() {
     let store = Store::new(SEPARATED);
     store.put(0..1, 1);
     store.disk.flip(&store.logs()[0], 16, 0);
@@ -327,7 +327,7 @@ fn a_value_whose_checksum_is_damaged_is_not_called_foreign() {
 }
 
 #[test]
-fn no_older_value_shows_for_one_that_a_repair_lost() {
+fn value_lost_in_a_repair_does_not_expose_an_older_value() {
     for is_missing in [false, true] {
         let store = Store::new(SEPARATED);
         store.put(0..20, 1);
@@ -357,7 +357,7 @@ fn no_older_value_shows_for_one_that_a_repair_lost() {
 }
 
 #[test]
-fn writers_who_outrun_the_flush_are_slowed_before_they_are_stopped() {
+fn writes_that_outpace_flushes_are_delayed_before_they_stall() {
     let store = Store::new(SEPARATED);
     let data = |name| {
         store
@@ -380,7 +380,7 @@ fn writers_who_outrun_the_flush_are_slowed_before_they_are_stopped() {
 }
 
 #[test]
-fn a_checkpoint_needs_of_a_log_what_all_its_tables_do() {
+fn checkpoint_rejects_a_truncated_value_log_that_several_tables_share() {
     let store = Store::new(SEPARATED);
     store.put((0..307).map(|i| i * 100 % 307), 0);
     for log in store.logs() {
@@ -393,7 +393,7 @@ fn a_checkpoint_needs_of_a_log_what_all_its_tables_do() {
 }
 
 #[test]
-fn values_count_as_written_and_fill_logs_no_longer_than_tables() {
+fn flush_counts_separated_values_and_splits_value_logs_at_the_table_size() {
     let store = Store::new(SEPARATED);
     for i in 0..100 {
         store
@@ -407,7 +407,7 @@ fn values_count_as_written_and_fill_logs_no_longer_than_tables() {
 }
 
 #[test]
-fn a_flush_that_fails_leaves_no_log_behind() {
+fn failed_flush_leaves_no_value_log() {
     let store = Store::new(SEPARATED);
     store
         .data
@@ -420,7 +420,7 @@ fn a_flush_that_fails_leaves_no_log_behind() {
 }
 
 #[test]
-fn garbage_does_not_hide_from_a_checkpoint_that_a_log_was_cut() {
+fn checkpoint_rejects_a_truncated_value_log_that_contains_garbage() {
     let store = Store::new(SEPARATED);
     store.put(0..50, 1);
     (2..6).for_each(|round| store.put(0..5, round));
@@ -434,7 +434,7 @@ fn garbage_does_not_hide_from_a_checkpoint_that_a_log_was_cut() {
 
 #[test]
 #[ignore = "slow"]
-fn a_repair_takes_no_flush_for_done_whose_value_log_a_crash_has_taken() {
+fn repair_ignores_a_flush_whose_value_log_was_lost_in_a_crash() {
     for (call, seed) in (1..10).flat_map(|call| (0..40).map(move |seed| (call, seed))) {
         let store = Store::new(SEPARATED);
         let synced = store.data.put(b"k", &value(0, 0), Durability::Synced);
@@ -454,7 +454,7 @@ fn a_repair_takes_no_flush_for_done_whose_value_log_a_crash_has_taken() {
 }
 
 #[test]
-fn a_manual_compaction_gives_back_what_only_a_snapshot_needed() {
+fn manual_compaction_reclaims_versions_of_a_released_snapshot() {
     for value_log in [None, SEPARATED] {
         let store = Store::new(value_log);
         let len = || -> u64 { store.statistics().levels.iter().map(|one| one.bytes).sum() };
@@ -474,7 +474,7 @@ fn a_manual_compaction_gives_back_what_only_a_snapshot_needed() {
 }
 
 #[test]
-fn repair_4_values_of_a_lost_table_are_set_aside_with_it() {
+fn repair_4_values_of_a_lost_table_are_quarantined_with_it() {
     for (is_missing, without_manifest) in
         [(false, false), (true, false), (false, true), (true, true)]
     {

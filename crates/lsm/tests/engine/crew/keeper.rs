@@ -12,7 +12,8 @@ use super::reader::batches_in;
 use super::site::Site;
 use crate::store_kit::new_keyspace;
 
-/// Runs random maintenance until the site is done. Checkpoints are created in `directory`.
+/// Runs random maintenance until [`Site::is_done`] returns true. Checkpoints are created in
+/// `directory`.
 pub fn keep(site: &Site, random: &SeededRandom, directory: &Path) {
     let mut copies = 0;
     while !site.is_done() {

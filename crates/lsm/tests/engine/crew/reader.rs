@@ -12,7 +12,7 @@ use super::writer::{COUNT, ENTRY, FLOOR, keys_of, own_key};
 use crate::oracle::world::walk;
 use crate::store_kit::read_at;
 
-/// Reads until the site is done.
+/// Runs random reads until [`Site::is_done`] returns true.
 pub fn read(site: &Site, random: &SeededRandom) {
     let mut seen = vec![0; site.writers()];
     while !site.is_done() {

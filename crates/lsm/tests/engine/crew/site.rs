@@ -94,7 +94,8 @@ impl Site {
         self.is_done.load(Ordering::SeqCst)
     }
 
-    /// Returns a guard that stops the readers and keepers when dropped, including on a panic.
+    /// Returns a guard that stops the reader and maintenance threads when dropped, including on a
+    /// panic.
     pub fn until_dropped(&self) -> impl Drop + '_ {
         struct Done<'a>(&'a AtomicBool);
         impl Drop for Done<'_> {

@@ -67,7 +67,7 @@ fn a_forged_last_frame_is_corruption_and_not_a_torn_tail() {
 }
 
 #[test]
-fn a_forged_segment_header_does_not_hide_the_frames() {
+fn forged_segment_header_is_reported_as_corruption() {
     for (what, at, value) in [("plain", 8, 1), ("size", 24, 4096), ("salt", 32, 7)] {
         assert_refused(".log", what, |log| {
             for header in log[..4096].chunks_mut(2048) {

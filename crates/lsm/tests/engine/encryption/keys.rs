@@ -103,7 +103,7 @@ fn a_corrupt_copy_of_the_keys_is_reported_and_replaced() {
 }
 
 #[test]
-fn a_plain_store_is_encrypted_only_by_a_writer_that_asks_for_it() {
+fn plain_store_is_encrypted_only_by_a_writable_open_with_encrypt_existing() {
     let (disk, expected) = closed_store();
     let options = encrypted_options(&disk);
     assert_refused(&disk, &options, EncryptionProblem::NotEncrypted);
@@ -122,7 +122,7 @@ fn a_plain_store_is_encrypted_only_by_a_writer_that_asks_for_it() {
 }
 
 #[test]
-fn a_new_master_key_replaces_one_file_and_leaves_checkpoints_alone() {
+fn master_key_rotation_changes_only_the_keyring_and_no_checkpoint() {
     let (disk, expected) = encrypted_store();
     let new = EncryptionKey::generate();
     let db = Db::open(options(&disk)).unwrap();
@@ -151,7 +151,7 @@ fn a_new_master_key_replaces_one_file_and_leaves_checkpoints_alone() {
 }
 
 #[test]
-fn a_crash_at_any_call_of_an_open_with_a_previous_key_leaves_one_of_the_keys() {
+fn store_opens_after_a_crash_at_any_call_of_an_open_with_a_previous_key() {
     let (disk, expected) = encrypted_store();
     let new = EncryptionKey::generate();
     let both = Encryption::new(new.clone()).previous_key(master_key());
@@ -190,7 +190,7 @@ fn the_largest_batch_fits_with_its_tag() {
 }
 
 #[test]
-fn a_disk_wrapper_that_hides_the_key_does_not_get_a_plain_store() {
+fn open_fails_if_a_disk_wrapper_hides_the_encryption_key() {
     #[derive(Debug)]
     struct Hiding(Arc<dyn Disk>);
     macro_rules! forward {

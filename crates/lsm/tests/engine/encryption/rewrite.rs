@@ -47,7 +47,7 @@ fn for_large_values(options: Options) -> Options {
 }
 
 #[test]
-fn no_marker_is_in_any_file_of_an_encrypted_store() {
+fn encrypted_store_has_no_plaintext_in_any_file() {
     let plain = files_with(&closed_store().0, &MARKERS);
     for kind in [".log", ".sst", ".vlog", "MANIFEST"] {
         assert!(plain.iter().any(|path| path.contains(kind)), "{kind}");
@@ -194,7 +194,7 @@ fn a_checkpoint_keeps_the_old_key_while_a_rewrite_overtakes_it() {
 }
 
 #[test]
-fn a_rotation_keeps_an_altered_page_altered_and_the_other_pages_readable() {
+fn key_rotation_keeps_a_corrupt_page_detectable_and_other_pages_readable() {
     for page in [0, 3] {
         let disk = FaultyDisk::new(0);
         let db = Db::open(for_large_values(encrypted_options(&disk))).unwrap();
@@ -211,7 +211,7 @@ fn a_rotation_keeps_an_altered_page_altered_and_the_other_pages_readable() {
 
 #[test]
 #[ignore = "slow"]
-fn a_passing_read_error_does_not_become_part_of_a_copy() {
+fn transient_read_corruption_is_not_copied_into_rewritten_files() {
     for (disk, expected) in [closed_store(), encrypted_store()] {
         let db = Db::open(converting(&disk)).unwrap();
         let _unless_converting = db.rotate_data_key();
@@ -254,7 +254,7 @@ fn the_rewrite_waits_for_its_rate_limit() {
     while copied().unwrap() < 1_000_000 {
         std::thread::sleep(Duration::from_millis(1));
     }
-    // The store's clock stands still, so the first megabyte is never paid for.
+    // The store's clock is frozen, so the rate limiter allows nothing after the first megabyte.
     std::thread::sleep(Duration::from_millis(50));
     assert!(copied().unwrap() < 1_200_000);
     while copied().is_some() {

@@ -116,7 +116,7 @@ fn all_deleted(ends: &[End]) -> bool {
 /// estimated and does not fit. It must not block the compactions queued after it.
 #[test]
 #[ignore = "slow"]
-fn range_deletes_that_meet_little_keep_nothing_from_room() {
+fn range_deletes_that_cover_little_data_do_not_block_reclaiming_space() {
     let mut store = Store::new(24 * MIB, 5_000);
     store.fill();
     let keys = store.in_key_order();
@@ -135,7 +135,7 @@ fn range_deletes_that_meet_little_keep_nothing_from_room() {
 /// Deletes many keys that do not exist.
 #[test]
 #[ignore = "slow"]
-fn deletes_that_meet_nothing_keep_nothing_from_room() {
+fn deletes_of_absent_keys_do_not_block_reclaiming_space() {
     let mut store = Store::new(24 * MIB, 5_000);
     store.fill();
     for (at, number) in store.in_key_order().into_iter().enumerate() {
@@ -153,7 +153,7 @@ fn deletes_that_meet_nothing_keep_nothing_from_room() {
 /// Tests `space-3`. A checkpoint on the same disk links every table, so no compaction frees space.
 #[test]
 #[ignore = "slow"]
-fn space_3_deletes_go_on_beside_a_checkpoint() {
+fn space_3_deletes_succeed_while_a_checkpoint_pins_the_tables() {
     let mut store = Store::new(64 * MIB, 20_000);
     store.fill();
     store.db().checkpoint("copy".as_ref()).unwrap();
@@ -173,7 +173,7 @@ fn space_3_deletes_go_on_beside_a_checkpoint() {
 /// An open iterator pins every table, so no compaction frees space.
 #[test]
 #[ignore = "slow"]
-fn space_3_deletes_go_on_beside_a_long_scan() {
+fn space_3_deletes_succeed_while_an_iterator_pins_the_tables() {
     let mut store = Store::new(64 * MIB, 20_000);
     store.fill();
     let all = (Bound::Unbounded, Bound::Unbounded);
@@ -188,7 +188,7 @@ fn space_3_deletes_go_on_beside_a_long_scan() {
 
 #[test]
 #[ignore = "slow"]
-fn a_snapshot_does_not_end_deletes() {
+fn deletes_succeed_on_a_full_disk_while_a_snapshot_is_open() {
     let mut store = Store::new(24 * MIB, 5_000);
     store.fill();
     let snapshot = store.db().snapshot();
@@ -202,7 +202,7 @@ fn a_snapshot_does_not_end_deletes() {
 /// Tests `space-3`. Memtables that cannot be flushed must not accumulate until all writes stall.
 #[test]
 #[ignore = "slow"]
-fn space_3_nobody_waits_for_ever_where_others_took_the_disk() {
+fn space_3_deletes_do_not_stall_forever_when_another_program_fills_the_disk() {
     let mut store = Store::new(32 * MIB, 20_000);
     store.fill();
     store.crowd();
@@ -216,7 +216,7 @@ fn space_3_nobody_waits_for_ever_where_others_took_the_disk() {
 
 #[test]
 #[ignore = "slow"]
-fn a_store_is_closed_on_a_disk_with_nothing_free() {
+fn store_closes_on_a_disk_without_free_space() {
     let mut store = Store::new(32 * MIB, 20_000);
     store.fill();
     store.crowd();
@@ -231,7 +231,7 @@ fn a_store_is_closed_on_a_disk_with_nothing_free() {
 /// Corrupts a quarter of all tables and value logs, each quarter in turn.
 #[test]
 #[ignore = "slow"]
-fn damaged_tables_do_not_end_deletes() {
+fn deletes_succeed_on_a_full_disk_despite_corrupt_tables() {
     for part in 0..4 {
         let mut store = Store::new(32 * MIB, 20_000);
         store.fill();
@@ -253,7 +253,7 @@ fn damaged_tables_do_not_end_deletes() {
 /// Kills the process repeatedly, with one delete each time and no background work.
 #[test]
 #[ignore = "slow"]
-fn space_3_a_store_is_opened_after_many_kills() {
+fn space_3_store_opens_on_a_full_disk_after_many_kills() {
     let mut store = Store::new(24 * MIB, 5_000);
     store.fill();
     for number in store.in_key_order().into_iter().take(40) {
@@ -266,7 +266,7 @@ fn space_3_a_store_is_opened_after_many_kills() {
 /// Deletes in one keyspace free space for all keyspaces.
 #[test]
 #[ignore = "slow"]
-fn many_keyspaces_share_the_room() {
+fn many_keyspaces_reuse_the_space_that_deletes_free() {
     let store = Store::new(48 * MIB, 20_000);
     let names: Vec<_> = (0..12).map(|n| format!("k{n}")).collect();
     for name in &names {
@@ -370,7 +370,7 @@ fn a_closed_store_opens_without_a_free_byte() {
 
 /// The new log is created once space is free. Tested with and without a flush before that.
 #[test]
-fn what_was_replayed_outlives_a_log_that_begins_late() {
+fn replayed_writes_survive_when_a_full_disk_delays_the_new_log() {
     for flushed in [false, true] {
         let mut store = Store::new(24 * MIB, 5_000);
         for _ in 0..50 {
@@ -402,7 +402,7 @@ fn what_was_replayed_outlives_a_log_that_begins_late() {
 /// Another program fills the disk and keeps its space. Deletes must still free space.
 #[test]
 #[ignore = "slow"]
-fn reserve_1_deletes_end_in_room_without_a_free_byte() {
+fn reserve_1_deletes_free_space_on_a_completely_full_disk() {
     for killed in [false, true] {
         let mut store = Store::new(64 * MIB, 20_000);
         for _ in 0..1500 {
@@ -426,7 +426,7 @@ fn reserve_1_deletes_end_in_room_without_a_free_byte() {
 /// The disk does not report its quota, so the store discovers it when a write fails.
 #[test]
 #[ignore = "slow"]
-fn deletes_end_in_room_within_a_quota() {
+fn deletes_free_space_within_a_quota() {
     let mut store = Store::new(1 << 30, 20_000);
     store.disk.set_quota(Some(64 * MIB));
     for cycle in 0..3 {
@@ -452,7 +452,7 @@ fn deletes_end_in_room_within_a_quota() {
 
 #[test]
 #[ignore = "slow"]
-fn a_quota_that_is_raised_is_noticed() {
+fn raised_quota_is_detected_and_used() {
     let mut store = Store::new(1 << 30, 20_000);
     store.disk.set_quota(Some(24 * MIB));
     store.fill();
@@ -468,7 +468,7 @@ fn a_quota_that_is_raised_is_noticed() {
 /// orders produce overlapping ones.
 #[test]
 #[ignore = "slow"]
-fn space_2_whoever_deletes_all_on_a_crowded_disk_has_room() {
+fn space_2_deleting_all_keys_frees_space_on_a_disk_that_another_program_filled() {
     let stores = [
         (12, 1_000, 16),
         (12, 3_000, 5_000),
@@ -503,7 +503,7 @@ fn space_2_whoever_deletes_all_on_a_crowded_disk_has_room() {
 
 #[test]
 #[ignore = "slow"]
-fn reserve_2_one_large_batch_does_not_take_it_all() {
+fn reserve_2_large_batch_of_deletes_is_rejected_and_does_not_exhaust_the_reserve() {
     let mut store = Store::rested(24, 3_000);
     store.crowd();
     let mut batch = Batch::new();
@@ -519,7 +519,7 @@ fn reserve_2_one_large_batch_does_not_take_it_all() {
 
 /// No job has failed, because a job that would not fit is not started.
 #[test]
-fn space_3_who_is_stopped_for_long_hears_that_the_disk_is_full() {
+fn space_3_long_write_stall_on_a_full_disk_returns_disk_full() {
     let mut store = Store::new(24 * MIB, 5_000);
     while store.data().delete(b"k", Durability::Synced).is_ok() {
         store.db().flush().unwrap();
@@ -539,7 +539,7 @@ fn space_3_who_is_stopped_for_long_hears_that_the_disk_is_full() {
 
 #[test]
 #[ignore = "slow"]
-fn a_small_store_keeps_a_fourth_aside_up_to_a_limit() {
+fn reserve_of_a_small_idle_store_is_between_2_and_4_mib() {
     for capacity in [12, 40] {
         let reserve = Store::rested(capacity, 3_000)
             .disk
@@ -552,7 +552,7 @@ fn a_small_store_keeps_a_fourth_aside_up_to_a_limit() {
 /// The clock is frozen, so a job that backs off would never be retried.
 #[test]
 #[ignore = "slow"]
-fn a_flush_that_is_given_of_the_reserve_is_tried_again_at_once() {
+fn flush_is_retried_immediately_after_the_reserve_releases_space() {
     let mut store = Store::rested(12, 3_000);
     store.close();
     store.db = Some(
@@ -575,7 +575,7 @@ fn a_flush_that_is_given_of_the_reserve_is_tried_again_at_once() {
 /// The puts span the whole store, and there is no space to rewrite it.
 #[test]
 #[ignore = "slow"]
-fn reserve_1_tables_that_stop_deletes_are_merged_among_themselves() {
+fn reserve_1_l0_tables_that_stall_deletes_are_merged_within_l0() {
     let mut store = Store::rested(12, 3_000);
     let mut batch = Batch::new();
     for key in [[0; 9], [255; 9]] {
@@ -605,7 +605,7 @@ fn delete_in_a_burst(store: &Store, key_len: usize, durability: Durability) {
 
 #[test]
 #[ignore = "slow"]
-fn reserve_2_a_burst_of_deletes_can_be_written_out() {
+fn reserve_2_burst_of_deletes_leaves_enough_space_for_its_flush() {
     let mut store = Store::rested(12, 3_000);
     store.crowd();
     delete_in_a_burst(&store, 1_000, Durability::Buffered);
@@ -619,7 +619,7 @@ fn reserve_2_a_burst_of_deletes_can_be_written_out() {
 /// The amount of data that a range delete covers is not known in advance.
 #[test]
 #[ignore = "slow"]
-fn reserve_1_a_compaction_that_never_fits_does_not_feed_it_to_others() {
+fn reserve_1_compaction_that_never_fits_does_not_drain_the_reserve() {
     let mut store = Store::rested(12, 3_000);
     for byte in [0, 255] {
         store

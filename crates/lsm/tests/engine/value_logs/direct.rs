@@ -134,7 +134,7 @@ fn directories_of_format_5_stay_readable() {
 }
 
 #[test]
-fn encrypted_directory_without_its_keyring_is_not_taken_for_a_plain_one() {
+fn encrypted_directory_without_its_keyring_is_not_mistaken_for_a_plain_one() {
     let disk = after_a_crash(&Store::half_flushed(encrypted_options).disk);
     ringwood_env::Disk::remove_file(&disk, "/store/KEYRING".as_ref()).unwrap();
     let options = plain_options(&disk);
